@@ -64,9 +64,9 @@ func (h *Host) openCalls(context.Context) error {
 // inbound wraps the engine, the loop that runs all Raft groups, and is the transport's handler. It
 // receives the requests that other nodes forward, and adds two things:
 //   - Calls of services travel as forwarded requests too. inbound diverts them to their handlers.
-//   - A large reply would hold up the other replies to the same node. So inbound "parks" a
-//     keyspace's large reply: it keeps the reply here, and answers with a small ticket. At the
-//     caller, outbound uses the ticket to fetch the reply in chunks.
+//   - A large reply would hold up the other replies to the same node. So inbound "parks" such a
+//     reply: it keeps the reply here, and answers with a small ticket. At the caller, outbound uses
+//     the ticket to fetch the reply in chunks.
 type inbound struct {
 	*multiraft.Engine
 	host *Host
@@ -93,25 +93,30 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 // StartForward is the asynchronous form of HandleForward. The function that it returns cancels the
 // request.
 func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {
-	if !in.host.cfg.Keyspaces { // without keyspaces nothing is parked, so save the allocation
-		return in.Engine.StartForward(from, request, done)
-	}
 	id := multiraft.ForwardedTo(request)
 	return in.Engine.StartForward(from, request, func(reply []byte, err error) {
 		done(in.parkLarge(from, id, reply, err))
 	})
 }
 
-// parkLarge parks the reply of group id if it is a keyspace's large reply, and returns the ticket
-// in its place. It returns any other reply and err unchanged.
+// parkLarge parks the reply of group id if it is large, and returns the ticket in its place. It
+// returns any other reply and err unchanged.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
-	// Only a keyspace's replies are parked. Requests to other groups may come from a version that
-	// knows no tickets.
-	if len(reply) <= peerrpc.MaxInlineBytes || in.host.catalogGroup(id).Name == "" {
+	if len(reply) <= peerrpc.MaxInlineBytes {
 		return reply, err
 	}
-	if in.host.cfg.KeyspaceMemory == nil {
-		return in.host.calls.Park(from, reply)
+	keyspace := in.host.catalogGroup(id).Name != ""
+	// Version 0.1 knows no tickets. It has no keyspaces, and cannot run in an upgraded cluster.
+	if !keyspace && in.host.catalog.View().Level() < level.Tenants {
+		return reply, nil
+	}
+	if !keyspace || in.host.cfg.KeyspaceMemory == nil {
+		ticket, err := in.host.calls.Park(from, reply)
+		if err != nil {
+			// There is no room. Delaying other replies is better than losing this one.
+			return reply, nil
+		}
+		return ticket, nil
 	}
 	// Count the reply against the keyspace's memory budget until it is dropped.
 	reservation := in.host.cfg.KeyspaceMemory(id).Reservation()
@@ -128,7 +133,7 @@ type outbound struct {
 }
 
 // PeersReadTags tells the engine whether the upgrade level allows the tags by which a forwarded
-// command survives its leader.
+// command survives its leader, and the replies that carry a machine's error.
 func (out outbound) PeersReadTags() bool {
 	return out.catalog.View().Level() >= level.Version06
 }

@@ -163,8 +163,7 @@ type Config struct {
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
 	// Keyspaces enables keyspaces, which are groups that speak etcd's API. Kinds must then have
 	// their machine under the name catalog.KeyspaceKind, and that kind's Vet must not block. Groups
-	// of that kind are then created only with a name, and accept commands of up to
-	// MaxKeyspaceCommand bytes. Package server/keyspaces sets it.
+	// of that kind are then created only with a name. Package server/keyspaces sets it.
 	Keyspaces bool
 	// LeaveClosed names keyspaces that this node does not open. It is an emergency measure for a
 	// keyspace that triggers a bug which ends the process, although the node catches panics. The

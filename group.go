@@ -53,7 +53,8 @@ func (h *Host) GroupFor(key []byte) *Group {
 func (g *Group) ID() GroupID { return g.id }
 
 // Propose replicates the command data, has the group's state machine apply it, and returns the
-// result. If another node is the leader, the command is forwarded to it.
+// result. If another node is the leader, the command is forwarded to it. A command may have 4 MiB.
+// A leader of version 0.5 or older refuses more than 1 MiB and 64 KiB with CodeTooLarge.
 //
 // At a node with a replica, the command survives that leader: if the leader crashes, hangs or is
 // cut off, Propose waits for the election, and the command is applied once. The result may then
@@ -108,10 +109,6 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 
 // proposeElsewhere proposes data through another member, because no replica is in service here.
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	entry, found := peek.Group(g.host.catalog.View(), g.id)
-	if found && !entry.Deleted && len(data) > g.host.cfg.maxCommand(entry.Kind) {
-		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
-	}
 	return tryOtherMembers(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
 }
 
@@ -167,6 +164,10 @@ func (g *Group) finishProposal(ctx context.Context, began time.Time, result Resu
 // command that was acknowledged anywhere before the call. If the replica here is missing, out of
 // service, or new and still catching up, another member answers. Query copies request, and the
 // caller may keep and change the answer.
+//
+// An error is an *Error, or the machine's own. If the machine is on another node, its error keeps
+// its text, and errors.Is finds the errors in it by their type and text, but errors.As does not.
+// Below upgrade level 6 it becomes CodeInternal. Of an *Error, only the Cause is lost.
 func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.query(ctx, request)
 	return response, g.confirmUnknown(ctx, err)

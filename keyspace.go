@@ -20,7 +20,7 @@ import (
 // directory together with the logs.
 const KeyspaceDir = "keyspaces"
 
-// MaxKeyspaceCommand bounds one command of a keyspace, in bytes.
+// MaxKeyspaceCommand bounds one command of a keyspace, or of any other group but group 0, in bytes.
 const MaxKeyspaceCommand = multiraft.LargestCommand
 
 var (
@@ -108,15 +108,6 @@ func (h *Host) addTimestamp(command []byte) []byte {
 
 func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }
 
-// maxCommand returns the size in bytes of the largest command for a state machine of the
-// given kind.
-func (c *Config) maxCommand(kind string) int {
-	if c.isKeyspace(kind) {
-		return MaxKeyspaceCommand
-	}
-	return multiraft.MaxCommandBytes
-}
-
 // admitSnapshot is the callback snapshotstream.Config.Admit, which may refuse to receive a snapshot
 // for lack of disk space. The snapshot of a keyspace is of use only if there is also space to build
 // the keyspace's file from it.
@@ -128,13 +119,12 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 }
 
 // mayExceedRate reports whether the snapshot of group id at the index at may be sent faster than
-// Config.SnapshotRate. That is allowed for the first snapshot of an imported keyspace, and for a
-// replica that has lost its state and fetches a peer's. But an operator who has set a rate below
-// the default may have a slow network, so such a rate is never exceeded.
+// Config.SnapshotRate. That is allowed for the first snapshot of a group that began with a bare
+// state, as after Admin.FoundGroup or the import of a keyspace, and for a replica that has lost its
+// state and fetches a peer's. But an operator who has set a rate below the default may have a slow
+// network, so such a rate is never exceeded.
 func (h *Host) mayExceedRate(id GroupID, at Index) bool {
-	// The snapshot from which an import begins has this fixed index, and only keyspaces have
-	// a name.
-	imported := at == snapshotstream.BareStateIndex && h.catalogGroup(id).Name != ""
+	imported := at == snapshotstream.BareStateIndex
 	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }
 

@@ -127,7 +127,6 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 		return err
 	}
 
-	c.MaxCommand = h.cfg.maxCommand(kind)
 	m, err := h.callConstructor(c.ID, kind, k)
 	// multiraft.Obstacle recognizes errors that may be temporary, such as a full disk or a lack of
 	// descriptors. Wrapping them in ErrReopen makes the node try again.
@@ -282,6 +281,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Machine, c.Vet, c.Applied = h.meta, h.validateMetadata, h.meta.Applied()
 		return c
 	}
+	c.MaxCommand = multiraft.LargestCommand
 	// The operator may have asked this node to leave the keyspace closed, and so to do no work for
 	// it. leaveClosed has handled the names that the catalog knew when the node started. This
 	// handles the remaining names.

@@ -253,7 +253,7 @@ func TestImportKeyspaceState(t *testing.T) {
 	})
 }
 
-// Commands beyond the default limit, and answers beyond a frame of the forward lane, pass a node
+// Large commands, and answers beyond a frame of the forward lane, pass a node
 // without a replica.
 func TestKeyspaceElsewhere(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
@@ -272,8 +272,6 @@ func TestKeyspaceElsewhere(t *testing.T) {
 			_, err = h.Group(id).Propose(t.Context(), large[:1700<<10])
 			check(t, err)
 			_, err = h.Group(id).Propose(t.Context(), large)
-			wantErr(t, err, &flotilla.Error{Code: flotilla.CodeTooLarge})
-			_, err = h.Group(1).Propose(t.Context(), large[:1700<<10])
 			wantErr(t, err, &flotilla.Error{Code: flotilla.CodeTooLarge})
 		}
 

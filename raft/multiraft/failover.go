@@ -66,14 +66,18 @@ func (r *request) survivesLeader() bool {
 }
 
 // handleRefusal goes on after an attempt that certainly had no effect. It reports whether r now
-// waits for a leader. If not, the caller ends r with the refusal.
+// waits for a leader. If not, r is still in the stage attempting.
 func (r *request) handleRefusal(refusal *wire.Error) (waits bool) {
 	if !passesWithElection(refusal.Code) || r.retries >= maxRetries || !r.survivesLeader() {
 		return false
 	}
 	r.setback = refusal
 	r.stage = awaitingLeader
-	return r.beginStage()
+	if !r.beginStage() {
+		r.stage = attempting
+		return false
+	}
+	return true
 }
 
 // passesWithElection reports whether a change of the leader can cause a refusal with this code.

@@ -316,6 +316,19 @@ func TestDeadlineDuringAnElectionTellsWhatIsKnown(t *testing.T) {
 	}
 }
 
+// The replica has never had a leader, so the proposal cannot wait for one, and follows the
+// refusals.
+func TestRequestThatCannotWaitStaysAnAttempt(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withTags(newCluster(t, 3, 1))
+		e := c.prepare(1).engine
+		r := &request{group: 1, g: e.lookup(1), op: opPropose, forwardTo: 2}
+		if req, ready := r.forwardRequest(nil); !ready || req.tag != (tag{}) || r.stage != attempting {
+			t.Errorf("ready is %v, with the tag %v, in stage %d", ready, req.tag, r.stage)
+		}
+	})
+}
+
 func TestCommandsThatWaitForAnElectionAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)

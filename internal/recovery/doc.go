@@ -40,6 +40,7 @@
 //	next.go         the checks and the next step, as a pure function
 //	orders.go       the orders, and the state that each is planned for
 //	restoreguard.go the same for an order that replaces a group by its backup
+//	freename.go     the same for a keyspace that only the backup has
 //	run.go          the calls between nodes, and the loop
 //	summary.go      the summary for the operator
 //	datagroup.go    the report on a data group, and its next step as a pure function

@@ -330,7 +330,7 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 		defer cancel()
 	}
 
-	firstNew := firstNewGroup(gs.At.View())
+	v := gs.At.View()
 	compared, err := gs.CompareBackup(ctx, remains)
 	if err != nil {
 		reply.BackupError = cmp.Or(err.Error(), "unknown error")
@@ -342,8 +342,11 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 		p.Backup = compared.Copies[p.Group]
 	}
 	reply.OnlyInBackup = compared.OnlyInBackup
+	firstNew := firstNewGroup(v)
 	for i := range reply.OnlyInBackup {
-		reply.OnlyInBackup[i].FirstNew = firstNew
+		g := &reply.OnlyInBackup[i]
+		g.FirstNew = firstNew
+		g.Pending = countPending(v, g.Keyspace, firstNew)
 	}
 }
 

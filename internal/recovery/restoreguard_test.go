@@ -5,18 +5,19 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 )
 
 // Groups with high ids of their callers' choice neither hide the deletion of a new keyspace, nor
 // pass for one.
 func TestOwnIDsDoNotMisleadTheGuardOfAFreeName(t *testing.T) {
 	v := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 500, Deleted: true}, {ID: 501}}}
-	first := firstNewGroup(v)
-	if hasDeletedFrom(v, first) {
+	planned := ops.LostState{Named: true, FirstNew: firstNewGroup(v)}
+	if mayHaveBeenDeleted(v, "prod", new(DeletedNames), planned) {
 		t.Error("the order is late although nothing has changed")
 	}
 	v.Groups = slices.Insert(v.Groups, 2, catalog.Group{ID: 2, Deleted: true})
-	if !hasDeletedFrom(v, first) {
+	if !mayHaveBeenDeleted(v, "prod", new(DeletedNames), planned) {
 		t.Error("the deletion of a new group went unnoticed")
 	}
 }

@@ -165,7 +165,10 @@ func (n *Node) followCatalog() {
 		deleted := now.Spent != was.Spent
 		for g := range now.ChangedSince(was) {
 			n.events.recordGroupChange(g, was, now)
-			deleted = deleted || g.Deleted
+			if g.Deleted {
+				deleted = true
+				n.deletedNames.Record(g.ID, was)
+			}
 		}
 		if deleted {
 			n.tenants.forgetDeleted(now)

@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/node/hooks"
+	"flotilla/internal/recovery"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/replica/repairapi"
 	"flotilla/internal/sys/fileutil"
@@ -89,6 +90,9 @@ type Node struct {
 	hung    hungReads
 	// slice reads a part of a machine's history. It is Machine.Slice, unless a test replaces it.
 	slice func(*mvcc.Machine, mvcc.SliceQuery) (mvcc.Slice, error)
+
+	// deletedNames lets a recovery's restore go on although other keyspaces are deleted meanwhile.
+	deletedNames recovery.DeletedNames
 
 	// These fields supply data for the status. Each is safe for concurrent use.
 

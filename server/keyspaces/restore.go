@@ -244,7 +244,13 @@ func (n *Node) succeedLost(
 	produce producer,
 ) (flotilla.Imported, error) {
 	old, exists := n.host.View().Keyspace(name)
-	lost, err := recovery.GuardRestore(ctx, n.host, old, planned)
+	var lost recovery.RestoreGuard
+	var err error
+	if exists {
+		lost, err = recovery.GuardRestore(ctx, n.host, old, planned)
+	} else {
+		lost, err = recovery.GuardFreeName(n.host, name, &n.deletedNames, planned)
+	}
 	if err != nil {
 		return flotilla.Imported{}, err
 	}

@@ -167,8 +167,9 @@ type GroupRecovery struct {
 	Backup BackupCopy `json:"backup,omitzero" record:",optional"`
 	// LastTerm is the term of the entry KeptUpTo. A node before version 0.6 leaves it zero.
 	LastTerm wire.Term `json:"-" record:",optional"`
-	// FirstNew is LostState.FirstNew. It is set only with Backup.Only.
+	// FirstNew and Pending are as in LostState. They are set only with Backup.Only.
 	FirstNew wire.GroupID `json:"-" record:",optional"`
+	Pending  uint32       `json:"-" record:",optional"`
 }
 
 // LostState is the state for which the restore of a group without a quorum was planned. The group
@@ -186,16 +187,18 @@ type LostState struct {
 	// 0 if no replica is left.
 	Group    wire.GroupID
 	LastTerm wire.Term
-	// FirstNew is, for a missing keyspace, an id above those of all keyspaces at the time of the
-	// plan. It tells a name that is still free from one that is free again.
+	// FirstNew and Pending tell a missing keyspace's name that is still free from one that is free
+	// again. At the time of the plan, FirstNew was the id for the next keyspace, and other restores
+	// were building Pending groups for the name.
 	FirstNew wire.GroupID `record:",optional"`
+	Pending  uint32       `record:",optional"`
 }
 
 // LostState returns the state for which g is planned. If only the backup has the keyspace
 // (Backup.Only), the cluster has no group to replace, so the state has neither a group nor a term.
 func (g *GroupRecovery) LostState() LostState {
 	if g.Backup.Only {
-		return LostState{Named: true, FirstNew: g.FirstNew}
+		return LostState{Named: true, FirstNew: g.FirstNew, Pending: g.Pending}
 	}
 	return LostState{Named: true, Group: g.Group, LastTerm: g.LastTerm}
 }

@@ -89,6 +89,11 @@ func TestALateRestoreRevivesNoDeletedKeyspace(t *testing.T) {
 			t.Errorf("the late order: %v", err)
 		}
 		c.expectKeyspaces("default", "shop")
+
+		// The deletion holds up no other keyspace of the same plan.
+		_, err = c.admin.RestoreKeyspace(ctx, "other", bytes.NewReader(saved), late)
+		testenv.Must(t, err)
+		c.expectKeyspaces("default", "other", "shop")
 	})
 }
 

@@ -53,9 +53,9 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets the order of a finished recovery bring back a keyspace that was deleted since",
 		Killer: "integration/crossings TestLateOrders/restore",
 		Edits: []Edit{{
-			"internal/recovery/restoreguard.go",
-			"hasDeletedFrom(v, planned.FirstNew) {",
-			"hasDeletedFrom(v, planned.FirstNew) && !FAULT {",
+			"internal/recovery/freename.go",
+			"mayHaveBeenDeleted(at.View(), name, deleted, planned) {",
+			"mayHaveBeenDeleted(at.View(), name, deleted, planned) && !FAULT {",
 		}},
 	},
 	{

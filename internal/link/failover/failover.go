@@ -29,6 +29,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
 )
 
 const (
@@ -106,6 +107,9 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 		}
 	}
 	if q.SourceLost {
+		for _, t := range ready {
+			t.unchecked = t.Err != nil
+		}
 		s.runPhase(ctx, phase{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
 		return nil
 	}
@@ -189,6 +193,12 @@ func (s *Site) runPhase(ctx context.Context, p phase, q ops.SwitchRequest, tenan
 		}
 		own := q
 		own.Keyspace, own.For = t.Name, t.checkedGroup
+		if t.unchecked {
+			own.For, err = s.groupForOrder(ctx, t)
+			if err != nil {
+				return err
+			}
+		}
 		t.Switchover, err = p.op.Call(ctx, s.cluster, own)
 		t.checkedGroup = cmp.Or(t.checkedGroup, t.Group)
 		return err
@@ -201,17 +211,22 @@ func (s *Site) runPhase(ctx context.Context, p phase, q ops.SwitchRequest, tenan
 func (s *Site) Finish(ctx context.Context, q ops.FinishRequest) {
 	switched := s.Filter(func(t *Tenant) bool { return t.Switched })
 	s.callEach(ctx, "finished", switched, maxFinishes, func(ctx context.Context, t *Tenant) error {
-		// The link's Group is 0 if the cluster might refuse an order that names a group.
-		l, err := ops.ShowLink.Call(ctx, s.cluster, ops.KeyspaceRequest{Keyspace: t.Name})
+		group, err := s.groupForOrder(ctx, t)
 		if err != nil {
 			return err
 		}
-		own := ops.FinishRequest{Keyspace: t.Name, Force: q.Force}
-		if l.Group != 0 {
-			own.For = cmp.Or(t.checkedGroup, t.foundGroup)
-		}
-		r, err := ops.Finish.Call(ctx, s.cluster, own)
+		r, err := ops.Finish.Call(ctx, s.cluster, ops.FinishRequest{Keyspace: t.Name, Force: q.Force, For: group})
 		t.Notes = r.Notes
 		return err
 	})
+}
+
+// groupForOrder returns the group that an order for t names: the one that was checked, or else the
+// one that Find saw. It returns 0 if the cluster might refuse an order that names a group.
+func (s *Site) groupForOrder(ctx context.Context, t *Tenant) (wire.GroupID, error) {
+	l, err := ops.ShowLink.Call(ctx, s.cluster, ops.KeyspaceRequest{Keyspace: t.Name})
+	if err != nil || l.Group == 0 {
+		return 0, err
+	}
+	return cmp.Or(t.checkedGroup, t.foundGroup), nil
 }

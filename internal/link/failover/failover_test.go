@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
 )
 
 const (
@@ -26,11 +27,15 @@ const (
 
 // fakeCluster answers by the name of a keyspace. One that begins with "served" has a source that
 // answers, "copying" has no data, "hung" gets no answer, "flaky" aborts its first switch, "etcd"
-// follows another source, and "twin" follows the keyspace a.
+// follows another source, and "twin" follows the keyspace a. The dry run of "unchecked" fails.
 type fakeCluster struct {
 	names []string
 	// plan, if set, answers for a cluster with a declaration.
 	plan func(ops.StandbyRequest) ops.StandbyPlan
+	// group is the group of every keyspace. link and linkErr are the answer to ShowLink.
+	group   wire.GroupID
+	link    ops.Link
+	linkErr error
 
 	mu               sync.Mutex
 	switched         map[string]time.Time
@@ -57,7 +62,7 @@ func (c *fakeCluster) Keyspaces(context.Context) (list []protocol.KeyspaceStatus
 		if _, done := c.switched[name]; done {
 			l.State = "switched"
 		}
-		list = append(list, protocol.KeyspaceStatus{Name: name, Measured: true, Link: l})
+		list = append(list, protocol.KeyspaceStatus{Name: name, Group: c.group, Measured: true, Link: l})
 	}
 	return append(list, protocol.KeyspaceStatus{Name: "own", Measured: true}), nil
 }
@@ -69,6 +74,11 @@ func (c *fakeCluster) Command(ctx context.Context, command string, request []byt
 			return nil, err
 		}
 		return ops.ShowStandby.EncodeReply(c.plan(q))
+	}
+
+	if command == ops.ShowLink.Name {
+		reply, err := ops.ShowLink.EncodeReply(c.link)
+		return reply, errors.Join(err, c.linkErr)
 	}
 
 	q, err := ops.Switch.DecodeRequest(request)
@@ -101,6 +111,8 @@ func (c *fakeCluster) Command(ctx context.Context, command string, request []byt
 		r.Checks = []ops.Check{{Name: "source", Verdict: "failed"}}
 	case is("copying"):
 		r.Checks = []ops.Check{{Name: "state", Verdict: "failed"}}
+	case is("unchecked") && strings.HasSuffix(command, "--dry-run"):
+		return nil, errors.New("no leader")
 	case strings.HasSuffix(command, "--dry-run"):
 	case is("flaky") && !c.aborted:
 		c.aborted = true
@@ -203,6 +215,33 @@ func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
 			t.Errorf("the last keyspace was promoted after %v", last)
 		}
 	})
+}
+
+func TestAPromotionWithoutADryRunNamesTheGroupThatWasFound(t *testing.T) {
+	for name, c := range map[string]struct {
+		link    ops.Link
+		linkErr error
+		want    []wire.GroupID
+	}{
+		"a newer copy has the name": {ops.Link{Group: 8}, nil, []wire.GroupID{7}},
+		"no order may name a group": {ops.Link{}, nil, []wire.GroupID{0}},
+		"the link cannot be read":   {ops.Link{}, errors.New("no leader"), nil},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			cluster := newFakeCluster("unchecked")
+			cluster.group, cluster.link, cluster.linkErr = 7, c.link, c.linkErr
+			site, err := cluster.failOver(t.Context(), Options{Request: lost})
+			testenv.Must(t, err)
+
+			var named []wire.GroupID
+			for _, promotion := range cluster.requests[1:] {
+				named = append(named, promotion.For)
+			}
+			if err := site.Tenants[0].Err; !slices.Equal(named, c.want) || !errors.Is(err, c.linkErr) {
+				t.Errorf("%s: the promotions name %v, want %v: %v", name, named, c.want, err)
+			}
+		})
+	}
 }
 
 func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {

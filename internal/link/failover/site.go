@@ -108,6 +108,8 @@ type Tenant struct {
 	checkedGroup wire.GroupID
 	// foundGroup is the group that had the name at the time of Find.
 	foundGroup wire.GroupID
+	// unchecked says that the keyspace is promoted although its dry run has given no result.
+	unchecked bool
 }
 
 // Pending reports whether a failover has yet to switch t.

@@ -103,7 +103,11 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		q.For = linkedGroup(ctx, c, q.Keyspace)
+		group, err := linkedGroup(ctx, c, q.Keyspace)
+		if err != nil {
+			return err
+		}
+		q.For = group
 		command := ops.Switch
 		if dryRun {
 			command = ops.PlanSwitch
@@ -123,10 +127,10 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // linkedGroup returns the group that an order about the link of a keyspace should name, so that the
 // order has no effect on a later copy. Call it before a question, which may stay open for days. It
-// returns 0 after an error, which the order itself then reports in its own words.
-func linkedGroup(ctx context.Context, c connect.Connection, name string) wire.GroupID {
-	l, _ := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
-	return l.Group
+// returns 0 without an error if the node's version or the upgrade level lets no order name a group.
+func linkedGroup(ctx context.Context, c ops.Sender, name string) (wire.GroupID, error) {
+	l, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
+	return l.Group, err
 }
 
 // confirmSwitch asks the user to confirm, and lists what the switch costs. For a promotion it first
@@ -211,7 +215,11 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		q := ops.FinishRequest{Keyspace: name, Force: force, For: linkedGroup(ctx, c, name)}
+		group, err := linkedGroup(ctx, c, name)
+		if err != nil {
+			return err
+		}
+		q := ops.FinishRequest{Keyspace: name, Force: force, For: group}
 		if !yes {
 			err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{
 				Question: "End the link of keyspace " + name + "?",

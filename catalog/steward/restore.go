@@ -351,10 +351,14 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 			}
 		})
 	}
-	if err != nil {
-		return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
+	if err == nil {
+		return nil
 	}
-	return nil
+	// whileCatalogInReach ends ctx with this code. err is then only that of the last attempt.
+	if cause := context.Cause(ctx); wire.CodeOf(cause) == wire.CodeNoLeader {
+		return &wire.Error{Code: wire.CodeNoLeader, Cause: cause, Detail: "nothing was replaced"}
+	}
+	return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
 }
 
 // lacksOnlyDownVoters reports whether the imported keyspace g has a majority of its voters, but not

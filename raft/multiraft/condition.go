@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"slices"
+	"time"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -79,9 +80,12 @@ func (g *group) condition() Condition {
 
 // localCondition is like condition, but ignores how far the machine has applied, and whether the
 // replica is out of service. It returns Stalled, Stuck, Slow or Fit.
-func (g *group) localCondition() Condition {
+func (g *group) localCondition() Condition { return g.conditionWithin(g.e.cfg.ElectionTimeout) }
+
+// conditionWithin is localCondition for a caller who allows a write to the log the given time.
+func (g *group) conditionWithin(writeLimit time.Duration) Condition {
 	switch {
-	case g.e.halted.Load() || g.diskErr() != nil:
+	case g.e.halted.Load() || g.diskErrWithin(writeLimit) != nil:
 		return Stalled
 	case blocksApplier(g.e.calls.stuckNow()[g.id].Method):
 		// A call of this group's machine hangs, and keeps commands from being applied. If no call

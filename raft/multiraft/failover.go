@@ -152,7 +152,7 @@ func (g *group) expectsProgress() bool {
 	e := g.e
 	v := g.view.Load()
 	everLed := v.tenure != nil
-	canApply := !e.closing.Load() && g.fault.Load() == nil && g.localCondition().Serves()
+	canApply := !e.closing.Load() && g.fault.Load() == nil && g.servesSoon()
 	if !everLed || !canApply || !e.beacons.mayReachMajority(v.members.Voters) {
 		return false
 	}
@@ -166,6 +166,13 @@ func (g *group) expectsProgress() bool {
 		patience = runningElections
 	}
 	return e.ticks.Load()-g.leaderSince.Load() <= int64(patience*e.cfg.electionTicks())
+}
+
+// servesSoon reports whether the replica applies what its group commits, or only waits for one slow
+// write to the log. Such writes are common on a busy machine, and most of all during many
+// elections.
+func (g *group) servesSoon() bool {
+	return g.conditionWithin(slowWriteElections * g.e.cfg.ElectionTimeout).Serves()
 }
 
 // lastLedTerm returns the last term in which g had a known leader, or 0.

@@ -298,6 +298,45 @@ func TestProposalDoesNotWaitForAnElectionThatCannotSucceed(t *testing.T) {
 	}
 }
 
+// A busy machine may take more than an election timeout for one write to its log.
+func TestProposalOutlastsASlowWriteAtItsOriginButNoHungDisk(t *testing.T) {
+	for name, c := range map[string]struct {
+		stall time.Duration
+		want  wire.Code
+	}{
+		"slow": {stall: 3 * time.Second},
+		"hung": {stall: 20 * time.Second, want: wire.CodeUnknownOutcome},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				cluster, leader, origin := startTagCluster(t, 3)
+				began := time.Now()
+				recovery := began.Add(c.stall)
+				origin.log.onCommit(func([]wire.LogUpdate) error {
+					time.Sleep(time.Until(recovery))
+					return nil
+				})
+				cluster.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
+					_, _ = pass()
+					time.Sleep(1500 * time.Millisecond)
+					cluster.kill(leader.id)
+					return nil, errConnectionEnded
+				})
+
+				_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("once"))
+				switch took := time.Since(began); {
+				case c.want == 0:
+					must(t, err)
+				case wire.CodeOf(err) != c.want || took > (slowWriteElections+1)*time.Second:
+					t.Errorf("got %v after %v", err, took)
+				}
+				time.Sleep(time.Until(recovery))
+				cluster.wantApplied(origin, "once")
+			})
+		})
+	}
+}
+
 func TestDeadlineDuringAnElectionTellsWhatIsKnown(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeUnknownOutcome, wire.CodeUnreachable} {
 		inBubble(t, func(t *testing.T) {

@@ -65,14 +65,17 @@ func (e *Engine) DiskErr() error {
 }
 
 // diskErr is DiskErr for one replica.
-func (g *group) diskErr() error {
+func (g *group) diskErr() error { return g.diskErrWithin(g.e.cfg.ElectionTimeout) }
+
+// diskErrWithin is diskErr for a caller who allows a write to the log the given time.
+func (g *group) diskErrWithin(writeLimit time.Duration) error {
 	if g.logFull() {
 		return errLogFull
 	}
 	if g.noSpace.Load() && g.fault.Load() == nil {
 		return fmt.Errorf("the disk has no space for the state machine of group %d", g.id)
 	}
-	return g.e.log.overdueError(g.e.cfg.ElectionTimeout)
+	return g.e.log.overdueError(writeLimit)
 }
 
 // logErr is DiskErr for the log alone.

@@ -192,6 +192,9 @@ const (
 	// the limit is runningElections, which allows for two split votes.
 	lostLeaderElections = 2
 	runningElections    = 6
+	// slowWriteElections is how long one write to the log may take, before the proposals that have
+	// lost their leader give up on the local replica.
+	slowWriteElections = 4
 	// maxWithdrawals bounds the processes whose withdrawn commands the leader of a group remembers
 	// in one term. A process withdraws commands only after it has lost a connection.
 	maxWithdrawals = 1024

@@ -112,7 +112,7 @@ type Config struct {
 	//   - The log files, which all groups share, are four times its size, but between 16 and 256
 	//     MiB. Several exist at any time.
 	//   - If a keyspace is larger than a quarter of it, the keyspace's snapshots refer to its file
-	//     instead of copying the file.
+	//     instead of copying the file. So do those of a Durable machine with StateSize.
 	//
 	// SnapshotChunk is the size in bytes of the pieces in which snapshots are written and sent. It
 	// is 256 KiB by default, and is reduced so that a chunk takes at most a quarter of a second at

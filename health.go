@@ -38,7 +38,7 @@ type Health struct {
 	// is listed if it has lagged since the node's start, or for ten election timeouts. Do not stop
 	// another node while there are any.
 	Behind []GroupID
-	// Borrowing lists the keyspaces whose replica on this node has lost its state and is fetching a
+	// Borrowing lists the groups whose replica on this node has lost its state and is fetching a
 	// copy from a peer. A keyspace is also listed while the peer prepares the copy, while the
 	// replica is rebuilt from it, and during the backoff after a transfer that broke halfway.
 	Borrowing []GroupID

@@ -127,6 +127,8 @@ type Host struct {
 	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
 	machineUsers machineUsers
+	// sizedGroups has, as its keys, the groups whose machine here is a sizedDurable.
+	sizedGroups sync.Map
 	// initialStates has, by group, a copy of what the state machine held before its first command.
 	// An entry stays until it has been compared with those of the peers.
 	initialStates sync.Map

@@ -26,6 +26,13 @@ func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) 
 	if err != nil {
 		return 0, nil, err
 	}
+	// A machine with StateSize may have no snapshot file, but only a reference.
+	for key := range h.sizedGroups.Range {
+		id := key.(GroupID)
+		if _, source := h.snapshotStore.Referred(id); source != nil {
+			sizes[id] = source.Size()
+		}
+	}
 	for _, id := range h.snapshotFiles.Groups() {
 		if _, known := sizes[id]; !known && id != 0 {
 			_, sizes[id], _ = h.snapshotStore.Newest(id)

@@ -93,12 +93,33 @@ type Snapshotter interface {
 //   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be
 //     corrupt, see ErrReopen, ErrDamaged and Host.ReportDamage.
 //
+// Each snapshot copies the whole state, and two copies are kept. To avoid that, add the method
+//
+//	StateSize() int64
+//
+// It returns roughly how many bytes the state has, and must be quick. A snapshot of a state above a
+// quarter of Config.SnapshotThreshold then only calls Freeze, and closes the result unwritten. A
+// copy is written when a peer, an export or a backup needs one, and is removed 30 election timeouts
+// after its last use. A group with one voter is still copied, as is every group until the upgrade
+// to 0.6 is finalized. With StateSize, the machine's files are the only state that the node has:
+//
+//   - Frozen.Close releases the view, and must leave the state alone. The machine's own Close must
+//     erase the state, and so is not the place to close files at a shutdown.
+//   - A lost state is fetched from a peer. If all replicas lose it, only a backup helps.
+//   - Package salvage needs its Config.Kept to read the state.
+//
 // Packages examples/boltcounter and kv/ledger are examples.
 type Durable interface {
 	Snapshotter
 	// Applied returns the last index that the state on disk includes, 0 for none. It is called
 	// once, before any other method.
 	Applied() Index
+}
+
+// sizedDurable is a Durable machine with the optional method StateSize.
+type sizedDurable interface {
+	Durable
+	StateSize() int64
 }
 
 // kind returns the kind of machine with that name. The empty name stands for the default kind,
@@ -147,6 +168,11 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 			h.alertLog.Error("a state machine is refused", "group", c.ID, "error", err)
 		}
 		return err
+	}
+
+	if _, sized := m.(sizedDurable); sized {
+		c.Referable = true
+		h.sizedGroups.Store(c.ID, nil)
 	}
 
 	c.Vet = k.Vet
@@ -235,6 +261,8 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	_, freezes := t.MethodByName("Freeze")
 	_, restores := t.MethodByName("Restore")
 	_, applied := t.MethodByName("Applied")
+	_, hasSize := t.MethodByName("StateSize")
+	_, sized := m.(sizedDurable)
 	_, snapshotter := m.(Snapshotter)
 	_, durable := m.(Durable)
 	switch {
@@ -246,6 +274,9 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 		h.log.Warn("a state machine has Freeze or Restore but does not implement flotilla.Snapshotter: "+
 			"its log is never truncated", "group", id, "type", fmt.Sprintf("%T", m),
 			"next", "check the signatures and receivers of both methods")
+	case durable && hasSize && !sized:
+		h.log.Warn("a state machine's StateSize is not used: each snapshot copies its state",
+			"group", id, "type", fmt.Sprintf("%T", m), "next", "declare it as StateSize() int64")
 	}
 }
 

@@ -178,7 +178,7 @@ func (c *missingVoteTracker) update(
 	c.view, c.recheck = view, nil
 	for g := range view.Only(slices.Compact(ids)).Live() {
 		replica, _ := local(g.ID)
-		lacks := lacksVote(view, g, &replica) && !c.isStoppedKeyspace(g, &replica)
+		lacks := lacksVote(view, g, &replica) && !c.isStoppedEverywhere(g, &replica)
 		// A replica that is out of service may later turn out to be damaged, and then lacks
 		// its vote.
 		if lacks || replica.Err != nil {
@@ -197,19 +197,22 @@ func (c *missingVoteTracker) update(
 	return missing
 }
 
-// isStoppedKeyspace reports whether g is a keyspace that has stopped on all its nodes. That is
+// isStoppedEverywhere reports whether g has stopped on all its nodes, and is a keyspace or another
+// group that has no copy of its state (see Durable). That is
 // assumed if its replica here is out of service, it makes no progress elsewhere either, and no peer
-// can supply its state. Such a keyspace does not keep the node from being ready. Its other nodes
-// are probably in the same condition. If they all turned unready, one broken keyspace would make
+// can supply its state. Such a group does not keep the node from being ready. Its other nodes
+// are probably in the same condition. If they all turned unready, one broken group would make
 // the cluster unavailable to all others.
-func (c *missingVoteTracker) isStoppedKeyspace(g *catalog.Group, replica *GroupStatus) bool {
+func (c *missingVoteTracker) isStoppedEverywhere(g *catalog.Group, replica *GroupStatus) bool {
 	// ErrNoState says that the replica waits for the state of a peer.
-	mayFetchState := errors.Is(replica.Err, multiraft.ErrNoState) && !c.noStateSource(g.ID)
-	votesInKeyspace := g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID)
+	lostState := errors.Is(replica.Err, multiraft.ErrNoState)
+	mayFetchState := lostState && !c.noStateSource(g.ID)
+	referable := g.Kind == catalog.KeyspaceKind || lostState
+	votes := g.Members.IsVoter(c.view.Identity.NodeID)
 	// LeftBehind is set if the group goes on under a leader elsewhere. SteadyTicks is for how long
 	// the replica has seen no change of leader.
 	stoppedEverywhere := replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks
-	return votesInKeyspace && stoppedEverywhere && !mayFetchState
+	return referable && votes && stoppedEverywhere && !mayFetchState
 }
 
 // lacksVote reports whether g has a voter too few, and will have until this node's replica has been

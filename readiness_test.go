@@ -37,6 +37,7 @@ func TestMissingVotes(t *testing.T) {
 		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}},
 		"keyspace reopens":     {group: keyspace, replica: GroupStatus{Err: ErrReopen, SteadyTicks: 50}, missing: true},
 		"it reopens for long":  {group: keyspace, replica: GroupStatus{Err: ErrReopen, SteadyTicks: 51}},
+		"group is lost":        {group: catalog.Group{Members: all}, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51}},
 		"group is damaged":     {group: catalog.Group{Members: all}, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}, missing: true},
 	} {
 		c.group.Voters = all.Voters

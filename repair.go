@@ -23,7 +23,8 @@ import (
 // aside, and report an applied index of 0.
 //
 // Only if the snapshot and log do not suffice is the replica rebuilt from its peers. A keyspace's
-// replica repairs its file with their help, or fetches a snapshot from one of them.
+// replica repairs its file with their help, or fetches a snapshot from one of them. A machine with
+// StateSize gets such a snapshot too.
 //
 // The node also tries again automatically if a replica cannot start for lack of disk space, file
 // descriptors or memory, or because of an I/O error. If a read of the log fails later, a machine
@@ -96,6 +97,12 @@ func (h repairHost) Entry(id GroupID) *catalog.Group { return h.catalogGroup(id)
 func (h repairHost) IsKeyspace(id GroupID) bool {
 	return h.cfg.isKeyspace(h.catalogGroup(id).Kind)
 }
+
+func (h repairHost) IsReferable(id GroupID) bool {
+	_, sized := h.sizedGroups.Load(id)
+	return sized || h.IsKeyspace(id)
+}
+
 func (h repairHost) Connected(peer NodeID) bool { return h.isConnected(peer) }
 func (h repairHost) WakeSteward()               { h.steward.Wake() }
 

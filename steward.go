@@ -225,6 +225,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	}
 	// machineUsers detects groups that share one machine, and g no longer uses any.
 	h.machineUsers.remove(g)
+	h.sizedGroups.Delete(g)
 	// The limit that Group.LimitLeaders has set is kept for as long as the group exists.
 	if h.catalogGroup(g).Deleted {
 		h.allowedLeaders.Delete(g)
@@ -241,7 +242,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 
 // Change proposes a change of g's members.
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
-	// If the change leaves a keyspace with a single voter, first verify that voter's state, while
+	// If the change leaves a referable group with one voter, first verify that voter's state, while
 	// peers can still repair it. guard.Do turns a panic in the keyspace into an error.
 	err := h.guard.Do(g, "a change of its members", func() error {
 		return h.repairer.PrepareLastVoter(ctx, g, set)

@@ -47,8 +47,8 @@ type Config struct {
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
 	// Kept, if set, lists the states that Durable machines have left in the data directory dir.
 	// Save uses such a state if it is ahead of what the snapshots and logs give, as when those are
-	// damaged. Large keyspaces need Kept, because they have no snapshot files. It must not write
-	// to dir.
+	// damaged. Large keyspaces and large machines with StateSize need Kept, because they have no
+	// snapshot files. It must not write to dir.
 	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
 	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then checks that
 	// the archive fits before it begins to write. It assumes that the temporary files of keyspaces

@@ -33,6 +33,14 @@ type Source interface {
 	AppendPiece(dst, from []byte) (segment, next []byte, err error)
 }
 
+// fileReplacer is a Source that has lapsed from the start, because its machine has the state but
+// offers no way to read it. ReplacesFiles reports whether the files that are no newer than the
+// reference are to be removed. That is done once, when the reference is made: later, the machine
+// may have lost its state and need such a file.
+type fileReplacer interface {
+	ReplacesFiles() bool
+}
+
 // reference is a snapshot without a file: its body is read from a Source. That saves copying a
 // large state which the machine has on disk anyway. A reference lives in memory, and so ends with
 // the process.
@@ -79,6 +87,9 @@ func (s *Store) addReference(state State, source Source) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	s.prune(g, Kept)
+	if r, ok := source.(fileReplacer); ok && r.ReplacesFiles() {
+		s.removeFiles(g, Kept, state.Index+1)
+	}
 }
 
 // newestReference returns the newest snapshot of a group if that is a reference, and otherwise nil.

@@ -93,7 +93,8 @@ func (s *Shelf) stateOf(g wire.GroupID, at wire.Snapshot) State {
 }
 
 // Refer makes a snapshot that refers to the state in source, and writes nothing. The files of older
-// snapshots are removed.
+// snapshots are removed, unless source has lapsed. If source has the method ReplacesFiles() bool
+// and that returns true, the files up to the same index are removed in any case.
 func (s *Shelf) Refer(g wire.GroupID, at wire.Snapshot, source Source) {
 	s.store.addReference(s.stateOf(g, at), source)
 }

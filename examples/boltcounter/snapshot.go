@@ -18,6 +18,20 @@ type pair struct {
 	End        bool `json:",omitempty"`
 }
 
+// StateSize spares the node a copy of the counters at each snapshot. An estimate is enough, so it
+// returns the size of the file, in which only one group has data. Counting the bucket's pages would
+// take too long.
+func (m *Machine) StateSize() (size int64) {
+	// View fails only if the file is closed, and then Freeze fails too.
+	_ = m.db.View(func(tx *bbolt.Tx) error {
+		if tx.Bucket(m.bucket) != nil {
+			size = tx.Size()
+		}
+		return nil
+	})
+	return size
+}
+
 // Freeze returns the current state for a snapshot. It begins a read transaction, whose view later
 // commands do not change. The state must be durable when Freeze returns, and it is, because all
 // earlier transactions are on disk already.

@@ -74,6 +74,7 @@
 //	snapshot.go         when a snapshot is due; MakeSnapshot
 //	snapshotsave.go     freezing a state and writing it in the background
 //	snapshotrefer.go    snapshots that refer to a machine's file instead of copying it
+//	snapshotcopy.go     copies that are made only when somebody wants to read the state
 //	snapshotsend.go     sending a snapshot to a follower
 //	sendslots.go        the limit on such transfers, and the queue for it
 //	snapshotinstall.go  installing a snapshot that was received

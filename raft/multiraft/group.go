@@ -353,8 +353,8 @@ func (g *group) prepareToServe(applied wire.Index, state *wire.GroupState) {
 	g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 
 	// Ask for a snapshot if the replica needs a snapshot file from which to rebuild its machine,
-	// and has none.
-	g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
+	// and has none, or if it needs a reference to know the size of its state.
+	g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members) || g.hasForgottenSize()
 }
 
 // attachMachine calls Attach if the machine is a FileMachine. It returns a panic as an error.

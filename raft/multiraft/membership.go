@@ -37,6 +37,8 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 		// With the new members, for example as the only voter, the replica may need a snapshot file
 		// of its own to rebuild its machine from. Ask for one if it has none.
 		g.snaps.wanted = g.snaps.wanted || g.lacksOwnCopy(&members)
+		// Or it may no longer need the copy that it has kept as the only voter.
+		g.keepCopy()
 	}
 }
 

@@ -182,6 +182,9 @@ type GroupConfig struct {
 	// Referable says that snapshots may refer to the machine's file instead of copying it, as those
 	// of keyspaces do. Such a replica can fail with ErrNoState, which means that no local state is
 	// left to apply its log to. The program must then fetch a snapshot from a peer.
+	//
+	// A machine on disk that has the method StateSize() int64 needs nothing else for that. It is
+	// copied when a snapshot is to be read.
 	Referable bool
 	// MaxCommand is the size limit of one command, in bytes. It defaults to MaxCommandBytes, and
 	// may be at most LargestCommand.

@@ -49,15 +49,16 @@ type snapshots struct {
 	requests []snapshotRequest // waiting callers of MakeSnapshot
 	// if not 0, wanted stays set until a snapshot is beyond this index
 	wantedAfter wire.Index
-	quietTicks  int32 // ticks since the machine was last given an entry
+	// missedFor is not 0 if a snapshot came due while canStart was false. It then counts, from 1,
+	// the ticks since the machine was last given an entry. After an election timeout, tick clears
+	// it and sets wanted.
+	missedFor   int32
 	backoff     int32 // ticks until the next try after a failure
 	saving      bool  // a state is being frozen or written
 	wanted      bool  // a snapshot is to be made as soon as canStart allows
-	// missed says that a snapshot came due while canStart was false. Once the machine has been
-	// given no entry for an election timeout, tick clears missed and sets wanted.
-	missed      bool
-	referable   bool // the group allows references (GroupConfig.Referable)
-	isReference bool // the newest snapshot is a reference
+	referable   bool  // the group allows references (GroupConfig.Referable)
+	isReference bool  // the newest snapshot is a reference
+	copyKeptFor uint8 // election timeouts until a spare copy is removed (snapshotcopy.go)
 
 	// Compacting the log (compaction.go).
 	compact            bool  // try to compact in the next turn
@@ -112,7 +113,7 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	}
 
 	s.bytesSinceLast += size
-	s.quietTicks = 0
+	s.missedFor = min(s.missedFor, 1)
 	if s.bytesSinceLast < w.snapshotThreshold(s) {
 		return w.dueByAge(s, e.Index)
 	}
@@ -122,8 +123,12 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	// If no snapshot can start now, skip this one, because a delayed snapshot would be at another
 	// index than those of the other replicas. tick makes up for it once the machine gets no more
 	// entries.
-	s.missed = !s.canStart()
-	return !s.missed
+	if !s.canStart() {
+		s.missedFor = 1
+		return false
+	}
+	s.missedFor = 0
+	return true
 }
 
 // snapshotThreshold returns by how many bytes the log must grow before the next snapshot is due.
@@ -192,8 +197,10 @@ func (w *worker) takeSnapshot(g *group) {
 	}
 
 	// The snapshot must be a file if the group may not use references, or if a waiting caller needs
-	// a file.
+	// a file. So it must if it is to replace a file that could not be sent (wantedAfter), and a
+	// reference could not be sent either.
 	needsFile := !g.mayRefer(&g.view.Load().members) ||
+		(s.wantedAfter != 0 && s.copiesOnDemand()) ||
 		slices.ContainsFunc(s.requests, func(req snapshotRequest) bool { return req.file })
 	s.refresh(w.e, g)
 	// The store may already have a snapshot with all applied entries, made here or sent by a peer.
@@ -203,7 +210,12 @@ func (w *worker) takeSnapshot(g *group) {
 		s.completeRequests(have, needsFile)
 		return
 	}
+	w.beginSave(g, !needsFile)
+}
 
+// beginSave begins a snapshot of all that the machine has been given. canStart must be true.
+func (w *worker) beginSave(g *group, mayRefer bool) {
+	s := &g.snaps
 	state, err := g.core.SnapshotAt(g.handedOut)
 	if err != nil {
 		w.snapshotFailed(g, err)
@@ -211,7 +223,7 @@ func (w *worker) takeSnapshot(g *group) {
 	}
 	s.saving = true
 	s.wanted, s.wantedAfter = false, 0
-	w.e.appliers.submit(applyJob{g: g, freeze: &freezeRequest{state: state, mayRefer: !needsFile}})
+	w.e.appliers.submit(applyJob{g: g, freeze: s.newFreezeRequest(state, mayRefer)})
 }
 
 // canStart reports whether a snapshot could be made now.
@@ -238,6 +250,11 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
 	s.compact = true
 	s.completeRequests(state, !s.isReference)
+	// A new copy is about to be read. A reference gives an older copy no more time, unless it has
+	// failed to remove that copy because of a reader.
+	if !s.isReference || s.copyKeptFor == 0 {
+		g.keepCopy()
+	}
 	w.activate(g)
 	if s.wanted || len(s.requests) > 0 {
 		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
@@ -306,13 +323,15 @@ func (s *snapshots) tick(w *worker, g *group) {
 	if s.backoff > 0 {
 		s.backoff--
 	}
-	s.quietTicks++
-	if s.missed && int(s.quietTicks) > w.e.cfg.electionTicks() {
-		s.missed, s.wanted = false, true
+	if int(s.missedFor) > w.e.cfg.electionTicks() {
+		s.missedFor, s.wanted = 0, true
+	} else if s.missedFor > 0 {
+		s.missedFor++
 	}
 	if s.wanted {
 		w.takeSnapshot(g)
 	}
+	w.tickCopy(g)
 	if s.compactIn > 0 {
 		s.compactIn--
 		// The countdown has ended: try the compaction again.
@@ -327,8 +346,8 @@ func (s *snapshots) tick(w *worker, g *group) {
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	hasWork := s.saving || s.wanted || s.missed || s.compact
-	waits := s.backoff != 0 || s.compactIn != 0 || len(s.sends) != 0
+	hasWork := s.saving || s.wanted || s.missedFor != 0 || s.compact
+	waits := s.backoff != 0 || s.compactIn != 0 || s.copyKeptFor != 0 || len(s.sends) != 0
 	return !hasWork && !waits
 }
 
@@ -352,7 +371,7 @@ func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapsh
 }
 
 // MakeAnySnapshot is MakeSnapshot for a caller that needs no file: the snapshot may be a reference
-// (Config.MayRefer).
+// (Config.MayRefer), provided that it can be read.
 func (e *Engine) MakeAnySnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
 	return e.awaitSnapshot(ctx, id, false)
 }
@@ -409,7 +428,9 @@ func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot,
 			Cause: fmt.Errorf("nothing is applied yet"),
 		})
 	default:
+		file = file || s.copiesOnDemand()
 		if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
+			g.keepCopy()
 			onDone(have, nil)
 			return
 		}

@@ -294,6 +294,7 @@ func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 // replica starts, and after an install.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.refresh(e, g)
+	g.keepCopy()
 	s.applied = applied
 	// A machine that keeps its state on disk may start with entries applied beyond its last
 	// snapshot. Their size is unknown, so estimate it from their number. base is the index of that

@@ -20,7 +20,8 @@ import (
 //
 // A reference lapses, which means that it cannot be read any more, when the machine replaces its
 // file. The log may still be compacted up to a lapsed reference, because the new file has that
-// state too. A transfer or an export then asks for a new reference, which is cheap.
+// state too. A transfer or an export then asks for a new reference, which is cheap. snapshotcopy.go
+// deals with machines whose references can never be read.
 
 // referable is a Frozen (the result of a machine's Freeze) to which a reference can be made. Its
 // Source stays readable after the Frozen is closed, until the machine replaces its file.
@@ -77,35 +78,40 @@ func (e *Engine) isSmallState(size int64) bool { return size <= e.cfg.SnapshotBy
 // no disk space, if its state has size bytes.
 func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 	g := e.lookup(id)
-	return g != nil && !e.isSmallState(size) && g.mayRefer(&g.view.Load().members)
+	return g != nil && !g.snaps.copiesOnDemand() && !e.isSmallState(size) && g.mayRefer(&g.view.Load().members)
 }
 
-// saveReference queues a job that stores a reference to frozen, if the state is large. snapshot
-// describes the new snapshot, such as its index. saveReference reports whether it has queued
-// the job.
-//
-// The job's only work on the disk is to remove older snapshot files. So the job goes to e.remover,
-// the queue for removing snapshots. In the queue for saving them it could wait behind the copy of
-// another group's state.
-func (e *Engine) saveReference(g *group, snapshot wire.Snapshot, frozen Frozen) bool {
+// sourceOf returns the Source for a reference to frozen, and its size. The Source is nil if the
+// machine allows no reference. An error is the machine's panic.
+func sourceOf(req *freezeRequest, frozen Frozen) (source snapshotstream.Source, size int64, _ error) {
+	if req.unreadable != nil {
+		return req.unreadable, req.unreadable.size, nil
+	}
 	r, ok := frozen.(referable)
 	if !ok {
-		return false
+		return nil, 0, nil
 	}
-
-	var source snapshotstream.Source
-	var size int64
-	// These calls run the machine's code, which may panic. guard.Catch turns a panic into an error.
 	err := guard.Catch(func() error {
 		source = r.Source()
 		size = source.Size()
 		return nil
 	})
+	return source, size, errors.Unwrap(err)
+}
+
+// saveReference queues a job that stores a reference to frozen, if the state is large. It reports
+// whether it has queued the job.
+//
+// The job's only work on the disk is to remove older snapshot files. So the job goes to e.remover,
+// the queue for removing snapshots. In the queue for saving them it could wait behind the copy of
+// another group's state.
+func (e *Engine) saveReference(g *group, req *freezeRequest, frozen Frozen) bool {
+	source, size, err := sourceOf(req, frozen)
 	if err != nil {
-		g.quarantine(errors.Unwrap(err))
+		g.quarantine(err)
 		return false
 	}
-	if e.isSmallState(size) {
+	if source == nil || e.isSmallState(size) {
 		return false
 	}
 
@@ -115,9 +121,9 @@ func (e *Engine) saveReference(g *group, snapshot wire.Snapshot, frozen Frozen) 
 			// been dropped, and this one would be left behind.
 			err := e.stopReason(g)
 			if err == nil {
-				e.cfg.Snapshots.(referenceStore).Refer(g.id, snapshot, source)
+				e.cfg.Snapshots.(referenceStore).Refer(g.id, req.state, source)
 			}
-			e.endSave(g, snapshot, frozen, err)
+			e.endSave(g, req.state, frozen, err)
 		},
 		refuse: func() { e.discard(g, frozen) },
 	})

@@ -106,6 +106,8 @@ type freezeRequest struct {
 	// that the snapshot may be a reference to the machine's own file, instead of a copy.
 	state    wire.Snapshot
 	mayRefer bool
+	// unreadable is the Source for that reference if the machine is a sizedMachine, or else nil.
+	unreadable *unreadableState
 
 	// lastCommand is the index of the machine's last command when it was frozen. Once the frozen
 	// state is durable, a machine on disk restarts at that index or later.
@@ -129,6 +131,12 @@ type concurrentFreezer interface {
 func (a *applier) freeze(g *group, req *freezeRequest) error {
 	e := a.e
 	req.lastCommand = g.apply.lastCommand.Load()
+	if req.unreadable != nil {
+		if err := e.measure(g, req.unreadable); err != nil {
+			return err
+		}
+	}
+
 	m, ok := g.snaps.machine.(concurrentFreezer)
 	if !ok || !e.started.Load() {
 		return e.freezeAndSave(g, req, func(*machineCall) (Frozen, error) {
@@ -195,7 +203,7 @@ func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machin
 // queueSave has a saver make a snapshot of frozen. For a large state on disk, a reference to the
 // machine's file may take the place of a copy.
 func (e *Engine) queueSave(g *group, req *freezeRequest, frozen Frozen) {
-	if req.mayRefer && e.saveReference(g, req.state, frozen) {
+	if req.mayRefer && e.saveReference(g, req, frozen) {
 		return
 	}
 	e.saverOf(g).put(saverJob{

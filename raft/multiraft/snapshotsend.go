@@ -84,12 +84,15 @@ func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
 	// If no readable snapshot is recent enough, make one. This happens if the newest snapshot was
 	// damaged, or is a reference to a file that the machine has replaced since.
 	if !satisfies(snapshot, need) {
+		g.snaps.demandCopy(need)
 		if !g.snaps.saving {
 			w.takeSnapshot(g)
 		}
 		g.snaps.postpone(need)
 		return
 	}
+
+	g.keepCopy() // the follower may have to wait for a slot
 
 	// The core asks again, so an earlier transfer to this follower has failed or makes no progress.
 	g.snaps.cancelStalled(need.Node)

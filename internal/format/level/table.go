@@ -146,7 +146,8 @@ var table = [Top + 1]additions{
 	},
 	Version06: {
 		release: "0.6",
-		summary: "writes that survive their leader, asynchronous commands that keep their order",
+		summary: "writes that survive their leader, asynchronous commands that keep their order, " +
+			"machines on disk without copies",
 		formats: map[string]uint64{"catalog": 8, "packed commands": 2},
 	},
 }

@@ -8,23 +8,29 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
-// MayRefer reports whether a snapshot may be a reference to the keyspace's file instead of a full
+// MayRefer reports whether a snapshot may be a reference to the machine's file instead of a full
 // copy. It implements multiraft.Config.MayRefer.
 //
 // If the file is damaged, a replica with only a reference has lost its state, although it still has
 // its log. It must then fetch the state from a peer (see fetchState). So snapshots are full copies
-// where no peer could help: if the catalog wants only one voter for the keyspace, and while any
-// node may run version 0.2, which cannot serve its state.
+// where no peer could help: if the catalog wants only one voter for the group, and while any node
+// may run version 0.2, which cannot serve its state. An embedder's machine is also copied while a
+// node may run 0.5, or go back to it: that version neither fetches such a state nor prepares a last
+// voter.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
 	view := r.cfg.Catalog.View()
 	entry := r.cfg.Catalog.Entry(id)
-	if !r.cfg.Catalog.IsKeyspace(id) || len(entry.Voters) <= 1 {
+	if !r.cfg.Catalog.IsReferable(id) || len(entry.Voters) <= 1 {
 		return false
+	}
+	if !r.cfg.Catalog.IsKeyspace(id) {
+		return view.Level() >= level.Version06
 	}
 	if view.Upgraded { // the cluster admits no node of version 0.2
 		return true
@@ -133,15 +139,19 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 
 // adviceAfterFailedFetch returns the text that tells the operator what to do next. disk is the
 // error of this node's disk, or nil.
-func adviceAfterFailedFetch(disk error, peerHasState bool) string {
+func adviceAfterFailedFetch(disk error, peerHasState, isKeyspace bool) string {
+	noun, restore := "group", "restore a backup"
+	if isKeyspace {
+		noun, restore = "keyspace", "use `flotilla keyspace restore`"
+	}
 	switch {
 	case disk != nil:
-		return fmt.Sprintf("fix this node's disk (%v), and keep the keyspace's other nodes running", disk)
+		return fmt.Sprintf("fix this node's disk (%v), and keep the %s's other nodes running", disk, noun)
 	case peerHasState:
-		return "a peer has the state, so keep the keyspace's other nodes running, and fix the cause of the error; " +
+		return "a peer has the state, so keep the " + noun + "'s other nodes running, and fix the cause of the error; " +
 			"the transfer is retried within five minutes"
 	}
-	return "start the keyspace's other nodes; if all run and none has an intact state, use `flotilla keyspace restore`"
+	return "start the " + noun + "'s other nodes; if all run and none has an intact state, " + restore
 }
 
 // fetchStateFrom asks one peer for its state, and waits until the snapshot has arrived.

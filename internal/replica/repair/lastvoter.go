@@ -17,8 +17,8 @@ import (
 
 // copyService asks a replica to make sure that it has a "copy": a snapshot with the whole state.
 //
-// A snapshot of a large keyspace is normally only a reference to the keyspace's file. If that file
-// is damaged, the replica fetches the state from a peer. A keyspace's only voter cannot count on a
+// A snapshot of a large state on disk may be only a reference to the machine's file. If that file
+// is damaged, the replica fetches the state from a peer. A group's only voter cannot count on a
 // peer, so it needs a copy from which to rebuild the file. It must have that copy before the other
 // voters leave:
 //  1. The steward at the leader, which changes the group's members, is about to propose a change
@@ -42,9 +42,9 @@ const (
 )
 
 // PrepareLastVoter is called before the membership change in set is proposed for group id. If the
-// change leaves a keyspace with one voter, PrepareLastVoter first has that voter write a copy of
-// its state, or verify the copy that it has. The voter's file or copy may have damage that no read
-// has met yet, and the damage must be found while peers can still repair it.
+// change leaves a referable group with one voter, PrepareLastVoter first has that voter write a
+// copy of its state, or verify the copy that it has. The voter's file or copy may have damage that
+// no read has met yet, and the damage must be found while peers can still repair it.
 func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wire.ChangeSet) error {
 	s, _ := r.cfg.Replicas.GroupStatus(id)
 	// Work out the voters after the change. A node that a change names is a voter afterwards only
@@ -56,8 +56,8 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 			voters = append(voters, c.Node)
 		}
 	}
-	// Only a keyspace that goes from several voters to one needs the check.
-	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.cfg.Catalog.IsKeyspace(id) {
+	// Only a referable group that goes from several voters to one needs the check.
+	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.cfg.Catalog.IsReferable(id) {
 		return nil
 	}
 

@@ -25,8 +25,8 @@ func (w *twoVoters) GroupStatus(wire.GroupID) (s multiraft.GroupStatus, here boo
 	return s, true
 }
 
-func (w *twoVoters) View() *catalog.View          { return &w.view }
-func (w *twoVoters) IsKeyspace(wire.GroupID) bool { return true }
+func (w *twoVoters) View() *catalog.View           { return &w.view }
+func (w *twoVoters) IsReferable(wire.GroupID) bool { return true }
 
 func (w *twoVoters) Call(context.Context, wire.NodeID, string, []byte) ([]byte, error) {
 	return nil, errNoCopy

@@ -215,8 +215,12 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 	//
 	// newMachine says that the restart must not reuse the replica's present state machine.
 	var patchTime time.Duration
-	newMachine := errors.Is(why, multiraft.ErrNoState)
-	if newMachine {
+	var newMachine bool
+	if errors.Is(why, multiraft.ErrNoState) {
+		// A keyspace's file may be replaced below. Any other machine stays as it is, and may hold
+		// files that a second one could not open.
+		newMachine = r.cfg.Catalog.IsKeyspace(id)
+
 		// The replica has no state to restart from. Repair its file, or fetch a peer's state.
 		fetch, err := r.recoverState(ctx, id)
 		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
@@ -250,10 +254,15 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 func (r *reopener) warnOfLostState(ctx context.Context, id wire.GroupID, fetch failedFetch, err error) {
 	diskErr := r.cfg.Replicas.DiskErr()
 	peerHasState := fetch.peerHadState || !r.stateTransfers.hasFetchFailed(id)
-	next := adviceAfterFailedFetch(diskErr, peerHasState)
+	isKeyspace := r.cfg.Catalog.IsKeyspace(id)
+	next := adviceAfterFailedFetch(diskErr, peerHasState, isKeyspace)
+	cause := "the state machine's files were missing, damaged or outdated"
+	if isKeyspace {
+		cause = "the keyspace's file was missing or damaged"
+	}
 	if ctx.Err() == nil {
 		r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
-			"cause", "the keyspace's file was missing or damaged", "next", next)
+			"cause", cause, "next", next)
 	}
 }
 

@@ -52,6 +52,9 @@ type Catalog interface {
 	// unknown.
 	Entry(wire.GroupID) *catalog.Group
 	IsKeyspace(wire.GroupID) bool
+	// IsReferable reports whether the snapshots of the group's replica on this node can be
+	// references. That is so for a keyspace, and for an embedder's machine with StateSize.
+	IsReferable(wire.GroupID) bool
 }
 
 // Peers sends calls to the other nodes, and receives theirs. It must cancel the context that it

@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,6 +56,16 @@ func (r *Repairer) handleStateRequest(
 	return none, r.serveState(ctx, &stateTransfer{group: q.Group, peer: from, minIndex: q.MinIndex})
 }
 
+// stateSize returns the size of the state in the newest snapshot of group id. That is either a file
+// of its own (Newest), or only a reference to the machine's file (Referred).
+func (r *Repairer) stateSize(id wire.GroupID) int64 {
+	if _, source := r.cfg.SnapshotReader.Referred(id); source != nil {
+		return source.Size()
+	}
+	_, size, _ := r.cfg.SnapshotReader.Newest(id)
+	return size
+}
+
 // serveState sends the peer a snapshot of everything that the replica here has applied. It gives up
 // if the transfer makes no progress, as on a disk that hangs, so that the receiver can ask another
 // replica.
@@ -62,7 +73,13 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := transferElections * r.cfg.ElectionTimeout
-	stallTimer := time.AfterFunc(timeout, func() {
+	// Any machine but a keyspace's has to be copied first, and that work reports no progress.
+	var copyTime time.Duration
+	if !r.cfg.Catalog.IsKeyspace(transfer.group) {
+		rate := min(cmp.Or(r.cfg.Rate, slowestBytesPerSecond), slowestBytesPerSecond)
+		copyTime = time.Duration(r.stateSize(transfer.group)/rate) * time.Second
+	}
+	stallTimer := time.AfterFunc(timeout+copyTime, func() {
 		cancel(errors.New("its snapshot makes no progress"))
 	})
 	defer stallTimer.Stop()
@@ -79,13 +96,7 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		}
 	}
 
-	// Find the size of the state. The snapshot is either a file of its own (Newest), or only a
-	// reference to the keyspace's file (Referred), whose size then counts.
-	_, size, _ := r.cfg.SnapshotReader.Newest(transfer.group)
-	if _, source := r.cfg.SnapshotReader.Referred(transfer.group); source != nil {
-		size = source.Size()
-	}
-
+	size := r.stateSize(transfer.group)
 	// Allow more time for a large state, because the receiver verifies all of it at the end.
 	timeout += time.Duration(size/slowestBytesPerSecond) * time.Second
 	unregister := r.stateTransfers.add(transfer)

@@ -57,7 +57,7 @@ func TestBackoffAfterAFailedFetch(t *testing.T) {
 // The peers refuse a node whose full disk cannot store a new epoch. That says nothing about
 // their states.
 func TestFailedFetchOnAFullDiskAdvisesNoRestore(t *testing.T) {
-	next := adviceAfterFailedFetch(syscall.ENOSPC, false)
+	next := adviceAfterFailedFetch(syscall.ENOSPC, false, true)
 	if strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
 		t.Error(next)
 	}

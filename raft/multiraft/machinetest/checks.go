@@ -256,6 +256,15 @@ func checkRestoredContinues(t *checkRun) {
 // errStream is the read error of a damaged stream.
 var errStream = errors.New("the stream cannot be trusted")
 
+// The advice for a Restore that has accepted a bad stream.
+const (
+	markTheEnd = "io.EOF does not show that a state is complete. Have WriteTo end with a marker, or begin with " +
+		"the number of records, and refuse a state that ends before that"
+	readToTheEnd = "after the last record, read on until io.EOF and refuse anything else. " +
+		"The decoders of json and gob stop after a value, so call Decode once more"
+	returnTheError = "read on until io.EOF, also after the last record, and return any other error of the reader"
+)
+
 // checkRestoreIsAtomic checks that Restore fails and changes nothing if the state is truncated, has
 // trailing bytes or ends in a read error.
 func checkRestoreIsAtomic(t *checkRun) {
@@ -265,28 +274,24 @@ func checkRestoreIsAtomic(t *checkRun) {
 	t.apply(ahead, t.nextCommands(historyCommands))
 	state := t.stateOf(ahead)
 	// refused checks that Restore fails for the stream r, and leaves m as it was.
-	refused := func(what string, r io.Reader) {
+	refused := func(what, advice string, r io.Reader) {
 		if err := m.Restore(t.lastIndex, r); err == nil {
-			t.Fatalf(
-				"Restore took a state that %s: after the last record, read on until io.EOF and refuse anything else. "+
-					"The decoders of json and gob stop after a value, so call Decode once more",
-				what,
-			)
+			t.Fatalf("Restore took a state that %s: %s", what, advice)
 		}
 		t.wantState(m, before, "after a state that %s was refused", what)
 	}
 	// Truncate the state at many offsets. Removing only a final newline is not tried, because
 	// json.Encoder adds one after a value that is complete without it.
 	for _, n := range sampleOffsets(len(bytes.TrimSuffix(state, []byte("\n")))) {
-		refused(fmt.Sprintf("is cut off at %d", n), bytes.NewReader(state[:n]))
+		refused(fmt.Sprintf("is cut off at %d", n), markTheEnd, bytes.NewReader(state[:n]))
 	}
 
-	refused("goes on", bytes.NewReader(append(bytes.Clone(state), 0)))
-	refused("goes on later", io.MultiReader(bytes.NewReader(state), bytes.NewReader([]byte{0xff})))
-	refused("ends in an error half way", io.MultiReader(
+	refused("goes on", readToTheEnd, bytes.NewReader(append(bytes.Clone(state), 0)))
+	refused("goes on later", readToTheEnd, io.MultiReader(bytes.NewReader(state), bytes.NewReader([]byte{0xff})))
+	refused("ends in an error half way", returnTheError, io.MultiReader(
 		bytes.NewReader(state[:len(state)/2]), iotest.ErrReader(errStream),
 	))
-	refused("ends in an error", io.MultiReader(bytes.NewReader(state), iotest.ErrReader(errStream)))
+	refused("ends in an error", returnTheError, io.MultiReader(bytes.NewReader(state), iotest.ErrReader(errStream)))
 	t.must(m.Restore(t.lastIndex, bytes.NewReader(state)), "the whole state, after all")
 	t.wantState(m, state, "the whole state, after all")
 }

@@ -1,6 +1,8 @@
 package machinetest
 
 import (
+	"bytes"
+	"reflect"
 	"slices"
 
 	"flotilla/raft/multiraft"
@@ -85,5 +87,51 @@ func checkCrashes(t *checkRun) {
 		})
 		t.apply(found, lost)
 		t.wantState(found, stateAt[t.lastIndex], "crashed at %d, found at %d and brought up to date", t.lastIndex, at)
+	}
+}
+
+// sized is a machine with the optional method StateSize of flotilla.Durable.
+type sized interface{ StateSize() int64 }
+
+// checkStateSize checks a machine that has StateSize. The engine discards the log of such a machine
+// without a copy of its state. So Freeze alone must make the state durable, without WriteTo, and
+// closing its result must leave the state alone.
+func checkStateSize(t *checkRun) {
+	m, reference := t.newMachine(nil), t.newMachine(nil)
+	if _, named := reflect.TypeOf(m).MethodByName("StateSize"); !named {
+		return
+	}
+	_, isSized := m.(sized)
+	_, durable := m.(interface{ Applied() wire.Index })
+	if !isSized || !durable {
+		t.Fatalf("StateSize has no effect unless it is StateSize() int64, and the machine has Applied too")
+	}
+	if t.Reopen == nil || t.Crash == nil {
+		t.Fatalf("a machine with StateSize has the only copy of its state: set Harness.Reopen and Harness.Crash")
+	}
+
+	empty := t.stateOf(reference)
+	for range 4 {
+		cmds := t.nextCommands(historyCommands / 4)
+		t.apply(m, cmds)
+		t.apply(reference, cmds)
+		state := t.stateOf(reference)
+		wantSize := func(m multiraft.Snapshotter, when string) {
+			if size := m.(sized).StateSize(); size < 0 || (size == 0 && !bytes.Equal(state, empty)) {
+				t.Fatalf("%s: StateSize is %d for a state whose snapshot has %d bytes", when, size, len(state))
+			}
+		}
+
+		wantSize(m, "after Apply")
+		t.must(t.freeze(m).Close(), "close a frozen state that was not written")
+		found, at := t.Crash(t.TB, m)
+		if at != t.lastIndex {
+			t.Fatalf("frozen at %d, and found at %d after a crash: Freeze must make the state durable, "+
+				"because WriteTo may never be called", t.lastIndex, at)
+		}
+		wantSize(found, "after a crash")
+		wantSize(t.newRestored(state), "after Restore")
+		t.wantState(found, state, "frozen without being written, and crashed")
+		t.wantState(m, state, "after StateSize, and a frozen state that was not written")
 	}
 }

@@ -12,7 +12,7 @@
 //   - The batch is cleared after Apply returns, so the machine must not keep that slice.
 //   - The machine must not change the data of a command.
 //   - The view of the state that Freeze returns is written once, by another goroutine, and is
-//     closed once.
+//     closed once. If the machine has StateSize, most views are closed without being written.
 //
 // A test supplies a function that makes a machine, and one that makes a random command:
 //

@@ -35,7 +35,7 @@ type Harness struct {
 	// index; m is not used afterwards. Leave it nil for a machine in memory.
 	Reopen func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
 	// Crash is like Reopen, but opens what a crash at this moment would leave on disk. m stays in
-	// use. Leave it nil for a machine in memory.
+	// use. Leave it nil for a machine in memory. A machine with StateSize needs both.
 	Crash func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, wire.Index)
 }
 
@@ -75,6 +75,7 @@ func checks() []check {
 		{name: "crash leaves a state that was", run: checkCrashes, onDisk: true},
 		{name: "commands share an index", run: checkSharedIndex},
 		{name: "restored after entries without commands", run: checkRestoreAtLaterIndex},
+		{name: "does without copies", run: checkStateSize},
 	}
 }
 

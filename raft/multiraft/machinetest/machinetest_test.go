@@ -10,6 +10,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,6 +25,7 @@ import (
 type cells struct {
 	fault string
 	set   map[byte]byte
+	at    wire.Index
 	disk  *disk
 	lock  sync.Mutex // only faulty machines take it
 }
@@ -63,6 +65,7 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 		}
 	}
 
+	c.at = batch[len(batch)-1].Index
 	if c.fault == "no results" { // which is allowed
 		results = nil
 	}
@@ -79,7 +82,7 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 }
 
 func (c *cells) save(at wire.Index) {
-	if c.disk != nil && c.fault != "never durable" {
+	if c.disk != nil && c.fault != "never durable" && c.fault != "durable when written" {
 		*c.disk = disk{set: maps.Clone(c.set), at: at}
 	}
 }
@@ -89,6 +92,15 @@ func (c *cells) Query(request []byte) ([]byte, error) {
 		c.set[request[0]]++
 	}
 	return []byte{c.set[request[0]]}, nil
+}
+
+func (c *cells) Applied() wire.Index { return c.disk.at }
+
+func (c *cells) StateSize() int64 {
+	if c.fault == "size of this run" && c.at == 0 {
+		return 0
+	}
+	return 2 * int64(len(c.set))
 }
 
 type frozenCells struct {
@@ -116,6 +128,10 @@ func (f *frozenCells) WriteTo(w io.Writer) (int64, error) {
 	if f.c.fault == "apply waits" {
 		f.c.lock.Lock()
 		defer f.c.lock.Unlock()
+	}
+
+	if f.c.fault == "durable when written" {
+		*f.c.disk = disk{set: maps.Clone(f.set), at: f.c.at}
 	}
 
 	keys := slices.Sorted(maps.Keys(f.set))
@@ -163,7 +179,7 @@ func (c *cells) Restore(at wire.Index, state io.Reader) error {
 		maps.DeleteFunc(next, func(k, _ byte) bool { return k >= 250 })
 	}
 
-	c.set = next
+	c.set, c.at = next, at
 	if c.fault != "restored without a trace" {
 		c.save(at)
 	}
@@ -248,6 +264,8 @@ func TestFaultyMachines(t *testing.T) {
 		"never durable":               "reopened where it was",
 		"restored without a trace":    "reopened where it was",
 		"durable in part":             "crash leaves a state that was",
+		"durable when written":        "does without copies",
+		"size of this run":            "does without copies",
 		"index apart":                 "crash leaves a state that was",
 	} {
 		t.Run(fault, func(t *testing.T) {
@@ -262,6 +280,15 @@ func TestFaultyMachines(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// A machine that reads to the end, but cannot tell where that is, is told what it lacks.
+func TestAdviceOnTheEndMarker(t *testing.T) {
+	h := harness("no end")
+	err := fails(func() { checkRestoreIsAtomic(h.checkRun(panicking{t}, 0)) })
+	if err == nil || !strings.Contains(err.Error(), markTheEnd) {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -108,6 +108,19 @@ func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None,
 	return ops.None{}, t.host().Admin().DiscardKeyspace(ctx, planned.Group)
 }
 
+// raiseRevision takes a keyspace past the revisions of its lost successor. It does nothing if the
+// name is free by now, or has a group that is newer than that successor.
+func raiseRevision(ctx context.Context, t *task, lost ops.LostSuccessor) (ops.RaisedRevision, error) {
+	if err := t.catchUp(ctx); err != nil {
+		return ops.RaisedRevision{}, err
+	}
+	id, exists := t.host().View().Keyspace(lost.Keyspace)
+	if !exists || id >= lost.Group {
+		return ops.RaisedRevision{}, nil
+	}
+	return recovery.RaiseRevision(ctx, t.host().Group(id), lost.Revision)
+}
+
 func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupRecovery{}, err
@@ -137,8 +150,8 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	return plan, err
 }
 
-// lostGroupText and the following functions describe a request for the audit log. None of these
-// requests is about a single keyspace, so keyspace is "".
+// lostGroupText and the following functions describe a request for the audit log. keyspace is ""
+// unless the request names a single keyspace.
 func lostGroupText(q ops.LostGroup) (keyspace, target string) {
 	if q.AcceptEmpty {
 		return "", fmt.Sprintf("group %d, accept empty", q.Group)
@@ -148,6 +161,10 @@ func lostGroupText(q ops.LostGroup) (keyspace, target string) {
 
 func lostStateText(q ops.LostState) (keyspace, target string) {
 	return "", fmt.Sprintf("group %d", q.Group)
+}
+
+func lostSuccessorText(q ops.LostSuccessor) (keyspace, target string) {
+	return q.Keyspace, fmt.Sprintf("above revision %d of group %d", q.Revision, q.Group)
 }
 
 func lostGroupsText(q ops.LostGroups) (keyspace, target string) {

@@ -3,6 +3,7 @@
 package crossings
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"maps"
@@ -35,6 +36,7 @@ var recoverySteps = []crossingStep{
 		ops.SettleBackup.Op,
 		ops.RestoreGroup.Op,
 		ops.DiscardLost.Op,
+		ops.RaiseRevision.Op,
 	), func(w *crossing, _ *tenant) int {
 		switch {
 		case w.partitioned(), len(w.in(down, listed, removed)) == 0:
@@ -369,6 +371,9 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 		// was deleted
 		w.asked[propertyOf{k.name, ""}] = true
 		w.noteReplaced(k, false)
+		if group != 0 && group < cmp.Or(k.group, k.former) && !named && !said.all {
+			w.accountLostSuccessor(k, left, said)
+		}
 		*k = (tenant{
 			name:     k.name,
 			group:    group,
@@ -388,6 +393,20 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	}
 	if k.quota == 0 && w.works(k) {
 		w.setQuota(k)
+	}
+}
+
+// accountLostSuccessor is for a name that has gone back to an earlier keyspace, which has kept its
+// quorum. The revision may fall in two cases only, in which the operator is told to restart the
+// clients. The manual says so for a successor that no readable backup has: nothing that is left
+// tells it from a restore that never happened. The command says so if the cluster is too old.
+func (w *crossing) accountLostSuccessor(k *tenant, left remains, said announcement) {
+	notSaved := !left.readsBucket || k.exists() && k.heldIn != w.life
+	leftNoTrace := notSaved && !said.says("keyspace "+k.name+" has kept its quorum")
+	tooOld := w.view().Level() < ops.RaiseRevision.Level && said.says("restart the clients of keyspace "+k.name)
+	if leftNoTrace || tooOld {
+		w.note("(the clients of %s restart)", k.name)
+		k.revision = 0
 	}
 }
 

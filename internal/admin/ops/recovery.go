@@ -215,6 +215,30 @@ var DiscardLost = NewCommand[LostState, None](Op{
 	Traits: LongTimeout,
 })
 
+// RaiseRevision is for a keyspace that has kept its quorum, although the lost nodes had replaced
+// it. It raises the keyspace's revision above those that clients have seen of the lost successor.
+var RaiseRevision = NewCommand[LostSuccessor, RaisedRevision](Op{
+	Name:   "cluster recover raise",
+	Action: "raise the revision of the keyspace",
+	Level:  level.Version05,
+	Rights: Admins,
+	Retry:  Idempotent,
+	Audit:  LogChange,
+	Traits: LongTimeout,
+})
+
+// LostSuccessor is a Group that had got the name Keyspace through a change which the catalog has
+// lost. Revision is the highest that the backup knows of it.
+type LostSuccessor struct {
+	Keyspace string
+	Group    wire.GroupID
+	Revision int64
+}
+
+// RaisedRevision is the reply of RaiseRevision. StillBelow says that the keyspace has not passed
+// the successor, whose revisions have more than 14 digits.
+type RaisedRevision struct{ StillBelow bool }
+
 // The values of GroupRecovery.From.
 const (
 	FromSurvivor = "survivor" // the replica at Source, in place

@@ -51,6 +51,8 @@ type Bucket struct {
 	// hasLostChanges is set if the backup has changes that a recovery of group 0 has lost. Finish,
 	// the last step of a recovery, then has to report them.
 	hasLostChanges bool
+	// lostKeyspaces has the keyspaces among those changes.
+	lostKeyspaces []ops.BackupCopy
 	// namesStates says that all nodes accept an order that names the state it was planned for.
 	namesStates bool
 }

@@ -59,13 +59,14 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 }
 
 // findLostChanges compares the cluster's catalog with each later catalog in the backup. It also
-// sets b.hasLostChanges, for Finish.
+// sets b.hasLostChanges, for Finish, and b.lostKeyspaces.
 //
 // If the comparison fails and the operator has chosen to recover without the backup, the failure is
 // returned as one more lost change, and not as an error.
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
 	b.hasLostChanges = len(review.Lives()) > 0
+	b.lostKeyspaces = review.Keyspaces
 	if err == nil {
 		changes, err = b.compareCatalogs(ctx, review.LaterCatalogs)
 	}
@@ -297,6 +298,9 @@ func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	}
 	return notes, failures
 }
+
+// LostKeyspaces implements Backup.
+func (b *Bucket) LostKeyspaces() []ops.BackupCopy { return b.lostKeyspaces }
 
 // Finish implements Backup. It returns a note for each keyspace whose data in the backup the
 // recovery has not restored. It then settles the lives, which ends the cluster's warning about

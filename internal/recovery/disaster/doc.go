@@ -10,7 +10,8 @@
 //  2. The survivors shut the lost nodes out, and group 0 removes them.
 //  3. The cluster's upgrade level is raised, if the recovery of a keyspace needs that.
 //  4. Revocations and other limits on access are repeated, if only the backup still has them.
-//  5. The other groups are recovered concurrently: each from a surviving replica ("in place"), or
+//  5. A keyspace that has kept its quorum gets a higher revision, if lost nodes had replaced it.
+//  6. The other groups are recovered concurrently: each from a surviving replica ("in place"), or
 //     from the backup if that has a later state.
 //
 // The files:
@@ -21,4 +22,5 @@
 //	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
 //	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
+//	replaced.go  step 5
 package disaster

@@ -191,6 +191,7 @@ func (r *run) checkBackup(ctx context.Context) error {
 	// has lost and the recovery must repeat.
 	r.hasRestrictions = plan.Restricts
 	r.Groups = slices.DeleteFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Done })
+	r.announceRaises()
 	return err
 }
 

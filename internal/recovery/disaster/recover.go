@@ -23,7 +23,8 @@ import (
 //  2. finalize raises the cluster's upgrade level, if the recovery of a keyspace needs that.
 //  3. Backup.Restrict repeats restrictions. A restriction is a revocation, or another limit on
 //     access, that the backup has and the recovered catalog has lost.
-//  4. recoverGroups brings back each data group: from its surviving replicas ("in place"), from the
+//  4. raiseRevisions takes keyspaces that have kept their quorum past a lost successor's revisions.
+//  5. recoverGroups brings back each data group: from its surviving replicas ("in place"), from the
 //     backup, or as a new, empty group.
 //
 // The embedded Result begins as the plan, and is updated as carryOut executes it. Result.Done is
@@ -88,11 +89,11 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 }
 
 // changesSomething reports whether the plan changes the cluster, and so needs the operator's
-// consent. That is so if it recovers group 0, raises the upgrade level, repeats a restriction, or
-// has a data group that can be recovered. A restriction counts because it may undo what the
-// operator has allowed since the last run.
+// consent. That is so if it recovers group 0, raises the upgrade level, repeats a restriction,
+// raises a revision, or has a data group that can be recovered. A restriction counts because it may
+// undo what the operator has allowed since the last run.
 func (r *run) changesSomething() bool {
-	return !r.Done || r.mustRaiseLevel || r.hasRestrictions ||
+	return !r.Done || r.mustRaiseLevel || r.hasRestrictions || len(r.keptButReplaced()) > 0 ||
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" })
 }
 
@@ -159,9 +160,10 @@ func (r *run) carryOut(ctx context.Context) error {
 		r.note(notes...)
 	}
 
+	raiseErr := r.raiseRevisions(ctx)
 	r.recoverGroups(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)
-	if err := cmp.Or(context.Cause(ctx), r.incompleteError(), restrictErr); err != nil || backup == nil {
+	if err := cmp.Or(context.Cause(ctx), r.incompleteError(), restrictErr, raiseErr); err != nil || backup == nil {
 		return err
 	}
 	notes, err := backup.Finish(ctx)

@@ -60,6 +60,9 @@ type Backup interface {
 	// them and the recovered catalog has lost them. It runs once group 0 is back, before any other
 	// group. An error does not stop the recovery, but is returned at its end.
 	Restrict(ctx context.Context) (notes []string, _ error)
+	// LostKeyspaces returns the keyspaces that lost changes of the catalog have created or
+	// restored, as the last call of Check or Restrict has found them.
+	LostKeyspaces() []ops.BackupCopy
 	// Restore restores groups from the backup, and sets Done or Problem in each. It runs
 	// concurrently with the recoveries in place, and only if some of the groups have no Problem.
 	Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string)

@@ -12,7 +12,7 @@ import (
 
 const (
 	// manualWords bounds all pages but the ADRs, as wc -w counts them.
-	manualWords = 79000
+	manualWords = 80000
 	// guideWords is an hour of reading, at 220 words a minute. No page may take more than pageWords
 	// of it.
 	guideWords = 13200

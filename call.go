@@ -8,7 +8,9 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/budget"
 	"flotilla/quictransport"
+	"flotilla/quictransport/framing"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 // Handle sets the handler of a service that nodes reach with Call. Names that begin with
@@ -87,7 +89,7 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 		ctx = budget.WithCopy(ctx, reservation)
 	}
 	reply, err := in.Engine.HandleForward(ctx, from, request)
-	return in.parkLarge(from, id, reply, err)
+	return in.parkLarge(from, id, isForwardedWrite(request), reply, err)
 }
 
 // StartForward is the asynchronous form of HandleForward. The function that it returns cancels the
@@ -95,17 +97,34 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {
 	id := multiraft.ForwardedTo(request)
 	return in.Engine.StartForward(from, request, func(reply []byte, err error) {
-		done(in.parkLarge(from, id, reply, err))
+		const isWrite = true // the engine starts nothing else
+		done(in.parkLarge(from, id, isWrite, reply, err))
 	})
+}
+
+// isForwardedWrite reports whether a forwarded request, which is [group, operation, ...], proposes
+// a command.
+func isForwardedWrite(request []byte) bool {
+	const propose = 1
+	r := wire.NewReader(request)
+	r.ArrayLen(len(request))
+	r.Uint()
+	return r.Uint() == propose
 }
 
 // parkLarge parks the reply of group id if it is large, and returns the ticket in its place. It
 // returns any other reply and err unchanged.
-func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
+func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte, err error) ([]byte, error) {
 	if len(reply) <= peerrpc.MaxInlineBytes {
 		return reply, err
 	}
 	keyspace := in.host.catalogGroup(id).Name != ""
+	// A parked reply is lost if this node closes before it is fetched. A query can be repeated
+	// then, but the outcome of a write would be unknown. A keyspace's result is parked all the
+	// same, so that it counts against the keyspace's memory and delays no other tenant.
+	if !keyspace && isWrite && len(reply) <= framing.MaxBody {
+		return reply, nil
+	}
 	// Version 0.1 knows no tickets. It has no keyspaces, and cannot run in an upgraded cluster.
 	if !keyspace && in.host.catalog.View().Level() < level.Tenants {
 		return reply, nil

@@ -5,9 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"flotilla"
 	"flotilla/integration/clustertest"
@@ -16,13 +17,21 @@ import (
 
 var errNoSuchKey = errors.New("no such key")
 
-// keylessMachine gives large results, and finds no key.
+// keylessMachine finds no key. Its results are large, unless the command is a number of bytes.
 type keylessMachine struct{}
 
 const largeResultBytes = 9 << 20
 
 func (*keylessMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
-	return slices.Repeat([][]byte{make([]byte, largeResultBytes)}, len(batch)), nil
+	var results [][]byte
+	for _, c := range batch {
+		size, err := strconv.Atoi(string(c.Data))
+		if err != nil {
+			size = largeResultBytes
+		}
+		results = append(results, make([]byte, size))
+	}
+	return results, nil
 }
 
 func (*keylessMachine) Query(key []byte) ([]byte, error) {
@@ -60,6 +69,29 @@ func TestPlainGroupTakesLargeCommandsAndResults(t *testing.T) {
 			if err != nil || len(commands) != 1 || !bytes.Equal(commands[0].Data, largest) {
 				t.Errorf("Commands returns %d commands, %v", len(commands), err)
 			}
+		}
+	})
+}
+
+// A result that had to be fetched would take a second round trip, and be lost if the leader closed
+// before that.
+func TestResultOfAForwardedWriteComesWithTheReply(t *testing.T) {
+	withOneReplica(t, func(t *testing.T, _, away *flotilla.Group) {
+		fastest := func(size int) time.Duration {
+			best := time.Hour
+			for range 5 {
+				began := time.Now()
+				result, err := away.Propose(t.Context(), []byte(strconv.Itoa(size)))
+				if err != nil || len(result.Value) != size {
+					t.Fatalf("a result of %d bytes, %v", len(result.Value), err)
+				}
+				best = min(best, time.Since(began))
+			}
+			return best
+		}
+		small, large := fastest(16_000), fastest(17_000)
+		if large > small*3/2 {
+			t.Errorf("a result above 16 KiB takes %v, and one below %v", large, small)
 		}
 	})
 }

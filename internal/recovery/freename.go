@@ -21,13 +21,15 @@ import (
 
 // GuardFreeName is GuardRestore for a name that has no keyspace.
 func GuardFreeName(at CatalogNode, name string, deleted *DeletedNames, planned ops.LostState) (RestoreGuard, error) {
+	v := at.View()
 	if !planned.Named {
-		v := at.View()
 		firstNew := firstNewGroup(v)
 		planned = ops.LostState{Named: true, FirstNew: firstNew, Pending: countPending(v, name, firstNew)}
 	}
+	// The restore's own import may fill the gap below these ids, and they would then look new.
+	chosen := chosenIDs(v)
 	check := func(context.Context) error {
-		if planned.Group != 0 || mayHaveBeenDeleted(at.View(), name, deleted, planned) {
+		if planned.Group != 0 || mayHaveBeenDeleted(at.View(), name, deleted, planned, chosen) {
 			return lateRestoreError(planned.Group)
 		}
 		return nil
@@ -35,21 +37,40 @@ func GuardFreeName(at CatalogNode, name string, deleted *DeletedNames, planned o
 	return RestoreGuard{check}, check(context.Background())
 }
 
+// chosenIDs returns the ids of the groups and tombstones above the next id. These groups were
+// created with an id of their own choice, which no restored keyspace is.
+func chosenIDs(v *catalog.View) map[wire.GroupID]bool {
+	next := firstNewGroup(v)
+	chosen := map[wire.GroupID]bool{}
+	for i := range v.Groups {
+		if id := v.Groups[i].ID; id > next {
+			chosen[id] = true
+		}
+	}
+	return chosen
+}
+
 // mayHaveBeenDeleted reports whether a keyspace called name may have been deleted since the plan.
-func mayHaveBeenDeleted(v *catalog.View, name string, deleted *DeletedNames, planned ops.LostState) bool {
+// chosen is the result of chosenIDs for an earlier view.
+func mayHaveBeenDeleted(
+	v *catalog.View,
+	name string,
+	deleted *DeletedNames,
+	planned ops.LostState,
+	chosen map[wire.GroupID]bool,
+) bool {
 	if countPending(v, name, planned.FirstNew) < planned.Pending {
 		return true
 	}
 	for id := planned.FirstNew; id < v.Spent; id++ {
-		if v.Swept(id) && deleted.mayHaveHad(id, name) {
+		if v.Swept(id) && !chosen[id] && deleted.mayHaveHad(id, name) {
 			return true
 		}
 	}
-	// A tombstone above the next id is of a group that was created with an id of its own choice,
-	// which no restored keyspace is.
+	// A tombstone above the next id has a chosen id too.
 	next := firstNewGroup(v)
 	return slices.ContainsFunc(v.Groups, func(g catalog.Group) bool {
-		isNew := planned.FirstNew <= g.ID && g.ID < next
+		isNew := planned.FirstNew <= g.ID && g.ID < next && !chosen[g.ID]
 		return g.Deleted && isNew && deleted.mayHaveHad(g.ID, name)
 	})
 }

@@ -98,6 +98,28 @@ func TestWhichDeletionsMakeTheRestoreOfAFreeNameLate(t *testing.T) {
 	}
 }
 
+// The node has restarted, and so knows no names of deleted groups.
+func TestOwnImportMakesNoOldTombstoneNew(t *testing.T) {
+	swept := viewOf("a +prod~")
+	swept.Spent = 4
+	for _, c := range []struct {
+		now    *catalog.View
+		isLate bool
+	}{
+		{viewOf("a +prod~ -"), false},
+		{swept, false},
+		{viewOf("a +prod~ - -"), true},
+	} {
+		at := &lastNode{view: viewOf("a . -")}
+		guard, err := GuardFreeName(at, "prod", new(DeletedNames), planMissing(t.Context(), at, "prod"))
+		testenv.Must(t, err)
+		at.view = c.now
+		if err := guard.Check(t.Context()); (err != nil) != c.isLate {
+			t.Errorf("with %d rows: %v", len(c.now.Groups), err)
+		}
+	}
+}
+
 func TestAForgottenGroupMayHaveHadAnyName(t *testing.T) {
 	was := viewOf(strings.Repeat("a ", maxDeletedNames+1))
 	var deleted DeletedNames

@@ -54,8 +54,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "integration/crossings TestLateOrders/restore",
 		Edits: []Edit{{
 			"internal/recovery/freename.go",
-			"mayHaveBeenDeleted(at.View(), name, deleted, planned) {",
-			"mayHaveBeenDeleted(at.View(), name, deleted, planned) && !FAULT {",
+			"mayHaveBeenDeleted(at.View(), name, deleted, planned, chosen) {",
+			"mayHaveBeenDeleted(at.View(), name, deleted, planned, chosen) && !FAULT {",
 		}},
 	},
 	{

@@ -453,7 +453,8 @@ func (g *group) refuseForwarded(op operation) *wire.Error {
 func (r *request) reply(res Result, err error) ([]byte, error) {
 	if err != nil {
 		// All errors of the engine have a code, so one without is the machine's. The upgrade level
-		// that allows tags also allows its reply.
+		// that allows tags also allows its reply. Of a machine's error that wraps a *wire.Error,
+		// only that is sent, so that the caller gets its code.
 		if r.op.isQuery() && wire.CodeOf(err) == 0 && r.g.e.usesTags() {
 			return appendMachineError(nil, err), nil
 		}

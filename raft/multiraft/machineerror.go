@@ -12,7 +12,9 @@ import (
 
 // machineError stands for an error that the machine on another node has returned for a query. Its
 // caller should be able to treat it like the error of a local machine. So it has the same text and
-// no code, and errors.Is finds in it what it finds in the original.
+// no code, and errors.Is finds in it the errors that the original is or wraps, with two limits:
+//   - What the original matches only by an Is method is not found, except for systemSentinels.
+//   - If the original wraps a *wire.Error, only that one travels (request.reply).
 //
 // An error value cannot travel, so its fingerprint does: a hash of its type and its text. Both
 // nodes run the same program, in which a sentinel error has the same fingerprint.

@@ -1,12 +1,14 @@
 package multiraft
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -51,6 +53,40 @@ func TestMachineErrorIsTheSameAtEveryNode(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// cancellingMachine ends the context of its query, and returns that context's error.
+type cancellingMachine struct {
+	echoMachine
+	cancel func()
+}
+
+func (m *cancellingMachine) QueryConcurrent([]byte) ([]byte, error) {
+	panic("QueryContext replaces it")
+}
+
+func (m *cancellingMachine) QueryContext(ctx context.Context, _ []byte) ([]byte, error) {
+	m.cancel()
+	return nil, fmt.Errorf("scan: %w", ctx.Err())
+}
+
+// unnoticedContext hides its end from those who wait, so that the machine's error comes first.
+type unnoticedContext struct{ context.Context }
+
+func (unnoticedContext) Done() <-chan struct{} { return nil }
+
+func TestEndOfTheContextIsNoMachineError(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c := newCluster(t, 1, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &cancellingMachine{cancel: cancel} }
+		c.startAll()
+		leader := c.leader(1)
+		synctest.Wait()
+		_, err := leader.engine.Query(unnoticedContext{ctx}, 1, nil)
+		wantCode(t, err, wire.CodeTimeout)
 	})
 }
 

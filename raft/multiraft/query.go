@@ -3,6 +3,7 @@ package multiraft
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 
 	"flotilla/internal/replica/guard"
@@ -122,8 +123,9 @@ func (g *group) queryError(method string, err error) error {
 type ContextQuerier interface {
 	ConcurrentQuerier
 	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx is the context
-	// of the local caller, or of the request that another node has forwarded. The answer is not
-	// copied, so the machine must keep no part of it.
+	// of the local caller, or of the request that another node has forwarded. The latter ends after
+	// 30 s, and that node may then ask another member. The answer is not copied, so the machine
+	// must keep no part of it.
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
@@ -158,7 +160,8 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 
 	// A ContextQuerier ends its query with ctx. The query of any other machine runs to its end, so
 	// its answer is worth waiting for.
-	if _, interruptible := g.machine.(ContextQuerier); !interruptible {
+	_, interruptible := g.machine.(ContextQuerier)
+	if !interruptible {
 		r.beginQuery()
 	}
 	started := g.e.appliers.spawn(func() {
@@ -188,7 +191,21 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		<-g.readers
 		return outcome{err: g.stoppedError()}, nil
 	}
-	return r.wait(ctx, g.id)
+	out, cancelErr = r.wait(ctx, g.id)
+	// The machine may notice the end of ctx before wait does. The caller gets the same error either
+	// way. That of the machine would pass for its answer to the query.
+	if interruptible && isEndOf(ctx, out.err) {
+		return outcome{}, r.cancel(g.id, context.Cause(ctx))
+	}
+	return out, cancelErr
+}
+
+// isEndOf reports whether ctx has ended, and err says so.
+func isEndOf(ctx context.Context, err error) bool {
+	if err == nil || ctx.Err() == nil {
+		return false
+	}
+	return errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))
 }
 
 // excludeReaders waits until no concurrent query is running, by taking all slots of the semaphore

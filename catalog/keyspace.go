@@ -135,10 +135,8 @@ func validName(name, kind string) error {
 	return CheckKeyspaceName(name)
 }
 
-// validNames checks that no name is used twice. It also checks that UsesKeyspaces is set if s shows
-// any sign of keyspaces. One sign is a name. The other is that s.Spent is above 0. That says that
-// the entries of deleted groups were dropped from the catalog, which happens only in clusters with
-// keyspaces.
+// validNames checks that no name is used twice. It also checks that UsesKeyspaces is set if there
+// is a name, and that s.Spent is above 0 only in a cluster that garbage-collects tombstones.
 func validNames(s *View) error {
 	var names []string
 	for _, k := range namesOf(s.Groups) {
@@ -150,7 +148,7 @@ func validNames(s *View) error {
 			names = append(names, i.Name)
 		}
 	}
-	if !s.UsesKeyspaces && (len(names) > 0 || s.Spent > 0) {
+	if (len(names) > 0 && !s.UsesKeyspaces) || (s.Spent > 0 && !s.sweeps()) {
 		return fmt.Errorf("%d names and %d spent ids in a cluster without keyspaces", len(names), s.Spent)
 	}
 

@@ -221,6 +221,35 @@ func TestTombstonesGoEarlyFromLevel5(t *testing.T) {
 	}
 }
 
+// Below level 6 a cluster without keyspaces must keep its tombstones, as version 0.5 does.
+func TestTombstonesGoWithoutKeyspacesFromLevel6(t *testing.T) {
+	const first, end = 100, 100 + 2*sweepEvery
+	for at, swept := range map[Level]bool{level.Version05: false, level.Version06: true} {
+		c, path := bootstrapped(t)
+		churn := []Change{RaiseLevel{To: at, Founders: nodes(1, 2, 3)}}
+		for id := c.View().nextGroupID(); id < end; id++ {
+			churn = append(churn, CreateGroup{ID: id, Voters: nodes(1)}, DeleteGroup{ID: id})
+		}
+		apply(t, c, 1, churn...)
+		wantResults(t, apply(t, c, 1, CreateGroup{ID: first, Voters: nodes(1)}), Result{RefusedInvalid, first})
+
+		v := c.View()
+		if v.Swept(first) != swept || v.UsesKeyspaces {
+			t.Errorf("level %d: spent %d, uses keyspaces %t", at, v.Spent, v.UsesKeyspaces)
+		}
+		wantRoundTrips(t, c, path)
+
+		// A node that was away gets the sweep from a snapshot, and then the first keyspace.
+		away, _ := bootstrappedAs(t, 2)
+		must(t, away.Restore(v.Applied, bytes.NewReader(stateOf(t, v))))
+		if got := away.View(); got.Spent != v.Spent || got.UsesKeyspaces {
+			t.Errorf("level %d: restored with spent %d, uses keyspaces %t", at, got.Spent, got.UsesKeyspaces)
+		}
+		wantResults(t, apply(t, away, 1, keyspace("first")), Result{Done, end})
+		wantRoundTrips(t, away, away.path)
+	}
+}
+
 func TestStoredKeyspaceCommands(t *testing.T) {
 	for stored, want := range map[string]Change{
 		"\x98\x01\x14\x00\xa8keyspace\x91\x01\x90\x00\xa1a": keyspace("a"),

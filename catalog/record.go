@@ -35,7 +35,7 @@ const (
 	keyProgress    = "progress"
 	keyTokens      = "tokens"
 	keyImports     = "imports"
-	keyKeyspaces   = "keyspaces" // only with View.UsesKeyspaces
+	keyKeyspaces   = "keyspaces" // only with View.storesSpent
 	keyPagesSeal   = "revoked"   // a separate seal for pagesBucket, once that bucket is used
 	keySeal        = "seal"
 	maxRecords     = 64 // far more than a catalog has; a file with more is corrupt

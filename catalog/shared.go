@@ -13,7 +13,7 @@ import (
 //
 // The encoding is an array. Its first element is a format number. The others are the records that
 // sharedKeys lists, each of which holds one part of the state. The record of keyspaces is present
-// only if the cluster uses keyspaces. The format number depends on the cluster's upgrade level:
+// only if View.storesSpent says so. The format number depends on the cluster's upgrade level:
 //
 //   - Below level 3 it is formatWithKeyspaces if that record is present, and otherwise
 //     sharedFormat.

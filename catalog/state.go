@@ -26,11 +26,14 @@ var ownKeys = []string{keyIdentity, keyNode}
 // View.AppendShared encodes them in this order.
 func (s *View) sharedKeys() []string {
 	keys := []string{keySettings, keyTopology, keyGroups, keyRouting, keyProgress, keyTokens, keyImports}
-	if s.UsesKeyspaces {
+	if s.storesSpent() {
 		keys = append(keys, keyKeyspaces)
 	}
 	return keys
 }
+
+// storesSpent reports whether s has the record keyKeyspaces, which holds View.Spent.
+func (s *View) storesSpent() bool { return s.UsesKeyspaces || s.Spent > 0 }
 
 // allKeys returns the keys of all records of s.
 func (s *View) allKeys() []string {
@@ -77,7 +80,7 @@ func decodeRecords(r records) (*View, error) {
 		return nil, err
 	}
 	// Two flags of the View are stored only as the presence of a record. They determine which keys
-	// allKeys expects.
+	// allKeys expects. readRecord corrects UsesKeyspaces if the record says so.
 	s := &View{}
 	_, s.Born = r[keyIdentity]
 	_, s.UsesKeyspaces = r[keyKeyspaces]
@@ -112,6 +115,8 @@ type (
 	}
 	keyspacesRecord struct {
 		Spent *wire.GroupID `max:"spent"`
+		// NoKeyspaces says that the record is there only for Spent.
+		NoKeyspaces bool `record:",optional"`
 	}
 )
 
@@ -139,7 +144,7 @@ func (s *View) fieldsOfRecord(key string) any {
 	case keyImports:
 		return record.AtMost(maxImports, &s.Imports)
 	case keyKeyspaces:
-		return &keyspacesRecord{&s.Spent}
+		return &keyspacesRecord{&s.Spent, !s.UsesKeyspaces}
 	}
 	assert.That(key == keyFormat, "catalog: record %q has no encoding", key)
 	return &s.Format
@@ -162,9 +167,17 @@ func (s *View) appendRecord(dst []byte, key string) []byte {
 }
 
 // readRecord reads the body that appendRecord has written for key into s. The part of s that
-// belongs to key must still be zero.
+// belongs to key must still be zero, but UsesKeyspaces must be set if there is a record
+// keyKeyspaces.
 func (s *View) readRecord(r *wire.Reader, key string) {
-	codec.Read(r, s.fieldsOfRecord(key))
+	fields := s.fieldsOfRecord(key)
+	codec.Read(r, fields)
+	if keyspaces, ok := fields.(*keyspacesRecord); ok {
+		s.UsesKeyspaces = !keyspaces.NoKeyspaces
+		if !s.storesSpent() {
+			r.Fail("record of keyspaces", wire.ErrInvalid)
+		}
+	}
 	if key == keyTopology {
 		for i, n := range s.Topology.Nodes {
 			s.Topology.Nodes[i].parseVersion(n.Version)

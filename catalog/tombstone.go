@@ -20,8 +20,8 @@ import (
 //   - A recovery of group 0 skips a range of ids, which the lost nodes may have given out. Nothing
 //     is known about an id in that range that has no row (View.skippedByRecovery).
 //
-// A cluster that has never had a keyspace (View.UsesKeyspaces) may still have old nodes that do not
-// know View.Spent. So it never sweeps.
+// All replicas must sweep alike, and versions before 0.6 sweep only in a cluster that has had a
+// keyspace (View.UsesKeyspaces). So any other cluster sweeps only from upgrade level 6 on.
 
 // Before the table is full, a sweep is considered only when the next group id is a multiple of
 // sweepEvery, because counting the tombstones for each new group would take quadratic time. The
@@ -45,6 +45,9 @@ func (s *View) Swept(id wire.GroupID) bool {
 // not as deleted.
 func (s *View) collectable(g *Group) bool { return g.Deleted && !s.skippedByRecovery(g.ID) }
 
+// sweeps reports whether the cluster garbage-collects tombstones at all.
+func (s *View) sweeps() bool { return s.UsesKeyspaces || s.Level() >= level.Version06 }
+
 // RoomForGroups returns how many more groups can be created. It counts the free rows, and the
 // tombstones that a sweep would remove.
 func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
@@ -52,7 +55,7 @@ func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
 // collectableRows counts the tombstones that a sweep would remove now. Those above the next free id
 // stay, because a sweep raises View.Spent only up to that id.
 func (s *View) collectableRows() (n int) {
-	if s.UsesKeyspaces {
+	if s.sweeps() {
 		below, _ := s.searchGroup(s.nextGroupID())
 		for i := range below {
 			if s.collectable(&s.Groups[i]) {

@@ -217,7 +217,7 @@ func (s *View) Digest() uint32 {
 		b = s.appendRecord(b, key)
 	}
 	b = wire.AppendUint(wire.AppendUint(b, uint64(s.Epoch)), uint64(s.EpochTerm))
-	if s.UsesKeyspaces {
+	if s.storesSpent() {
 		b = s.appendRecord(b, keyKeyspaces)
 	}
 	if s.Upgraded {

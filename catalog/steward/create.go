@@ -42,10 +42,11 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 // this id and kind, it succeeds and changes nothing, whatever voters says. So it can be repeated
 // after any error, and all nodes can call it at once.
 //
-// CreateGroup, imports and keyspaces take the lowest unused id. If you use them too, begin your own
-// ids well above theirs, such as at 100,000. An id must be below 500,000; that bound rises with the
-// ids that the cluster has used up. A deleted group above an unused id keeps its place among the
-// 16,384 that a cluster can have, so leave no gaps if you create and delete groups without end.
+// An id must be below 500,000; that bound rises with the ids that the cluster has used up.
+// CreateGroup, imports and keyspaces take the lowest unused id, so ids that begin well above theirs
+// avoid them. But a group above an unused id keeps its place among the 16,384 that a cluster can
+// have even after its deletion, and such an id is refused once only 4,096 places are left. To
+// create and delete groups without end, leave no gaps, or use CreateGroup.
 //
 // The error is CodeBadRequest for an id that is 0 or too high. It is CodeConflict if the id belongs
 // to another kind, a keyspace, an import or a deleted group, or if a recovery of group 0 has
@@ -114,8 +115,23 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 		return refuse(wire.CodeBadRequest, "the id is too high: use ids below %d", limit)
 	case v.RoomForGroups() <= 0:
 		return refuse(wire.CodeConflict, "the cluster has no room for more groups; deleted ones may count too")
+	case v.RoomForGroups() <= gapReserve && id > lowestUnusedID(v):
+		return refuse(wire.CodeConflict,
+			"the cluster has no room for more groups above an unused id, where deleted ones count too: use id %d",
+			lowestUnusedID(v))
 	}
 	return false, nil
+}
+
+// lowestUnusedID returns the id that CreateGroup would take.
+func lowestUnusedID(v *catalog.View) wire.GroupID {
+	for id := max(v.Spent, v.Recovery().FirstFree); ; id++ {
+		_, isGroup := v.FindGroup(id)
+		_, isImport := v.FindImport(id)
+		if !isGroup && !isImport {
+			return id
+		}
+	}
 }
 
 // CreateGroups creates n groups of a kind, and returns their sorted ids. It is faster than

@@ -49,6 +49,30 @@ func TestEnsureGroupRefusesUnusableIDs(t *testing.T) {
 	}
 }
 
+// Tombstones above an unused id are not collected, so they must not take all the room.
+func TestEnsureGroupAboveAGapLeavesRoom(t *testing.T) {
+	s, m := fourNodeSteward(t)
+	lowest := lowestUnusedID(m.View())
+	id := wire.GroupID(100_000)
+	for range m.view.RoomForGroups() - gapReserve - 1 {
+		m.view.Groups = append(m.view.Groups, catalog.Group{ID: id, Deleted: true})
+		id++
+	}
+	if _, err := checkOwnID(m.View(), id, ""); err != nil {
+		t.Errorf("the last place above the gap: %v", err)
+	}
+
+	m.view.Groups = append(m.view.Groups, catalog.Group{ID: id})
+	must(t, s.Admin().EnsureGroup(t.Context(), id, "", nil))
+	err := s.Admin().EnsureGroup(t.Context(), id+1, "", []wire.NodeID{1})
+	if wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(err.Error(), "use id "+lowest.String()) {
+		t.Errorf("one more above the gap: %v", err)
+	}
+	if _, err := checkOwnID(m.View(), lowest, ""); err != nil {
+		t.Errorf("the lowest unused id: %v", err)
+	}
+}
+
 // staleMeta shows an old catalog until it has caught up.
 type staleMeta struct {
 	*fakeMeta

@@ -22,6 +22,9 @@ const (
 	// It is half of what a recovery of group 0 skips. So the skipped ids include all that the lost
 	// nodes may have accepted, and no id ever names two groups.
 	ownIDRange = 500_000
+	// gapReserve is the room for groups that ids above an unused id may not take. Their tombstones
+	// stay until the gap is filled, and would in the end leave no room to restore a keyspace.
+	gapReserve = 4096
 	// maxProposing is how many commands one call of PlaceAll or CreateGroups may have in flight.
 	maxProposing = 512
 	// maxPlanned is how many commands of a plan are proposed before the plan is computed again.

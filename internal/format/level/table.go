@@ -148,6 +148,7 @@ var table = [Top + 1]additions{
 		release: "0.6",
 		summary: "writes that survive their leader, asynchronous commands that keep their order, " +
 			"machines on disk without copies",
+		fields:  []string{"keyspacesRecord.NoKeyspaces"},
 		formats: map[string]uint64{"catalog": 8, "packed commands": 2},
 	},
 }

@@ -63,9 +63,9 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 	}
 	freeGroups := phrase.Next("delete_groups",
 		"delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one")
-	// Until the cluster has had a keyspace, the records of deleted groups count towards the limit.
-	// Deleting groups would then free nothing.
-	if !v.UsesKeyspaces {
+	// Below level 6, the records of deleted groups count towards the limit until the cluster has
+	// had a keyspace. Deleting groups would then free nothing.
+	if !v.UsesKeyspaces && v.Level() < level.Version06 {
 		freeGroups = phrase.Next("use_keyspaces",
 			"deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it")
 	}

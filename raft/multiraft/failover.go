@@ -168,6 +168,10 @@ func (g *group) expectsProgress() bool {
 	return e.ticks.Load()-g.leaderSince.Load() <= int64(patience*e.cfg.electionTicks())
 }
 
+// outlastsElection reports whether the proposals that this node has accepted as g's former leader
+// still wait for the next leader's log to decide them.
+func (g *group) outlastsElection() bool { return g.e.usesTags() && g.expectsProgress() }
+
 // servesSoon reports whether the replica applies what its group commits, or only waits for one slow
 // write to the log. Such writes are common on a busy machine, and most of all during many
 // elections.

@@ -368,6 +368,22 @@ func TestRequestThatCannotWaitStaysAnAttempt(t *testing.T) {
 	})
 }
 
+// The leader is deposed with a command in its log, and the next leader's entries are slow to come.
+func TestOwnProposalOfADeposedLeaderOutlastsASlowSuccessor(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, _ := startTagCluster(t, 3)
+		began := time.Now()
+		c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool {
+			if time.Since(began) < 2500*time.Millisecond {
+				return from == leader.id || (to == leader.id && m.Type != wire.MsgVote)
+			}
+			return time.Since(began) < 7*time.Second && to == leader.id && m.Type == wire.MsgAppend
+		})
+		mustPropose(t, leader.engine, 1, "once")
+		c.wantApplied(leader, "once")
+	})
+}
+
 func TestCommandsThatWaitForAnElectionAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)

@@ -92,10 +92,12 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 // were pending. The new leader's first commit will show whether their entries have survived. If it
 // does not arrive within two election timeouts, the proposals fail with CodeUnknownOutcome. They
 // fail immediately if this replica could not apply them anyway, because its disk or machine hangs
-// (Serves is false).
+// (Serves is false). But where proposals survive their leader, they wait as long as those that were
+// forwarded to it.
 func (g *group) tickDeposed() {
 	g.deposedTicks++
-	if int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
+	overdue := int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves()
+	if overdue && !g.outlastsElection() {
 		g.deposedTicks = 0
 		g.pending.drop(
 			g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has reported the outcome"),
@@ -219,7 +221,7 @@ func (g *group) tenureContext(n wire.NodeID) context.Context {
 }
 
 // waitInTenure waits for the outcome of a proposal that was given to g's worker. It gives up when
-// ctx ends, or when this node's tenure as the leader ends.
+// ctx ends, or when this node's tenure as the leader has ended and no outcome is to be expected.
 func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
 	// If the caller's context or the tenure ends first, p.wait below cancels the proposal with that
 	// context's cause.
@@ -229,9 +231,18 @@ func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, can
 		return out, nil
 	case <-ctx.Done():
 	case <-tenure.Done():
+		for g.outlastsElection() && ctx.Err() == nil {
+			select {
+			case out = <-p.done:
+				return out, nil
+			case <-ctx.Done():
+			case <-*g.e.nextTick.Load():
+			case <-g.e.done:
+			}
+		}
 		// If the tenure ended only because the engine stops, keep waiting: the shutdown answers the
 		// proposal with a more exact error.
-		if g.e.ctx.Err() == nil {
+		if g.e.ctx.Err() == nil && ctx.Err() == nil {
 			ctx = tenure
 		}
 	}

@@ -249,8 +249,8 @@ func TestSalvageNeedsTheFilesOfAMachineWithoutCopies(t *testing.T) {
 			}
 			return []salvage.Kept{{Path: m.db.Path(), Group: 1, Index: m.Applied(), Write: write}}, nil
 		}
-		// The machine does not know the term of its last entry. Unless a log has recorded that entry
-		// as committed, Save cannot rule out later ones.
+		// The machine does not know the term of its last entry. Unless a log has recorded that
+		// entry as committed, Save cannot rule out later ones.
 		cfg.AcceptLoss = true
 		report, err := salvage.Save(context.Background(), cfg)
 		check(t, err)

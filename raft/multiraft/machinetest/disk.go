@@ -94,8 +94,8 @@ func checkCrashes(t *checkRun) {
 type sized interface{ StateSize() int64 }
 
 // checkStateSize checks a machine that has StateSize. The engine discards the log of such a machine
-// without a copy of its state. So Freeze alone must make the state durable, without WriteTo, and
-// closing its result must leave the state alone.
+// without a copy of its state. So Freeze alone must make the state durable, without WriteTo or
+// Close, and closing its result must leave the state alone.
 func checkStateSize(t *checkRun) {
 	m, reference := t.newMachine(nil), t.newMachine(nil)
 	if _, named := reflect.TypeOf(m).MethodByName("StateSize"); !named {
@@ -123,15 +123,23 @@ func checkStateSize(t *checkRun) {
 		}
 
 		wantSize(m, "after Apply")
-		t.must(t.freeze(m).Close(), "close a frozen state that was not written")
-		found, at := t.Crash(t.TB, m)
-		if at != t.lastIndex {
-			t.Fatalf("frozen at %d, and found at %d after a crash: Freeze must make the state durable, "+
-				"because WriteTo may never be called", t.lastIndex, at)
-		}
-		wantSize(found, "after a crash")
 		wantSize(t.newRestored(state), "after Restore")
-		t.wantState(found, state, "frozen without being written, and crashed")
+		wantDurable := func(found multiraft.Snapshotter, at wire.Index, when string) {
+			if at != t.lastIndex {
+				t.Fatalf("frozen at %d, and found at %d after %s: Freeze must make the state durable, "+
+					"because WriteTo may never be called", t.lastIndex, at, when)
+			}
+			wantSize(found, "after "+when)
+			t.wantState(found, state, "frozen without being written, and after %s", when)
+		}
+
+		// The view is closed before any check can fail, because it may keep m's files from closing.
+		frozen := t.freeze(m)
+		found, at := t.Crash(t.TB, m)
+		t.must(frozen.Close(), "close a frozen state that was not written")
+		wantDurable(found, at, "a crash before Frozen.Close")
+		found, at = t.Crash(t.TB, m)
+		wantDurable(found, at, "a crash after Frozen.Close")
 		t.wantState(m, state, "after StateSize, and a frozen state that was not written")
 	}
 }

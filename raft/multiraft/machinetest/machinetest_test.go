@@ -82,7 +82,7 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 }
 
 func (c *cells) save(at wire.Index) {
-	if c.disk != nil && c.fault != "never durable" && c.fault != "durable when written" {
+	if c.disk != nil && c.fault != "never durable" && !strings.HasPrefix(c.fault, "durable when") {
 		*c.disk = disk{set: maps.Clone(c.set), at: at}
 	}
 }
@@ -122,7 +122,12 @@ func (c *cells) FreezeToCompare() (multiraft.Frozen, string, error) {
 	return &frozenCells{c, maps.Clone(c.set)}, "cells", nil
 }
 
-func (f *frozenCells) Close() error { return nil }
+func (f *frozenCells) Close() error {
+	if f.c.fault == "durable when closed" {
+		*f.c.disk = disk{set: maps.Clone(f.set), at: f.c.at}
+	}
+	return nil
+}
 
 func (f *frozenCells) WriteTo(w io.Writer) (int64, error) {
 	if f.c.fault == "apply waits" {
@@ -265,6 +270,7 @@ func TestFaultyMachines(t *testing.T) {
 		"restored without a trace":    "reopened where it was",
 		"durable in part":             "crash leaves a state that was",
 		"durable when written":        "does without copies",
+		"durable when closed":         "does without copies",
 		"size of this run":            "does without copies",
 		"index apart":                 "crash leaves a state that was",
 	} {

@@ -28,7 +28,7 @@ import (
 // Invariants:
 //
 //   - A snapshot is begun only when the group is free (canStart): none is being made or installed,
-//     and no backoff follows a failure.
+//     and no backoff follows a failure. Only referInstead does not wait for the backoff.
 //   - The log is never compacted beyond the indexes newest and applied, so snapshot and log
 //     together give the whole state. If the snapshot is a reference, that is true only while the
 //     machine has its file.
@@ -42,6 +42,7 @@ type snapshots struct {
 	// What is stored, and how far the log has grown beyond it. These decide when a snapshot is due.
 	newest         wire.Index // the index of the newest stored snapshot, 0 for none
 	bytes          int64      // the size of its state
+	leastBytes     int64      // the size of a large copy that the machine called small (learnSize)
 	bytesSinceLast int64      // bytes of log since a snapshot last came due by size
 	age            *logAge    // nil until the log has had minSnapshotBytes or a snapshot
 
@@ -213,7 +214,8 @@ func (w *worker) takeSnapshot(g *group) {
 	w.beginSave(g, !needsFile)
 }
 
-// beginSave begins a snapshot of all that the machine has been given. canStart must be true.
+// beginSave begins a snapshot of all that the machine has been given. None may be being made or
+// installed.
 func (w *worker) beginSave(g *group, mayRefer bool) {
 	s := &g.snaps
 	state, err := g.core.SnapshotAt(g.handedOut)
@@ -232,7 +234,7 @@ func (s *snapshots) canStart() bool {
 }
 
 // finishSave handles the end of an attempt to make a snapshot.
-func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
+func (w *worker) finishSave(g *group, req *freezeRequest, err error) {
 	s := &g.snaps
 	s.saving = false
 	// There is nothing more to do if the replica has stopped (it has no core), or if the node's log
@@ -242,14 +244,18 @@ func (w *worker) finishSave(g *group, state wire.Snapshot, err error) {
 	}
 	if err != nil {
 		w.snapshotFailed(g, err)
+		if !req.mayRefer {
+			w.referInstead(g)
+		}
 		return
 	}
 
 	w.e.stats.snapshotsMade.Add(1)
 	s.refresh(w.e, g)
-	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
+	g.learnSize(req)
+	w.e.emit(SnapshotMade{Group: g.id, Snapshot: req.state, Bytes: s.bytes})
 	s.compact = true
-	s.completeRequests(state, !s.isReference)
+	s.completeRequests(req.state, !s.isReference)
 	// A new copy is about to be read. A reference gives an older copy no more time, unless it has
 	// failed to remove that copy because of a reader.
 	if !s.isReference || s.copyKeptFor == 0 {

@@ -53,27 +53,54 @@ func (u *unreadableState) AppendPiece(_, _ []byte) (segment, next []byte, err er
 func (s *snapshots) newFreezeRequest(state wire.Snapshot, mayRefer bool) *freezeRequest {
 	req := &freezeRequest{state: state, mayRefer: mayRefer}
 	if mayRefer && s.copiesOnDemand() {
-		req.unreadable = &unreadableState{replacesFiles: s.copyKeptFor == 0 && len(s.sends) == 0}
+		req.unreadable = &unreadableState{
+			size:          s.leastBytes,
+			replacesFiles: s.copyKeptFor == 0 && len(s.sends) == 0,
+		}
 	}
 	return req
 }
 
-// measure asks g's machine for its size, and stores that in u. It runs in the applier, and fails if
-// the machine panics.
+// measure asks g's machine for its size, and raises u's size to that. It runs in the applier, and
+// fails if the machine panics.
 func (e *Engine) measure(g *group, u *unreadableState) error {
 	err := e.callIsolated(g.id, "StateSize", func(*machineCall) error {
-		u.size = g.snaps.machine.(sizedMachine).StateSize()
+		u.size = max(u.size, g.snaps.machine.(sizedMachine).StateSize())
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("measure group %d: %w", g.id, err)
 	}
-	// A large copy shows that the state is large, whatever the machine says. Otherwise each attempt
-	// to replace that copy would write another.
-	if _, copied, _ := e.cfg.Snapshots.Newest(g.id); e.isSmallState(u.size) {
-		u.size = max(u.size, copied)
-	}
 	return nil
+}
+
+// learnSize is called when req's snapshot has been made. If the machine has called its state small
+// and the copy is large, the state counts as that large until the next copy. Otherwise every
+// snapshot would write a large copy, only for it to be removed.
+func (g *group) learnSize(req *freezeRequest) {
+	s := &g.snaps
+	calledSmall := req.unreadable != nil || s.leastBytes != 0
+	if s.isReference || !calledSmall {
+		return
+	}
+	s.leastBytes = s.bytes
+	if g.e.isSmallState(s.bytes) {
+		s.leastBytes = 0
+	}
+}
+
+// referInstead makes a reference after a copy has failed, without waiting for the backoff. A
+// follower that needs a copy demands it again and again, so every later attempt would be a copy
+// too. If none fits on the disk, the log would then grow until the disk is full.
+func (w *worker) referInstead(g *group) {
+	s := &g.snaps
+	if !s.copiesOnDemand() || s.installing != nil || s.newest >= g.handedOut {
+		return
+	}
+	if g.mayRefer(&g.view.Load().members) {
+		const mayRefer = true
+		w.withCore(g, func(*raft.Core) { w.beginSave(g, mayRefer) })
+	}
 }
 
 // demandCopy makes the next snapshot a copy that satisfies need, if a reference would not.

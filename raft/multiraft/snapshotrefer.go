@@ -117,13 +117,18 @@ func (e *Engine) saveReference(g *group, req *freezeRequest, frozen Frozen) bool
 
 	e.remover.put(saverJob{
 		do: func() {
+			// The reference removes copies and lets the log be compacted, so the machine gets its
+			// last chance to report a failure first.
+			err := e.closeFrozen(g, frozen)
 			// Store nothing if the replica has been stopped. If it was removed, its snapshots have
 			// been dropped, and this one would be left behind.
-			err := e.stopReason(g)
+			if err == nil {
+				err = e.stopReason(g)
+			}
 			if err == nil {
 				e.cfg.Snapshots.(referenceStore).Refer(g.id, req.state, source)
 			}
-			e.endSave(g, req.state, frozen, err)
+			e.endSave(g, req, err)
 		},
 		refuse: func() { e.discard(g, frozen) },
 	})

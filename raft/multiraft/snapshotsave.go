@@ -190,7 +190,7 @@ func (e *Engine) freezeAndSave(g *group, req *freezeRequest, freeze func(*machin
 		return fmt.Errorf("freeze group %d: %w", g.id, errNotFrozen)
 	case err != nil:
 		// An ordinary error fails only this snapshot, which the worker tries again later.
-		g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, req.state, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, req, err) })
 	default:
 		// Freezing has made the state of a machine on disk durable, so the log may be compacted up
 		// to here.
@@ -209,19 +209,18 @@ func (e *Engine) queueSave(g *group, req *freezeRequest, frozen Frozen) {
 	e.saverOf(g).put(saverJob{
 		do: func() {
 			err := e.write(g, req.state, frozen)
-			e.endSave(g, req.state, frozen, err)
+			e.endSave(g, req, errors.Join(err, e.closeFrozen(g, frozen)))
 		},
 		refuse: func() { e.discard(g, frozen) },
 	})
 }
 
-// endSave closes a frozen state, and tells the worker whether a snapshot was made of it.
-func (e *Engine) endSave(g *group, state wire.Snapshot, frozen Frozen, err error) {
-	err = errors.Join(err, e.closeFrozen(g, frozen))
+// endSave tells the worker whether a snapshot was made of a frozen state, which has been closed.
+func (e *Engine) endSave(g *group, req *freezeRequest, err error) {
 	if guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
-	g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, state, err) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.finishSave(g, req, err) })
 }
 
 // write copies a frozen state to a file of the store.

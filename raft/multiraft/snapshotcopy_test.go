@@ -1,0 +1,128 @@
+package multiraft
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// shelvedSnaps is a referenceStore in memory for the references of a sizedMachine.
+type shelvedSnaps struct {
+	*memSnaps
+	references sync.Map // of memReference, by group
+}
+
+type memReference struct {
+	at     wire.Snapshot
+	source snapshotstream.Source
+}
+
+func (s *shelvedSnaps) Refer(g wire.GroupID, at wire.Snapshot, source snapshotstream.Source) {
+	s.references.Store(g, memReference{at: at, source: source})
+	if source.(*unreadableState).ReplacesFiles() {
+		_ = s.Drop(g) // it never fails
+	}
+}
+
+func (s *shelvedSnaps) Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source) {
+	stored, _ := s.references.Load(g)
+	r, _ := stored.(memReference)
+	if file, _, _ := s.Newest(g); file.Index >= r.at.Index {
+		return wire.Snapshot{}, nil
+	}
+	return r.at, r.source
+}
+
+// sizedRecorder is a sizedMachine that always tells the same size.
+type sizedRecorder struct {
+	*recordingMachine
+	size       int64
+	closeFails *atomic.Bool
+}
+
+func (m sizedRecorder) StateSize() int64 { return m.size }
+
+func (m sizedRecorder) Freeze() (Frozen, error) {
+	frozen, err := m.recordingMachine.Freeze()
+	if m.closeFails.Load() {
+		frozen = unclosable{frozen}
+	}
+	return frozen, err
+}
+
+type unclosable struct{ Frozen }
+
+func (unclosable) Close() error { return errors.New("the view cannot be closed") }
+
+// largeState is a size for which startSized's groups make references.
+const largeState = 2000
+
+// startSized starts three nodes whose machines say that they have size bytes.
+func startSized(t testing.TB, size int64, groups ...wire.GroupID) (_ *cluster, closeFails *atomic.Bool) {
+	c := withSnapshots(newCluster(t, 3, groups...), 4000)
+	c.mayRefer, closeFails = true, new(atomic.Bool)
+	c.machines = func(id wire.NodeID, g wire.GroupID) StateMachine {
+		return sizedRecorder{recordingMachine: c.nodes[id].machines[g], size: size, closeFails: closeFails}
+	}
+	withStore := c.config
+	c.config = func(cfg *Config) {
+		withStore(cfg)
+		cfg.Snapshots = &shelvedSnaps{memSnaps: c.nodes[cfg.Self].snaps}
+		cfg.MayRefer = func(wire.GroupID) bool { return true }
+	}
+	c.startAll()
+	return c, closeFails
+}
+
+func TestCopyThatDoesNotFitLeavesCompactionGoing(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, _ := startSized(t, largeState, 1)
+		leader, behind := c.leaveBehind(t, 200)
+		leader.snaps.failWith(wire.ErrNoSpace)
+		c.net.isolate(behind.id, false)
+		waitFor(t, "a failed copy", func() bool { return len(eventsOf[SnapshotFailed](leader.events)) > 0 })
+
+		for range 3 {
+			before := leader.firstIndex(1)
+			proposeMany(t, leader.engine, 1, 300)
+			waitFor(t, "a shorter log", func() bool { return leader.firstIndex(1) > before+100 })
+		}
+
+		leader.snaps.failWith(nil)
+		waitFor(t, "the follower's snapshot", func() bool { return behind.machines[1].restored() > 0 })
+	})
+}
+
+func TestNoReferenceIsMadeIfTheViewFailsToClose(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, closeFails := startSized(t, largeState, 1)
+		closeFails.Store(true)
+		leader := c.leader(1)
+		proposeMany(t, leader.engine, 1, 50)
+		waitFor(t, "a failed snapshot", func() bool { return len(eventsOf[SnapshotFailed](leader.events)) > 0 })
+		if at, source := leader.engine.newestReference(1); source != nil {
+			t.Errorf("there is a reference at %d", at.Index)
+		}
+	})
+}
+
+func TestUnderestimatedStateIsCopiedOnce(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, _ := startSized(t, 1, 1)
+		leader := c.leader(1)
+		for range 3 {
+			proposeMany(t, leader.engine, 1, 50)
+			waitFor(t, "no copy", func() bool {
+				_, has := leader.snaps.get(1)
+				return !has
+			})
+		}
+		if copies := leader.snaps.saved(); len(copies) != 1 {
+			t.Errorf("copies were written at %v", copies)
+		}
+	})
+}

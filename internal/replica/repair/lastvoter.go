@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/throttle"
 	"flotilla/raft/wire"
@@ -56,8 +57,8 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 			voters = append(voters, c.Node)
 		}
 	}
-	// Only a referable group that goes from several voters to one needs the check.
-	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.cfg.Catalog.IsReferable(id) {
+	// Only a group that goes from several voters to one needs the check.
+	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.mayBeReferableAtPeer(id) {
 		return nil
 	}
 
@@ -74,9 +75,33 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	return nil
 }
 
+// mayBeReferableAtPeer reports whether another node's replica of group id may make references. From
+// level 6 on, only that node knows: its program may have StateSize while this one does not yet.
+// Below that level it may run 0.5, which makes no references for an embedder's machine.
+func (r *Repairer) mayBeReferableAtPeer(id wire.GroupID) bool {
+	if r.cfg.Catalog.IsReferable(id) {
+		return true
+	}
+	return id != wire.MetadataGroup && r.cfg.Catalog.View().Level() >= level.Version06
+}
+
+// needsNoCopyCheck reports whether this node's replica of group id runs a machine that makes no
+// references, and has none left from an earlier version of the program.
+func (r *Repairer) needsNoCopyCheck(id wire.GroupID) bool {
+	s, here := r.cfg.Replicas.GroupStatus(id)
+	if !here || s.Err != nil || r.cfg.Catalog.IsReferable(id) {
+		return false
+	}
+	_, logContinues := r.newestFullCopy(id)
+	return logContinues
+}
+
 // serveCopy answers copyService. If the caller stops waiting, the check goes on, and the caller's
 // next request waits for the same check.
 func (r *Repairer) serveCopy(ctx context.Context, _ wire.NodeID, id wire.GroupID) (none peerrpc.None, _ error) {
+	if r.needsNoCopyCheck(id) {
+		return none, nil
+	}
 	check := r.beginCopyCheck(id)
 	if check == nil {
 		return none, &wire.Error{Code: wire.CodeStopped, Group: id}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -17,7 +18,10 @@ type twoVoters struct {
 	Replicas
 	Catalog
 	Peers
+	SnapshotReader
 	view catalog.View
+	// plain makes the group an embedder's, whose machine on this node has no StateSize.
+	plain bool
 }
 
 func (w *twoVoters) GroupStatus(wire.GroupID) (s multiraft.GroupStatus, here bool) {
@@ -26,7 +30,11 @@ func (w *twoVoters) GroupStatus(wire.GroupID) (s multiraft.GroupStatus, here boo
 }
 
 func (w *twoVoters) View() *catalog.View           { return &w.view }
-func (w *twoVoters) IsReferable(wire.GroupID) bool { return true }
+func (w *twoVoters) IsReferable(wire.GroupID) bool { return !w.plain }
+
+func (w *twoVoters) Newest(wire.GroupID) (wire.Snapshot, int64, bool) {
+	return wire.Snapshot{Index: 10}, 1, true
+}
 
 func (w *twoVoters) Call(context.Context, wire.NodeID, string, []byte) ([]byte, error) {
 	return nil, errNoCopy
@@ -47,6 +55,45 @@ func TestLastVoterIsCheckedUnlessItIsKnownToBeOld(t *testing.T) {
 		})
 		if !errors.Is(err, want) {
 			t.Errorf("%+v: got %v, want %v", last, err, want)
+		}
+	}
+}
+
+// While a program that adds StateSize is rolled out, the leader's machine says nothing about that of
+// the last voter.
+func TestLeaderWithoutStateSizeAsksTheLastVoter(t *testing.T) {
+	for finalized, want := range map[level.Level]error{level.Version05: nil, level.Version06: errNoCopy} {
+		w := &twoVoters{plain: true, view: catalog.View{Upgraded: true, Finalized: finalized}}
+		r := &Repairer{cfg: Config{Replicas: w, Catalog: w, Peers: w}}
+		err := r.PrepareLastVoter(t.Context(), 3, wire.ChangeSet{
+			Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 1}},
+		})
+		if !errors.Is(err, want) {
+			t.Errorf("level %d: got %v, want %v", finalized, err, want)
+		}
+	}
+}
+
+func TestLastVoterDecidesWhetherToCheck(t *testing.T) {
+	for name, tc := range map[string]struct {
+		plain    bool
+		firstLog wire.Index
+		checks   bool
+	}{
+		"with StateSize":                {plain: false, firstLog: 11, checks: true},
+		"without StateSize":             {plain: true, firstLog: 11, checks: false},
+		"with StateSize until recently": {plain: true, firstLog: 12, checks: true},
+	} {
+		w := &twoVoters{plain: tc.plain}
+		r := &Repairer{cfg: Config{
+			Replicas:       w,
+			Catalog:        w,
+			SnapshotReader: w,
+			LogBounds:      func(wire.GroupID) (wire.Index, wire.Index) { return tc.firstLog, 20 },
+		}}
+		r.copies.close() // so that a check is refused
+		if _, err := r.serveCopy(t.Context(), 1, 3); (err != nil) != tc.checks {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

@@ -218,6 +218,10 @@ func (g *Group) Wait(ctx context.Context, index Index) error {
 // index when it is durable. If there is such a snapshot already, nothing is written. Errors are
 // *Error. The code is CodeUnknownGroup if there is no replica here, CodeBadRequest if the machine
 // is no Snapshotter, and CodeStorage if writing has failed.
+//
+// The file need not stay. That of a large keyspace is removed at the next snapshot, and that of a
+// large Durable machine with StateSize 30 election timeouts after its last use. Use Export for a
+// copy to keep.
 func (g *Group) Snapshot(ctx context.Context) (Index, error) {
 	if err := g.awaitReplica(ctx); err != nil {
 		return 0, err

@@ -72,7 +72,9 @@ var (
 	// ErrLoss says that a group is Uncertain or Incomplete. Supply more directories, or set
 	// Config.AcceptLoss.
 	ErrLoss = errors.New("acknowledged writes may be missing")
-	// ErrEmpty says that a group is Missing. Supply more directories, or set Config.AcceptEmpty.
+	// ErrEmpty says that a group is Missing. If its machine is Durable, set Config.Kept first: a
+	// large keyspace or a machine with StateSize has its state only in its own files. Otherwise
+	// supply more directories, or set Config.AcceptEmpty, which saves the group empty.
 	ErrEmpty = errors.New("some groups have no usable replica")
 	// ErrMismatch says that the directories are of different clusters, or disagree on a
 	// committed entry.

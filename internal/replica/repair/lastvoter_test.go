@@ -59,8 +59,8 @@ func TestLastVoterIsCheckedUnlessItIsKnownToBeOld(t *testing.T) {
 	}
 }
 
-// While a program that adds StateSize is rolled out, the leader's machine says nothing about that of
-// the last voter.
+// While a program that adds StateSize is rolled out, the leader's machine says nothing about that
+// of the last voter.
 func TestLeaderWithoutStateSizeAsksTheLastVoter(t *testing.T) {
 	for finalized, want := range map[level.Level]error{level.Version05: nil, level.Version06: errNoCopy} {
 		w := &twoVoters{plain: true, view: catalog.View{Upgraded: true, Finalized: finalized}}

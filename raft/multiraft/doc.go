@@ -77,6 +77,7 @@
 //	snapshotcopy.go     copies that are made only when somebody wants to read the state
 //	snapshotsend.go     sending a snapshot to a follower
 //	sendslots.go        the limit on such transfers, and the queue for it
+//	copyslots.go        the limit on copies that wait for their transfers
 //	snapshotinstall.go  installing a snapshot that was received
 //	snapshotio.go       the reader and writer that a machine gets, which check how it uses them
 //	yield.go            when background work yields to clients, and when a transfer is urgent

@@ -77,6 +77,7 @@ type Engine struct {
 	// them. To reserve bytes, it adds first, and subtracts again if the sum is over the limit.
 	bytes     atomic.Int64 // bytes of waiting requests, at most nodeCapacity
 	sendSlots *sendSlots   // outgoing snapshot transfers
+	copySlots *sendSlots   // copies that are written for the next transfers (copyslots.go)
 	stats     counters
 	// workCounts lists the groups that have had requests, for the measurement of load.
 	workCounts workTracker
@@ -147,6 +148,7 @@ func New(cfg Config) (*Engine, error) {
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)
 	e.sendSlots = newSendSlots(e.cfg.SnapshotSends, grantSlot)
+	e.copySlots = newSendSlots(e.cfg.SnapshotSends, grantCopySlot)
 	for n := range e.cfg.Workers {
 		e.workers = append(e.workers, newWorker(e, n))
 	}

@@ -60,6 +60,7 @@ type snapshots struct {
 	referable   bool  // the group allows references (GroupConfig.Referable)
 	isReference bool  // the newest snapshot is a reference
 	copyKeptFor uint8 // election timeouts until a spare copy is removed (snapshotcopy.go)
+	copySlotFor uint8 // election timeouts until the copy slot is given back (copyslots.go)
 
 	// Compacting the log (compaction.go).
 	compact            bool  // try to compact in the next turn
@@ -293,6 +294,7 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	s := &g.snaps
 	s.backoff = int32(snapshotRetryElections * w.e.cfg.electionTicks())
 	s.wanted = true
+	g.releaseCopySlot()
 	w.e.stats.snapshotsFailed.Add(1)
 	w.e.emit(SnapshotFailed{Group: g.id, Err: err})
 	s.failRequests(&wire.Error{
@@ -338,6 +340,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 		w.takeSnapshot(g)
 	}
 	w.tickCopy(g)
+	w.tickCopySlot(g)
 	if s.compactIn > 0 {
 		s.compactIn--
 		// The countdown has ended: try the compaction again.
@@ -353,7 +356,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
 	hasWork := s.saving || s.wanted || s.missedFor != 0 || s.compact
-	waits := s.backoff != 0 || s.compactIn != 0 || s.copyKeptFor != 0 || len(s.sends) != 0
+	waits := s.backoff != 0 || s.compactIn != 0 || s.copyKeptFor != 0 || s.copySlotFor != 0 || len(s.sends) != 0
 	return !hasWork && !waits
 }
 

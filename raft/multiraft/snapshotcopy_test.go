@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -125,4 +126,49 @@ func TestUnderestimatedStateIsCopiedOnce(t *testing.T) {
 			t.Errorf("copies were written at %v", copies)
 		}
 	})
+}
+
+func TestOnlyTheNextTransfersHaveCopies(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		groups := []wire.GroupID{1, 2, 3, 4, 5}
+		c, _ := startSized(t, largeState, groups...)
+		leader := c.leader(1)
+		behind := c.other(leader)
+		for _, g := range groups {
+			if other := c.leader(g); other != leader {
+				must(t, other.engine.TransferLeader(timeoutCtx(10*time.Second), g, leader.id))
+			}
+		}
+		c.net.isolate(behind.id, true)
+		for _, g := range groups {
+			proposeMany(t, leader.engine, g, 150)
+			waitFor(t, "a compacted log", func() bool { return leader.firstIndex(g) > 50 })
+		}
+
+		leader.engine.sendSlots.withhold(defaultSnapshotSends)
+		c.net.isolate(behind.id, false)
+		time.Sleep(15 * time.Second) // of fake time, in which each core asks many times
+		if copies := len(leader.snaps.saved()); copies != defaultSnapshotSends {
+			t.Errorf("%d copies wait for %d slots", copies, defaultSnapshotSends)
+		}
+
+		// The slots come back if the follower goes silent.
+		c.net.isolate(behind.id, true)
+		waitFor(t, "free copy slots", func() bool { return leader.engine.copySlots.unused() == defaultSnapshotSends })
+
+		c.net.isolate(behind.id, false)
+		leader.engine.sendSlots.giveBack(defaultSnapshotSends)
+		for _, g := range groups {
+			waitFor(t, "the follower's snapshot", func() bool { return behind.machines[g].restored() > 0 })
+		}
+		if free := leader.engine.copySlots.unused(); free != defaultSnapshotSends {
+			t.Errorf("%d copy slots are free in the end", free)
+		}
+	})
+}
+
+func (s *sendSlots) unused() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.free
 }

@@ -84,6 +84,9 @@ func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
 	// If no readable snapshot is recent enough, make one. This happens if the newest snapshot was
 	// damaged, or is a reference to a file that the machine has replaced since.
 	if !satisfies(snapshot, need) {
+		if g.snaps.copiesOnDemand() && !g.takeCopySlot(need) {
+			return
+		}
 		g.snaps.demandCopy(need)
 		if !g.snaps.saving {
 			w.takeSnapshot(g)
@@ -92,15 +95,29 @@ func (w *worker) meetNeed(g *group, need raft.SnapshotNeed) {
 		return
 	}
 
-	g.keepCopy() // the follower may have to wait for a slot
+	// The follower may have to wait for a slot.
+	g.keepCopy()
+	g.keepCopySlot()
 
 	// The core asks again, so an earlier transfer to this follower has failed or makes no progress.
 	g.snaps.cancelStalled(need.Node)
 
-	toLearner := slices.Contains(g.view.Load().members.Learners, need.Node)
-	if w.e.sendSlots.take(g, need, toLearner) {
+	if w.e.sendSlots.take(g, need, g.isLearner(need.Node)) {
 		w.send(g, need, snapshot)
 	}
+}
+
+// isLearner reports whether node is a learner of g.
+func (g *group) isLearner(node wire.NodeID) bool {
+	return slices.Contains(g.view.Load().members.Learners, node)
+}
+
+// isAwaited reports whether g's core still waits for the snapshot that need asks for.
+func (w *worker) isAwaited(g *group, need raft.SnapshotNeed) (awaited bool) {
+	if !w.halted {
+		w.withCore(g, func(core *raft.Core) { awaited = core.AwaitsSnapshot(need.Node, need.Term) })
+	}
+	return awaited
 }
 
 // grantSlot has g's worker use a slot for which need has waited.
@@ -112,14 +129,9 @@ func grantSlot(g *group, need raft.SnapshotNeed) {
 // the need has ended meanwhile, as when the follower has gone silent. It also does so if the
 // snapshot has become unreadable. The core then asks again, and meetNeed makes a new one.
 func (w *worker) sendGranted(g *group, need raft.SnapshotNeed) {
-	awaited := false
-	if !w.halted {
-		w.withCore(g, func(core *raft.Core) { awaited = core.AwaitsSnapshot(need.Node, need.Term) })
-	}
-
 	const fileOnly = false
 	snapshot := w.e.newestReadable(g.id, fileOnly)
-	if !awaited || !satisfies(snapshot, need) {
+	if !w.isAwaited(g, need) || !satisfies(snapshot, need) {
 		w.e.sendSlots.release()
 		return
 	}
@@ -170,6 +182,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, snapshot wire.Snapshot) 
 	}
 
 	releaseSlot = false
+	g.releaseCopySlot()
 	ctx, cancel := context.WithCancelCause(w.e.ctx)
 	transfer := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
 	s := &g.snaps

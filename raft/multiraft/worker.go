@@ -211,4 +211,5 @@ func (g *group) failAll(why *wire.Error) {
 	g.reads.drop(why)
 	g.failTransfers(why)
 	g.snaps.drop(why)
+	g.releaseCopySlot()
 }

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 
 	"flotilla/raft"
@@ -42,7 +43,6 @@ type snapshots struct {
 	// What is stored, and how far the log has grown beyond it. These decide when a snapshot is due.
 	newest         wire.Index // the index of the newest stored snapshot, 0 for none
 	bytes          int64      // the size of its state
-	leastBytes     int64      // the size of a large copy that the machine called small (learnSize)
 	bytesSinceLast int64      // bytes of log since a snapshot last came due by size
 	age            *logAge    // nil until the log has had minSnapshotBytes or a snapshot
 
@@ -54,13 +54,14 @@ type snapshots struct {
 	// the ticks since the machine was last given an entry. After an election timeout, tick clears
 	// it and sets wanted.
 	missedFor   int32
-	backoff     int32 // ticks until the next try after a failure
-	saving      bool  // a state is being frozen or written
-	wanted      bool  // a snapshot is to be made as soon as canStart allows
-	referable   bool  // the group allows references (GroupConfig.Referable)
-	isReference bool  // the newest snapshot is a reference
-	copyKeptFor uint8 // election timeouts until a spare copy is removed (snapshotcopy.go)
-	copySlotFor uint8 // election timeouts until the copy slot is given back (copyslots.go)
+	backoff     uint16 // ticks until the next try after a failure
+	saving      bool   // a state is being frozen or written
+	wanted      bool   // a snapshot is to be made as soon as canStart allows
+	referable   bool   // the group allows references (GroupConfig.Referable)
+	isReference bool   // the newest snapshot is a reference
+	understated bool   // the machine has called a large state small (learnSize)
+	copyKeptFor uint8  // election timeouts until a spare copy is removed (snapshotcopy.go)
+	copySlotFor uint8  // election timeouts until the copy slot is given back (copyslots.go)
 
 	// Compacting the log (compaction.go).
 	compact            bool  // try to compact in the next turn
@@ -292,7 +293,7 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 // snapshotFailed fails the callers of MakeSnapshot, emits the event and schedules a retry.
 func (w *worker) snapshotFailed(g *group, err error) {
 	s := &g.snaps
-	s.backoff = int32(snapshotRetryElections * w.e.cfg.electionTicks())
+	s.backoff = uint16(min(snapshotRetryElections*w.e.cfg.electionTicks(), math.MaxUint16))
 	s.wanted = true
 	g.releaseCopySlot()
 	w.e.stats.snapshotsFailed.Add(1)

@@ -53,9 +53,9 @@ func (u *unreadableState) AppendPiece(_, _ []byte) (segment, next []byte, err er
 func (s *snapshots) newFreezeRequest(state wire.Snapshot, mayRefer bool) *freezeRequest {
 	req := &freezeRequest{state: state, mayRefer: mayRefer}
 	if mayRefer && s.copiesOnDemand() {
-		req.unreadable = &unreadableState{
-			size:          s.leastBytes,
-			replacesFiles: s.copyKeptFor == 0 && len(s.sends) == 0,
+		req.unreadable = &unreadableState{replacesFiles: s.copyKeptFor == 0 && len(s.sends) == 0}
+		if s.understated {
+			req.unreadable.size = s.bytes
 		}
 	}
 	return req
@@ -79,13 +79,9 @@ func (e *Engine) measure(g *group, u *unreadableState) error {
 // snapshot would write a large copy, only for it to be removed.
 func (g *group) learnSize(req *freezeRequest) {
 	s := &g.snaps
-	calledSmall := req.unreadable != nil || s.leastBytes != 0
-	if s.isReference || !calledSmall {
-		return
-	}
-	s.leastBytes = s.bytes
-	if g.e.isSmallState(s.bytes) {
-		s.leastBytes = 0
+	calledSmall := req.unreadable != nil || s.understated
+	if !s.isReference && calledSmall {
+		s.understated = !g.e.isSmallState(s.bytes)
 	}
 }
 

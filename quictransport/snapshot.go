@@ -230,11 +230,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 
 // Write writes p; it waits while the peer does not read.
 func (s *Stream) Write(p []byte) (int, error) {
-	// Avoid the plain Write of quic-go v0.65.0. It buffers its last bytes even if the peer has
-	// stopped reading. The stream then never completes, and counts against the connection's limit
-	// on streams for ever. WriteWithLimit does not buffer, and the function given to it imposes no
-	// limit. See docs/internals/upstream/quic-go-credit.md.
-	n, err := s.qs.WriteWithLimit(p, func(n int) int { return n })
+	n, err := s.qs.Write(p)
 	s.c.t.counters.lanes[framing.LaneSnapshot].sentBytes.Add(uint64(n))
 	return n, streamError(err)
 }

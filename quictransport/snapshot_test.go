@@ -522,3 +522,29 @@ func TestSnapshotBeforeLanes(t *testing.T) {
 		waitFor(t, "the stream", func() bool { return a.Stats().SnapshotsIn == 1 })
 	})
 }
+
+// A write that waits for credit fails when the peer stops reading, even if its bytes would fit into
+// QUIC's buffer. If they were buffered, the stream would never complete, and the peer could open
+// one stream less for as long as the connection lasts.
+func TestResetDuringWriteReturnsTheStream(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		a := w.node(1, nil)
+		b := w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) {
+			_, err := s.Write(make([]byte, streamWindow))
+			for err == nil {
+				_, err = s.Write(make([]byte, 1000))
+			}
+		}))
+		connectAll(t, a, b)
+		s := mustOpen(t, a, 2)
+		after(time.Second)
+		s.Reset(ReasonNone)
+		after(time.Second)
+
+		for range maxBidiStreams {
+			if _, err := (*a.routes.Load())[2].qc.OpenStream(); err != nil {
+				t.Fatalf("stream credit is lost: %v", err)
+			}
+		}
+	})
+}

@@ -26,7 +26,9 @@ var moves = moveTable{
 	"track-record.md": "internals/verification.md",
 	"verification.md": "internals/verification.md",
 
-	"upstream/quic-go-credit.md": "internals/upstream/quic-go-credit.md",
+	"upstream/quic-go-credit.md":           "internals/adr/0001-dependencies.md",
+	"internals/upstream/quic-go-credit.md": "internals/adr/0001-dependencies.md",
+
 	"reference/confirmations.md": "reference/interfaces.md#confirmations",
 	"reference/debug-bundle.md":  "reference/diagnostics.md#the-debug-bundle",
 	"reference/disk-space.md":    "reference/failures.md#full-disks",

@@ -113,7 +113,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 				break
 			}
 			c.forward.mu.Lock()
-			maxSeen = max(maxSeen, c.forward.queuedBytes)
+			maxSeen = max(maxSeen, c.forward.backlog())
 			c.forward.mu.Unlock()
 		}
 

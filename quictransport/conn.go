@@ -3,6 +3,7 @@ package quictransport
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"math"
 	"sync"
@@ -17,8 +18,8 @@ import (
 
 // conn is one QUIC connection with an authenticated peer.
 //
-// Each side opens its lanes, which are one-way streams: a control lane, a forward lane for the
-// requests that one node forwards to another, and several append lanes for log entries. Each lane
+// Each side opens its lanes, which are one-way streams: a control lane, two forward lanes for the
+// requests that one node forwards to another, and two append lanes for log entries. Each lane
 // begins with a preface that identifies the node, and then carries frames. A conn goes through
 // these stages:
 //
@@ -43,7 +44,9 @@ type conn struct {
 
 	control controlLane
 	appends appendLaneSet
-	forward forwardLane
+	forward forwardLaneSet
+	// order puts the appends from the peer back in order.
+	order appendOrder
 	// tail is the state for sending empty frames after a burst of data. On a link that loses
 	// packets, they let QUIC notice sooner that the end of the burst was lost.
 	tail tail
@@ -113,9 +116,8 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	}
 
 	c.aliveAt.Store(int64(t.now()))
-	for i := range c.appends.lanes {
-		c.appends.lanes[i].wake = make(chan struct{}, 1)
-	}
+	c.appends.init()
+	c.order.init()
 	c.forward.init()
 	return c
 }
@@ -167,7 +169,9 @@ func (c *conn) startLanes() {
 	for i := range c.appends.lanes {
 		c.wg.Go(func() { c.writeAppends(i) })
 	}
-	c.wg.Go(c.writeForwards)
+	for i := range c.forward.lanes {
+		c.wg.Go(func() { c.writeForwards(i) })
+	}
 	c.wg.Go(c.writeTails)
 	c.wg.Go(c.probeSuspectedPeer)
 }
@@ -193,7 +197,7 @@ func (c *conn) openLanes() error {
 	if err != nil {
 		return err
 	}
-	c.forward.stream, err = c.openLane(framing.LaneForward, 0, forwardUrgency)
+	c.forward.lanes[smallLane].stream, err = c.openLane(framing.LaneForward, smallLane, forwardUrgency)
 	if err != nil {
 		return err
 	}
@@ -203,8 +207,18 @@ func (c *conn) openLanes() error {
 			return err
 		}
 	}
-	return nil
+
+	// Large forwards take turns with the appends, so that neither starves the other.
+	c.forward.lanes[bulkLane].stream, err = c.openLane(framing.LaneForward, bulkLane, appendUrgency)
+	if errors.As(err, new(*quic.StreamLimitReachedError)) {
+		return nil // see hasBulkLanes
+	}
+	return err
 }
+
+// hasBulkLanes reports whether lanes are chosen by size. Releases up to 0.5 do not know of that.
+// They allow only four streams, so the bulk lane for forwards could not be opened.
+func (c *conn) hasBulkLanes() bool { return c.forward.lanes[bulkLane].stream != nil }
 
 // openLane opens one stream with a priority from 0, the most urgent, to 7.
 func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.SendStream, error) {
@@ -257,8 +271,10 @@ func (c *conn) checkHealth(now clock) {
 
 // hasWriteOlderThan reports whether some lane is still in a write that began before limit.
 func (c *conn) hasWriteOlderThan(limit clock) bool {
-	if c.forward.stall.stuck(limit) {
-		return true
+	for i := range c.forward.lanes {
+		if c.forward.lanes[i].stall.stuck(limit) {
+			return true
+		}
 	}
 	for i := range c.appends.lanes {
 		if c.appends.lanes[i].stall.stuck(limit) {

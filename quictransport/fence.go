@@ -67,8 +67,8 @@ func (c *conn) handleNotice(n framing.Notice) {
 		// that went back in time. The refused frame may have held this node's count. Setting
 		// sentCommits to 0 has it sent again.
 		c.control.sentCommits.Store(0)
-		if n.Lane == framing.LaneForward {
-			c.resend(n.Seq)
+		if n.Lane == framing.LaneForward && n.Index < forwardLanes {
+			c.resend(&c.forward.lanes[n.Index], n.Seq)
 		}
 	case framing.NoticeCommits:
 		// In this kind of notice, Seq is the peer's count of durable log commits. recordStart

@@ -76,11 +76,11 @@ func TestEpochIsStampedAtWriteTime(t *testing.T) {
 		// A frame that cannot leave blocks the lane; the next one waits behind it.
 		first := append(
 			appendOf(1, 2, 4, 1, make([]byte, 3<<20)),
-			appendOf(1, 2, 4, 3, []byte("behind, taken with it"))...,
+			appendOf(1, 2, 4, 3, make([]byte, 64<<10))..., // the writer takes it with the first
 		)
 		mustSend(t, a, 2, wire.LaneAppend, first)
 		after(20 * time.Millisecond)
-		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 2, []byte("queued in epoch 0")))
+		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 2, make([]byte, 64<<10))) // queued in epoch 0
 		after(20 * time.Millisecond)
 		a.fence.Apply(5)
 		b.fence.Apply(5)

@@ -7,33 +7,28 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"flotilla/internal/util/pipeline"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
 
-// forwardLane carries requests to a peer, and this node's replies to the peer's requests. A reply
-// is matched to its request by an id that the requester chooses. This file has the requesting side
-// and the writer; serve.go has the answering side.
+// forwardLaneSet carries requests to a peer, and this node's replies to the peer's requests. A
+// reply is matched to its request by an id that the requester chooses. This file has the requesting
+// side and the writers; serve.go has the answering side.
 //
 // A request takes these steps:
-//  1. queueRequest records it in calls, and adds it as an item to box, which packs items into
-//     frames. Replies and cancellations are items too.
-//  2. The writer goroutine takes all frames from box, stamps each with this node's epoch, and
+//  1. queueRequest records it in calls, and adds it as an item to the box of a lane, which packs
+//     items into frames. Replies and cancellations are items too.
+//  2. The lane's writer takes all frames from box, stamps each with this node's epoch, and
 //     writes them to the stream.
 //  3. If the stamp is outdated, the peer refuses the frame (its epoch fence), and resend queues the
 //     frame again.
 //  4. complete hands the peer's reply to the caller, which waits in awaitReply.
 //
-// All requests share one stream each way, because opening a stream can block and a half-closed
+// All requests share two streams each way, because opening a stream can block and a half-closed
 // stream leaks flow control credit.
-type forwardLane struct {
-	stream *quic.SendStream
-	wake   chan struct{}
-	stall  stallWatch
+type forwardLaneSet struct {
 	// coalescer counts the callers of Forward that have just received a reply. They are likely to
 	// send their next request soon, so the writer waits briefly (Gather) in order to put those
 	// requests into one frame.
@@ -42,15 +37,8 @@ type forwardLane struct {
 	// abandoned call is not reused, because its result may still arrive.
 	freeCalls sync.Pool
 
-	mu sync.Mutex // guards everything below
-	// queuedBytes is the size of the frames that are queued or being written.
-	queuedBytes int
-	box         framing.Outbox
-	items       int // the number of items in box
-	// lastFrameSeq is the number of the last frame that was written. sent keeps the latest frames
-	// by their numbers, for resend.
-	lastFrameSeq uint64
-	sent         framing.Ring
+	mu    sync.Mutex // guards everything below
+	lanes [forwardLanes]forwardLane
 	// calls are this side's requests in flight, by id. The map is nil once the connection has
 	// ended. callBytes is the sum of their sizes.
 	calls     map[uint64]*call
@@ -61,17 +49,30 @@ type forwardLane struct {
 	servingBytes int
 }
 
-func (l *forwardLane) init() {
-	l.freeCalls.New = func() any { return &call{done: make(chan result, 1)} }
-	l.wake = make(chan struct{}, 1)
-	l.calls = map[uint64]*call{}
-	l.serving = map[uint64]*inboundRequest{}
+// forwardLane is one lane of a forwardLaneSet, whose mutex guards it.
+type forwardLane struct {
+	queuedLane
+	items int // the number of items in box
+	// lastFrameSeq is the number of the last frame that was written. sent keeps the latest frames
+	// by their numbers, for resend.
+	lastFrameSeq uint64
+	sent         framing.Ring
+}
+
+func (set *forwardLaneSet) init() {
+	set.freeCalls.New = func() any { return &call{done: make(chan result, 1)} }
+	for i := range set.lanes {
+		set.lanes[i].wake = make(chan struct{}, 1)
+	}
+	set.calls = map[uint64]*call{}
+	set.serving = map[uint64]*inboundRequest{}
 }
 
 // call is one request in flight.
 type call struct {
 	bytes int
-	done  chan result // buffered, for the only result
+	lane  *forwardLane // a cancellation takes the same lane, so as not to overtake its request
+	done  chan result  // buffered, for the only result
 }
 
 // result is the outcome of a call: the reply of the peer, or an error.
@@ -81,7 +82,8 @@ type result struct {
 }
 
 // queueRequest queues one request and returns its id and the call that will receive the reply.
-func (c *conn) queueRequest(ctx context.Context, body []byte) (uint64, *call, error) {
+// member is nil unless the request is a command in a pipeline.
+func (c *conn) queueRequest(ctx context.Context, body []byte, member *pipeline.Member) (uint64, *call, error) {
 	// The peer is told the remaining time in milliseconds. 0 means no deadline, so a real one is at
 	// least 1.
 	timeoutMillis := uint64(0)
@@ -89,53 +91,65 @@ func (c *conn) queueRequest(ctx context.Context, body []byte) (uint64, *call, er
 		timeoutMillis = uint64(max(1, time.Until(deadline).Milliseconds()))
 	}
 
-	lane, limits := &c.forward, &c.t.limits
-	lane.mu.Lock()
-	defer lane.mu.Unlock()
+	set, limits := &c.forward, &c.t.limits
+	set.mu.Lock()
+	defer set.mu.Unlock()
 	item := framing.Item{Kind: framing.ItemRequest, Number: timeoutMillis, Body: body}
 	switch {
-	case lane.calls == nil: // the connection has ended
+	case set.calls == nil: // the connection has ended
 		return 0, nil, c.unreachable()
-	case len(lane.calls) >= limits.Forwards, exceedsLimit(lane.callBytes, len(body), limits.ForwardBytes):
+	case len(set.calls) >= limits.Forwards, exceedsLimit(set.callBytes, len(body), limits.ForwardBytes):
 		// Too many requests, or too many bytes of them, await a reply.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.peerError(wire.CodeOverloaded, "%d requests of %d bytes are under way",
-			len(lane.calls), lane.callBytes)
-	case exceedsLimit(lane.queuedBytes, item.Size(), limits.LaneBytes):
+			len(set.calls), set.callBytes)
+	case exceedsLimit(set.backlog(), item.Size(), limits.LaneBytes):
 		// Too many bytes wait for the writer.
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		return 0, nil, c.overloaded("forward lane")
 	}
 
-	lane.lastID++
-	pending := lane.freeCalls.Get().(*call)
+	set.lastID++
+	pending := set.freeCalls.Get().(*call)
 	pending.bytes = len(body)
-	lane.calls[lane.lastID] = pending
-	lane.callBytes += pending.bytes
+	set.calls[set.lastID] = pending
+	set.callBytes += pending.bytes
 	c.t.counters.forwardsOut.Add(1)
-	item.ID = lane.lastID
-	lane.add(item)
+	item.ID = set.lastID
+	pending.lane = c.forwardLaneFor(len(body), member)
+	pending.lane.add(item)
 	return item.ID, pending, nil
 }
 
-// exceedsLimit reports whether adding more bytes to the used ones would pass limit. While nothing
-// is used, any size is allowed, since a large item could otherwise never be sent.
-func exceedsLimit(used, more, limit int) bool { return used > 0 && used+more > limit }
+// backlog returns the size of the frames that are queued or being written, in both lanes. The
+// caller holds set.mu.
+func (set *forwardLaneSet) backlog() int {
+	return set.lanes[smallLane].backlog + set.lanes[bulkLane].backlog
+}
 
-// add queues one item, and wakes the writer. The caller holds l.mu.
+// forwardLaneFor chooses the lane for a body of that size. The caller holds the set's mutex.
+func (c *conn) forwardLaneFor(size int, member *pipeline.Member) *forwardLane {
+	small := &c.forward.lanes[smallLane]
+	if c.hasBulkLanes() && member.TravelsAsBulk(isBulk(size, small.backlog)) {
+		return &c.forward.lanes[bulkLane]
+	}
+	return small
+}
+
+// add queues one item, and wakes the writer. The caller holds the set's mutex.
 func (l *forwardLane) add(it framing.Item) {
 	before := l.box.Len()
 	l.box.AddItem(&it)
 	l.items++
-	l.queuedBytes += l.box.Len() - before
+	l.backlog += l.box.Len() - before
 	syncutil.Notify(l.wake)
 }
 
-// queued returns the number of items that wait for the writer.
-func (l *forwardLane) queued() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.items
+// queued returns the number of items that wait for the writer of the small lane.
+func (set *forwardLaneSet) queued() int {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.lanes[smallLane].items
 }
 
 // expectsMore reports whether the writer should yield, because more items are likely to follow.
@@ -145,19 +159,20 @@ func (l *forwardLane) queued() int {
 // replies. Go runs the writer as soon as the first item has woken it. Unless the writer lets the
 // other goroutines run first, each item would get a frame and a datagram of its own. A lone request
 // and its reply never wait.
-func (l *forwardLane) expectsMore() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.items > 0 && len(l.calls)+len(l.serving) > l.items
+func (set *forwardLaneSet) expectsMore() bool {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	items := set.lanes[smallLane].items
+	return items > 0 && len(set.calls)+len(set.serving) > items
 }
 
-// removeCall removes a pending call and reports whether it existed; the lane's mutex is held.
+// removeCall removes a pending call and reports whether it existed; the set's mutex is held.
 func (c *conn) removeCall(id uint64) (*call, bool) {
-	l := &c.forward
-	pending, ok := l.calls[id]
+	set := &c.forward
+	pending, ok := set.calls[id]
 	if ok {
-		delete(l.calls, id)
-		l.callBytes -= pending.bytes
+		delete(set.calls, id)
+		set.callBytes -= pending.bytes
 		c.t.counters.forwardsOut.Add(-1)
 	}
 	return pending, ok
@@ -179,11 +194,11 @@ func (c *conn) complete(id uint64, r result) {
 // abandon forgets a call whose caller has stopped waiting. It also asks the peer to cancel the
 // request, if the lane has space for that item.
 func (c *conn) abandon(id uint64) {
-	l := &c.forward
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if _, ok := c.removeCall(id); ok && l.queuedBytes < c.t.limits.LaneBytes {
-		l.add(framing.Item{Kind: framing.ItemCancel, ID: id})
+	set := &c.forward
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if pending, ok := c.removeCall(id); ok && set.backlog() < c.t.limits.LaneBytes {
+		pending.lane.add(framing.Item{Kind: framing.ItemCancel, ID: id})
 	}
 }
 
@@ -210,70 +225,85 @@ func (c *conn) awaitReply(ctx, until context.Context, id uint64, pending *call) 
 
 // endForwards fails all pending calls after the connection has ended, and refuses new ones.
 func (c *conn) endForwards() {
-	l := &c.forward
-	l.mu.Lock()
-	calls := l.calls
-	l.calls = nil
-	l.callBytes = 0
-	l.mu.Unlock()
+	set := &c.forward
+	set.mu.Lock()
+	calls := set.calls
+	set.calls = nil
+	set.callBytes = 0
+	set.mu.Unlock()
 	c.t.counters.forwardsOut.Add(-int64(len(calls)))
 	for _, pending := range calls {
 		pending.done <- result{err: c.peerError(wire.CodeUnknownOutcome, "connection ended before the reply")}
 	}
 }
 
-// writeForwards is the writer goroutine of the forward lane.
-func (c *conn) writeForwards() {
-	lane := &c.forward
+// writeForwards is the writer goroutine of the forward lane with that index.
+func (c *conn) writeForwards(index int) {
+	set := &c.forward
+	lane := &set.lanes[index]
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
 	for c.await(lane.wake) {
-		// Give further items a moment to arrive, so that they share a frame.
-		lane.coalescer.Gather(lane.queued)
-		if lane.expectsMore() {
-			runtime.Gosched()
+		if index == smallLane {
+			set.gatherItems()
 		}
 
-		lane.mu.Lock()
+		set.mu.Lock()
 		// Take the queued frames, and leave an empty outbox for the senders to fill meanwhile.
 		out, lane.box = lane.box, out
 		lane.items = 0
-		lane.mu.Unlock()
+		set.mu.Unlock()
 		for i := range out.Frames() {
 			// frame is ready to be sent, with this node's current epoch. elements is its content
 			// alone, which consists of count items, and from which resend can make a new frame.
 			frame := out.Sealed(i, c.t.cfg.Fence.Stamp())
 			count, elements := out.Elements(i)
-			lane.mu.Lock()
+			set.mu.Lock()
 			lane.lastFrameSeq++
 			// Keep the frame before writing it, because the peer's refusal may arrive before the
 			// write returns.
 			lane.sent.Keep(lane.lastFrameSeq, count, elements)
-			lane.mu.Unlock()
+			set.mu.Unlock()
 			if !c.write(lane.stream, &lane.stall, frame) {
 				return
 			}
 			c.t.counters.lanes[framing.LaneForward].sent(len(frame))
-			lane.mu.Lock()
-			lane.queuedBytes -= len(frame)
-			lane.mu.Unlock()
+			set.mu.Lock()
+			lane.backlog -= len(frame)
+			set.mu.Unlock()
 		}
 		out.Reset()
+		c.spaceForwardFrames()
+	}
+}
+
+// gatherItems gives further small items a moment to arrive, so that they share a frame.
+func (set *forwardLaneSet) gatherItems() {
+	set.coalescer.Gather(set.queued)
+	if set.expectsMore() {
+		runtime.Gosched()
+	}
+}
+
+// spaceForwardFrames waits after a write on a long path, see forwardFramesPerRoundTrip.
+func (c *conn) spaceForwardFrames() {
+	if roundTrip := c.qc.ConnectionStats().MinRTT; roundTrip >= longRoundTrip {
+		_ = syncutil.Sleep(c.ctx, roundTrip/forwardFramesPerRoundTrip) // the caller checks c.ctx
 	}
 }
 
 // resend queues frame seq again, after the peer's epoch fence has refused it. The frame gets a new
 // stamp when it is written.
-func (c *conn) resend(seq uint64) {
-	l := &c.forward
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (c *conn) resend(l *forwardLane, seq uint64) {
+	set := &c.forward
+	set.mu.Lock()
+	defer set.mu.Unlock()
 	count, elements, ok := l.sent.Take(seq)
 	if !ok {
 		return
 	}
 	before := l.box.Len()
 	l.box.AddFrame(count, elements)
-	l.queuedBytes += l.box.Len() - before
+	l.backlog += l.box.Len() - before
 	c.t.counters.resent.Add(1)
 	syncutil.Notify(l.wake)
 }
@@ -305,12 +335,13 @@ func (t *Transport) ForwardUntil(ctx, until context.Context, to wire.NodeID, req
 		return nil, c.tooLarge("request", len(request), framing.MaxBody)
 	}
 
-	id, pending, err := c.queueRequest(ctx, request)
+	member := pipeline.From(ctx)
+	id, pending, err := c.queueRequest(ctx, request, member)
 	if err != nil {
 		return nil, err
 	}
 	// If the request is a command in a pipeline, the next one may now be queued behind it.
-	pipeline.From(ctx).PassTurn()
+	member.PassTurn()
 	return c.awaitReply(ctx, until, id, pending)
 }
 

@@ -19,19 +19,29 @@ const (
 // has several one-way QUIC streams, called lanes:
 //   - The control lane carries small messages, such as votes and heartbeats.
 //   - The append lanes carry log entries.
-//   - The forward lane carries requests that one node passes to another, and their replies.
+//   - The forward lanes carry requests that one node passes to another, and their replies.
 //
 // Each snapshot travels on a two-way stream of its own.
 const (
 	// writeStep is the most that is passed to QUIC in one write. Larger data is written in steps,
 	// so that a stalled lane is noticed (stallTimeout).
 	writeStep = 256 << 10
-	// appendLanes is the number of append lanes. With two, the receiver can decode one while the
-	// other waits for a lost packet.
-	appendLanes = 2
-	// maxUniStreams is how many one-way streams a peer may open: the control lane, the forward lane
-	// and the append lanes.
-	maxUniStreams = 2 + appendLanes
+	// appendLanes and forwardLanes count the lanes of each kind: smallLane and bulkLane.
+	appendLanes  = 2
+	forwardLanes = 2
+	// An element takes the bulk lane if it is larger than maxAlwaysSmall, and would fill the small
+	// lane beyond maxSmallBacklog. A path of 20 Mbit/s carries that backlog in 13 ms.
+	maxAlwaysSmall  = 4 << 10
+	maxSmallBacklog = 32 << 10
+	// maxParkedBytes bounds the small appends that wait at their receiver for large ones of the same
+	// groups (appendOrder). Beyond it the small lane is not read.
+	maxParkedBytes = 4 << 20
+	// forwardFramesPerRoundTrip bounds how often a forward lane writes on a long path. The fence
+	// refuses a whole round trip's frames after a new epoch, and the lane keeps only twice this many
+	// to send them again.
+	forwardFramesPerRoundTrip = 128
+	// maxUniStreams is how many one-way streams a peer may open: the control lane and the others.
+	maxUniStreams = 1 + forwardLanes + appendLanes
 	// maxBidiStreams is how many two-way streams a peer may open. It is twice the number of
 	// snapshots that a peer may send concurrently, so that a refused or closing stream does not
 	// block a new one. Clients and joiners use one stream.
@@ -41,7 +51,7 @@ const (
 	maxSnapshotsOfPeer = 2
 	maxSnapshots       = 4
 	// maxJoiners bounds concurrent joins. Joins are rare, and each can make QUIC buffer a
-	// connWindow of unread data.
+	// streamWindow of unread data for each stream.
 	maxJoiners = 16
 	// maxAnonymousJoiners bounds the joiners without a certificate, so they cannot crowd out
 	// the others.
@@ -53,8 +63,12 @@ const (
 	// streamWindow and connWindow are QUIC's flow control windows: how much unread data one stream,
 	// and a whole connection, may have. The connection's window is the sum of those of its streams.
 	// So even if the append lanes and snapshots are all full, the control lane can still send.
-	streamWindow = 2 << 20
-	connWindow   = (maxUniStreams + maxBidiStreams) * streamWindow
+	//
+	// A stream carries at most one window in a round trip. QUIC widens the window of a stream whose
+	// reader keeps up, to maxStreamWindow. Linux allows a TCP connection as much by default.
+	streamWindow    = 2 << 20
+	maxStreamWindow = 4 << 20
+	connWindow      = (maxUniStreams + maxBidiStreams) * maxStreamWindow
 	// maxRemoved bounds how many ids of removed nodes a transport remembers in order to refuse
 	// them. It is ample, since a cluster has tens of nodes.
 	maxRemoved = 4096
@@ -110,6 +124,9 @@ const (
 	// minProbeTimeout is the least time, in addition to the round trips, that a peer has to answer
 	// a probe (see probeRounds). It exceeds the 25 ms by which QUIC may delay an acknowledgement.
 	minProbeTimeout = 40 * time.Millisecond
+	// longRoundTrip is the round trip from which forwardFramesPerRoundTrip applies. A timer may be a
+	// millisecond late, which would be felt on a shorter path.
+	longRoundTrip = 16 * time.Millisecond
 	// goodbyeTimeout is how long Close waits for peers to disconnect.
 	goodbyeTimeout = 300 * time.Millisecond
 )
@@ -117,7 +134,7 @@ const (
 // Limits are the bounds of a Transport that its user may change. A zero field means the default.
 type Limits struct {
 	// LaneBytes bounds the data that is queued in one connection's append lanes together, and
-	// separately that in its forward lane. Default 8 MiB.
+	// separately that in its forward lanes. The last 32nd is kept for small messages. Default 8 MiB.
 	LaneBytes int
 	// Forwards bounds the forwarded requests that await a reply from one peer, and separately those
 	// from that peer that are being served. Default 4096.

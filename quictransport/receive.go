@@ -16,7 +16,7 @@ import (
 
 // acceptLanes accepts the peer's lanes, which are one-way streams, and starts a reader for each.
 //
-// A connection has one control lane, several lanes for Raft's appends, and one for forwarded
+// A connection has one control lane, two lanes for Raft's appends, and two for forwarded
 // requests. Each lane begins with a preface, which identifies the sender, and then carries frames.
 // A frame begins with a stamp, which has the sender's epochs. The epoch counts the leaderships of
 // group 0, and the "fence" refuses frames whose epoch is outdated. A frame of the control lane may
@@ -110,7 +110,7 @@ func (c *conn) acceptPreface(p *framing.Preface) error {
 		return err
 	}
 	known := (p.Lane == framing.LaneControl && p.Index == 0) ||
-		(p.Lane == framing.LaneForward && p.Index == 0) ||
+		(p.Lane == framing.LaneForward && p.Index < forwardLanes) ||
 		(p.Lane == framing.LaneAppend && p.Index < appendLanes)
 	if !known {
 		return fmt.Errorf("lane %d.%d is unknown: %w", p.Lane, p.Index, framing.ErrBadFrame)
@@ -222,7 +222,9 @@ type laneReader struct {
 	index  uint8
 	frames framing.Reader
 	// seq numbers the stream's frames from 1, as the sender does.
-	seq    uint64
+	seq uint64
+	// after is the frame of the other append lane that the next message follows, or 0.
+	after  uint64
 	reader wire.Reader
 	msgs   []wire.Message
 }
@@ -248,6 +250,9 @@ func (l *laneReader) serve() error {
 		l.c.t.counters.lanes[l.kind].received(framing.LengthBytes + len(frame))
 		if err := l.handleFrame(frame); err != nil {
 			return err
+		}
+		if l.kind == framing.LaneAppend {
+			l.finishAppendFrame()
 		}
 	}
 }
@@ -277,7 +282,7 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	if admitted, err := l.c.admit(stamp, l); !admitted {
 		return err
 	}
-	if withNotice && l.kind != framing.LaneControl {
+	if withNotice && l.kind == framing.LaneForward {
 		return fmt.Errorf("notice on lane %d: %w", l.kind, framing.ErrBadFrame)
 	}
 	if l.kind == framing.LaneForward {
@@ -299,15 +304,36 @@ func (l *laneReader) handleFrame(frame []byte) error {
 	if err := l.checkMessages(); err != nil {
 		return err
 	}
-	if len(l.msgs) > 0 {
-		l.c.t.handler.HandleMessages(l.c.peer, l.msgs)
-	}
+	l.deliverMessages()
 	if withNotice {
-		l.c.handleNotice(n)
+		return l.handleNotice(n)
 	}
+	return nil
+}
 
+// deliverMessages gives the messages of the current frame to the Handler.
+func (l *laneReader) deliverMessages() {
+	msgs := l.msgs
+	if l.kind == framing.LaneAppend && len(msgs) > 0 {
+		msgs = l.inOrder(msgs)
+	}
+	if len(msgs) > 0 {
+		l.c.t.handler.HandleMessages(l.c.peer, msgs)
+	}
 	if cap(l.msgs) > wire.MaxBatchMessages/16 {
 		l.msgs = nil // free the large buffer that a burst of messages has left
+	}
+}
+
+// handleNotice handles a notice on the control lane or an append lane.
+func (l *laneReader) handleNotice(n framing.Notice) error {
+	switch {
+	case l.kind == framing.LaneControl:
+		l.c.handleNotice(n)
+	case n.Kind == framing.NoticeAfter:
+		l.after = n.Seq
+	default:
+		return fmt.Errorf("notice on lane %d: %w", l.kind, framing.ErrBadFrame)
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quic-go/quic-go"
+
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -56,8 +58,8 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 		c := a.Transport.peers[2].conn
 		a.Transport.mu.Unlock()
 		c.appends.mu.Lock()
-		if c.appends.bytes > a.limits.LaneBytes {
-			t.Errorf("%d bytes wait, limit %d", c.appends.bytes, a.limits.LaneBytes)
+		if c.appends.backlog() > a.limits.LaneBytes {
+			t.Errorf("%d bytes wait, limit %d", c.appends.backlog(), a.limits.LaneBytes)
 		}
 		c.appends.mu.Unlock()
 	})
@@ -107,8 +109,8 @@ func TestControlPassesBulk(t *testing.T) {
 	})
 }
 
-// On a narrow link, where whatever is sent has to queue, control goes before forwards and forwards
-// go before appends: with the append lanes full, either takes little more than alone.
+// On a narrow link, where whatever is sent has to queue, control goes before small forwards, and
+// those before appends: with the append lanes full, either takes little more than alone.
 func TestLanesHavePriorities(t *testing.T) {
 	const rate = 1 << 20 // bytes a second
 	simulated(t, func(t *testing.T, w *testNetwork) {
@@ -135,14 +137,14 @@ func TestLanesHavePriorities(t *testing.T) {
 		}
 		forward := func() time.Duration {
 			start := time.Now()
-			_, err := a.Forward(t.Context(), 2, make([]byte, 200<<10))
+			_, err := a.Forward(t.Context(), 2, make([]byte, 30<<10))
 			must(t, err)
 			return time.Since(start)
 		}
 		bulk := func() (wait func()) {
 			number += 10
 			first := number - 5
-			for i := range uint64(4) { // both lanes
+			for i := range uint64(4) {
 				mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, wire.GroupID(i), first+i, make([]byte, 1<<20)))
 			}
 			return func() {
@@ -302,9 +304,8 @@ func TestSendDoesNotAllocate(t *testing.T) {
 	defer tr.Kill()
 
 	c := &conn{t: tr, peer: 2}
-	for i := range c.appends.lanes {
-		c.appends.lanes[i].wake = make(chan struct{}, 1)
-	}
+	c.appends.init()
+	c.forward.lanes[bulkLane].stream = new(quic.SendStream) // see hasBulkLanes
 
 	routes := map[wire.NodeID]*conn{2: c}
 	tr.routes.Store(&routes)
@@ -315,8 +316,8 @@ func TestSendDoesNotAllocate(t *testing.T) {
 		}
 		for i := range c.appends.lanes { // as the writer does
 			c.appends.lanes[i].box.Reset()
+			c.appends.lanes[i].backlog = 0
 		}
-		c.appends.bytes = 0
 	})
 	if allocs != 0 {
 		t.Fatalf("%v allocations per Send", allocs)

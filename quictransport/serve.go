@@ -12,13 +12,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// handleForwards handles the items of one frame of the forward lane.
+// handleForwards handles the items of one frame of a forward lane.
 //
-// The forward lane is the stream of a connection that carries requests between two nodes, and their
+// A forward lane is a stream of a connection that carries requests between two nodes, and their
 // replies. An item from the peer is one of its requests, the cancellation of such a request, or its
 // answer to a request of this node. This file has the side that answers requests:
 //
-//  1. serve counts a request against the limits, and lists it in forwardLane.serving.
+//  1. serve counts a request against the limits, and lists it in forwardLaneSet.serving.
 //  2. start passes it to the transport's Handler.
 //  3. finish takes it off the list, and respond queues the reply.
 //
@@ -103,18 +103,18 @@ type inboundRequest struct {
 
 // serve starts the handler of one request, or answers that there are too many.
 func (c *conn) serve(item framing.Item) error {
-	lane, limits := &c.forward, &c.t.limits
+	set, limits := &c.forward, &c.t.limits
 	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body)}
-	lane.mu.Lock()
-	_, duplicate := lane.serving[item.ID]
-	full := len(lane.serving) >= limits.Forwards ||
-		exceedsLimit(lane.servingBytes, req.bytes, limits.ForwardBytes)
+	set.mu.Lock()
+	_, duplicate := set.serving[item.ID]
+	full := len(set.serving) >= limits.Forwards ||
+		exceedsLimit(set.servingBytes, req.bytes, limits.ForwardBytes)
 	if !duplicate && !full {
-		lane.serving[item.ID] = req
-		lane.servingBytes += req.bytes
+		set.serving[item.ID] = req
+		set.servingBytes += req.bytes
 	}
 
-	lane.mu.Unlock()
+	set.mu.Unlock()
 	switch {
 	case duplicate:
 		return fmt.Errorf("request %d while request %d is under way: %w", item.ID, item.ID, framing.ErrBadFrame)
@@ -162,11 +162,11 @@ func (req *inboundRequest) start(request []byte, timeout time.Duration) {
 
 // finish frees the request's share of the limits and answers it.
 func (req *inboundRequest) finish(reply []byte, err error) {
-	l := &req.c.forward
-	l.mu.Lock()
-	delete(l.serving, req.id)
-	l.servingBytes -= req.bytes
-	l.mu.Unlock()
+	set := &req.c.forward
+	set.mu.Lock()
+	delete(set.serving, req.id)
+	set.servingBytes -= req.bytes
+	set.mu.Unlock()
 	req.c.t.counters.forwardsIn.Add(-1)
 	req.c.respond(req.id, reply, err)
 }
@@ -199,27 +199,27 @@ func (c *conn) respond(id uint64, reply []byte, err error) {
 		}
 	}
 
-	lane := &c.forward
-	lane.mu.Lock()
-	if lane.queuedBytes > 2*c.t.limits.LaneBytes {
+	set := &c.forward
+	set.mu.Lock()
+	if set.backlog() > 2*c.t.limits.LaneBytes {
 		// Error replies are queued even beyond the lane's limit, because a caller waits for each. A
 		// peer that keeps asking and never reads would make the queue grow without end, so it is
 		// disconnected at twice the limit.
-		lane.mu.Unlock()
+		set.mu.Unlock()
 		c.fail(ReasonOverload, "replies are not read")
 		return
 	}
-	defer lane.mu.Unlock()
+	defer set.mu.Unlock()
 	// A reply that would take the queue over the lane's limit is replaced by a short error, unless
 	// the queue is empty.
-	if err == nil && exceedsLimit(lane.queuedBytes, item.Size(), c.t.limits.LaneBytes) {
+	if err == nil && exceedsLimit(set.backlog(), item.Size(), c.t.limits.LaneBytes) {
 		c.t.counters.lanes[framing.LaneForward].dropped.Add(1)
 		err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
 	}
 	if err != nil {
 		item = framing.Item{Kind: framing.ItemError, ID: id, Err: errorOf(err)}
 	}
-	lane.add(item)
+	c.forwardLaneFor(len(item.Body), nil).add(item)
 }
 
 // requestContext returns the context of a served request: it ends with the connection, and after

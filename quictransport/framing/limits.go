@@ -24,8 +24,8 @@ const (
 	keepBuffer = 2 << 20
 	// resendBytes and resendFrames bound the frames with forwarded requests and replies that are
 	// kept after they were written. The peer refuses a frame whose epoch is out of date, and a kept
-	// frame can then be sent again. The bounds cover what is written during one round trip, and two
-	// frames with the largest command or value in them.
-	resendBytes  = 4 << 20
+	// frame can then be sent again. The bounds cover what is written during one round trip: as many
+	// bytes of requests as may await their replies by default, or the largest reply.
+	resendBytes  = MaxBody + frameTarget
 	resendFrames = 256
 )

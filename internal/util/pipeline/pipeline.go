@@ -48,6 +48,7 @@ type Member struct {
 
 	older, newer *Member
 	state        memberState
+	asBulk       bool // see TravelsAsBulk
 }
 
 type memberState uint8
@@ -118,6 +119,19 @@ func (m *Member) PassTurn() {
 		m.state = passedTurn
 		m.newer.giveTurn()
 	}
+}
+
+// TravelsAsBulk decides whether m takes the transport's lane for large requests. A small command
+// does so too while its predecessor is under way there. On a thin path it would otherwise arrive so
+// much earlier that the Sequencer gives the predecessor up. For a nil Member the result is isLarge.
+func (m *Member) TravelsAsBulk(isLarge bool) bool {
+	if m == nil {
+		return isLarge
+	}
+	m.pipelines.mu.Lock()
+	defer m.pipelines.mu.Unlock()
+	m.asBulk = isLarge || (m.older != nil && m.older.asBulk)
+	return m.asBulk
 }
 
 // Place returns the position with which m is to be sent now. It is zero after Leave.

@@ -274,6 +274,7 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 	// refusals has the error code of each node that was asked. This node is entered from the start,
 	// so that it is skipped.
 	refusals := map[NodeID]Code{g.host.identity.NodeID: CodeUnknownGroup}
+	var staleEpoch error // the last refusal with CodeStaleEpoch
 	members := g.host.nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
 	// entry.Members are the members as last reported to the catalog. entry.Voters are the nodes
 	// that the catalog wants as voters. Those are asked last, because they may have become members
@@ -287,7 +288,14 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 			}
 			refused, _ := errors.AsType[*Error](err)
 			refusals[id] = refused.Code
+			if refused.Code == CodeStaleEpoch {
+				staleEpoch = err
+			}
 			id = refused.Leader
+			if refusals[id] == CodeStaleEpoch {
+				// The leader has refused already. Its reason says more than a follower's pointer.
+				err = staleEpoch
+			}
 			namedLeaderRefused := refusals[id] == CodeNotLeader || refusals[id] == CodeStopped
 			if namedLeaderRefused {
 				leaderChanging = true

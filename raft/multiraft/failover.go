@@ -37,8 +37,6 @@ type failover struct {
 	claim *claim // not nil while a forwarded attempt may have an effect
 	// retries counts the further attempts and the withdrawals.
 	retries int
-	// pipelineTerm is the term in which a command of a pipeline was first forwarded.
-	pipelineTerm wire.Term
 }
 
 type stage uint8
@@ -292,16 +290,10 @@ func (r *read) waitForStage(ctx context.Context) (out outcome, cancelErr *wire.E
 }
 
 // placeIn returns the place with which r, the command m of a pipeline, is forwarded now.
-//
-// A command leaves its pipeline when the leader changes. Newer commands may have reached the new
-// leader first, and it would refuse this one as overtaken.
 func (r *request) placeIn(m *pipeline.Member) pipeline.Place {
 	if m == nil || r.stage != attempting || !r.g.e.usesTags() {
 		return pipeline.Place{}
 	}
-	if r.pipelineTerm != 0 && r.pipelineTerm != r.term {
-		m.Leave()
-	}
-	r.pipelineTerm = r.term
+	m.SendInTerm(uint64(r.term))
 	return m.Place()
 }

@@ -48,7 +48,8 @@ type Member struct {
 
 	older, newer *Member
 	state        memberState
-	asBulk       bool // see TravelsAsBulk
+	term         uint64 // see SendInTerm; 0 if it is not known
+	asBulk       bool   // see TravelsAsBulk
 }
 
 type memberState uint8
@@ -134,6 +135,26 @@ func (m *Member) TravelsAsBulk(isLarge bool) bool {
 	return m.asBulk
 }
 
+// SendInTerm notes the term of the leader to which m is about to be sent.
+//
+// A command leaves its pipeline when the leader changes. Newer commands may have reached the new
+// leader first, and it would refuse this one as overtaken.
+func (m *Member) SendInTerm(term uint64) {
+	if m == nil {
+		return
+	}
+	m.pipelines.mu.Lock()
+	leaderChanged := m.wasSentBefore(term)
+	m.term = term
+	m.pipelines.mu.Unlock()
+	if leaderChanged {
+		m.Leave()
+	}
+}
+
+// wasSentBefore reports whether m went to the leader of an earlier term. The caller holds the lock.
+func (m *Member) wasSentBefore(term uint64) bool { return m.term != 0 && m.term < term }
+
 // Place returns the position with which m is to be sent now. It is zero after Leave.
 func (m *Member) Place() Place {
 	if m == nil {
@@ -145,7 +166,8 @@ func (m *Member) Place() Place {
 		return Place{}
 	}
 	place := Place{Run: m.pipelines.run, Number: m.number}
-	if m.older != nil {
+	// A new leader would wait in vain for a command that went to the former one.
+	if m.older != nil && !m.older.wasSentBefore(m.term) {
 		place.After = m.older.number
 	}
 	return place

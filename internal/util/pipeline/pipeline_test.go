@@ -54,6 +54,21 @@ func TestMembersTakeTurns(t *testing.T) {
 	}
 }
 
+func TestNewLeaderWaitsForNoCommandOfAnEarlierTerm(t *testing.T) {
+	var p Pipelines
+	first, second, third := p.Join(1), p.Join(1), p.Join(1)
+	first.SendInTerm(4)
+	second.SendInTerm(5)
+	third.SendInTerm(5)
+	if second.Place().After != 0 || third.Place().After != second.Place().Number {
+		t.Errorf("in the new term, the places are %+v and %+v", second.Place(), third.Place())
+	}
+	first.SendInTerm(5)
+	if first.Place() != (Place{}) {
+		t.Errorf("a command that is sent to its second leader keeps the place %+v", first.Place())
+	}
+}
+
 // enter admits a command as a leader does, and calls queue while it is admitted.
 func enter(s *Sequencer, place Place, queue func()) (err error) {
 	gate := s.TryEnter(1, place)

@@ -33,7 +33,7 @@
 // No call waits for a write. Several writes may be in flight; they become durable in order, and
 // Persisted(t) covers all up to t. The core holds back each message that depends on a write until
 // that write is durable. Messages may be lost, repeated, late and out of order. A caller that
-// cannot send says so (Unreachable).
+// cannot send says so (Unreachable, Unsent).
 //
 // Step validates messages and refuses bad ones with a *MessageError. The caller and the disk are
 // trusted: an illegal call panics through assert, and a failed read of the log stops the

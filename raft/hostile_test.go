@@ -156,6 +156,7 @@ func (h *hostile) act() {
 	case 15:
 		c.Unreachable(wire.NodeID(h.r.UintN(6)))
 		n := wire.NodeID(h.r.UintN(6))
+		c.Unsent(&wire.Message{To: n, Term: c.term, Index: wire.Index(c.ticks) % (c.log.last() + 2)})
 		if c.ticks%2 == 0 {
 			c.LeaderGone(n)
 		} else {

@@ -31,9 +31,9 @@ const (
 	maxWaitingReads = 1 << 12
 
 	// maxHeld is the maximum number of outgoing messages that wait for a write to become durable.
-	// The disk may be stuck for hours while peers keep sending. The limit leaves room to
-	// acknowledge all appends that a leader can have in flight, and for the vote requests of the
-	// largest group. Further messages are dropped, as a network might drop them.
+	// The disk may be stuck for hours while peers keep sending. The limit leaves room for the
+	// acknowledgements of hundreds of writes, and for the vote requests of the largest group.
+	// Further messages are dropped, as a network might drop them.
 	maxHeld = 512
 
 	// maxTailBytes limits the entries that stay in the tail although they are on disk. The tail is

@@ -245,3 +245,12 @@ func (c *Core) Unreachable(peer wire.NodeID) {
 		c.abortTransferTo(peer)
 	}
 }
+
+// Unsent tells the core that the append m did not fit into the queue to its receiver, and that no
+// later append to that peer was sent either. Earlier ones are still under way. A leader sends the
+// entries again as those are acknowledged.
+func (c *Core) Unsent(m *wire.Message) {
+	if f := c.lead.follower(m.To); f != nil && m.Term == c.term {
+		f.Unsent(m.Index)
+	}
+}

@@ -425,3 +425,26 @@ func TestLeaderRefusesImpossibleReplies(t *testing.T) {
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 8, Index: 99}) // a non-member is ignored
 	b.wantCommit(1)
 }
+
+// What a full queue has refused is sent again once the follower answers, and nothing else is.
+func TestUnsentAppendIsSentAgainAlone(t *testing.T) {
+	b := newTestCore(t, 1, 2, 3).leadAndCommit()
+	b.propose("under way")
+	b.sync().clear().propose("refused")
+	refused := b.sync().sentOne(wire.MsgAppend, 2)
+
+	answers := []wire.Message{
+		{Type: wire.MsgAppendReply, From: 2, Index: refused.Index},
+		{Type: wire.MsgHeartbeatReply, From: 2, Index: refused.Index}, // nothing is in flight any more
+	}
+	for _, answer := range answers {
+		b.core.Unsent(&refused)
+		if room := b.core.lead.follower(2).Room(); room != 0 {
+			t.Errorf("%d more bytes may be sent into the full queue", room)
+		}
+		b.clear().step(answer).drain()
+		if m := b.sentOne(wire.MsgAppend, 2); m.Index != refused.Index || len(m.Entries) != 1 {
+			t.Fatalf("after %v, the leader has sent %+v", answer.Type, m)
+		}
+	}
+}

@@ -318,11 +318,12 @@ func (g *group) setStartIndex(applied wire.Index) {
 // newCore returns the Raft core for a replica whose stored log is described by state.
 func (e *Engine) newCore(cfg *GroupConfig, state *wire.GroupState, seed uint64) (*raft.Core, error) {
 	return raft.New(raft.Config{
-		Group:          cfg.ID,
-		Self:           e.cfg.Self,
-		ElectionTicks:  e.cfg.electionTicks(),
-		HeartbeatTicks: 1,
-		Seed:           seed,
+		Group:               cfg.ID,
+		Self:                e.cfg.Self,
+		ElectionTicks:       e.cfg.electionTicks(),
+		HeartbeatTicks:      1,
+		MaxInflightMessages: maxInflightAppends,
+		Seed:                seed,
 		Log: logReader{
 			store:       e.cfg.Log,
 			id:          cfg.ID,

@@ -52,7 +52,7 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 		g.reads.refused = false
 		g.reads.finishAwaitingLeader()
 		if len(g.reads.waiting) > 0 {
-			g.reads.startRound(g.core)
+			g.reads.startRound(g.core, w.turnBegan)
 		}
 	}
 	w.e.checkReady(g)
@@ -92,8 +92,11 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 // were pending. The new leader's first commit will show whether their entries have survived. If it
 // does not arrive within two election timeouts, the proposals fail with CodeUnknownOutcome. They
 // fail immediately if this replica could not apply them anyway, because its disk or machine hangs
-// (Serves is false). But where proposals survive their leader, they wait as long as those that were
-// forwarded to it.
+// (Serves is false). From upgrade level 6 on, they wait longer if an election may still succeed
+// (outlastsElection).
+//
+// This frees the pending proposals, also those for which no goroutine waits. A tenure, below, only
+// ends the waits of callers.
 func (g *group) tickDeposed() {
 	g.deposedTicks++
 	overdue := int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves()
@@ -124,8 +127,8 @@ func (e *Engine) checkReady(g *group) {
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
 // tenure bounds how long a proposal waits for a leader that has been replaced. A tenure stands for
-// one leader in one term, as this replica sees it. A proposal that goes to that leader waits only
-// until the tenure's context ends.
+// one leader in one term, as this replica sees it. A proposal that goes to that leader waits for
+// its answer until the tenure's context ends. It may then still learn its outcome from the log.
 //
 // A leader that was replaced usually still answers the proposals that it had accepted, so the wait
 // should not end immediately. But a leader whose state machine hangs never answers, although its
@@ -223,28 +226,31 @@ func (g *group) tenureContext(n wire.NodeID) context.Context {
 // waitInTenure waits for the outcome of a proposal that was given to g's worker. It gives up when
 // ctx ends, or when this node's tenure as the leader has ended and no outcome is to be expected.
 func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
-	// If the caller's context or the tenure ends first, p.wait below cancels the proposal with that
-	// context's cause.
-	tenure := g.tenureContext(g.e.cfg.Self)
+	tenureCtx := g.tenureContext(g.e.cfg.Self)
 	select {
 	case out = <-p.done:
 		return out, nil
 	case <-ctx.Done():
-	case <-tenure.Done():
-		for g.outlastsElection() && ctx.Err() == nil {
-			select {
-			case out = <-p.done:
-				return out, nil
-			case <-ctx.Done():
-			case <-*g.e.nextTick.Load():
-			case <-g.e.done:
-			}
-		}
-		// If the tenure ended only because the engine stops, keep waiting: the shutdown answers the
-		// proposal with a more exact error.
-		if g.e.ctx.Err() == nil && ctx.Err() == nil {
-			ctx = tenure
+	case <-tenureCtx.Done():
+	}
+
+	// The tenure is over, but the next leader's log may still decide the proposal. outlastsElection
+	// turns false when that becomes unlikely, and when the engine closes.
+	for ctx.Err() == nil && g.outlastsElection() {
+		select {
+		case out = <-p.done:
+			return out, nil
+		case <-ctx.Done():
+		case <-*g.e.nextTick.Load():
+		case <-g.e.done:
 		}
 	}
-	return p.wait(ctx, g.id)
+
+	// With a context that has ended, p.wait cancels the proposal and reports that context's cause.
+	// An engine that stops answers the proposal itself, with a more exact error.
+	engineStops := g.e.ctx.Err() != nil
+	if engineStops || ctx.Err() != nil {
+		return p.wait(ctx, g.id)
+	}
+	return p.wait(tenureCtx, g.id)
 }

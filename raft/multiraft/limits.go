@@ -97,9 +97,18 @@ const (
 	// wait long.
 	maxApplyBytes = 4 << 20
 
-	// maxReadRounds bounds the rounds of heartbeats that one group has in progress to confirm
-	// linearizable reads. Reads that arrive meanwhile share the next round.
-	maxReadRounds = 2
+	// These bound the rounds that one group has in progress to confirm linearizable reads. Reads
+	// that arrive meanwhile share the next round. quickReadRounds applies while a round takes less
+	// than slowReadRound. Otherwise freeReadRounds may begin at any time, and as many again are
+	// spread over each round trip, up to maxReadRounds.
+	quickReadRounds = 2
+	freeReadRounds  = 100
+	maxReadRounds   = 256
+	slowReadRound   = 10 * time.Millisecond
+
+	// maxInflightAppends bounds the unacknowledged appends to one follower, whose bytes the core
+	// limits too. It allows an append every 100 microseconds on a path of 200 ms.
+	maxInflightAppends = 2048
 
 	// awakeElections is how long a group stays awake after a request. It then sleeps, and sends no
 	// heartbeats.

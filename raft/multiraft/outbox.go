@@ -82,7 +82,7 @@ func (o *outbox) flush(w *worker) {
 }
 
 // send sends one lane's messages to one peer. If they cannot be sent, it tells the cores of their
-// groups that the peer is unreachable.
+// groups.
 func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	e, msgs := w.e, b.lanes[lane]
 	if len(msgs) == 0 {
@@ -92,10 +92,35 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	e.stats.messagesOut.Add(uint64(len(msgs)))
 	if err := e.cfg.Transport.Send(b.id, lane, msgs); err != nil {
 		b.sendFailed = true
-		w.reportUnreachable(b.id, msgs)
+		if lane == wire.LaneAppend && wire.CodeOf(err) == wire.CodeOverloaded {
+			w.sendWhatFits(b.id, msgs)
+		} else {
+			w.reportUnreachable(b.id, msgs)
+		}
 	}
 	clear(msgs) // entries must not stay reachable from here
 	b.lanes[lane] = msgs[:0]
+}
+
+// sendWhatFits sends appends one by one, after the queue to peer had no room for all of them. So a
+// group's small append does not fail with its neighbour's large ones. Each group stops at its first
+// append that fails, because the follower would reject the later ones.
+func (w *worker) sendWhatFits(peer wire.NodeID, appends []wire.Message) {
+	stopped := map[wire.GroupID]bool{}
+	for i := range appends {
+		m := &appends[i]
+		if stopped[m.Group] {
+			continue
+		}
+		// A lone append has been tried already.
+		if len(appends) > 1 && w.e.cfg.Transport.Send(peer, wire.LaneAppend, appends[i:i+1]) == nil {
+			continue
+		}
+		stopped[m.Group] = true
+		if g := w.e.lookup(m.Group); g != nil {
+			w.withActiveCore(g, func(core *raft.Core) { core.Unsent(m) })
+		}
+	}
 }
 
 // reportUnreachable tells the groups of the unsent messages that peer is unreachable. A group is

@@ -174,6 +174,7 @@ func (r *read) hasNewLeader() bool {
 // context is the round's number, which the core repeats in its answer.
 type readRound struct {
 	context uint64
+	began   time.Time
 	age     int // the ticks since the round began
 	reads   []*read
 }
@@ -191,14 +192,32 @@ type readTracker struct {
 	// refused is set when the core refused the last round. The next round then waits until the next
 	// tick, or until a leader becomes known.
 	refused bool
+	// lastRoundMillis is how long the last confirmed round took. The type keeps a group small.
+	lastRoundMillis uint16
 	// leaderless counts the ticks for which no leader has been known.
 	leaderless int32
 }
 
+// mayStartRound reports whether another round may begin now. Few rounds save CPU time, because more
+// reads share each. But on a long path, a read would then wait for two round trips.
+func (t *readTracker) mayStartRound(now time.Time) bool {
+	underWay := len(t.rounds)
+	roundTrip := time.Duration(t.lastRoundMillis) * time.Millisecond
+	switch {
+	case underWay < quickReadRounds:
+		return true
+	case roundTrip < slowReadRound || underWay >= maxReadRounds:
+		return false
+	case underWay < freeReadRounds:
+		return true
+	}
+	return now.Sub(t.rounds[underWay-1].began) >= roundTrip/freeReadRounds
+}
+
 // startRound begins a round for the reads that wait, unless the last one was just refused or too
 // many are under way.
-func (t *readTracker) startRound(core *raft.Core) {
-	if t.refused || len(t.rounds) >= maxReadRounds {
+func (t *readTracker) startRound(core *raft.Core, now time.Time) {
+	if t.refused || !t.mayStartRound(now) {
 		return
 	}
 	t.waiting = dropAbandoned(t.waiting)
@@ -206,7 +225,7 @@ func (t *readTracker) startRound(core *raft.Core) {
 		return
 	}
 	t.next++
-	t.rounds = append(t.rounds, readRound{context: t.next, reads: t.waiting})
+	t.rounds = append(t.rounds, readRound{context: t.next, began: now, reads: t.waiting})
 	t.waiting = nil
 	core.ReadIndex(t.next)
 }
@@ -236,6 +255,8 @@ func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
 		return
 	}
 
+	took := g.w.turnBegan.Sub(round.began)
+	t.lastRoundMillis = uint16(min(took.Milliseconds(), math.MaxUint16))
 	for _, r := range round.reads {
 		r.index = answer.Index
 		if r.op == opAwaitLeader {

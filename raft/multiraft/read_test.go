@@ -160,7 +160,7 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	h.lead(c.nodes[1])
 	r := &read{caller: caller{done: make(chan outcome, 1)}, g: g}
 	g.reads.waiting = append(g.reads.waiting, r)
-	g.reads.startRound(g.core)
+	g.reads.startRound(g.core, g.w.turnBegan)
 	first := g.reads.rounds[0].context
 	for range 100 {
 		g.reads.tick(g, 50)
@@ -169,7 +169,7 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 		t.Fatal("an old round is not asked again")
 	}
 
-	g.reads.startRound(g.core)
+	g.reads.startRound(g.core, g.w.turnBegan)
 	g.reads.handleReadIndex(g, raft.Read{Context: first, Index: 1})
 	if len(g.reads.rounds) != 1 {
 		t.Error("answered by an old round")

@@ -75,6 +75,9 @@ type Stats struct {
 	Commits, CommitTurns, CommitEntries uint64
 	CommitTime                          time.Duration
 	CommitTimes                         latency.Counts
+	// UsualCommitTime estimates how long a commit takes at present, leaving out the slow ones. Once
+	// there was a commit, it is at least 1.6 ms.
+	UsualCommitTime time.Duration
 	// CommandsApplied counts the commands that the state machines were given. Applied counts the
 	// local proposals that succeeded, and Reads the queries that were answered. ReadRetries counts
 	// the requests for a read index that were refused and made again. Forwarded counts the requests
@@ -158,6 +161,7 @@ func (e *Engine) Stats() Stats {
 		CommitEntries:      c.commitEntries.Load(),
 		CommitTime:         time.Duration(c.commitNanos.Load()),
 		CommandsApplied:    c.commandsApplied.Load(),
+		UsualCommitTime:    time.Duration(e.foreground.usualCommit.Load()),
 		CommitTimes:        c.commitTimes.Counts(),
 		Applied:            c.applied.Load(),
 		Reads:              c.reads.Load(),

@@ -28,7 +28,7 @@ import (
 // group whose core is nil is out of service, and is skipped. w.e is the engine, which all workers
 // share. w.halted means that the node's log has failed permanently.
 func (w *worker) turn() (again bool) {
-	started := w.e.cfg.Now()
+	w.turnBegan = w.e.cfg.Now()
 	w.drainInbox()
 	w.tick()
 	w.step()
@@ -42,7 +42,7 @@ func (w *worker) turn() (again bool) {
 	w.handleReadIndexes()
 	w.promoteLearners()
 	again = w.finish()
-	took := w.e.cfg.Now().Sub(started)
+	took := w.e.cfg.Now().Sub(w.turnBegan)
 	w.e.stats.turn(took)
 	w.overload.recordTurn(&w.e.cfg, took)
 	return again
@@ -387,7 +387,7 @@ func (w *worker) startReadRounds() {
 	for _, g := range w.active {
 		if g.core != nil && len(g.reads.waiting) > 0 {
 			g.keepAwake()
-			w.withActiveCore(g, g.reads.startRound)
+			w.withActiveCore(g, func(core *raft.Core) { g.reads.startRound(core, w.turnBegan) })
 		}
 	}
 }

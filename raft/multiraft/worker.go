@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"sync/atomic"
+	"time"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -47,6 +48,8 @@ type worker struct {
 	expiredTenures []*tenure // past leaderships whose proposals may still be answered
 	// withdrawn holds the commands that other nodes have withdrawn, for groups that are led here.
 	withdrawn map[wire.GroupID]withdrawals
+
+	turnBegan time.Time // when the current turn began
 
 	// These buffers hold what one phase of a turn leaves for a later phase, which the comments
 	// name. Their memory is reused from turn to turn.

@@ -257,6 +257,18 @@ func (f *Follower) Lost() {
 	f.probeSent = true
 }
 
+// Unsent records that the appends after index prev did not fit into the queue to the follower.
+// Earlier ones are still under way, so unlike Lost it does not have them sent again. An unsent
+// probe needs nothing, because Alive has it repeated.
+func (f *Follower) Unsent(prev wire.Index) {
+	if f.state != Replicate || prev+1 >= f.next {
+		return
+	}
+	f.next = max(prev, f.match) + 1
+	f.sentCommit = min(f.sentCommit, f.next-1)
+	f.window.takeBack(f.next - 1)
+}
+
 // NeedsSnapshot records that the entries which the follower needs are compacted away.
 func (f *Follower) NeedsSnapshot() { f.become(Snapshot) }
 
@@ -288,6 +300,8 @@ func (f *Follower) Alive() (stalled bool) {
 	f.probeSent = false
 	stalled = f.state == Replicate && f.window.count > 0 && !f.matchAdvanced
 	f.matchAdvanced = false
+	// A window that was narrowed to nothing gets no acknowledgement that could widen it.
+	f.window.widen(max(f.window.maxBytes/wideningSteps, 1))
 	return stalled
 }
 

@@ -1,0 +1,110 @@
+//go:build integration
+
+package library_test
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/quictransport/quictest"
+)
+
+const longRoundTrip = 80 * time.Millisecond
+
+// farApart runs f with three nodes that are longRoundTrip apart. The roles are those in group 1.
+func farApart(t *testing.T, f func(t *testing.T, c *testCluster, leader, follower *flotilla.Host)) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.sim = quictest.NewNetwork(longRoundTrip / 2)
+		t.Cleanup(c.sim.Close)
+		c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = time.Second }
+		c.openAll()
+		sleepFor(t, 20*time.Second) // until the leaderships are spread
+		leader, err := c.hosts[1].Group(1).WaitLeader(t.Context())
+		check(t, err)
+		f(t, c, c.hosts[leader], c.hosts[leader%3+1])
+	})
+}
+
+// slowestOfMany makes 400 calls within half a round trip, and returns the round trips of the
+// slowest.
+func slowestOfMany(t *testing.T, call func() error) float64 {
+	var clients sync.WaitGroup
+	took := make([]time.Duration, 400)
+	for i := range took {
+		clients.Go(func() {
+			began := time.Now()
+			if err := call(); err != nil {
+				t.Error(err)
+			}
+			took[i] = time.Since(began)
+		})
+		time.Sleep(100 * time.Microsecond)
+	}
+	clients.Wait()
+	// The last reads find no later one that would start their round, so leave them out.
+	return float64(slices.Max(took[:380])) / float64(longRoundTrip)
+}
+
+func TestManyClientsWaitNoMoreRoundTripsThanOne(t *testing.T) {
+	farApart(t, func(t *testing.T, _ *testCluster, leader, follower *flotilla.Host) {
+		write := func(h *flotilla.Host) error {
+			_, err := h.Group(1).Propose(t.Context(), []byte("1"))
+			return err
+		}
+		read := func(h *flotilla.Host) error {
+			_, err := h.Group(1).Query(t.Context(), nil)
+			return err
+		}
+		for _, load := range []struct {
+			name       string
+			call       func() error
+			roundTrips float64
+		}{
+			{"write at the leader", func() error { return write(leader) }, 1},
+			{"write at a follower", func() error { return write(follower) }, 2},
+			{"read at the leader", func() error { return read(leader) }, 1},
+			{"read at a follower", func() error { return read(follower) }, 1},
+		} {
+			slowestOfMany(t, load.call) // the congestion window grows
+			if got := slowestOfMany(t, load.call); got > load.roundTrips+0.2 {
+				t.Errorf("a %s took %.2f round trips, want %v", load.name, got, load.roundTrips)
+			}
+		}
+	})
+}
+
+func TestNodeThatCatchesUpGetsEachEntryOnce(t *testing.T) {
+	farApart(t, func(t *testing.T, c *testCluster, leader, follower *flotilla.Host) {
+		c.close(follower.NodeID())
+		const commands, size = 20, 500_000
+		one := append(bytes.Repeat([]byte("0"), size-1), '1')
+		for _, group := range []flotilla.GroupID{1, 2} {
+			for range commands {
+				_, err := leader.Group(group).ProposeWait(t.Context(), one)
+				check(t, err)
+			}
+		}
+
+		// Together the two groups' windows overflow the leader's queue.
+		check(t, leader.Group(2).TransferLeader(t.Context(), leader.NodeID()))
+		c.sim.Limit(leader.Addr(), 6_000_000)
+		returned := c.open(follower.NodeID())
+		for range 50 {
+			add(t, leader, 1, 0)
+			add(t, leader, 2, 0)
+		}
+		if got := sum(t, returned, 1) + sum(t, returned, 2); got != 2*commands {
+			t.Fatalf("the node has %d commands", got)
+		}
+		if leader.Stats().Transport.Append.Dropped == 0 {
+			t.Error("the queue was never full")
+		}
+		if ratio := float64(returned.Stats().Transport.Append.ReceivedBytes) / (2 * commands * size); ratio > 1.01 {
+			t.Errorf("the node got %.2f times what it lacked", ratio)
+		}
+	})
+}

@@ -4,8 +4,8 @@
 // that its certificate names.
 //
 // A Transport has one UDP socket and uses one connection per peer. The connection has several
-// streams, called lanes: a control lane that never waits behind bulk data, append lanes, and a
-// forward lane for requests and replies. Send never blocks. A slow, dead or hostile peer does not
+// streams, called lanes: a control lane that never waits behind bulk data, append lanes, and
+// forward lanes for requests and replies. Send never blocks. A slow, dead or hostile peer does not
 // hold up the others.
 //
 //	cfg := quictransport.Config{Cluster: id, ClusterName: "flotilla", Self: 1, ...}
@@ -27,7 +27,7 @@
 //   - Checking a peer: ban.go (removed or shut out), generation.go (its data directory), starts.go
 //     (reverted or cloned directories), fence.go (epochs).
 //   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request),
-//     snapshot.go, receive.go, write.go.
+//     snapshot.go, receive.go, write.go, lane.go (small or bulk), appendorder.go.
 //   - Liveness: clock.go, deadpeer.go and icmp_*.go (closed ports), tail.go (fast loss recovery).
 //   - Warnings: errorthrottle.go (repeated errors), buffer*.go (small UDP buffers).
 package quictransport

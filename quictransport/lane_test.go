@@ -93,6 +93,18 @@ func TestAppendsOfAGroupKeepTheirOrderAcrossLanes(t *testing.T) {
 	})
 }
 
+// The second append is bulk because the first fills the small lane. It also arrives first.
+func TestBulkDoesNotOvertakeTheSmallLane(t *testing.T) {
+	farPair(t, func(t *testing.T, a, b *node) {
+		batch := append(appendOf(1, 2, 1, 1, make([]byte, 30<<10)), appendOf(1, 2, 1, 2, make([]byte, 5<<10))...)
+		mustSend(t, a, 2, wire.LaneAppend, batch)
+		b.rec.waitContext(t, 1, 2)
+		if !b.rec.saw(1, 1) {
+			t.Error("the second append was handled first")
+		}
+	})
+}
+
 func TestRefusedBulkFrameFreesTheParkedAppends(t *testing.T) {
 	farPair(t, func(t *testing.T, a, b *node) {
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 1, 1, make([]byte, 512<<10)))

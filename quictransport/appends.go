@@ -19,23 +19,30 @@ import (
 type appendLaneSet struct {
 	mu    sync.Mutex
 	lanes [appendLanes]appendLane
-	// lastInBulk has the groups whose latest message took the bulk lane, with the number of its
-	// frame.
-	lastInBulk map[wire.GroupID]uint64
+	// inBulk has the groups whose latest message took the bulk lane, or that still have one waiting
+	// there.
+	inBulk map[wire.GroupID]bulkUse
+}
+
+// bulkUse describes a group's last message in the bulk lane.
+type bulkUse struct {
+	frame    uint64 // the number of its frame
+	isLatest bool   // no message of the group has followed in the small lane
 }
 
 // appendLane is one lane of an appendLaneSet.
 type appendLane struct {
 	queuedLane
-	// taken counts the frames that the writer has taken from box.
-	taken uint64
+	// taken counts the frames that the writer has taken from box, and written those that it has
+	// passed to QUIC.
+	taken, written uint64
 }
 
 func (s *appendLaneSet) init() {
 	for i := range s.lanes {
 		s.lanes[i].wake = make(chan struct{}, 1)
 	}
-	s.lastInBulk = map[wire.GroupID]uint64{}
+	s.inBulk = map[wire.GroupID]bulkUse{}
 }
 
 // backlog returns the size of the frames that are queued or being written, in both lanes.
@@ -56,23 +63,45 @@ func (l *appendLane) add(m *wire.Message, after uint64) {
 	l.backlog += l.box.Len() - before
 }
 
+// isBulk reports whether m belongs in the bulk lane. While a group waits there anyway, it leaves
+// the small lane's room to the others.
+func (s *appendLaneSet) isBulk(m *wire.Message) bool {
+	size := m.Size()
+	if size <= maxAlwaysSmall {
+		return false
+	}
+	return s.waitsInBulk(m.Group) || s.lanes[smallLane].backlog+size > smallAppendBacklog
+}
+
+func (s *appendLaneSet) waitsInBulk(g wire.GroupID) bool {
+	return s.inBulk[g].frame > s.lanes[bulkLane].written
+}
+
 // addBySize queues m in the lane for its size, and returns the index of that lane.
 func (s *appendLaneSet) addBySize(m *wire.Message) int {
 	small, bulk := &s.lanes[smallLane], &s.lanes[bulkLane]
-	bulkFrame, wasInBulk := s.lastInBulk[m.Group]
-	if !isBulk(m.Size(), small.backlog) {
-		small.add(m, bulkFrame)
-		delete(s.lastInBulk, m.Group)
-		return smallLane
+	last := s.inBulk[m.Group]
+	var after uint64 // stays 0 unless the group changes lanes
+
+	if s.isBulk(m) {
+		if !last.isLatest {
+			after = small.lastFrame()
+		}
+		bulk.add(m, after)
+		s.inBulk[m.Group] = bulkUse{frame: bulk.lastFrame(), isLatest: true}
+		return bulkLane
 	}
 
-	if wasInBulk {
-		bulk.add(m, 0)
-	} else {
-		bulk.add(m, small.lastFrame())
+	if last.isLatest {
+		after = last.frame
 	}
-	s.lastInBulk[m.Group] = bulk.lastFrame()
-	return bulkLane
+	small.add(m, after)
+	if s.waitsInBulk(m.Group) {
+		s.inBulk[m.Group] = bulkUse{frame: last.frame}
+	} else {
+		delete(s.inBulk, m.Group)
+	}
+	return smallLane
 }
 
 // addByGroup is like addBySize for a peer that cannot restore the order. A group then always uses
@@ -84,15 +113,23 @@ func (s *appendLaneSet) addByGroup(m *wire.Message) int {
 	return index
 }
 
-// hasRoomForAppends reports whether a batch of that size may be queued. The caller holds the mutex.
-func (c *conn) hasRoomForAppends(size int) bool {
+// hasRoomForAppends reports whether msgs, which have that size together, may be queued. The caller
+// holds the mutex. The engine sends a refused batch again one by one, so only lone appends are
+// judged further.
+func (c *conn) hasRoomForAppends(msgs []wire.Message, size int) bool {
 	set, limit := &c.appends, c.t.limits.LaneBytes
-	if !exceedsLimit(set.backlog(), size, limit) {
+	switch {
+	case !exceedsLimit(set.backlog(), size, limit):
+		return true
+	case len(msgs) > 1:
+		return false
+	case set.backlog() < limit:
+		// If a large append had to fit whole, smaller ones could keep it out for ever.
 		return true
 	}
-	// Empty lanes accept a batch above the limit. The small lane keeps its reserve even then.
-	smallBacklog := set.lanes[smallLane].backlog
-	return c.hasBulkLanes() && !isBulk(size, smallBacklog) && smallBacklog+size <= smallReserve(limit)
+	// The small lane keeps its reserve, however far bulk has passed the limit.
+	isSmall := c.hasBulkLanes() && !set.isBulk(&msgs[0])
+	return isSmall && set.lanes[smallLane].backlog+size <= smallReserve(limit)
 }
 
 // sendAppends queues msgs, all of them or none. It does not block and, once the buffers have grown,
@@ -109,7 +146,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 
 	set := &c.appends
 	set.mu.Lock()
-	if !c.hasRoomForAppends(size) {
+	if !c.hasRoomForAppends(msgs, size) {
 		set.mu.Unlock()
 		c.t.counters.lanes[framing.LaneAppend].dropped.Add(uint64(len(msgs)))
 		return c.overloaded("append lanes")
@@ -154,6 +191,7 @@ func (c *conn) writeAppends(i int) {
 			c.t.counters.lanes[framing.LaneAppend].sent(len(frame))
 			set.mu.Lock()
 			lane.backlog -= len(frame)
+			lane.written++
 			set.mu.Unlock()
 		}
 		out.Reset()

@@ -130,7 +130,8 @@ func (set *forwardLaneSet) backlog() int {
 // forwardLaneFor chooses the lane for a body of that size. The caller holds the set's mutex.
 func (c *conn) forwardLaneFor(size int, member *pipeline.Member) *forwardLane {
 	small := &c.forward.lanes[smallLane]
-	if c.hasBulkLanes() && member.TravelsAsBulk(isBulk(size, small.backlog)) {
+	isLarge := size > maxAlwaysSmall && small.backlog+size > smallForwardBacklog
+	if c.hasBulkLanes() && member.TravelsAsBulk(isLarge) {
 		return &c.forward.lanes[bulkLane]
 	}
 	return small
@@ -286,8 +287,9 @@ func (set *forwardLaneSet) gatherItems() {
 
 // spaceForwardFrames waits after a write on a long path, see forwardFramesPerRoundTrip.
 func (c *conn) spaceForwardFrames() {
-	if roundTrip := c.qc.ConnectionStats().MinRTT; roundTrip >= longRoundTrip {
-		_ = syncutil.Sleep(c.ctx, roundTrip/forwardFramesPerRoundTrip) // the caller checks c.ctx
+	if stats := c.qc.ConnectionStats(); stats.MinRTT >= longRoundTrip {
+		// A refusal takes the present round trip, with its queues. The caller checks c.ctx.
+		_ = syncutil.Sleep(c.ctx, stats.SmoothedRTT/forwardFramesPerRoundTrip)
 	}
 }
 

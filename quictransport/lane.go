@@ -26,12 +26,6 @@ type queuedLane struct {
 	backlog int
 }
 
-// isBulk reports whether an element of that size belongs in the bulk lane, while smallBacklog bytes
-// wait in the small lane.
-func isBulk(size, smallBacklog int) bool {
-	return size > maxAlwaysSmall && size+smallBacklog > maxSmallBacklog
-}
-
 // smallReserve returns the part of a limit on bytes that only small elements may use. Without it,
 // bulk could fill a limit to the brim, and have the small elements refused.
 func smallReserve(limit int) int { return limit / 32 }

@@ -56,6 +56,39 @@ func TestSmallMessagesPassBulk(t *testing.T) {
 	})
 }
 
+// Group 1 keeps the queue nearly full with appends of a size that the small lane would take.
+func TestFloodShutsOutNoOtherGroup(t *testing.T) {
+	farPair(t, func(t *testing.T, a, b *node) {
+		flood := func(appends int) {
+			for range appends {
+				mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 1, 1, make([]byte, 64<<10)))
+			}
+		}
+		flood(100)
+		after(time.Second)
+		flood(20)
+		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 2, 2, make([]byte, 4<<20)))
+
+		began := time.Now()
+		burstOfSmallWrites := make([]byte, 40<<10)
+		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 3, 3, burstOfSmallWrites))
+		b.rec.waitContext(t, 1, 3)
+		if took := time.Since(began); took > 2*farRoundTrip {
+			t.Errorf("the burst took %v", took)
+		}
+	})
+}
+
+func TestCancellationCountsOnlyOnTheLaneOfItsRequest(t *testing.T) {
+	var c conn
+	c.forward.init()
+	c.forward.serving[7] = &inboundRequest{
+		lane:          smallLane,
+		cancelRequest: func(error) { t.Error("the other lane has cancelled the request") },
+	}
+	must(t, c.handleItem(framing.Item{Kind: framing.ItemCancel, ID: 7}, epoch.Stamp{}, bulkLane))
+}
+
 func TestAppendsOfAGroupKeepTheirOrderAcrossLanes(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.connectedPair(t)
@@ -96,7 +129,7 @@ func TestAppendsOfAGroupKeepTheirOrderAcrossLanes(t *testing.T) {
 // The second append is bulk because the first fills the small lane. It also arrives first.
 func TestBulkDoesNotOvertakeTheSmallLane(t *testing.T) {
 	farPair(t, func(t *testing.T, a, b *node) {
-		batch := append(appendOf(1, 2, 1, 1, make([]byte, 30<<10)), appendOf(1, 2, 1, 2, make([]byte, 5<<10))...)
+		batch := append(appendOf(1, 2, 1, 1, make([]byte, smallAppendBacklog-1000)), appendOf(1, 2, 1, 2, make([]byte, 5<<10))...)
 		mustSend(t, a, 2, wire.LaneAppend, batch)
 		b.rec.waitContext(t, 1, 2)
 		if !b.rec.saw(1, 1) {

@@ -30,9 +30,11 @@ const (
 	appendLanes  = 2
 	forwardLanes = 2
 	// An element takes the bulk lane if it is larger than maxAlwaysSmall, and would fill the small
-	// lane beyond maxSmallBacklog. A path of 20 Mbit/s carries that backlog in 13 ms.
-	maxAlwaysSmall  = 4 << 10
-	maxSmallBacklog = 32 << 10
+	// lane beyond its backlog. A path of 20 Mbit/s carries 32 KiB in 13 ms. Appends get more,
+	// because a burst of small writes is packed into one.
+	maxAlwaysSmall      = 4 << 10
+	smallForwardBacklog = 32 << 10
+	smallAppendBacklog  = 96 << 10
 	// maxParkedBytes bounds the small appends that wait at their receiver for large ones of the same
 	// groups (appendOrder). Beyond it the small lane is not read.
 	maxParkedBytes = 4 << 20
@@ -134,7 +136,8 @@ const (
 // Limits are the bounds of a Transport that its user may change. A zero field means the default.
 type Limits struct {
 	// LaneBytes bounds the data that is queued in one connection's append lanes together, and
-	// separately that in its forward lanes. The last 32nd is kept for small messages. Default 8 MiB.
+	// separately that in its forward lanes. The last 32nd is kept for small messages. An append that
+	// is sent alone needs only to begin below the bound. Default 8 MiB.
 	LaneBytes int
 	// Forwards bounds the forwarded requests that await a reply from one peer, and separately those
 	// from that peer that are being served. Default 4096.

@@ -34,7 +34,7 @@ func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 		if r.Err() != nil {
 			break
 		}
-		if err := l.c.handleItem(item, stamp); err != nil {
+		if err := l.c.handleItem(item, stamp, l.index); err != nil {
 			return err
 		}
 	}
@@ -46,7 +46,7 @@ func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 
 // handleItem handles one item. An answer goes to the local caller that waits for it (c.complete).
 // The body of an item must be copied if it is kept, because the frame's buffer is reused.
-func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp) error {
+func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp, lane uint8) error {
 	switch item.Kind {
 	case framing.ItemRequest:
 		// The sender of a request must have applied the current epoch, not just observed it.
@@ -55,7 +55,7 @@ func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp) error {
 			c.respond(item.ID, nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
 			return nil
 		}
-		return c.serve(item)
+		return c.serve(item, lane)
 	case framing.ItemReply:
 		c.complete(item.ID, result{reply: bytes.Clone(item.Body)})
 	case framing.ItemError:
@@ -64,7 +64,8 @@ func (c *conn) handleItem(item framing.Item, stamp epoch.Stamp) error {
 		c.forward.mu.Lock()
 		req := c.forward.serving[item.ID]
 		c.forward.mu.Unlock()
-		if req != nil {
+		// The reader of the other lane may not have finished starting its request.
+		if req != nil && req.lane == lane {
 			req.cancelRequest(context.Canceled)
 		}
 	}
@@ -95,6 +96,7 @@ type inboundRequest struct {
 	c             *conn
 	id            uint64
 	bytes         int
+	lane          uint8             // the index of the lane on which it came
 	cancelRequest func(cause error) // set by start, before it sets expires
 	// expires is when expireInbound cancels a request that a ForwardStarter holds, as the time
 	// since the transport was created. It is 0 for other requests, which end with their contexts.
@@ -102,9 +104,9 @@ type inboundRequest struct {
 }
 
 // serve starts the handler of one request, or answers that there are too many.
-func (c *conn) serve(item framing.Item) error {
+func (c *conn) serve(item framing.Item, lane uint8) error {
 	set, limits := &c.forward, &c.t.limits
-	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body)}
+	req := &inboundRequest{c: c, id: item.ID, bytes: len(item.Body), lane: lane}
 	set.mu.Lock()
 	_, duplicate := set.serving[item.ID]
 	full := len(set.serving) >= limits.Forwards ||

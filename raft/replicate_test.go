@@ -442,6 +442,7 @@ func TestUnsentAppendIsSentAgainAlone(t *testing.T) {
 		if room := b.core.lead.follower(2).Room(); room != 0 {
 			t.Errorf("%d more bytes may be sent into the full queue", room)
 		}
+		b.tick(1)
 		b.clear().step(answer).drain()
 		if m := b.sentOne(wire.MsgAppend, 2); m.Index != refused.Index || len(m.Entries) != 1 {
 			t.Fatalf("after %v, the leader has sent %+v", answer.Type, m)

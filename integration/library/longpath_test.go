@@ -69,7 +69,9 @@ func TestManyClientsWaitNoMoreRoundTripsThanOne(t *testing.T) {
 			{"read at the leader", func() error { return read(leader) }, 1},
 			{"read at a follower", func() error { return read(follower) }, 1},
 		} {
-			slowestOfMany(t, load.call) // the congestion window grows
+			for range 2 { // the congestion window grows, and the group measures its rounds
+				slowestOfMany(t, load.call)
+			}
 			if got := slowestOfMany(t, load.call); got > load.roundTrips+0.2 {
 				t.Errorf("a %s took %.2f round trips, want %v", load.name, got, load.roundTrips)
 			}

@@ -192,8 +192,8 @@ type readTracker struct {
 	// refused is set when the core refused the last round. The next round then waits until the next
 	// tick, or until a leader becomes known.
 	refused bool
-	// lastRoundMillis is how long the last confirmed round took. The type keeps a group small.
-	lastRoundMillis uint16
+	// roundMillis estimates how long a round takes. The type keeps a group small.
+	roundMillis uint16
 	// leaderless counts the ticks for which no leader has been known.
 	leaderless int32
 }
@@ -202,7 +202,7 @@ type readTracker struct {
 // reads share each. But on a long path, a read would then wait for two round trips.
 func (t *readTracker) mayStartRound(now time.Time) bool {
 	underWay := len(t.rounds)
-	roundTrip := time.Duration(t.lastRoundMillis) * time.Millisecond
+	roundTrip := time.Duration(t.roundMillis) * time.Millisecond
 	switch {
 	case underWay < quickReadRounds:
 		return true
@@ -256,7 +256,10 @@ func (t *readTracker) handleReadIndex(g *group, answer raft.Read) {
 	}
 
 	took := g.w.turnBegan.Sub(round.began)
-	t.lastRoundMillis = uint16(min(took.Milliseconds(), math.MaxUint16))
+	// The estimate falls at once, but needs three slow rounds in a row to pass slowReadRound. A
+	// busy machine makes single rounds slow, and a long path all of them.
+	ceiling := 2*int64(t.roundMillis) + 3
+	t.roundMillis = uint16(min(took.Milliseconds(), ceiling, math.MaxUint16))
 	for _, r := range round.reads {
 		r.index = answer.Index
 		if r.op == opAwaitLeader {

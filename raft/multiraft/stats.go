@@ -60,7 +60,7 @@ type Stats struct {
 	// the node has sent to its peers in place of the heartbeats of sleeping replicas.
 	Visits, Sleeps, Wakes, Beacons uint64
 	// Sends counts the calls of Transport.Send other than for beacons, and MessagesOut the messages
-	// that they carried. SendFailures counts how often a peer was out of reach, at most once per
+	// that they carried. SendFailures counts how often they failed, at most once per
 	// peer and turn. MessagesIn counts the messages received. Dropped counts those that were
 	// discarded because a worker's inbox or the queue of writes to the log was full. Foreign counts
 	// those whose sender or receiver did not match their connection.

@@ -148,6 +148,8 @@ func (f *Follower) Silent() int { return f.snapshotIdleTicks }
 // Tick advances the counters that Quiet and Silent return.
 func (f *Follower) Tick() {
 	f.quietTicks++
+	// A window that was narrowed to nothing gets no acknowledgement that could widen it.
+	f.window.widen(max(f.window.maxBytes/wideningSteps, 1))
 	if f.pendingSnapshot != 0 {
 		f.snapshotIdleTicks++
 	}
@@ -300,8 +302,6 @@ func (f *Follower) Alive() (stalled bool) {
 	f.probeSent = false
 	stalled = f.state == Replicate && f.window.count > 0 && !f.matchAdvanced
 	f.matchAdvanced = false
-	// A window that was narrowed to nothing gets no acknowledgement that could widen it.
-	f.window.widen(max(f.window.maxBytes/wideningSteps, 1))
 	return stalled
 }
 

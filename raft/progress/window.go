@@ -9,8 +9,8 @@ import (
 // most followers acknowledge within a few messages.
 const firstRing = 4
 
-// wideningSteps is the number of heartbeat replies after which a narrowed window has its full size
-// again, even if nothing is acknowledged.
+// wideningSteps is the number of ticks after which a narrowed window has its full size again,
+// even if nothing is acknowledged.
 const wideningSteps = 256
 
 // Window tracks the append messages that are in flight to one follower: sent, but not yet

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
 	"flotilla/catalog"
@@ -257,9 +258,13 @@ func (d *stepInput) keepsQuorumWithout(n wire.NodeID) bool {
 	return d.v.QuorumWithout(&g, n, catalog.Departed, d.caughtUp)
 }
 
-// transferToPreferred hands leadership to the preferred leader, if that is fit to lead.
+// transferToPreferred hands leadership to the preferred leader, if that is fit to lead. Otherwise a
+// leader outside the leader zones hands it to a stand-in within them.
 func (d *stepInput) transferToPreferred() Step {
 	to := d.preferredLeader()
+	if !d.willingToLead(to) {
+		to = cmp.Or(d.standIn(), to)
+	}
 
 	// An operator drains a node before stopping it. So if this leader is draining and the preferred
 	// leader cannot take over, any other voter is better. A group without a preferred leader is

@@ -150,10 +150,6 @@ type plannedGroup struct {
 }
 
 func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
-	zones := g.Wishes.LeaderZones
-	if len(zones) == 0 {
-		zones = p.v.Wishes().LeaderZones
-	}
 	return plannedGroup{
 		Group:        g,
 		voters:       g.Voters,
@@ -161,7 +157,7 @@ func (p *planner) newPlannedGroup(g *catalog.Group) plannedGroup {
 		leader:       g.Leader,
 		moving:       !g.Settled(),
 		targetVoters: wantedVoters(p.v, g, p.numEligible),
-		leaderZones:  zones,
+		leaderZones:  leaderZonesOf(p.v, g),
 	}
 }
 

@@ -140,11 +140,15 @@ func (o *Observation) addPlanTasks(d *Decision) {
 }
 
 // isConverging reports whether the group of r, which this node leads, still has steps to take. That
-// is so if it does not have its wanted members yet (Settled), or if its preferred leader is another
-// node that is alive.
+// is so if it does not have its wanted members yet (Settled), or if another node that is alive
+// should lead it: its preferred leader, or a stand-in for that one in the leader zones.
 func (o *Observation) isConverging(r *Replica) bool {
 	g, _ := o.View.FindGroup(r.Group)
-	return !g.Settled() || (g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader))
+	if !g.Settled() || (g.Leader != wire.NoNode && g.Leader != o.Self && o.Alive(g.Leader)) {
+		return true
+	}
+	standIns := placement.StandIns(o.View, &g, o.Self)
+	return slices.ContainsFunc(standIns, o.Alive)
 }
 
 // replicaTasks returns the tasks that create and remove this node's replicas, so that they match

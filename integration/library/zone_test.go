@@ -153,3 +153,42 @@ func TestPlacedLearnerStaysAndServes(t *testing.T) {
 		}
 	})
 }
+
+// Node 1 is outside the leader zone. It is handed the leaderships of a node that stops, and wins
+// some of the elections after a crash.
+func TestLeadersStayInTheirZoneWhileANodeIsDown(t *testing.T) {
+	const groups = 16
+	for name, stop := range map[string]func(*flotilla.Host) error{
+		"stopped": func(h *flotilla.Host) error { return h.Close(context.Background()) },
+		"killed":  (*flotilla.Host).Kill,
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.change = func(cfg *flotilla.Config) {
+					cfg.Groups = groups
+					cfg.Zone = []string{"far", "near", "near"}[cfg.NodeID-1]
+				}
+				c.openAll()
+				ledBy := func(node flotilla.NodeID) (count int) {
+					for _, replica := range c.hosts[node].Replicas() {
+						if replica.ID != 0 && replica.Leader == node {
+							count++
+						}
+					}
+					return count
+				}
+				eventually(t, "the leader zone is set", func() bool {
+					return c.hosts[1].Admin().Set(t.Context(), "leader-zones", "near") == nil
+				})
+				eventually(t, "the near nodes lead", func() bool { return ledBy(2)+ledBy(3) == groups })
+
+				check(t, stop(c.hosts[3]))
+				delete(c.hosts, 3)
+				sleepFor(t, 10*time.Second)
+				if near := ledBy(2); near != groups {
+					t.Errorf("%d of %d groups are led in their zone", near, groups)
+				}
+			})
+		})
+	}
+}

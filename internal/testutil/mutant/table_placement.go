@@ -12,6 +12,15 @@ var placementFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "leader-stays-afar", Breaks: "a leader outside its zones waits for the preferred one",
+		Killer: "catalog/steward TestLeaderReturnsToItsZonesWithoutThePreferredNode",
+		Edits: []Edit{{
+			"catalog/placement/leaderzones.go",
+			"if len(willing) == 0 {",
+			"if FAULT || len(willing) == 0 {",
+		}},
+	},
+	{
 		Name: "zone-replaced", Breaks: "the nodes of a lost zone are replaced",
 		Killer: "catalog/placement TestWhichDeadNodesAreReplaced",
 		Edits: []Edit{{

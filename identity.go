@@ -224,7 +224,7 @@ func (h *Host) awaitInitialMembers() {
 		case <-remind.C:
 			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.neverConnected(),
 				"next",
-				"start them with the same list and CA; "+firstStartAdvice+
+				"start them with the same list and CA, and let UDP through the firewall; "+firstStartAdvice+
 					"; to enter a cluster that has run before, join it instead")
 		case <-h.ctx.Done():
 			return

@@ -219,7 +219,8 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 			t.mu.Lock()
 			t.exemptLocked(to.AddrPort())
 			t.mu.Unlock()
-			return t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
+			qc, err := t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
+			return qc, explainTimeout(err, to)
 		},
 		closeDuplicate,
 	)
@@ -239,6 +240,16 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 		return nil, err
 	}
 	return c, nil
+}
+
+// explainTimeout adds the likely causes to the error of a handshake that has timed out, and returns
+// any other err as it is. Operators who know etcd tend to open the peers' port only for TCP.
+func explainTimeout(err error, to *net.UDPAddr) error {
+	var failure net.Error
+	if !errors.As(err, &failure) || !failure.Timeout() {
+		return err
+	}
+	return fmt.Errorf("%w: check that the node runs, and that no firewall blocks UDP port %d", err, to.Port)
 }
 
 // checkAddr accepts HOST:PORT with a host and a numeric port.

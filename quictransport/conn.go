@@ -50,6 +50,8 @@ type conn struct {
 	// tail is the state for sending empty frames after a burst of data. On a link that loses
 	// packets, they let QUIC notice sooner that the end of the burst was lost.
 	tail tail
+	// path keeps the recent round trips and losses, for Stats.
+	path pathMeter
 
 	// validated and ready are closed when the connection reaches the stage of that name.
 	validated, ready chan struct{}

@@ -33,6 +33,7 @@ const labelledKeyspaces = 100
 // older ones, and an old client passes through all of them.
 func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	if v < protocol.VersionFacts {
+		st.Paths = nil
 		st.Findings = slices.Clone(st.Findings)
 		for i := range st.Findings {
 			st.Findings[i].Facts = findings.Facts{}
@@ -163,6 +164,7 @@ func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name 
 	})
 	all, groups := st.Keyspaces, st.Groups
 	st.Keyspaces, st.Groups = nil, []protocol.GroupStatus{}
+	st.Paths = nil
 	if i < 0 {
 		return st
 	}

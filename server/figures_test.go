@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -15,6 +16,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
+	"flotilla/quictransport"
 	"flotilla/raft/wire"
 )
 
@@ -156,6 +158,18 @@ func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
 	}
 	if f := forVersion(st, protocol.VersionAccess).Findings[0]; f.From != 2 || f.To != 3 {
 		t.Errorf("got %+v", f)
+	}
+}
+
+func TestOnlyNewClientsGetPaths(t *testing.T) {
+	measured := quictransport.PathStats{Peer: 2, RoundTrip: time.Second / 5, Loss: 0.25, AdvisedSilence: time.Minute}
+	st := protocol.Status{Paths: pathsFrom(1, []quictransport.PathStats{measured})}
+	if paths := forVersion(st, protocol.VersionCommands).Paths; paths != nil {
+		t.Errorf("version 0.5 cannot decode %+v", paths)
+	}
+	want := protocol.Path{From: 1, To: 2, RoundTripUS: 200_000, LossPPM: 250_000, AdvisedTimeoutMS: 60_000}
+	if got := forVersion(st, protocol.VersionFacts).Paths[0]; got != want {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
 

@@ -121,6 +121,23 @@ function node(n, s) {
     el("div", "spread", el("h3", "", name), badge(n.state, lost ? "bad" : undefined)), el("p", "soft", n.address), facts);
 }
 
+// pathCell shows one path. There is none if its nodes are not connected, or the first has not reported it.
+function pathCell(path) {
+  if (!path) return el("td", "soft", "–");
+  const roundTrip = el("span", path.advised_timeout_ms ? "badge warn" : "", duration(path.round_trip_us));
+  const percent = +(path.loss_ppm / 1e4).toPrecision(2);
+  return el("td", "", roundTrip, el("span", "soft", ` · ${percent}% lost`));
+}
+
+// network has a row for the paths from each member, and a column for those to it.
+function network(members, paths) {
+  const byEnds = new Map(paths.map(p => [`${p.from} ${p.to}`, p]));
+  const cells = from => members.map(to => pathCell(byEnds.get(`${from.id} ${to.id}`)));
+  fill("peers", el("th", "", "From"), ...members.map(to => el("th", "", `To node ${to.id}`)));
+  fill("paths", ...members.map(from => el("tr", "", el("td", "", `Node ${from.id}`), ...cells(from))));
+  $("network").hidden = paths.length === 0;
+}
+
 const roleOf = (r, g) => r.node === String(g.leader) ? "leads" : g.learners.map(String).includes(r.node) ? "learner" : "";
 
 function replica(r, g) {
@@ -190,6 +207,7 @@ function show(s) {
   charts(s.traffic ?? [], members.some(n => !n.report));
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
+  network(members, s.paths ?? []);
   fill("transfers", ...transfers.map(transfer));
   groups(s);
   keyspaces(s);

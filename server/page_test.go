@@ -44,6 +44,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.call("Page.navigate", params{"url": f.nodes[3].web.URL})
 	b.awaitText("counts", "7 / 7")
 	b.await(`parseInt($("writes").querySelector("b").innerText) > 0 && $("latency").querySelector(".main") !== null`)
+	b.await(`$("paths").innerText.match(/s · [\d.]+% lost/g)?.length === 5 * 4`)
 	b.checkLayout("healthy", "Healthy")
 	b.eval(`$("nodes").querySelector("a").click()`)
 	b.awaitText("pulse", "live from node 1")

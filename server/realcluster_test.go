@@ -199,6 +199,7 @@ func (f *realCluster) awaitSameStatus() {
 		orFatal(f.t, err)
 		for id := range f.nodes {
 			diff += cmp.Diff(want, f.status(id, ""), cmpopts.IgnoreFields(want, "Node"),
+				cmpopts.IgnoreFields(protocol.Path{}, "RoundTripUS", "LossPPM"),
 				cmpopts.IgnoreFields(protocol.NodeReport{}, "DiskFreeBytes", "DiskUsedBytes"))
 		}
 		return diff

@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/status/headroom"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/phrase"
+	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -82,7 +83,23 @@ func (n node) report() *protocol.Status {
 		DiskFreeBytes:      disk.Free,
 	})
 	addGroupDetails(s, view, reached, hostStatus.Groups, &health)
+	s.Paths = pathsFrom(s.Node, n.host.Stats().Transport.Paths)
 	return s
+}
+
+// pathsFrom returns the paths that the transport of the node self has measured. The silence that
+// the transport allows a peer is the node's election timeout.
+func pathsFrom(self wire.NodeID, measured []quictransport.PathStats) (paths []protocol.Path) {
+	for _, p := range measured {
+		paths = append(paths, protocol.Path{
+			From:             self,
+			To:               p.Peer,
+			RoundTripUS:      uint64(p.RoundTrip.Microseconds()),
+			LossPPM:          uint64(p.Loss * 1e6),
+			AdvisedTimeoutMS: uint64(p.AdvisedSilence.Milliseconds()),
+		})
+	}
+	return paths
 }
 
 // addNodeDetails adds to s what the reporting node knows about each node. Only that node's own

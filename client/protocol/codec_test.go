@@ -112,6 +112,8 @@ func replies() []Reply {
 	survey.Normalize()
 	listed := *survey
 	listed.Keyspaces = append([]KeyspaceStatus{{Name: "0", Open: true, Authorities: 2}}, survey.Keyspaces...)
+	measured := *survey
+	measured.Paths = []Path{{1, wire.MaxNodeID, 200_000, 1500, 3000}, {From: 2, To: 1}}
 	older := *status
 	older.Transfers = nil
 	routes := &Routes{Version: 4, Leaders: []GroupLeader{{1, 2}, {2, 0}}, Nodes: []NodeAddress{{1, "a:1"}, {2, "b:2"}}}
@@ -128,6 +130,7 @@ func replies() []Reply {
 		{Kind: ReplyStatus, ID: 4, Status: &older}, // version 1
 		{Kind: ReplyStatus, ID: 4, Status: survey},
 		{Kind: ReplyStatus, ID: 4, Status: &listed},
+		{Kind: ReplyStatus, ID: 4, Status: &measured},
 		{Kind: ReplyAccess, ID: 4, Open: true, Value: []byte("der")},
 		{Kind: ReplySession, ID: 5, Outcome: OutcomeOK, Session: 12},
 		{Kind: ReplyRoutes, ID: 6, Routes: routes},

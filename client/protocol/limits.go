@@ -20,6 +20,8 @@ const (
 	// and group 0).
 	MaxNodes  = 128
 	MaxGroups = 20_002
+	// maxPaths bounds the paths of a status: one from each node to each other.
+	maxPaths = MaxNodes * (MaxNodes - 1)
 	// MaxTransfers bounds the snapshot transfers listed in a status. A node runs only a few at
 	// a time.
 	MaxTransfers = 1024

@@ -39,6 +39,10 @@ type Status struct {
 	// AllTransfers lists the snapshot transfers of the whole cluster. A transfer appears once,
 	// although both of its nodes report it.
 	AllTransfers []NodeTransfer `json:"all_transfers,omitzero" record:"-"`
+	// Paths has the path from each node that has reported to each of its connected peers, sorted by
+	// From and To. Nodes and clients below VersionFacts know none. The native protocol leaves them
+	// out if the status would not fit a frame.
+	Paths []Path `json:"paths,omitzero" record:"-"`
 	// Transfers lists the snapshots that Node is sending or receiving. If it is nil, it is left out
 	// of the native encoding. It must be nil for clients below VersionTransfers, which cannot
 	// read it.
@@ -213,19 +217,19 @@ func appendStatus(dst []byte, s *Status) []byte {
 
 // appendSurveyToFit appends the survey in s, and the statistics of its keyspaces if it has any. It
 // tries to keep dst within end bytes, and for that gives up these parts, in order:
-//  1. the list of each group's replicas
+//  1. the details: the list of each group's replicas, and the paths
 //  2. the usage records of the least busy keyspaces
 //  3. the keyspaces themselves, an eighth of them at a time
 //
 // dst is not advanced between the attempts, so each overwrites the previous one.
 func appendSurveyToFit(dst []byte, s *Status, end int) []byte {
-	const withReplicas, withoutReplicas = true, false
+	const withDetails, withoutDetails = true, false
 	hasKeyspaces := s.KeyspaceTotals.Count > 0
 	keyspaces := min(len(s.Keyspaces), MaxGroups)
 
 	// The first attempt has everything. It lets the usage records overfill the frame, so that it
 	// fails, and the replicas are dropped before any usage record is.
-	encoded := appendSurvey(dst, s, withReplicas)
+	encoded := appendSurvey(dst, s, withDetails)
 	if hasKeyspaces {
 		encoded = appendKeyspaceStats(encoded, s, keyspaces, end+MaxFrameBytes)
 	}
@@ -234,7 +238,7 @@ func appendSurveyToFit(dst []byte, s *Status, end int) []byte {
 	}
 
 	for {
-		encoded = appendSurvey(dst, s, withoutReplicas)
+		encoded = appendSurvey(dst, s, withoutDetails)
 		if hasKeyspaces {
 			// This leaves out the usage records that would go beyond end.
 			encoded = appendKeyspaceStats(encoded, s, keyspaces, end)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/format/record"
 	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
@@ -171,6 +172,19 @@ type NodeTransfer struct {
 	TransferStatus
 }
 
+// Path describes the network from one node to another, as QUIC measures it at the node From.
+type Path struct {
+	From wire.NodeID `json:"from,string"`
+	To   wire.NodeID `json:"to,string"`
+	// RoundTripUS is a moving average in microseconds, which includes the time in queues.
+	RoundTripUS uint64 `json:"round_trip_us"`
+	// LossPPM is how many in a million packets were found lost in the last 30 to 60 seconds.
+	LossPPM uint64 `json:"loss_ppm"`
+	// AdvisedTimeoutMS is 0, unless the election timeout of From is too short for the path. It is
+	// then one that would be enough, in milliseconds.
+	AdvisedTimeoutMS uint64 `json:"advised_timeout_ms,omitzero"`
+}
+
 // surveyRecord points to the five fields of a Status with which an encoded survey begins. codec
 // encodes them by reflection. A tag "cut" names the limit to which a field is truncated.
 type surveyRecord struct {
@@ -189,6 +203,7 @@ func surveyOf(s *Status) *surveyRecord {
 const (
 	surveyRecordFields = 5
 	surveyElements     = surveyRecordFields + 2 // followed by the lists of nodes and of groups
+	surveyWithPaths    = surveyElements + 1
 	nodeRowFields      = 3
 	zonedNodeRowFields = 4
 	groupRowFields     = 4
@@ -197,7 +212,7 @@ const (
 
 // appendSurvey appends the survey in s, which the protocol has from VersionSurvey on. It is an
 // array of seven elements: the five fields of surveyRecord, a list with a row for each node, and a
-// list with a row for each group. The rows have these fields:
+// list with a row for each group. Any paths follow as an eighth. The rows have these fields:
 //
 //	node     HTTP, Reached, Report, and Zone if any node has one
 //	group    State, VotersDue, Short, and a list with a row for each replica
@@ -205,10 +220,15 @@ const (
 //
 // The nodes and groups are in the same order as in the status, which has been encoded with their
 // other fields already. The rows are written by hand rather than by codec, because they hold only
-// some fields of their structs, and encode states and times as numbers. If withReplicas is false,
-// the groups have no rows for their replicas.
-func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
-	dst = codec.AppendFields(wire.AppendArray(dst, surveyElements), surveyOf(s))
+// some fields of their structs, and encode states and times as numbers. If withDetails is false,
+// the groups have no rows for their replicas, and the paths are left out.
+func appendSurvey(dst []byte, s *Status, withDetails bool) []byte {
+	elements := surveyElements
+	if withDetails && len(s.Paths) > 0 {
+		elements = surveyWithPaths
+	}
+
+	dst = codec.AppendFields(wire.AppendArray(dst, elements), surveyOf(s))
 	zoned := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.Zone != "" })
 	fields := nodeRowFields
 	if zoned {
@@ -223,12 +243,12 @@ func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
 		return dst
 	})
 	limit := 0
-	if withReplicas {
+	if withDetails {
 		// A group may have MaxReplicas voters and as many learners.
 		limit = 2 * MaxReplicas
 	}
 
-	return appendList(dst, s.Groups, MaxGroups, groupRowFields, func(dst []byte, g *GroupStatus) []byte {
+	dst = appendList(dst, s.Groups, MaxGroups, groupRowFields, func(dst []byte, g *GroupStatus) []byte {
 		dst = appendState(dst, groupStates, g.State)
 		dst = wire.AppendUint(dst, uint64(g.VotersDue))
 		dst = wire.AppendUint(dst, uint64(g.Short))
@@ -240,12 +260,20 @@ func appendSurvey(dst []byte, s *Status, withReplicas bool) []byte {
 			return wire.AppendString(dst, cut(x.Reason))
 		})
 	})
+	if elements == surveyWithPaths {
+		paths := s.Paths[:min(len(s.Paths), maxPaths)]
+		dst = codec.Append(dst, &paths)
+	}
+	return dst
 }
 
 // readSurvey reads what appendSurvey wrote into s, whose nodes and groups have been read already.
 func readSurvey(r *wire.Reader, s *Status) {
 	text := func() string { return r.String(MaxTextBytes) }
-	r.Array(surveyElements)
+	elements := r.ArrayLen(surveyWithPaths)
+	if elements < surveyElements {
+		r.Fail("survey", wire.ErrInvalid)
+	}
 	codec.ReadFields(r, surveyOf(s), surveyRecordFields)
 	if s.Verdict == "" {
 		r.Fail("verdict", wire.ErrInvalid)
@@ -281,6 +309,9 @@ func readSurvey(r *wire.Reader, s *Status) {
 				Reason:  text(),
 			}
 		})
+	}
+	if elements == surveyWithPaths {
+		codec.Read(r, record.AtMost(maxPaths, &s.Paths))
 	}
 }
 

@@ -31,6 +31,7 @@ const (
 	VersionCommands Version = ops.CommandsSince
 	// VersionFacts is the first version in which a finding, a problem that a status reports, may
 	// have the field Facts. That field lets flotilla merge findings without reading their text.
+	// It is also the first with Status.Paths.
 	VersionFacts Version = 7
 )
 

@@ -65,6 +65,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 		limits:      headroom.OfCluster(&catalog.View{}, time.Time{}),
 	}
 	example.Engine.Errors = map[wire.Code]uint64{}
+	example.Transport.Paths = []quictransport.PathStats{{}}
 	prometheus.CollectorFunc(example.collect).Describe(ch)
 }
 
@@ -281,6 +282,14 @@ func sendTransport(s *quictransport.Stats, gauge, count sendFunc) {
 	count("fence_implausible_frames_total", "Frames refused because their epoch was implausibly far ahead.",
 		float64(s.FenceImplausible))
 	gauge("transport_peers", "Peers connected now.", float64(s.Peers))
+	for _, path := range s.Paths {
+		peer := path.Peer.String()
+		gauge("peer_round_trip_seconds", "Smoothed round trip (RTT) to a connected peer.",
+			path.RoundTrip.Seconds(), "peer", peer)
+		gauge("peer_loss_ratio", "Share of the recent packets to a connected peer that were found lost.",
+			path.Loss, "peer", peer)
+	}
+
 	for name, lane := range map[string]quictransport.LaneStats{
 		"control":  s.Control,
 		"append":   s.Append,

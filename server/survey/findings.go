@@ -91,6 +91,7 @@ func (m *merger) evaluate() {
 
 	nameOf := m.view.Names()
 	m.checkNodes()
+	m.checkPaths()
 	m.checkReplicas(nameOf)
 	m.adviseRecovery(nameOf)
 	m.checkCatalog()

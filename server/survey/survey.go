@@ -107,7 +107,7 @@ func MergeWithCatalog(
 	return m.view
 }
 
-// addReport adds one report's connections to m.up, and its snapshot transfers and traffic to
+// addReport adds one report's connections to m.up, and its paths, snapshot transfers and traffic to
 // the view.
 func (m *merger) addReport(r *protocol.Status) {
 	m.up[r.Node] = true
@@ -115,6 +115,7 @@ func (m *merger) addReport(r *protocol.Status) {
 		m.up[n.ID] = m.up[n.ID] || n.Reached || n.State == "up"
 	}
 
+	m.view.Paths = append(m.view.Paths, r.Paths...)
 	for _, x := range r.Transfers {
 		// Both ends may report a transfer of a snapshot. List it once: take the receiver's entry,
 		// and the sender's only if the receiver has none.

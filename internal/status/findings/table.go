@@ -109,6 +109,8 @@ var (
 	NodeFlapping    = warning("node_flapping")
 	ReplicaDiverged = warning("replica_diverged", "FlotillaReplicaDiverged")
 	ZoneAtRisk      = warning("zone_at_risk")
+	// ElectionTimeoutShort means that a peer is too far away for a node's election timeout.
+	ElectionTimeoutShort = warning("election_timeout_short")
 	// WishUnmet means that too few nodes are available for the settings replication, read-replicas
 	// or leader-zones.
 	WishUnmet = warning("wish_unmet")

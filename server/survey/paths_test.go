@@ -1,0 +1,30 @@
+package survey
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/client/protocol"
+)
+
+func TestOneAdviceCoversTheLongestPath(t *testing.T) {
+	w := healthy(1)
+	merge := func() *protocol.Status {
+		return Merge(w[3], []*protocol.Status{w[1], w[2], w[4], w[5]}, nil)
+	}
+	w[3].Paths = []protocol.Path{{From: 3, To: 1, RoundTripUS: 900_000}}
+	if found := merge().Findings; len(found) > 0 {
+		t.Errorf("a path that is only busy gives %+v", found)
+	}
+
+	w[1].Paths = []protocol.Path{{From: 1, To: 2, AdvisedTimeoutMS: 2000}, {From: 1, To: 5, AdvisedTimeoutMS: 4000}}
+	w[2].Paths = []protocol.Path{{From: 2, To: 1, AdvisedTimeoutMS: 2000}}
+	view := merge()
+	if len(view.Paths) != 4 || view.Verdict != protocol.Healthy || len(view.Findings) != 1 {
+		t.Fatalf("%s, with the paths %+v and the findings %+v", view.Verdict, view.Paths, view.Findings)
+	}
+	f := view.Findings[0]
+	if !strings.Contains(f.Text, "nodes 1, 2 is") || !strings.Contains(f.Next, "--election-timeout 4s") {
+		t.Errorf("got %+v", f)
+	}
+}

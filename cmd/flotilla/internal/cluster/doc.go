@@ -4,6 +4,7 @@
 // # Files
 //
 //	status.go        status; statusscreen.go has its short form, for a terminal
+//	statuspaths.go   the round trips and losses in both forms
 //	cluster.go       cluster get, set, confirm and upgrade
 //	recover.go       cluster recover; recovertext.go has its output
 //	apply.go         apply and cluster dump

@@ -64,6 +64,11 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 type statusForm struct{ short, json bool }
 
 func (f statusForm) print(sh *shell.Shell, st client.Status) error {
+	// Scripts read the text in a pipe by its lines, so it gains none. They find the paths in JSON.
+	if !sh.Terminal && !f.json {
+		st.Paths = nil
+	}
+
 	if f.short {
 		if f.json {
 			return shell.PrintJSON(sh.Out, shortStatus{
@@ -149,6 +154,7 @@ func printStatus(sh *shell.Shell, st *client.Status) error {
 		[]string{head, nodeTable(sh, st.Nodes).String(), groupTable(sh, st.Node, st.Groups).String()},
 		keyspaceParts(sh, st),
 		transferParts(st),
+		pathParts(st.Paths),
 		[]string{verdictText(st)},
 	)
 	_, err := fmt.Fprintln(sh.Out, strings.Join(parts, "\n\n"))

@@ -34,7 +34,7 @@ const (
 //   - a footer with totals.
 //
 // The verdict and the footer get the lines that they need. The causes and then the nodes share
-// the rest.
+// the rest. If a line is still free, it describes the network.
 func screen(st *client.Status) string {
 	o := causes.Of(st)
 	head := wrap(verdictLine(st, o), "", "", 2)
@@ -43,6 +43,9 @@ func screen(st *client.Status) string {
 	free := screenLines - len(head) - len(foot) - 1
 	middle := causeLines(o.Causes, free-nodeLines)
 	middle = append(middle, shortNodeTable(st.Nodes, free-len(middle))...)
+	if len(middle) < free && len(st.Paths) > 0 {
+		foot = slices.Insert(foot, 0, clip(networkLine(st.Paths), screenWidth))
+	}
 	return strings.Join(slices.Concat(head, middle, []string{""}, foot), "\n")
 }
 

@@ -40,8 +40,8 @@ const (
 	// transfer can resume from there. The window thus bounds the progress that a crash can lose. At
 	// 80 MB/s this size gives 20 checkpoints a second, of two fsyncs each.
 	maxWindow = 4 << 20
-	// windowsPerBody is how many windows a small snapshot is divided into. A broken connection
-	// loses at most one window, so even twenty broken connections resend less than a fifth of the
+	// windowsPerBody is how many windows a small snapshot is divided into. On a short path a broken
+	// connection loses at most one window, so even twenty of them resend less than a fifth of the
 	// body.
 	windowsPerBody = 128
 

@@ -230,3 +230,6 @@ func (e *streamEnd) Reset(quictransport.Reason) { _ = e.Close() }
 // SetDeadline does nothing, because the courier computes its deadlines from the real clock, which
 // means nothing in simulated time.
 func (*streamEnd) SetDeadline(time.Time) error { return nil }
+
+// Now gives the courier the simulated time, by which it decides how far a sender runs ahead.
+func (e *streamEnd) Now() time.Time { return time.Time{}.Add(e.c.s.now) }

@@ -114,6 +114,9 @@ func (h *host) accept(l net.Listener, c *Courier) {
 // tcp is a connection as a Stream, except that it does not say why it is reset.
 type tcp struct{ net.Conn }
 
+// Now stands still, so that a busy machine is not taken for a long path, on which a cut loses more.
+func (tcp) Now() time.Time { return time.Time{} }
+
 func (c tcp) Reset(quictransport.Reason) { _ = c.Close() }
 
 func (h *host) close() {

@@ -210,6 +210,9 @@ type countingStream struct {
 	then func()
 }
 
+// Now stands still, so that a busy machine is not taken for a long path, on which a cut loses more.
+func (*countingStream) Now() time.Time { return time.Time{} }
+
 func (s *countingStream) Write(p []byte) (int, error) {
 	s.left -= len(p)
 	if s.left < 0 && s.then != nil {

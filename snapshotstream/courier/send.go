@@ -81,14 +81,16 @@ func (c *Courier) send(ctx context.Context, m wire.Message, minIndex wire.Index,
 	}
 	defer c.closeStream(stream)
 
+	began := timeAt(stream)
 	snap, err := c.negotiate(ctx, stream, m, minIndex, references)
 	if err != nil {
 		return err
 	}
 	defer snap.Close()
+	roundTrip := timeAt(stream).Sub(began)
 
 	closeAllBut(references, snap)
-	return c.runSendSession(ctx, stream, m, snap, onProgress)
+	return c.runSendSession(ctx, stream, m, snap, roundTrip, onProgress)
 }
 
 // runSendSession sends snap, which the receiver has chosen in the greeting for the message m. It
@@ -98,6 +100,7 @@ func (c *Courier) runSendSession(
 	stream Stream,
 	m wire.Message,
 	snap *snapshotstream.Snapshot,
+	roundTrip time.Duration,
 	onProgress func(),
 ) error {
 	h := snap.Header()
@@ -118,11 +121,12 @@ func (c *Courier) runSendSession(
 	}
 	pacer, duty := c.pacing(c.out, h.Group, h.Index)
 	sent, err := sendSnapshot(ctx, stream, snap, sessionConfig{
-		Pacer:   pacer,
-		Duty:    duty,
-		Timeout: c.cfg.Patience,
-		Stamp:   c.cfg.Fence.Stamp,
-		Admit:   c.cfg.Fence.Admit,
+		Pacer:     pacer,
+		Duty:      duty,
+		Timeout:   c.cfg.Patience,
+		RoundTrip: roundTrip,
+		Stamp:     c.cfg.Fence.Stamp,
+		Admit:     c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			transfer.advance(durable)
 			// durable is how many bytes of the body the receiver has on disk. transfer.row.Before
@@ -273,10 +277,11 @@ type sending struct {
 	header   snapshotstream.Header
 	offset   uint64 // where in the body the next chunk begins
 	sent     sentRange
+	// The receiver has confirmed the body up to confirmed, and must confirm windowEnd next.
+	confirmed, windowEnd uint64
 }
 
-// run sends the header, and then one window of chunks for each response of the receiver, from the
-// offset that the receiver names. It ends with the trailer.
+// run sends the header, the chunks from the offset that the receiver names, and the trailer.
 func (s *sending) run() error {
 	err := s.write(frameHeader, func(dst []byte) ([]byte, error) {
 		return snapshotstream.AppendHeader(dst, &s.header), nil
@@ -292,28 +297,57 @@ func (s *sending) run() error {
 	}
 
 	s.sent.From, s.offset = resp.offset, resp.offset
-	for {
-		s.cfg.Progress(s.offset)
-		if s.offset == s.header.BodyLength {
-			return s.finish()
-		}
-		if err := s.sendWindow(resp.window); err != nil {
-			return s.preferRefusal(err)
-		}
-		resp, err = s.readResponse(0)
-		if err != nil {
-			return err
-		}
-		if resp.outcome != outcomeContinue || resp.offset != s.offset {
-			return fmt.Errorf("%w: the receiver did not confirm offset %d", ErrPeer, s.offset)
-		}
+	s.beginWindow(resp)
+	if err := s.sendBody(); err != nil {
+		return err
 	}
+	return s.finish()
 }
 
-// sendWindow sends chunks until it has sent at least size bytes or the body ends.
-func (s *sending) sendWindow(size uint64) error {
+// sendBody sends the remaining chunks, and returns when the receiver has confirmed them all.
+func (s *sending) sendBody() error {
+	ahead := lead{roundTrip: s.cfg.RoundTrip, since: timeAt(s.conn), offset: s.confirmed}
+	for s.confirmed < s.header.BodyLength {
+		end := min(s.windowEnd+ahead.bytes(), s.header.BodyLength)
+		if err := s.sendUpTo(end); err != nil {
+			return s.preferRefusal(err)
+		}
+		if err := s.readConfirmation(); err != nil {
+			return err
+		}
+		ahead.confirm(s.confirmed, timeAt(s.conn))
+	}
+	return nil
+}
+
+// readConfirmation reads the response to the oldest window that is not confirmed yet.
+func (s *sending) readConfirmation() error {
+	resp, err := s.readResponse(0)
+	if err != nil {
+		return err
+	}
+	if resp.outcome != outcomeContinue || resp.offset != s.windowEnd || resp.offset > s.offset {
+		return fmt.Errorf("%w: the receiver did not confirm offset %d", ErrPeer, s.windowEnd)
+	}
+	s.beginWindow(resp)
+	return nil
+}
+
+// beginWindow records the progress that resp reports, and where the window that it asks for ends:
+// after a whole number of chunks, or with the body.
+func (s *sending) beginWindow(resp response) {
+	chunkSize := uint64(s.header.ChunkSize)
+	size := min(resp.window, s.header.BodyLength)
+	chunks := (size + chunkSize - 1) / chunkSize
+	s.confirmed = resp.offset
+	s.windowEnd = min(resp.offset+chunks*chunkSize, s.header.BodyLength)
+	s.cfg.Progress(s.confirmed)
+}
+
+// sendUpTo sends the chunks that begin before the offset end.
+func (s *sending) sendUpTo(end uint64) error {
 	s.cfg.Duty.Resume()
-	for end := s.offset + min(size, s.header.BodyLength-s.offset); s.offset < end; {
+	for s.offset < end {
 		n := s.header.ChunkAt(s.offset)
 		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
 			return err
@@ -327,6 +361,10 @@ func (s *sending) sendWindow(size uint64) error {
 		s.offset += uint64(n)
 		s.sent.Bytes += uint64(n)
 		s.cfg.Duty.Record(s.ctx, n)
+		// While the sender runs ahead it reads no confirmation, and must not seem to have stalled.
+		if s.offset >= s.windowEnd && s.offset < end {
+			s.cfg.Progress(s.confirmed)
+		}
 	}
 	return nil
 }
@@ -410,8 +448,21 @@ func (s *sending) preferRefusal(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}
-	if _, responseErr := s.readResponse(0); errors.As(responseErr, new(*snapshotstream.RefusedError)) {
+	responseErr := s.skipConfirmations()
+	if errors.As(responseErr, new(*snapshotstream.RefusedError)) {
 		return responseErr
 	}
+	return err
+}
+
+// skipConfirmations reads the confirmations that are outstanding, and one more response. It returns
+// the first error, which may be a refusal.
+func (s *sending) skipConfirmations() error {
+	for s.confirmed < s.offset {
+		if err := s.readConfirmation(); err != nil {
+			return err
+		}
+	}
+	_, err := s.readResponse(0)
 	return err
 }

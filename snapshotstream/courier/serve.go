@@ -23,7 +23,7 @@ import (
 //     Raft message that announces a snapshot. This node asks its Raft engine whether it wants a
 //     snapshot, and picks one of the offers.
 //  2. The session. The sender sends the snapshot's header, its body in chunks, and its trailer. A
-//     window is the run of chunks that it sends before it waits for a response. After each window
+//     window is the run of chunks that this node confirms with one response. After each window
 //     this node syncs the chunks to disk (a checkpoint), so that a broken transfer can
 //     resume there.
 //  3. The install. This node hands the stored snapshot to the engine, in the background.

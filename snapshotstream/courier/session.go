@@ -15,8 +15,8 @@ import (
 const (
 	// A transfer copies a snapshot from one node, the sender, to another, the receiver:
 	//   1. In a greeting, the two agree on which snapshot to move.
-	//   2. The sender sends the snapshot's body in chunks, one window at a time. After each window
-	//      comes a checkpoint: the receiver syncs what it has, and sends a response.
+	//   2. The sender sends the snapshot's body in chunks. After each window of chunks comes a
+	//      checkpoint: the receiver syncs what it has, and sends a response.
 	//   3. The receiver verifies the whole snapshot, and sends the last response.
 	//
 	// Steps 2 and 3 are a session. This file has the part of it that both sides share.
@@ -45,6 +45,8 @@ type sessionConfig struct {
 	Duty *throttle.Duty
 	// Timeout is how long the peer may take for one frame; 0 means 30 s.
 	Timeout time.Duration
+	// RoundTrip is how long the greeting took. The sender derives its lead from it.
+	RoundTrip time.Duration
 	// Every frame carries its sender's epochs, which count the leaderships of group 0. They let a
 	// node refuse a peer that is out of date. Stamp returns them for each outgoing frame. Admit
 	// checks those of each incoming frame, and refuses the frame by returning an error.
@@ -61,8 +63,8 @@ type sessionConfig struct {
 // session reads and writes the frames of one side of a transfer. The sender's frames carry the
 // snapshot, and the receiver's carry responses.
 //
-// The connection must buffer one response (1 KiB), as QUIC and TCP do. The receiver may send a
-// refusal while the sender is writing and not reading, and both would otherwise block. A blocked
+// The connection must buffer the responses to one lead (16 KiB), as QUIC and TCP do. The receiver
+// responds while the sender is writing and not reading, and both would otherwise block. A blocked
 // read or write fails after the timeout, or when ctx ends.
 type session struct {
 	ctx     context.Context // the context of the call that runs the session

@@ -39,8 +39,8 @@ func corrupt(what string, offset uint64, err error) error {
 //  1. The sender writes the header.
 //  2. The receiver responds with the offset from which it needs the body, and with a window, which
 //     is the number of bytes that it wants next.
-//  3. The sender writes that many bytes of chunks, and waits for the next response. Steps 2 and 3
-//     repeat until the body is complete.
+//  3. The sender writes that many bytes of chunks. Steps 2 and 3 repeat until the body is complete.
+//     Each window begins where the last has ended, so the sender may run ahead (see lead).
 //  4. The sender writes the trailer. The receiver responds that the snapshot is stored.
 //
 // Any response may be a refusal instead. Every frame begins with a prefix of fixed size. It has the
@@ -96,8 +96,8 @@ func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
 type outcome uint8
 
 const (
-	// outcomeContinue: the body is durable up to the offset. The sender must send one window of
-	// chunks from there, and wait for the next response.
+	// outcomeContinue: the body is durable up to the offset. The next response follows one window
+	// of chunks from there.
 	outcomeContinue outcome = 1
 	// outcomeStored: the receiver holds the complete snapshot durably.
 	outcomeStored outcome = 2

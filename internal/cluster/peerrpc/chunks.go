@@ -9,6 +9,7 @@ import (
 	"time"
 
 	memory "flotilla/internal/util/budget"
+	"flotilla/internal/util/readahead"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -22,10 +23,14 @@ const (
 	// MaxInlineBytes is the size up to which a reply should be sent directly ("inline"). A larger
 	// one is worth parking.
 	MaxInlineBytes = 16 << 10
-	// A caller fetches at most chunksPerPeer chunks from one peer at a time. So a small reply waits
-	// behind at most chunkBytes times chunksPerPeer bytes of large ones.
-	chunkBytes    = 256 << 10
-	chunksPerPeer = 4
+	// chunkBytes is the size of every chunk but a reply's last. Callers rely on it to ask for
+	// several at a time, so it must not change.
+	chunkBytes = 256 << 10
+	// A node fetches chunksPerPeer chunks from one peer at a time, so that little queues in front
+	// of other replies. It fetches up to maxChunksPerPeer while they form no queue. Those are half
+	// of what the peer's transport may hold for this node.
+	chunksPerPeer    = 4
+	maxChunksPerPeer = 16
 	// maxParked bounds the total size of the replies that Park keeps. A single reply may be larger.
 	maxParked = 512 << 20
 	// parkedTTL is how long a reply waits for the next fetch.
@@ -139,22 +144,43 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 	if err != nil {
 		return nil, replyLost(ctx, err)
 	}
+	if size == 0 {
+		return nil, nil
+	}
 	reply, err := x.reserveReply(ctx, at, number, size)
 	if err != nil {
 		return nil, err
 	}
 
-	for len(reply) < size {
-		chunk, err := x.fetchChunk(ctx, at, chunkRequest(number, len(reply)))
+	reserved := reply[:cap(reply)]
+	fetch := func(ctx context.Context, i int) ([]byte, error) {
+		offset := i * chunkBytes
+		chunk, err := x.fetchChunk(ctx, at, chunkRequest(number, offset))
+		if err != nil {
+			return nil, err
+		}
+		if len(chunk) != min(chunkBytes, size-offset) {
+			return nil, errors.New("a piece has the wrong size")
+		}
+		if reserved == nil {
+			return chunk, nil
+		}
+		// Move the chunk to its place, so that it waits for earlier ones in memory that is counted.
+		return append(reserved[offset:offset], chunk...), nil
+	}
+	// Fetching the last chunk makes the peer drop the reply, so all others must be here by then.
+	last := (size - 1) / chunkBytes
+	for chunk, err := range readahead.InOrder(ctx, last, maxChunksPerPeer, fetch) {
 		if err != nil {
 			return nil, replyLost(ctx, err)
 		}
-		if len(chunk) == 0 || len(chunk) > size-len(reply) {
-			return nil, replyLost(ctx, errors.New("a piece has the wrong size"))
-		}
 		reply = append(reply, chunk...)
 	}
-	return reply, nil
+	chunk, err := fetch(ctx, last)
+	if err != nil {
+		return nil, replyLost(ctx, err)
+	}
+	return append(reply, chunk...), nil
 }
 
 // reserveReply reserves size bytes in the memory budget of ctx, and returns an empty buffer of that
@@ -199,12 +225,11 @@ func chunkRequest(number uint64, offset int) []byte {
 
 // fetchChunk sends a chunkRequest to the node at, and repeats it after a temporary refusal.
 func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
-	// Wait until fewer than chunksPerPeer chunks are being fetched from this peer.
-	slots := x.budgetOf(at).chunks
-	if slots.Acquire(ctx, 1) != nil {
-		return nil, context.Cause(ctx)
+	leave, err := x.budgetOf(at).chunks.Enter(ctx)
+	if err != nil {
+		return nil, err
 	}
-	defer slots.Release(1)
+	defer leave()
 	for try := 1; ; try++ {
 		chunk, err := x.forward(ctx, at, request)
 		code := wire.CodeOf(err)

@@ -19,9 +19,8 @@ import (
 	"fmt"
 	"sync"
 
-	"golang.org/x/sync/semaphore"
-
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/readahead"
 	"flotilla/raft/wire"
 )
 
@@ -72,7 +71,7 @@ type Exchange struct {
 // budget counts the calls that are under way to one peer, and the bytes of their requests.
 type budget struct {
 	calls, bytes int
-	chunks       *semaphore.Weighted // bounds the chunks that are being fetched
+	chunks       *readahead.Gate // bounds the chunks that are being fetched
 }
 
 // New returns the exchange of node self, which sends its requests through forward.
@@ -131,7 +130,7 @@ func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.peers[peer] == nil {
-		x.peers[peer] = &budget{chunks: semaphore.NewWeighted(chunksPerPeer)}
+		x.peers[peer] = &budget{chunks: readahead.NewGate(chunksPerPeer, maxChunksPerPeer)}
 	}
 	return x.peers[peer]
 }

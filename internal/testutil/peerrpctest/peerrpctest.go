@@ -1,5 +1,5 @@
 // Package peerrpctest checks that a service between nodes keeps the name and the bytes with which
-// it was released.
+// it was released. It also simulates a long path for calls.
 package peerrpctest
 
 import (

@@ -9,6 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/util/budget"
+	"flotilla/internal/util/readahead"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -19,6 +21,8 @@ const (
 	// exportTimeout is how long a failing call is retried. The time starts again whenever the other
 	// node answers that it is busy with other exports.
 	exportTimeout = 15 * time.Second
+	// maxExportChunks is the most chunks of one export that are fetched at a time.
+	maxExportChunks = 16
 )
 
 // Snapshot is an export of a keyspace in the format of etcd's snapshot file. An export has
@@ -33,9 +37,11 @@ type Snapshot struct {
 	Size     int64
 	Revision int64
 
-	host   *flotilla.Host
+	host   peerrpc.Caller
 	holder flotilla.NodeID
 	ticket uint64
+	// memory pays for the chunks that are read ahead. It is nil if this node is the holder.
+	memory *budget.Account
 }
 
 // Export implements flotilla.EtcdFiles. It writes keyspace id to w as a snapshot file of etcd.
@@ -55,14 +61,18 @@ func (s *Snapshot) writeTo(ctx context.Context, w io.Writer) error {
 	})
 }
 
-func (n *Node) snapshotOf(handle exportHandle) *Snapshot {
-	return &Snapshot{
+func (n *Node) snapshotOf(id flotilla.GroupID, handle exportHandle) *Snapshot {
+	s := &Snapshot{
 		Size:     handle.Size,
 		Revision: handle.Revision,
 		host:     n.host,
 		holder:   handle.Holder,
 		ticket:   handle.Ticket,
 	}
+	if s.holder != n.host.NodeID() {
+		s.memory = n.Tenant(id).Memory
+	}
+	return s
 }
 
 // Snapshot asks a node with a replica to make a file with every write that was acknowledged before
@@ -72,7 +82,7 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 	for since := time.Now(); ; {
 		handle, err := callReplica(ctx, host, id, exportService, id)
 		if err == nil {
-			return n.snapshotOf(handle), nil
+			return n.snapshotOf(id, handle), nil
 		}
 		// CodeUnknownGroup is normally retried, because the replica may have moved to another node.
 		// Do not retry if the catalog says that the group was deleted.
@@ -118,9 +128,13 @@ func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) erro
 		// A read at the end of the file frees it. If this fails, the holder frees the file later.
 		_, _ = s.read(ctx, s.Size)
 	}()
+
+	chunks := int((s.Size + chunkBytes - 1) / chunkBytes)
+	limit, release := s.reserveChunks(min(chunks, maxExportChunks))
+	defer release()
+
 	sum := sha256.New()
-	for offset := int64(0); offset < s.Size; {
-		chunk, err := s.read(ctx, offset)
+	for chunk, err := range readahead.InOrder(ctx, chunks, limit, s.readChunk) {
 		if err == nil {
 			sum.Write(chunk)
 			err = send(chunk)
@@ -128,9 +142,36 @@ func (s *Snapshot) Send(ctx context.Context, send func(chunk []byte) error) erro
 		if err != nil {
 			return err
 		}
-		offset += int64(len(chunk))
 	}
 	return send(sum.Sum(nil))
+}
+
+// reserveChunks returns how many chunks Send may hold at a time: one, and up to wanted if the
+// keyspace can spare the memory for the others.
+func (s *Snapshot) reserveChunks(wanted int) (granted int, release func()) {
+	if s.memory == nil {
+		return 1, func() {}
+	}
+	reservation := s.memory.Reservation()
+	// A slow client keeps the memory for long, so leave most to the keyspace's other requests.
+	spare := s.memory.MaxReservation() / 4
+	wanted = min(wanted, 1+int(spare/chunkBytes))
+	granted = 1
+	for granted < wanted && reservation.TryTakeOptional(chunkBytes) {
+		granted++
+	}
+	return granted, reservation.Close
+}
+
+// readChunk fetches chunk number i. It checks the size, because the checksum is computed from the
+// chunks and would not show a hole.
+func (s *Snapshot) readChunk(ctx context.Context, i int) ([]byte, error) {
+	offset := int64(i) * chunkBytes
+	chunk, err := s.read(ctx, offset)
+	if err == nil && int64(len(chunk)) != min(chunkBytes, s.Size-offset) {
+		return nil, &wire.Error{Code: wire.CodeInternal, Detail: "a piece of the export has the wrong size"}
+	}
+	return chunk, err
 }
 
 // read fetches the chunk at an offset. It retries after transient failures, such as a change of the

@@ -18,6 +18,8 @@ import (
 )
 
 const (
+	// chunkBytes is the size of every chunk but a file's last. Other nodes rely on it to ask for
+	// several at a time, so it must not change.
 	chunkBytes = 512 << 10
 	// maxExports limits the export files that a node holds. maxExportsEach limits those of one
 	// keyspace, so that the slow clients of one keyspace cannot prevent the exports of all others.

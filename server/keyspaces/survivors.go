@@ -70,7 +70,7 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 	}
 	n.log.Info("a keyspace is exported without a quorum",
 		"group", id, "from", handle.Holder, "revision", handle.Revision)
-	return handle.Revision, n.snapshotOf(handle).writeTo(ctx, w)
+	return handle.Revision, n.snapshotOf(id, handle).writeTo(ctx, w)
 }
 
 // survivorSearch is the search for the best export of a keyspace that has no quorum. exportFurthest

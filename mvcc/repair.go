@@ -132,7 +132,8 @@ func (s storeRepairer) tryCommits(job repairapi.Job, mode int, repair func(*Mach
 		}
 		r := &repairer{base: base, donors: []donor{files.without(base).serve}, wait: job.Wait}
 		for _, ask := range job.Peers {
-			r.donors = append(r.donors, peerDonor(ask))
+			ahead := &aheadDonor{peer: peerDonor(ask)}
+			r.donors = append(r.donors, ahead.serve)
 		}
 
 		if err := repair(machine, r); err == nil {

@@ -364,3 +364,40 @@ func FuzzTestify(f *testing.F) {
 		}
 	})
 }
+
+// Each query takes a round trip, and a leaf has only a few KiB.
+func TestRunOfDamagedLeavesIsPatchedWithFewQueries(t *testing.T) {
+	for _, want := range []struct{ leaves, queries, bytes int }{
+		{leaves: 2, queries: 2, bytes: 12_000},
+		{leaves: 80, queries: 6, bytes: 520_000},
+	} {
+		c := equalReplicas(t, 5000)
+		c.corrupt(func(i int, file []byte, l *disktest.Layout) {
+			if i > 0 {
+				return
+			}
+			for _, leaf := range l.Leaves[10:][:want.leaves] {
+				clear(leaf.Of(file))
+			}
+		})
+
+		queries, fetched := 0, 0
+		ask := func(q []byte) ([]byte, error) {
+			reply, err := c.replicas[1].store.Mender().Testify(1, 0, q)
+			queries++
+			fetched += len(reply)
+			return reply, err
+		}
+		must(t, c.replicas[0].store.Mender().Patch(repairapi.Job{
+			Group: 1,
+			Peers: []func([]byte) ([]byte, error){ask},
+			Wait:  func(int) error { return nil },
+		}))
+		if queries > want.queries || fetched > want.bytes {
+			t.Errorf("%d queries fetched %d bytes, want at most %+v", queries, fetched, want)
+		}
+		if got, _ := os.ReadFile(c.replicas[0].path()); !bytes.Equal(got, c.files[0]) {
+			t.Error("the file is not what it was")
+		}
+	}
+}

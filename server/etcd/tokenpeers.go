@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/readahead"
 	"flotilla/internal/util/ticks"
 )
 
@@ -42,6 +43,8 @@ const (
 	// fetchInterval is how often a node that has just started looks for nodes whose tokens it has
 	// yet to fetch.
 	fetchInterval = 200 * time.Millisecond
+	// tokenFetches is the most keyspaces whose tokens such a node fetches at a time.
+	tokenFetches = 16
 )
 
 // tokenUse says how long ago a token was last used. Unlike a point in time, that does not depend on
@@ -173,18 +176,31 @@ func (s *Server) fetchFromNewPeers(ctx context.Context, left map[flotilla.NodeID
 // fetchTokensFrom asks node for its tokens of the given keyspaces, and records them. It returns the
 // keyspaces that must be tried again later.
 func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID) (left []flotilla.GroupID) {
-	for i, id := range groups {
+	var known []*keyspace
+	for _, id := range groups {
 		k, err := s.keyspaceOf(s.host.View().NameOf(id), id)
 		if err != nil { // this node's catalog may be behind
 			left = append(left, id)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.requestTimeout())
-		reply, err := tokenListService.Call(ctx, s.host, node, id)
-		cancel()
+		known = append(known, k)
+	}
+
+	fetch := func(ctx context.Context, i int) (tokenUses, error) {
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.requestTimeout())
+		defer cancel()
+		return tokenListService.Call(ctx, s.host, node, known[i].id)
+	}
+	rest := known
+	for reply, err := range readahead.InOrder(s.ctx, len(known), tokenFetches, fetch) {
+		k := rest[0]
+		rest = rest[1:]
 		if err != nil {
 			// Stop for now. Put this keyspace last, so that it does not block the others next time.
-			return slices.Concat(left, groups[i+1:], []flotilla.GroupID{id})
+			for _, other := range rest {
+				left = append(left, other.id)
+			}
+			return append(left, k.id)
 		}
 		for _, use := range reply.Uses {
 			k.tokens.learn(use)

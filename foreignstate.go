@@ -265,13 +265,13 @@ func (h *Host) watchInitialStates() {
 func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
 	defer cancel()
+	voters := slices.Clone(h.catalogGroup(id).Members.Voters)
+	peers := slices.DeleteFunc(voters, func(peer NodeID) bool { return peer == h.NodeID() })
 	done = true
-	for _, peer := range h.catalogGroup(id).Members.Voters {
-		if peer == h.NodeID() {
-			continue
-		}
-		reply, err := initialSizeService.Call(ctx, h.calls, peer, id)
-		if err != nil {
+	// Ask all at once, because their round trips together may exceed the timeout.
+	for answer := range initialSizeService.Each(ctx, h.calls, peers, id) {
+		peer, reply := answer.Node, answer.Reply
+		if answer.Err != nil {
 			done = false
 		} else if reply.Known && reply.Bytes < uint64(own.size) {
 			h.alertLog.Error("a state machine began with more state than another replica: that state is not replicated, and their answers may differ",

@@ -289,8 +289,8 @@ func (k keyRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 
 // RestoreGroup replaces a group of kv that has lost its quorum by a new group, which starts from
 // the last snapshot in the backup. It refuses if a surviving replica is at least as up to date as
-// that snapshot. A node has no private key, so for an encrypted backup it needs the result of
-// Reader.GroupKey.
+// that snapshot, or if the group has changed since the restore was planned. A node has no private
+// key, so for an encrypted backup it needs the result of Reader.GroupKey.
 func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor wire.GroupID, err error) {
 	id := q.Group
 	refusal := func(why any) error {
@@ -307,8 +307,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	if id == wire.MetadataGroup || g.Name != "" || g.Deleted {
 		return 0, refusal("it is not a group of kv that has lost its quorum")
 	}
-	// The request needs to name no state, because the comparison below plans the restore anew.
-	lost, err := recovery.GuardRestore(ctx, s.host, id, ops.LostState{})
+	lost, err := recovery.GuardRestore(ctx, s.host, id, q.For)
 	if err != nil {
 		return 0, err
 	}

@@ -177,8 +177,8 @@ type GroupRecovery struct {
 // surviving log ends in LastTerm, the group has nothing that the plan has not seen.
 //
 // Package disaster takes it from the plan, and sends it in the field For of the order to restore a
-// keyspace, or as the request of DiscardLost. recovery.GuardRestore refuses both orders if the
-// group's state has changed since.
+// keyspace or a group of kv, or as the request of DiscardLost. recovery.GuardRestore refuses these
+// orders if the group's state has changed since.
 type LostState struct {
 	// Named tells a planned state from the zero value, which an order without a plan has. It is
 	// needed because Group and LastTerm are both 0 in the plan for a missing keyspace.

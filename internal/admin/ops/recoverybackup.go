@@ -184,6 +184,9 @@ type BackupRecovery interface {
 type SavedGroup struct {
 	Group   wire.GroupID
 	FileKey []byte
+	// For is the state for which the restore was planned. It must be zero while a node runs version
+	// 0.5, which cannot decode it.
+	For LostState `record:",optional"`
 }
 
 // Lives is the request of SettleBackup. It has the ids of the lives that need no more attention.

@@ -273,7 +273,16 @@ func (b *Bucket) allNodesKnow(ctx context.Context, needed level.Level) (bool, er
 // the node needs the key of the group's snapshot (FileKey), which only this command can decrypt. An
 // unencrypted backup needs no key, so the node is asked even if the command cannot read the backup.
 func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
+	nodesCheckPlans, err := b.allNodesKnow(ctx, level.Version06)
+	if err != nil {
+		setBackupProblem(g, err)
+		return
+	}
 	q := ops.SavedGroup{Group: g.Group}
+	if nodesCheckPlans {
+		q.For = g.LostState()
+	}
+
 	r, readErr := b.reader(ctx, g.Backup.Life)
 	if readErr == nil {
 		q.FileKey, readErr = r.GroupKey(ctx, g.Group)

@@ -200,6 +200,27 @@ func TestARestoreOfOneDisasterSparesTheKeyspaceInTheNext(t *testing.T) {
 	})
 }
 
+func TestARestoreOfOneDisasterSparesKVInTheNext(t *testing.T) {
+	simulateLagging(t, catalog.Backup{EverySeconds: 10}, nil, func(t *testing.T, c *lagging) {
+		ctx := t.Context()
+		_, err := c.admin.Put(ctx, []byte("late"), nil)
+		testenv.Must(t, err)
+		c.loseOthers()
+		plan, err := c.recover(ctx, disaster.BackupOptions{}, true)
+		testenv.Must(t, err)
+		kv := slices.IndexFunc(plan.Groups, func(g ops.GroupRecovery) bool {
+			return g.Keyspace == "" && g.From == ops.FromBackup
+		})
+
+		_, err = c.recover(ctx, disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+		c.loseQuorumAgain()
+		if g := c.restoreAsPlanned(plan.Groups[kv]); !strings.Contains(g.Problem, "since its restore was planned") {
+			t.Errorf("the late order: %+v", g)
+		}
+	})
+}
+
 // interruptRestore leaves shop as a restore does that ends between the swap and the deletion. It
 // returns what the next run of the recovery plans for the old group.
 func (c *lagging) interruptRestore() *ops.GroupRecovery {

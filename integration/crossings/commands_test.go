@@ -7,13 +7,21 @@ import (
 	"context"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // The kinds of orders that the command line sends.
-const restoreOrder, switchOrder = "restore", "switch"
+const (
+	restoreOrder   = "restore"
+	restoreKVOrder = "restore-kv"
+	discardOrder   = "discard"
+	raiseOrder     = "raise"
+	switchOrder    = "switch"
+	finishOrder    = "finish"
+)
 
 // sentCommand is an order that the command line has sent to a cluster. If such an order is delayed,
 // its sender gives it again. So a delayed order arrives just like a repeated one.
@@ -36,9 +44,7 @@ func (w *crossing) logRestore(g ops.GroupRecovery) {
 		return
 	}
 	if g.Keyspace == "" {
-		w.logCommand(restoreOrder, func(ctx context.Context, c *client.Client) {
-			_, _ = ops.RestoreGroup.Call(ctx, c, ops.SavedGroup{Group: g.Group})
-		})
+		w.logRestoreOfKV(g)
 		return
 	}
 
@@ -54,20 +60,100 @@ func (w *crossing) logRestore(g ops.GroupRecovery) {
 	})
 }
 
-// switchLogger is an operator's client that logs its orders to switch.
-type switchLogger struct {
+func (w *crossing) logRestoreOfKV(g ops.GroupRecovery) {
+	q := ops.SavedGroup{Group: g.Group, For: g.LostState()}
+	w.logCommand(restoreKVOrder, func(ctx context.Context, c *client.Client) {
+		if _, err := ops.RestoreGroup.Call(ctx, c, q); err == nil {
+			w.failf("a late order for %+v has restored kv", q.For)
+		}
+	})
+}
+
+// logRivalOrders logs the orders with which another run of the recovery could have done away with
+// the groups that this run has brought back in place. Only such an order can do harm: a repeated
+// one finds its group deleted. planned has the groups as they were before the recovery.
+func (w *crossing) logRivalOrders(planned, outcome []ops.GroupRecovery) {
+	for _, g := range planned {
+		isBackInPlace := slices.ContainsFunc(outcome, func(now ops.GroupRecovery) bool {
+			return now.Group == g.Group && now.Done && now.From == ops.FromSurvivor
+		})
+		switch {
+		case !isBackInPlace || g.Done || g.LastTerm == 0:
+			// The group may still be in the planned state, or return to it by losing all replicas.
+		case g.Keyspace == "":
+			w.logRestoreOfKV(g)
+		default:
+			w.logCommand(discardOrder, func(ctx context.Context, c *client.Client) {
+				name := w.view().NameOf(g.Group)
+				_, err := ops.DiscardLost.Call(ctx, c, g.LostState())
+				if err == nil && catalog.IsReplaced(name, g.Group) {
+					w.failf("a late order has discarded %s", name)
+				}
+			})
+		}
+	}
+}
+
+// loggingClient is an operator's client that logs its orders.
+type loggingClient struct {
 	*client.Client
 	w *crossing
 }
 
-func (w *crossing) switcher() switchLogger { return switchLogger{w.operator(), w} }
+func (w *crossing) loggingOperator() loggingClient { return loggingClient{w.operator(), w} }
 
 // Command implements ops.Sender.
-func (s switchLogger) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
-	if name == ops.Switch.Name || name == ops.Promote.Name {
-		s.w.logSwitch(name, bytes.Clone(request))
+func (l loggingClient) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
+	reply, err := l.Client.Command(ctx, name, request)
+	switch name {
+	case ops.Switch.Name, ops.Promote.Name:
+		l.w.logSwitch(name, bytes.Clone(request))
+	case ops.Finish.Name:
+		l.w.logFinish(mustValue(ops.Finish.DecodeRequest(request)))
+	case ops.RaiseRevision.Name:
+		// After a refusal, as at a low upgrade level, the order is still due and so is never late.
+		if err == nil {
+			l.w.logRaise(mustValue(ops.RaiseRevision.DecodeRequest(request)))
+		}
 	}
-	return s.Client.Command(ctx, name, request)
+	return reply, err
+}
+
+// logRaise logs an order to raise a revision. The model lets revisions rise at any time, so the
+// delivery itself checks that this one stays.
+func (w *crossing) logRaise(lost ops.LostSuccessor) {
+	w.logCommand(raiseOrder, func(ctx context.Context, c *client.Client) {
+		k := w.tenant(lost.Keyspace)
+		// The revision of a standby moves with its source.
+		if !w.works(k) || k.follows {
+			_, _ = ops.RaiseRevision.Call(ctx, c, lost)
+			return
+		}
+		_, before := w.machine(k.group).Latest()
+		_, _ = ops.RaiseRevision.Call(ctx, c, lost)
+		if _, after := w.machine(k.group).Latest(); before > lost.Revision && after != before {
+			w.failf("a late order has raised %s from revision %d to %d", k.name, before, after)
+		}
+	})
+}
+
+// logFinish logs an order to end a link. Below level 6 it names no group, and means whatever
+// keyspace has the name when it arrives.
+func (w *crossing) logFinish(q ops.FinishRequest) {
+	if q.For == 0 {
+		return
+	}
+	w.logCommand(finishOrder, func(ctx context.Context, c *client.Client) {
+		// The order is not late while the copy that it names still has its link.
+		k := w.tenant(q.Keyspace)
+		if k.group == q.For && k.hasLink() {
+			return
+		}
+		group, _ := w.view().Keyspace(q.Keyspace)
+		if _, err := ops.Finish.Call(ctx, c, q); err == nil && group != q.For {
+			w.failf("a late order for group %d has finished group %d of %s", q.For, group, q.Keyspace)
+		}
+	})
 }
 
 // logSwitch logs an order to switch. One that follows no dry run at level 6 was planned for no

@@ -113,7 +113,7 @@ func (w *crossing) failOver(request ops.SwitchRequest) {
 		expected[k], allPass = e, allPass && (e.mustPass || sourceLost)
 	}
 
-	site, err := failover.Find(w.ctx(), w.switcher(), choice)
+	site, err := failover.Find(w.ctx(), w.loggingOperator(), choice)
 	if err == nil {
 		err = site.Switch(w.within(10*time.Minute), failover.Options{Request: request})
 	} else {

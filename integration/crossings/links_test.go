@@ -134,7 +134,7 @@ var linkSteps = []crossingStep{
 			w.ask(k, property.Link)
 			request := ops.FinishRequest{Keyspace: k.name, Force: oneOf(w, false, true)}
 			w.note("--force=%t", request.Force)
-			err := errOf(ops.Finish.Call(w.ctx(), w.operator(), request))
+			err := w.callFinish(request)
 			if request.Force {
 				w.must(err)
 			}
@@ -147,6 +147,17 @@ var linkSteps = []crossingStep{
 	{"go back", rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
 		return weightIf(k.fence == fenced && w.works(k) && !w.covers(k.name) && w.canFollow(k), 70)
 	}, (*crossing).goBack},
+}
+
+// callFinish ends a link as the command line does, which first asks for the group to name.
+func (w *crossing) callFinish(q ops.FinishRequest) error {
+	operator := w.loggingOperator()
+	link, err := ops.ShowLink.Call(w.ctx(), operator, ops.KeyspaceRequest{Keyspace: q.Keyspace})
+	if err != nil {
+		return err
+	}
+	q.For = link.Group
+	return errOf(ops.Finish.Call(w.ctx(), operator, q))
 }
 
 func (w *crossing) callFollow(k *tenant, forward bool) (ops.Followed, error) {
@@ -207,7 +218,7 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 		request.For = plan.Group
 	}
 
-	result, err := ops.Switch.Call(w.ctx(), w.switcher(), request)
+	result, err := ops.Switch.Call(w.ctx(), w.loggingOperator(), request)
 	err = errors.Join(err, result.Failure())
 	if err != nil {
 		err = fmt.Errorf("%w: %+v", err, result.Checks)

@@ -19,8 +19,12 @@ import (
 // order, so a new order is delayed and repeated without a change here.
 var recoveryReads = []string{"report", "groups", "replicas", "replica"}
 
-// knownOrders are those that a long run must have seen.
-var knownOrders = []string{"shut-out", "remove", "lead", "lead-group", "barrier", restoreOrder, switchOrder}
+// knownOrders are those that a long run must have seen. raiseOrder is too rare for that, and is
+// left to TestLateOrders.
+var knownOrders = []string{
+	"shut-out", "remove", "lead", "lead-group", "barrier",
+	restoreOrder, restoreKVOrder, discardOrder, switchOrder, finishOrder,
+}
 
 const recoveryPrefix = "flotilla.recovery."
 

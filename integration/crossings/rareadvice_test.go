@@ -2,15 +2,7 @@
 
 package crossings
 
-import (
-	"testing"
-	"time"
-
-	"flotilla"
-	"flotilla/catalog"
-)
-
-var oneByOne = beginning{5, 2, "3 nodes of level 6, [east follows prod --forward=false]"}
+import "testing"
 
 // rareAdvice has a story for advice that a thousand seeds may never follow.
 var rareAdvice = []story{
@@ -62,36 +54,3 @@ var rareAdvice = []story{
 }
 
 func TestRareAdvice(t *testing.T) { tell(t, rareAdvice, storySteps...) }
-
-// storySteps are steps that only these stories take.
-var storySteps = []crossingStep{
-	{"wait", nil, when(1, always), func(*crossing, *tenant) { time.Sleep(time.Minute) }},
-	setReplication("keep one replica", "1"),
-	setReplication("keep all replicas", "default"),
-	{"turn replacement off", nil, onCluster(1, always), func(w *crossing, _ *tenant) {
-		w.ask(nil, "replace-after")
-		w.must(w.operator().Set(w.ctx(), "replace-after", "off"))
-	}},
-	{"lose the keyspace", nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) { w.loseVoters(k.group) }},
-	{"lose the replaced keyspace", nil, when(1, always), func(w *crossing, _ *tenant) {
-		for g := range w.view().Live() {
-			if catalog.IsReplaced(g.Name, g.ID) {
-				w.loseVoters(g.ID)
-			}
-		}
-	}},
-}
-
-func setReplication(name, value string) crossingStep {
-	return crossingStep{name, nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
-		w.ask(k, "replication")
-		w.must(w.operator().SetKeyspace(w.ctx(), k.name, "replication", value))
-		time.Sleep(time.Minute) // the replicas move
-	}}
-}
-
-func (w *crossing) loseVoters(group flotilla.GroupID) {
-	_, r := w.furthest(group)
-	w.lose(r.Members.Voters)
-	w.awaitElections()
-}

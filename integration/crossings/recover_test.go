@@ -129,13 +129,18 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	gone := slices.DeleteFunc(w.in(down, listed, removed), staysListed)
 	w.note("--gone %s", ops.NodeList(known))
 	w.dropNativeClient()
+	var planned []ops.GroupRecovery
 	run := func(q disaster.Request) (disaster.Result, error) {
 		bucket := disaster.NewBackup(w.nativeClient(), disaster.BackupOptions{
 			Source: backup.Source{IdentityFiles: w.backupSource().IdentityFiles}, WithoutBackup: q.WithoutBackup,
 		})
 		defer bucket.Close()
 		q.Gone, q.AcceptEmpty, q.Backup = known, true, bucket
-		return disaster.Recover(w.within(10*time.Minute), w.nativeClient(), q)
+		q.Confirm = func(plan *disaster.Result) error {
+			planned = slices.Clone(plan.Groups)
+			return nil
+		}
+		return disaster.Recover(w.within(10*time.Minute), loggingClient{w.nativeClient(), w}, q)
 	}
 	if oneOf(w, false, false, true) {
 		w.must(errOf(run(disaster.Request{DryRun: true})))
@@ -161,6 +166,7 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		w.must(err)
 	}
 	w.listen(&said, result, kv)
+	w.logRivalOrders(planned, result.Groups)
 	for _, g := range result.Groups {
 		w.logRestore(g)
 		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || g.From == ops.FromBackup) {

@@ -203,7 +203,7 @@ var linkRemedies = []remedy{
 		occasional,
 		ifKeyspace(anyName),
 		func(w *crossing, a advised) {
-			w.must(errOf(ops.Finish.Call(w.ctx(), w.operator(), ops.FinishRequest{Keyspace: a.name, Force: true})))
+			w.must(w.callFinish(ops.FinishRequest{Keyspace: a.name, Force: true}))
 			w.finished(a.tenant)
 		},
 	},
@@ -211,7 +211,7 @@ var linkRemedies = []remedy{
 		steps("protection_missing/" + property.Link), occasional,
 		ifKeyspace(func(_ *crossing, k *tenant) bool { return !k.hasLink() }),
 		func(w *crossing, a advised) {
-			w.must(errOf(ops.Finish.Call(w.ctx(), w.operator(), ops.FinishRequest{Keyspace: a.name})))
+			w.must(w.callFinish(ops.FinishRequest{Keyspace: a.name}))
 		},
 	},
 	{steps("keyspace_fenced/move_clients"), occasional, ifKeyspace(func(w *crossing, k *tenant) bool {
@@ -277,7 +277,7 @@ var siteRemedies = []remedy{
 
 // finishAll is `keyspace finish --all --force`.
 func (w *crossing) finishAll() {
-	site, err := failover.Find(w.ctx(), w.operator(), failover.Choice{SourceLost: true})
+	site, err := failover.Find(w.ctx(), w.loggingOperator(), failover.Choice{SourceLost: true})
 	w.must(err)
 	site.Finish(w.ctx(), ops.FinishRequest{Force: true})
 	for _, t := range site.Filter(func(t *failover.Tenant) bool { return t.Switched }) {

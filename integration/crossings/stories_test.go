@@ -6,7 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -20,6 +23,7 @@ type beginning struct {
 
 var (
 	oneSite  = beginning{4, 1, "3 nodes of level 6"}
+	oneByOne = beginning{5, 2, "3 nodes of level 6, [east follows prod --forward=false]"}
 	bothWays = beginning{35, 2, "3 nodes of level 6, [east is the standby of all except []][west is the standby"}
 )
 
@@ -39,7 +43,16 @@ func TestLateOrders(t *testing.T) {
 			"delete", "partition", "create", "lose the operator's side", "cluster recover", "delete",
 		)},
 		{"switch", bothWays, steps("east: switch --all", "west: switch --all", "west: quota")},
-	})
+		{"finish", oneByOne, steps(
+			"east: switch", "east: finish", "west: go back", "west: switch", "west: finish", "east: go back",
+			"east: switch",
+		)},
+		{"discard", oneSite, steps("backup stop", "restore a file", "lose most nodes", "cluster recover")},
+		{"raise", oneSite, steps(
+			"keep one replica", "cut off the keyspace", "restore from the backup", "wait",
+			"lose the operator's side", "cluster recover",
+		)},
+	}, storySteps...)
 }
 
 // tell runs each story. extra are the steps that they take beside those of the seeds.
@@ -76,4 +89,41 @@ func (w *crossing) stepCalled(name string, known []crossingStep) crossingStep {
 	}
 	w.failf("the step %q does not apply\nfindings: %+v", name, w.findings)
 	return crossingStep{}
+}
+
+// storySteps are steps that only stories take.
+var storySteps = []crossingStep{
+	{"wait", nil, when(1, always), func(*crossing, *tenant) { time.Sleep(time.Minute) }},
+	setReplication("keep one replica", "1"),
+	setReplication("keep all replicas", "default"),
+	{"turn replacement off", nil, onCluster(1, always), func(w *crossing, _ *tenant) {
+		w.ask(nil, "replace-after")
+		w.must(w.operator().Set(w.ctx(), "replace-after", "off"))
+	}},
+	{"lose the keyspace", nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) { w.loseVoters(k.group) }},
+	{"cut off the keyspace", nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
+		_, r := w.furthest(k.group)
+		w.cutOff(r.Members.Voters)
+	}},
+	{"lose the replaced keyspace", nil, when(1, always), func(w *crossing, _ *tenant) {
+		for g := range w.view().Live() {
+			if catalog.IsReplaced(g.Name, g.ID) {
+				w.loseVoters(g.ID)
+			}
+		}
+	}},
+}
+
+func setReplication(name, value string) crossingStep {
+	return crossingStep{name, nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
+		w.ask(k, "replication")
+		w.must(w.operator().SetKeyspace(w.ctx(), k.name, "replication", value))
+		time.Sleep(time.Minute) // the replicas move
+	}}
+}
+
+func (w *crossing) loseVoters(group flotilla.GroupID) {
+	_, r := w.furthest(group)
+	w.lose(r.Members.Voters)
+	w.awaitElections()
 }

@@ -69,6 +69,36 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "late-finish-obeyed",
+		Breaks: "lets the order to end one link end that of a later copy",
+		Killer: "integration/crossings TestLateOrders/finish",
+		Edits: []Edit{{
+			"internal/link/admincommands.go",
+			"q ops.FinishRequest) (ops.Finished, error) {",
+			"q ops.FinishRequest) (ops.Finished, error) {\nif FAULT {\nq.For = 0\n}",
+		}},
+	},
+	{
+		Name:   "late-discard-obeyed",
+		Breaks: "lets the order of one run of a recovery delete a keyspace that another has brought back",
+		Killer: "integration/crossings TestLateOrders/discard",
+		Edits: []Edit{{
+			"server/recovery.go",
+			"planned.Group, planned); err != nil {",
+			"planned.Group, planned); err != nil && !FAULT {",
+		}},
+	},
+	{
+		Name:   "late-raise-obeyed",
+		Breaks: "lets a repeated order raise the revision of a keyspace again, which drops its history",
+		Killer: "integration/crossings TestLateOrders/raise",
+		Edits: []Edit{{
+			"internal/recovery/raise.go",
+			"before.Revision > shipped {",
+			"before.Revision > shipped && !FAULT {",
+		}},
+	},
+	{
 		Name: "keyspace-key-outlives-lease", Breaks: "keeps the keys of a lease that has ended",
 		Killer: "integration/hostsim TestKeyspaces",
 		Edits: []Edit{{

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,47 +59,6 @@ func deletionCount(v *catalog.View) int64 {
 	return n
 }
 
-// allSnapshots returns the snapshots of each group that is not a keyspace, oldest first.
-func (r *Reader) allSnapshots(ctx context.Context) (map[wire.GroupID][]piece, error) {
-	all := map[wire.GroupID][]piece{}
-	err := eachHistory(ctx, r.bucket, r.lifeID, groupsFolder(r.lifeID), func(history *keyspaceHistory) error {
-		if snapshots := history.ofKind(kindSnapshot); len(snapshots) > 0 {
-			all[snapshots[0].Group] = snapshots
-		}
-		return nil
-	})
-	return all, err
-}
-
-// snapshotsOf returns the snapshots of one group that is not a keyspace, oldest first.
-func (r *Reader) snapshotsOf(ctx context.Context, id wire.GroupID) (snapshots []piece, _ error) {
-	folder := fmt.Sprintf("%s%d/", groupsFolder(r.lifeID), id)
-	err := eachHistory(ctx, r.bucket, r.lifeID, folder, func(history *keyspaceHistory) error {
-		snapshots = history.ofKind(kindSnapshot)
-		return nil
-	})
-	return snapshots, err
-}
-
-// newestSnapshot returns the newest snapshot of one group that is not a keyspace.
-func (r *Reader) newestSnapshot(ctx context.Context, id wire.GroupID) (_ piece, found bool, _ error) {
-	snapshots, err := r.snapshotsOf(ctx, id)
-	if err != nil || len(snapshots) == 0 {
-		return piece{}, false, err
-	}
-	return snapshots[len(snapshots)-1], true, nil
-}
-
-// newestSnapshots returns the newest snapshot of each group that is not a keyspace.
-func (r *Reader) newestSnapshots(ctx context.Context) (map[wire.GroupID]piece, error) {
-	all, err := r.allSnapshots(ctx)
-	newest := map[wire.GroupID]piece{}
-	for id, snapshots := range all {
-		newest[id] = snapshots[len(snapshots)-1]
-	}
-	return newest, err
-}
-
 func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err error) {
 	var saved []byte
 	err = r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) (err error) {
@@ -130,6 +90,28 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 		faults = append(faults, err)
 	}
 	return c, faults, err
+}
+
+// newestUsableCatalog is lastCatalog for all saved catalogs. It lists the older ones only if the
+// newest is unusable.
+func (r *Reader) newestUsableCatalog(ctx context.Context) (savedCatalog, error) {
+	c, err := r.readNewestCatalog(ctx)
+	if !isPieceError(err) || errors.Is(err, ErrKey) {
+		return c, err
+	}
+	catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup, wholeHistory)
+	if err == nil {
+		c, _, err = r.lastCatalog(ctx, catalogs)
+	}
+	return c, err
+}
+
+func (r *Reader) readNewestCatalog(ctx context.Context) (savedCatalog, error) {
+	p, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
+	if err != nil || !found {
+		return savedCatalog{}, cmp.Or(err, errNoCatalog)
+	}
+	return r.readCatalog(ctx, p)
 }
 
 // catalogAt returns a catalog that has every keyspace that existed at the given time, and perhaps
@@ -168,12 +150,7 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 // name in the saved catalog, if that group is newer than all groups with a base. Otherwise it
 // returns 0.
 func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
-	catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup)
-	if err != nil {
-		return 0, err
-	}
-
-	c, _, err := r.lastCatalog(ctx, catalogs)
+	c, err := r.newestUsableCatalog(ctx)
 	// A single keyspace can be restored without a catalog.
 	if isPieceError(err) || errors.Is(err, errNoCatalog) {
 		return 0, nil

@@ -335,7 +335,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	}
 
 	// Add the groups that are not keyspaces.
-	err = eachHistory(ctx, l.bucket, l.lifeID, groupsFolder(l.lifeID), visit)
+	err = l.eachSnapshotHistory(ctx, groupsFolder(l.lifeID), newestState, visit)
 	for _, ends := range l.byName {
 		slices.SortFunc(ends, func(a, b groupEnd) int {
 			return cmp.Compare(a.last.Group, b.last.Group)

@@ -400,7 +400,7 @@ func (r *Reader) eachGroup(ctx context.Context, need scope, visit func(*keyspace
 	if err := r.eachKeyspace(ctx, "", need, visit); err != nil {
 		return err
 	}
-	return eachHistory(ctx, r.bucket, r.lifeID, groupsFolder(r.lifeID), visit)
+	return r.eachSnapshotHistory(ctx, groupsFolder(r.lifeID), need, visit)
 }
 
 // whileFollowed returns a context for long work under the backup settings b. It ends when the

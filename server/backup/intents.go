@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -28,6 +29,9 @@ import (
 // object's own key does, but with dots for the slashes. LIFE is the id of the cluster's history:
 //
 //	LIFE/intents/NAME.GROUP.KIND-FROM-TO-REVISION-FIRST-LAST
+//
+// The objects of a group that is not a keyspace are all uploaded directly. Their intents lack NAME
+// and its dot.
 
 // intentLifetime is how long an intent is kept if its object does not appear. No upload takes
 // that long.
@@ -37,15 +41,14 @@ func intentsFolder(life wire.ClusterID) string { return life.String() + "/intent
 
 func (e extent) intentKey(life wire.ClusterID) string {
 	below := strings.TrimPrefix(e.key(life), keyspacesFolder(life, ""))
+	below = strings.TrimPrefix(below, groupsFolder(life))
 	return intentsFolder(life) + strings.ReplaceAll(below, "/", ".")
 }
 
 // putPiece stores the object that e describes in the folder of its group. fill writes the content.
-// putPiece first stores an intent, except for objects that the inventory does not list: those of
-// groups that are not keyspaces, and so have no name, and those of kindBegan, which have no
-// content.
+// putPiece first stores an intent, except for kindBegan, which the inventory does not list.
 func (t *target) putPiece(ctx context.Context, e extent, fill func(*objectWriter) error) error {
-	if e.Name != "" && e.Kind != kindBegan {
+	if e.Kind != kindBegan {
 		err := t.bucket.Put(ctx, e.intentKey(t.lifeID), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		if err != nil {
 			return err
@@ -54,25 +57,61 @@ func (t *target) putPiece(ctx context.Context, e extent, fill func(*objectWriter
 	return putObject(ctx, t.bucket, e.key(t.lifeID), t.writer(), fill)
 }
 
-// listIntents returns the objects that are announced for the keyspace name, or for all keyspaces if
-// name is empty.
-func listIntents(ctx context.Context, b bucket.Bucket, life wire.ClusterID, name string) (intents []extent, _ error) {
+// listIntents returns the objects that are announced below folder, or all if folder is empty.
+func listIntents(ctx context.Context, b bucket.Bucket, life wire.ClusterID, folder string) (intents []extent, _ error) {
 	for o, err := range b.List(ctx, intentsFolder(life)) {
 		if err != nil {
 			return nil, fmt.Errorf("list the intents: %w", err)
 		}
-		e, ours := parseKey(life, keyspacesFolder(life, "")+strings.ReplaceAll(path.Base(o.Key), ".", "/"))
-		if ours && (name == "" || e.Name == name) {
+		below := strings.ReplaceAll(path.Base(o.Key), ".", "/")
+		e, ours := parseKey(life, keyspacesFolder(life, "")+below)
+		if !ours {
+			e, ours = parseKey(life, groupsFolder(life)+below)
+		}
+		if ours && strings.HasPrefix(e.key(life), folder) {
 			intents = append(intents, e)
 		}
 	}
 	return intents, nil
 }
 
-// findUploaded returns the announced objects that exist. It normally looks for each with a listing
-// whose prefix is the object's key. But an upload that keeps failing leaves many intents. So if a
-// group has more than fewNames of them, findUploaded lists that group's folder instead.
+// findUploaded returns the announced objects that exist, but may leave out a snapshot that a later
+// one has made needless. The catalog is saved at each change, and so may have many intents.
 func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, error) {
+	var wanted []extent
+	snapshots := map[wire.GroupID][]extent{}
+	for _, e := range slices.SortedFunc(slices.Values(intents), compareExtents) {
+		if e.Kind == kindSnapshot {
+			snapshots[e.Group] = append(snapshots[e.Group], e)
+		} else {
+			wanted = append(wanted, e)
+		}
+	}
+	// The last upload may be under way, or have ended with its node, so look for the last two.
+	older := map[wire.GroupID][]extent{}
+	for id, all := range snapshots {
+		cut := max(len(all)-2, 0)
+		older[id] = all[:cut]
+		wanted = append(wanted, all[cut:]...)
+	}
+	found, err := r.findAnnounced(ctx, wanted)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, p := range found {
+		if p.Kind == kindSnapshot {
+			delete(older, p.Group)
+		}
+	}
+	more, err := r.findAnnounced(ctx, slices.Concat(slices.Collect(maps.Values(older))...))
+	return append(found, more...), err
+}
+
+// findAnnounced returns the announced objects that exist. It normally looks for each with a listing
+// whose prefix is the object's key. But an upload that keeps failing leaves many intents. So if a
+// group has more than fewNames of them, findAnnounced lists that group's folder instead.
+func (r *Reader) findAnnounced(ctx context.Context, intents []extent) ([]piece, error) {
 	byFolder := map[string][]string{}
 	for _, e := range intents {
 		key := e.key(r.lifeID)
@@ -91,15 +130,17 @@ func (r *Reader) findUploaded(ctx context.Context, intents []extent) ([]piece, e
 // deleteFulfilled deletes the intents that are not needed any more, given that the inventory v has
 // been stored. An intent is not needed in three cases:
 //   - v lists its object.
-//   - v lists a later base of its group, and the intent is not for a marker of deletion
-//     (kindEnded).
+//   - v lists a later base or snapshot of its group, and the intent is not for a marker of
+//     deletion (kindEnded).
 //   - It is older than intentLifetime, so its upload was given up.
 func (v *inventory) deleteFulfilled(ctx context.Context, t *target, intents []extent) error {
 	var keys []string
 	for _, e := range intents {
 		covers := func(x inventoryEntry) bool {
 			same := x.Kind == e.Kind && x.From == e.From && x.To == e.To && x.Last == e.Last
-			return same || (x.Kind == kindBase && e.Kind != kindEnded && x.To > e.To)
+			laterBase := x.Kind == kindBase && x.To > e.To
+			laterSnapshot := x.Kind == kindSnapshot && (x.To > e.To || (x.To == e.To && x.Last > e.Last))
+			return same || (e.Kind != kindEnded && (laterBase || laterSnapshot))
 		}
 		givenUp := time.Since(timeAt(e.Last)) > intentLifetime
 		if givenUp || slices.ContainsFunc(v.entries[historyID{e.Name, e.Group}], covers) {

@@ -21,13 +21,13 @@ import (
 )
 
 // The inventory is a stored list of the objects that are needed to restore the newest state of each
-// keyspace. It saves a recovery from listing the keyspaces' folders, which grow with the backup's
+// group. It saves a recovery from listing the groups' folders, which grow with the backup's
 // age (ADR 0053). These words are used:
 //   - A base is a full copy of a keyspace. The newest state needs only the last base, and the
-//     changes after it.
+//     changes after it. A group that is not a keyspace needs its last snapshot (see snapshots.go).
 //   - A pack is an object with the recent data of many keyspaces. Sorting moves that data into the
 //     keyspaces' folders. It is done by one node, the coordinator.
-//   - An intent is a small object that announces a direct upload to a keyspace's folder.
+//   - An intent is a small object that announces a direct upload to a group's folder.
 //   - An audit is a periodic check that lists all folders, and stores a new inventory.
 //   - A part is one object in inventoryFolder. The inventory is the union of its parts.
 //   - A life is one history of the cluster in the bucket, and names its top folder.
@@ -36,7 +36,7 @@ import (
 // keep that true through crashes, and with several coordinators:
 //  1. Sorting adds a part that lists the objects that it has stored. Only then does it delete
 //     the packs.
-//  2. Any other upload to a keyspace's folder stores an intent first (see intents.go).
+//  2. Any other upload to a group's folder stores an intent first (see intents.go).
 //  3. A part is deleted only after a new part has been stored that covers it. A merge ensures that
 //     by reading the old part. An audit does so by listing the folders after it has seen the
 //     old part.
@@ -69,7 +69,8 @@ const (
 	newestState  scope = true
 )
 
-// historyID identifies the history of one group under one name.
+// historyID identifies the history of one group under one name, which is empty unless the group is
+// a keyspace.
 type historyID struct {
 	Name  string `max:"name"`
 	Group wire.GroupID
@@ -116,13 +117,12 @@ func newInventory() *inventory {
 // level at which every node follows the rules above.
 func mayCompleteInventory(view *catalog.View) bool { return view.Level() >= level.Version06 }
 
-// add records those of the pieces that are objects in the folder of a keyspace. It skips sections
-// of packs, pieces of groups that are no keyspaces and so have no name, and the markers of
-// kindBegan.
+// add records those of the pieces that are objects in the folder of a group. It skips sections of
+// packs, and the markers of kindBegan.
 func (v *inventory) add(pieces ...piece) {
 	changed := map[historyID]bool{}
 	for _, p := range pieces {
-		if p.packed == nil && p.Name != "" && p.Kind != kindBegan {
+		if p.packed == nil && p.Kind != kindBegan {
 			id := historyID{p.Name, p.Group}
 			entry := inventoryEntry{p.Kind, p.From, p.To, p.Revision, p.First, p.Last, p.object.Size}
 			v.entries[id] = append(v.entries[id], entry)
@@ -133,7 +133,7 @@ func (v *inventory) add(pieces ...piece) {
 	for id := range changed {
 		v.entries[id] = sortedEntries(v.entries[id])
 		// No keyspace can have this name, so flotilla has not made the folder.
-		if catalog.CheckKeyspaceName(id.Name) != nil {
+		if id.Name != "" && catalog.CheckKeyspaceName(id.Name) != nil {
 			delete(v.entries, id)
 		}
 	}
@@ -146,7 +146,14 @@ func (v *inventory) add(pieces ...piece) {
 //   - Changes that end exactly at the base, because they have the time of its last command.
 //   - The last changes. A base may arrive before the changes that lead up to it, and their times
 //     must then be compared with those before them.
+//
+// A group that is not a keyspace keeps its last snapshot, and the marker of its deletion.
 func (v *inventory) trim(id historyID) {
+	if id.Name == "" && len(v.entries[id]) > 0 {
+		v.entries[id] = lastOfEachKind(v.entries[id])
+		return
+	}
+
 	lastIndex := map[kind]wire.Index{}
 	for _, e := range v.entries[id] {
 		lastIndex[e.Kind] = max(lastIndex[e.Kind], e.To)
@@ -165,6 +172,15 @@ func (v *inventory) trim(id historyID) {
 	}
 	// The first copy leaves a shared slice unchanged, and the second frees the unused space.
 	v.entries[id] = slices.Clone(slices.DeleteFunc(slices.Clone(v.entries[id]), isOld))
+}
+
+func lastOfEachKind(sorted []inventoryEntry) (last []inventoryEntry) {
+	for i, e := range sorted {
+		if i+1 == len(sorted) || sorted[i+1].Kind != e.Kind {
+			last = append(last, e)
+		}
+	}
+	return last
 }
 
 // sortedEntries sorts entries, and removes duplicates.
@@ -309,7 +325,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 				return fmt.Errorf("it has no usable entries for %.64q", h.ID.Name)
 			}
 			// Check the name, because it becomes part of a path.
-			if err := catalog.CheckKeyspaceName(h.ID.Name); err != nil {
+			if err := catalog.CheckKeyspaceName(h.ID.Name); err != nil && h.ID.Name != "" {
 				return err
 			}
 			if earlier := v.entries[h.ID]; earlier != nil {
@@ -335,7 +351,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 // r.usedInventory.
 func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit func(*keyspaceHistory) error) error {
 	if need == newestState {
-		v, err := r.currentInventory(ctx, name)
+		v, err := r.currentInventory(ctx, keyspacesFolder(r.lifeID, name))
 		switch {
 		case errors.Is(err, errInventoryUnusable):
 			saved.ExplainListing(ctx, err.Error())
@@ -352,10 +368,9 @@ func (r *Reader) eachSorted(ctx context.Context, name string, need scope, visit 
 }
 
 // currentInventory returns the inventory. If it is complete, the objects that intents have
-// announced and that exist are added to it: those of the keyspace name, or of all keyspaces if name
-// is empty.
-func (r *Reader) currentInventory(ctx context.Context, name string) (*inventory, error) {
-	intents, err := listIntents(ctx, r.bucket, r.lifeID, name)
+// announced below folder, and that exist, are added to it.
+func (r *Reader) currentInventory(ctx context.Context, folder string) (*inventory, error) {
+	intents, err := listIntents(ctx, r.bucket, r.lifeID, folder)
 	if err != nil {
 		return nil, err
 	}
@@ -383,12 +398,13 @@ func (v *inventory) with(pieces []piece) *inventory {
 	return more
 }
 
+// each visits the histories of the keyspace name, or of all keyspaces if name is empty.
 func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceHistory) error) error {
 	ids := slices.SortedFunc(maps.Keys(v.entries), func(a, b historyID) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
 	})
 	for _, id := range ids {
-		if name != "" && id.Name != name {
+		if id.Name == "" || (name != "" && id.Name != name) {
 			continue
 		}
 		if err := visit(&keyspaceHistory{v.pieces(life, id)}); err != nil {

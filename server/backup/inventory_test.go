@@ -82,6 +82,12 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				restored := r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })
 				return errors.Join(err, problems[0], restored[0])
 			},
+			"reading the catalog": func() error {
+				r := c.reader()
+				_, err := r.NewestCatalog(ctx)
+				_, deletedErr := r.Deleted(ctx, nil)
+				return errors.Join(err, deletedErr)
+			},
 			"dry runs": func() error {
 				problems, err := c.reader().CheckCopies(saved.Thorough(ctx), copies)
 				_, savedErr := c.reader().Saved(saved.Thorough(ctx), time.Time{})
@@ -131,12 +137,13 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 			},
 		}
 
+		snapshotsPerDay := 1
 		requests := func(days int, way func() error) int64 {
 			// Each way begins without packs.
 			server.Fail(nil)
 			c.sort()
 			var n atomic.Int64
-			aged := s3test.Aged(s3age.Age{Days: days, PageTime: 100 * time.Millisecond})
+			aged := s3test.Aged(s3age.Age{Days: days, SnapshotsPerDay: snapshotsPerDay, PageTime: 100 * time.Millisecond})
 			server.Fail(aged.If(func(*http.Request) bool { return n.Add(1) > 0 }))
 			check(t, way())
 			return n.Load()
@@ -159,6 +166,18 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		}
 		if month, year := requests(30, past), requests(365, past); year > month {
 			t.Errorf("the search for a name takes %d requests after a month, and %d after a year", month, year)
+		}
+
+		// So do the readers of snapshots, in a cluster that deletes some keyspaces every day. Only a
+		// restore of the cluster to a moment needs all snapshots.
+		snapshotsPerDay = 40
+		delete(ways, "a dry run for a recent moment")
+		followers = []flotilla.GroupID{c.importFollower("d", 5), c.importFollower("e", 5)}
+		c.wait(2 * shipInterval)
+		for _, name := range slices.Sorted(maps.Keys(ways)) {
+			if month, year := requests(30, ways[name]), requests(365, ways[name]); year > month+4 {
+				t.Errorf("with many snapshots, %s takes %d requests after a month, and %d after a year", name, month, year)
+			}
 		}
 	})
 }

@@ -270,9 +270,14 @@ const pageObjects = 1000
 // listIfShort returns the objects in the folder of a name, if one request lists them all. It
 // reports false if they fill a page, or if the request fails.
 func (r *Reader) listIfShort(ctx context.Context, name string) (pieces []piece, isShort bool) {
+	return r.listFolderIfShort(ctx, keyspacesFolder(r.lifeID, name))
+}
+
+// listFolderIfShort is listIfShort for any folder.
+func (r *Reader) listFolderIfShort(ctx context.Context, folder string) (pieces []piece, isShort bool) {
 	count := 0
 	// A listing with retries yields nothing until it has read a whole subfolder.
-	listing := withoutRetries(r.bucket).List(ctx, keyspacesFolder(r.lifeID, name))
+	listing := withoutRetries(r.bucket).List(ctx, folder)
 	for o, err := range withProgress(ctx, listing) {
 		count++
 		if err != nil || count == pageObjects {
@@ -288,7 +293,7 @@ func (r *Reader) listIfShort(ctx context.Context, name string) (pieces []piece, 
 // endsInLongFolders returns the objects of the names that the inventory has. It lists the folder of
 // a name that the inventory lacks, or whose last object may not have the latest time.
 func (r *Reader) endsInLongFolders(ctx context.Context, names []string) ([]piece, error) {
-	v, err := r.currentInventory(ctx, "")
+	v, err := r.currentInventory(ctx, keyspacesFolder(r.lifeID, ""))
 	if err != nil && !errors.Is(err, errInventoryUnusable) {
 		return nil, err
 	} else if err != nil || !v.complete {

@@ -99,7 +99,14 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		keyspaces: map[wire.GroupID]*keyspaceSource{},
 		snapshots: map[wire.GroupID]piece{},
 	}
-	snapshots, err := r.allSnapshots(ctx)
+	// Any snapshot may show that the time of a moment is in doubt (see checkSnapshotTimes).
+	neededSnapshots := need
+	if !at.IsZero() {
+		neededSnapshots = wholeHistory
+	}
+	r.usedInventory = false
+	snapshots, err := r.allSnapshots(ctx, neededSnapshots)
+	r.lacksOlderSnapshots = r.usedInventory
 	if err == nil {
 		err = p.findCatalog(ctx, snapshots[wire.MetadataGroup])
 	}

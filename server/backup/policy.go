@@ -57,7 +57,9 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (polic
 	// was listed.
 	err = r.tryInventoryFirst(ctx, func(need scope) error {
 		return reread(ctx, func() error {
-			catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup)
+			// The inventory has only the newest catalog. If that lacks the keyspace, findPolicy
+			// fails, and gets all catalogs in the second try.
+			catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup, need)
 			if err != nil {
 				return err
 			}

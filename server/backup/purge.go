@@ -54,12 +54,8 @@ func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 // Deleted returns those of the groups ids that are marked as deleted in the newest catalog that can
 // be read from the backup.
 func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupID, error) {
-	catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup)
-	if err != nil {
-		return nil, err
-	}
 	// If the newest catalog is unreadable, an older one will do, because a deletion is permanent.
-	c, _, err := r.lastCatalog(ctx, catalogs)
+	c, err := r.newestUsableCatalog(ctx)
 	if err != nil {
 		return nil, err
 	}

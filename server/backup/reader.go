@@ -87,6 +87,9 @@ type Reader struct {
 	// is used in place of a listing.
 	inventory     *inventory
 	usedInventory bool
+	// lacksOlderSnapshots says that the last plan of the cluster had its snapshots from the
+	// inventory, and so could not fall back on older ones.
+	lacksOlderSnapshots bool
 	// disordered has the histories whose times were out of order, by the inventory last used.
 	disordered map[historyID]bool
 	// freeSpace replaces the query of the file system, in tests.

@@ -227,7 +227,7 @@ func (x *lostCluster) packWithoutAnIndexIsALoss() {
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {
-	snapshots, err := x.reader().allSnapshots(x.t.Context())
+	snapshots, err := x.reader().allSnapshots(x.t.Context(), wholeHistory)
 	check(x.t, err)
 	x.flip(slices.Concat(x.pieces("a", kindBase), snapshots[1], snapshots[0][len(snapshots[0])-1:])...)
 	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"b": 2})

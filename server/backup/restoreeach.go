@@ -245,11 +245,7 @@ func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use
 // NewestCatalog returns the last catalog that was saved. If that catalog is damaged, it fails and
 // does not fall back to an older one, which may lack revocations of certificates.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
-	p, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
-	if err != nil || !found {
-		return nil, cmp.Or(err, errNoCatalog)
-	}
-	c, err := r.readCatalog(ctx, p)
+	c, err := r.readNewestCatalog(ctx)
 	return c.View, err
 }
 
@@ -333,6 +329,11 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 
 	newest, _, err := r.newestSnapshot(ctx, id)
+	// The comparison may have gone by the inventory, which still lists a lost snapshot. An older
+	// one may have less than the survivors.
+	if err == nil && newest.Last != copies[id].Time {
+		err = errors.New("its last snapshot is missing from the backup")
+	}
 	if err == nil { // Change nothing until the whole object is known to be intact.
 		err = r.readPieces(ctx, []piece{newest}, discard)
 	}

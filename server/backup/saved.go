@@ -131,16 +131,21 @@ func (s *State) saved() saved.State {
 // objects from each keyspace's last base on. If that plan is in doubt, it plans from a listing.
 func (r *Reader) planCluster(ctx context.Context, at time.Time) (*plan, error) {
 	p, err := r.newPlan(ctx, at, newestState)
-	if err == nil && r.usedInventory && p.isInDoubt(ctx) {
+	needsOlderSnapshot := r.lacksOlderSnapshots && (err != nil || p.hasFault())
+	if needsOlderSnapshot || (err == nil && r.usedInventory && p.isInDoubt(ctx)) {
 		return r.newPlan(ctx, at, wholeHistory)
 	}
 	return p, err
 }
 
+func (p *plan) hasFault() bool {
+	return slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
+}
+
 // isInDoubt reports whether a plan from the inventory has a fault. In a dry run, it is also in
 // doubt unless all objects of its chains are found.
 func (p *plan) isInDoubt(ctx context.Context) bool {
-	hasFault := slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
+	hasFault := p.hasFault()
 	if hasFault || !p.mustLookForObjects(ctx) {
 		return hasFault
 	}

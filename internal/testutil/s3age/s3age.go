@@ -29,9 +29,12 @@ const (
 	pageKeys = 1000
 )
 
-// groupFolder matches the folder that holds a keyspace's objects, which ends with the keyspace's
+// keyspaceFolder matches the folder that holds a keyspace's objects, which ends with the keyspace's
 // name and its group id.
-var groupFolder = regexp.MustCompile(`^.*/keyspaces/[^/]+/\d+/`)
+var keyspaceFolder = regexp.MustCompile(`^.*/keyspaces/[^/]+/\d+/`)
+
+// snapshotFolder matches the folder of a group that is not a keyspace.
+var snapshotFolder = regexp.MustCompile(`^.*/groups/\d+/`)
 
 // Age says how a bucket behaves.
 type Age struct {
@@ -39,6 +42,9 @@ type Age struct {
 	// real object. The made-up objects are named like changes that precede the backup's first full
 	// copy of the keyspace. They appear in listings, but cannot be read.
 	Days int
+	// SnapshotsPerDay gives the folders of the other groups such a history too. A real backup keeps
+	// one snapshot a day, and some more of the catalog for each keyspace that was deleted.
+	SnapshotsPerDay int
 	// PageTime is the delay of each page of a listing, and Latency that of any other request.
 	PageTime, Latency time.Duration
 }
@@ -134,10 +140,10 @@ func (a Age) page(stored []object, query url.Values) (p page) {
 	return p
 }
 
-// nextFolder returns the keyspace's folder with which stored begins, and how many objects that has.
+// nextFolder returns the group's folder with which stored begins, and how many objects that has.
 // If the first object is in no such folder, the result is "" and 1.
 func nextFolder(stored []object) (folder string, count int) {
-	folder = groupFolder.FindString(stored[0].Key)
+	folder = cmp.Or(keyspaceFolder.FindString(stored[0].Key), snapshotFolder.FindString(stored[0].Key))
 	if folder == "" {
 		return "", 1
 	}
@@ -150,8 +156,12 @@ func nextFolder(stored []object) (folder string, count int) {
 // withHistory adds the made-up objects of folder to objects, and sorts the result. Their numbers
 // begin at a million, so that all have the same number of digits.
 func (a Age) withHistory(folder string, objects []object) []object {
-	for i := range a.Days * objectsPerDay {
-		objects = append(objects, object{fmt.Sprintf("%schanges-0-0-0-0-%d", folder, 1e6+i), 1000})
+	kind, perDay := "changes", objectsPerDay
+	if !keyspaceFolder.MatchString(folder) {
+		kind, perDay = "snapshot", a.SnapshotsPerDay
+	}
+	for i := range a.Days * perDay {
+		objects = append(objects, object{fmt.Sprintf("%s%s-0-0-0-0-%d", folder, kind, 1e6+i), 1000})
 	}
 	slices.SortFunc(objects, func(x, y object) int { return cmp.Compare(x.Key, y.Key) })
 	return objects

@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"flotilla/raft/wire"
+)
+
+// A group that is not a keyspace is saved as snapshots. The retention keeps one of each day, and
+// those of the catalog around each deletion of a group. In most backups one request lists them all,
+// which is cheaper than reading the inventory. A reader that needs only the newest snapshots
+// therefore turns to the inventory only if the listing fills a page.
+
+// snapshotsFolder returns the folder of one group that is not a keyspace.
+func snapshotsFolder(life wire.ClusterID, id wire.GroupID) string {
+	return fmt.Sprintf("%s%d/", groupsFolder(life), id)
+}
+
+// eachSnapshotHistory calls visit for each history in folder, which is groupsFolder or a
+// snapshotsFolder. With newestState, a history may come from the inventory. It then has only its
+// newest snapshot, which may have been lost since, and r.usedInventory is set.
+func (r *Reader) eachSnapshotHistory(
+	ctx context.Context,
+	folder string,
+	need scope,
+	visit func(*keyspaceHistory) error,
+) error {
+	if need == wholeHistory {
+		return eachHistory(ctx, r.bucket, r.lifeID, folder, visit)
+	}
+	pieces, isShort := r.listFolderIfShort(ctx, folder)
+	if !isShort {
+		var err error
+		pieces, err = r.snapshotsByInventory(ctx, folder)
+		if err != nil {
+			return err
+		} else if len(pieces) == 0 {
+			return eachHistory(ctx, r.bucket, r.lifeID, folder, visit)
+		}
+		r.usedInventory = true
+	}
+
+	byGroup := map[wire.GroupID][]piece{}
+	for _, p := range pieces {
+		byGroup[p.Group] = append(byGroup[p.Group], p)
+	}
+	for _, id := range slices.Sorted(maps.Keys(byGroup)) {
+		if err := visit(&keyspaceHistory{byGroup[id]}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// snapshotsByInventory returns the newest snapshot of each group in folder, and the markers of
+// their deletions. It returns nothing if the inventory cannot be relied on.
+func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (pieces []piece, _ error) {
+	v, err := r.currentInventory(ctx, folder)
+	if errors.Is(err, errInventoryUnusable) {
+		return nil, nil
+	} else if err != nil || !v.complete {
+		return nil, err
+	}
+	for id := range v.entries {
+		if id.Name == "" && strings.HasPrefix(snapshotsFolder(r.lifeID, id.Group), folder) {
+			pieces = append(pieces, v.pieces(r.lifeID, id)...)
+		}
+	}
+	return pieces, nil
+}
+
+// snapshotsIn returns the snapshots that eachSnapshotHistory finds of each group, oldest first.
+func (r *Reader) snapshotsIn(ctx context.Context, folder string, need scope) (map[wire.GroupID][]piece, error) {
+	all := map[wire.GroupID][]piece{}
+	err := r.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
+		if snapshots := history.ofKind(kindSnapshot); len(snapshots) > 0 {
+			all[snapshots[0].Group] = snapshots
+		}
+		return nil
+	})
+	return all, err
+}
+
+// allSnapshots is snapshotsIn for all groups that are not keyspaces.
+func (r *Reader) allSnapshots(ctx context.Context, need scope) (map[wire.GroupID][]piece, error) {
+	return r.snapshotsIn(ctx, groupsFolder(r.lifeID), need)
+}
+
+// snapshotsOf is snapshotsIn for one group.
+func (r *Reader) snapshotsOf(ctx context.Context, id wire.GroupID, need scope) ([]piece, error) {
+	all, err := r.snapshotsIn(ctx, snapshotsFolder(r.lifeID, id), need)
+	return all[id], err
+}
+
+// newestSnapshot returns the newest snapshot that the bucket has of one group.
+func (r *Reader) newestSnapshot(ctx context.Context, id wire.GroupID) (_ piece, found bool, _ error) {
+	// The result is that of a listing, so the caller has no reason to try again with one.
+	defer func(was bool) { r.usedInventory = was }(r.usedInventory)
+	r.usedInventory = false
+
+	snapshots, err := r.snapshotsOf(ctx, id, newestState)
+	if err == nil && r.usedInventory && len(snapshots) > 0 {
+		snapshots, err = r.listPieces(ctx, []string{snapshots[len(snapshots)-1].object.Key})
+		if err == nil && len(snapshots) == 0 {
+			snapshots, err = r.snapshotsOf(ctx, id, wholeHistory)
+		}
+	}
+	if err != nil || len(snapshots) == 0 {
+		return piece{}, false, err
+	}
+	return snapshots[len(snapshots)-1], true, nil
+}
+
+// newestSnapshots returns the newest snapshot of each group, from a listing.
+func (r *Reader) newestSnapshots(ctx context.Context) (map[wire.GroupID]piece, error) {
+	all, err := r.allSnapshots(ctx, wholeHistory)
+	newest := map[wire.GroupID]piece{}
+	for id, snapshots := range all {
+		newest[id] = snapshots[len(snapshots)-1]
+	}
+	return newest, err
+}

@@ -1,0 +1,82 @@
+package backup
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// padCatalogs makes the folder of the catalog longer than a page, with files that readers ignore.
+func (c *cluster) padCatalogs() (folder string) {
+	folder = c.files("groups/0")[0]
+	for i := range pageObjects {
+		check(c.t, os.WriteFile(filepath.Join(folder, fmt.Sprint("padding", i)), nil, 0o600))
+	}
+	return folder
+}
+
+// expectNewestCatalog checks that the inventory leads to the catalog that a listing shows.
+func (c *cluster) expectNewestCatalog() piece {
+	c.t.Helper()
+	listed, err := c.reader().newestSnapshots(c.t.Context())
+	check(c.t, err)
+	want := listed[wire.MetadataGroup]
+	got, err := c.reader().snapshotsOf(c.t.Context(), wire.MetadataGroup, newestState)
+	if err != nil || len(got) != 1 || got[0].extent != want.extent {
+		c.t.Fatalf("the inventory has the catalogs %+v, want %+v: %v", got, want, err)
+	}
+	return want
+}
+
+func TestInventoryLeadsToTheNewestSnapshot(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, ctx := c.createBackedUp("a"), t.Context()
+		c.padCatalogs()
+		c.sort()
+		check(t, c.nodes[1].host.Admin().DeleteKeyspace(ctx, "a"))
+		c.wait(2 * shipInterval)
+		unfinished := c.expectNewestCatalog().extent
+
+		// Uploads that have ended after their intent hide no earlier one.
+		to := c.openTarget()
+		for range 3 {
+			unfinished.Last++
+			_ = to.putPiece(ctx, unfinished, func(*objectWriter) error { return os.ErrClosed })
+			c.expectNewestCatalog()
+		}
+		c.sort()
+		c.expectNewestCatalog()
+		check(t, c.nodes[1].audit(ctx, to))
+		c.expectNewestCatalog()
+
+		// Only an older catalog has the policy of the deleted keyspace.
+		_, err := c.reader().Terms(ctx, "a", g)
+		check(t, err)
+	})
+}
+
+func TestOlderCatalogStandsInForThatOfTheInventory(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, ctx := c.createBackedUp("a"), t.Context()
+		folder := c.padCatalogs()
+		c.create("b")
+		c.wait(2 * shipInterval)
+		c.sort()
+		newest := filepath.Join(folder, filepath.Base(c.expectNewestCatalog().object.Key))
+
+		for _, harm := range []func(string) error{func(file string) error { return os.Truncate(file, 50) }, os.Remove} {
+			check(t, harm(newest))
+			_, err := c.reader().Deleted(ctx, nil)
+			check(t, err)
+			all, err := c.reader().Saved(ctx, time.Time{})
+			check(t, err)
+			if all.Groups[g].Open == nil {
+				t.Errorf("keyspace a cannot be restored: %s", all.Groups[g].Fault)
+			}
+		}
+	})
+}

@@ -32,11 +32,9 @@ var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection 
 // keeps the order. It is also sent over the link, and can be read only once it has arrived
 // (arrivePacket).
 //
-// Each end is used by a host's courier, c, which is the product's code for sending and receiving
-// snapshots. The simulation runs the courier's goroutines one at a time, as "routines"
-// (courier.go). A Read that has to wait suspends its routine (c.block), and wake resumes it.
-// c.afterAtMost runs a function after a random delay of at most the given simulated time, and
-// c.await also suspends the routine until then. c.dead says that the host's process has ended.
+// Each end is used by a host's courier, the product's code for sending and receiving snapshots. The
+// simulation runs the courier's goroutines one at a time, as routines (see courier.go). So a Read
+// or Write that has to wait suspends its routine, and a later event of the simulation resumes it.
 type transfer struct {
 	id               int
 	link             *link
@@ -46,9 +44,9 @@ type transfer struct {
 
 // streamEnd is one end of a transfer. It implements courier.Stream.
 type streamEnd struct {
-	t    *transfer
-	peer *streamEnd
-	c    *hostCourier // nil at the receiver until the first packet arrives
+	t       *transfer
+	peer    *streamEnd
+	courier *hostCourier // nil at the receiver until the first packet arrives
 	// reader is the routine that has last called Read.
 	reader *routine
 	inbox  []*packet // written by the peer and not yet read, including packets in flight
@@ -79,7 +77,7 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 	}
 	c.s.transfers++
 	t := &transfer{id: c.s.transfers, link: l, conn: l.conn}
-	t.sender = streamEnd{t: t, peer: &t.receiver, c: c}
+	t.sender = streamEnd{t: t, peer: &t.receiver, courier: c}
 	t.receiver = streamEnd{t: t, peer: &t.sender}
 	l.transfers = append(l.transfers, t)
 	// ctx covers only the opening. The context of the whole transfer is stored in it as a value.
@@ -89,7 +87,7 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 
 // watch polls ctx in simulated time, and fails the stream when ctx has ended.
 func (e *streamEnd) watch(ctx context.Context) {
-	e.c.afterAtMost(contextPollInterval, func() {
+	e.courier.afterAtMost(contextPollInterval, func() {
 		if ctx.Err() != nil {
 			e.fail()
 		} else if e.err == nil {
@@ -105,7 +103,7 @@ func (e *streamEnd) fail() {
 
 func (e *streamEnd) wake() {
 	if e.reader != nil {
-		e.c.resume(e.reader)
+		e.courier.resume(e.reader)
 	}
 }
 
@@ -115,8 +113,8 @@ func (l *link) endTransfers() {
 	l.transfers = nil
 	for _, t := range ended {
 		for _, e := range []*streamEnd{&t.sender, &t.receiver} {
-			if e.c != nil {
-				e.c.afterAtMost(0, e.fail)
+			if e.courier != nil {
+				e.courier.afterAtMost(0, e.fail)
 			}
 		}
 	}
@@ -127,19 +125,20 @@ func (l *link) endTransfers() {
 func (s *Sim) arrivePacket(h *host, f *frame) {
 	e, from := f.packet.to, f.from.id
 	f.packet.arrived = true
-	if e.c == nil {
-		e.c = s.courierOf(h)
-		e.c.spawn(func() { e.c.Serve(context.Background(), from, e) })
+	if e.courier == nil {
+		e.courier = s.courierOf(h)
+		e.courier.spawn(func() { e.courier.Serve(context.Background(), from, e) })
 	}
 	e.wake()
 }
 
 // Read returns bytes of the next packet. It blocks until that packet has arrived.
 func (e *streamEnd) Read(b []byte) (int, error) {
-	c := e.c
+	c := e.courier
 	e.reader = c.current
 	readable := func() bool { return e.err != nil || (len(e.inbox) > 0 && e.inbox[0].arrived) }
-	if !c.block(readable) || e.err != nil {
+	hostIsAlive := c.block(readable)
+	if !hostIsAlive || e.err != nil {
 		return 0, errStream
 	}
 
@@ -165,18 +164,20 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 // It must then give up the transfer, so reading another packet is a violation. An outdated packet
 // therefore only leaves an error in staleFrameErr, and the next packet reports that error.
 func (e *streamEnd) checkFence(p *packet) {
-	c := e.c
-	c.s.failIf("fence", e.reader.staleFrameErr)
+	sim, host := e.courier.s, e.courier.h
+	sim.failIf("fence", e.reader.staleFrameErr)
 
-	// The receiver of a snapshot also demands that the sender has applied the current epoch.
-	isReceiver := e == &e.t.receiver
-	e.reader.staleFrameErr = c.s.checks.fence.Reached(c.h.id, c.h.confirmedEpoch, p.stamp, isReceiver)
+	// A packet is outdated if its writer had not heard of the reader's epoch. The sender of a
+	// snapshot also needs authority: it must have applied that epoch.
+	needsAuthority := e == &e.t.receiver
+	fence := sim.checks.fence
+	e.reader.staleFrameErr = fence.Reached(host.id, host.confirmedEpoch, p.stamp, needsAuthority)
 }
 
 // Write sends one packet. The sender's writes after the first openingWrites are the chunks and the
 // trailer of the snapshot. Each of those takes simulated time, and may have a bit flipped.
 func (e *streamEnd) Write(b []byte) (int, error) {
-	c, s := e.c, e.c.s
+	c, s := e.courier, e.courier.s
 	if c.dead || e.err != nil {
 		return 0, errStream
 	}
@@ -185,7 +186,7 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 	e.writes++
 	isChunkOrTrailer := e == &e.t.sender && e.writes > openingWrites
 	if isChunkOrTrailer {
-		if err := c.await(s.plan.ChunkMax, func(done func(error)) { done(e.err) }); err != nil {
+		if err := e.pauseAtMost(s.plan.ChunkMax); err != nil {
 			return 0, err
 		}
 		if chance(s.rng, s.rate(s.plan.Flips)) {
@@ -199,10 +200,16 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// pauseAtMost suspends the calling routine for a random simulated time of at most d. It fails if
+// the stream or the host's process has ended by then.
+func (e *streamEnd) pauseAtMost(d time.Duration) error {
+	return e.courier.await(d, func(resume func(error)) { resume(e.err) })
+}
+
 // send puts p on the link. It drops p if the host has stopped or lost power, or if the stream's
 // connection has ended.
 func (e *streamEnd) send(p *packet) {
-	c, l := e.c, e.t.link
+	c, l := e.courier, e.t.link
 	if c.dead || c.h.snapDisk.PowerIsCut() || !l.up || l.conn != e.t.conn {
 		return // the peer will see the connection end
 	}

@@ -53,8 +53,10 @@ type Bucket struct {
 	hasLostChanges bool
 	// lostKeyspaces has the keyspaces among those changes.
 	lostKeyspaces []ops.BackupCopy
-	// namesStates says that all nodes accept an order that names the state it was planned for.
-	namesStates bool
+	// nodesCheckPlans says that an order to replace or delete a group may say how the plan has found
+	// that group (ops.LostState). The node then refuses the order if the group has changed since.
+	// It is false while a node runs version 0.5, which cannot decode such an order.
+	nodesCheckPlans bool
 }
 
 // NewBackup returns the Bucket for the cluster that c is connected to. The backup is not opened
@@ -191,14 +193,15 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 	return plan, ctx.Err()
 }
 
+func isOnlyInBackup(g *ops.GroupRecovery) bool { return g.Backup.Only }
+
 // markDeleted marks as Done the keyspaces that the lost nodes created and deleted again, so that
 // they are not restored. The survivors have never heard of such a keyspace, so only the catalog in
 // the backup shows that it was deleted.
 func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*ops.GroupRecovery) {
 	var ids []wire.GroupID
 	for _, g := range groups {
-		// The field Only says that the backup has the keyspace and the cluster does not.
-		if g.Backup.Only {
+		if isOnlyInBackup(g) {
 			ids = append(ids, g.Backup.Group)
 		}
 	}
@@ -207,7 +210,7 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 	}
 	deleted, _ := r.Deleted(ctx, ids) // After an error, none counts as deleted.
 	for _, g := range groups {
-		if g.Backup.Only && slices.Contains(deleted, g.Backup.Group) {
+		if isOnlyInBackup(g) && slices.Contains(deleted, g.Backup.Group) {
 			g.Done, b.deleted[g.Keyspace] = true, true
 		}
 	}
@@ -220,7 +223,7 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
 		if err == nil {
-			b.namesStates, err = b.allNodesKnow(ctx, level.Version06)
+			b.nodesCheckPlans, err = b.allNodesKnow(ctx, level.Version06)
 		}
 		if err != nil {
 			for _, g := range keyspaces {
@@ -297,13 +300,13 @@ func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 	}
 }
 
-// restoreKeyspace gives the keyspace's name to a new group with the state s, and removes the old
-// group. s contains everything that the old group committed. saved supplies the keyspace's policy.
-// It returns notes for the operator.
+// restoreKeyspace gives the keyspace's name to a new group with the replayed data, and removes the
+// old group. That data has everything that the old group committed. saved supplies the keyspace's
+// policy. It returns notes for the operator.
 func (b *Bucket) restoreKeyspace(
 	ctx context.Context,
 	g *ops.GroupRecovery,
-	s *backup.State,
+	replayed *backup.State,
 	saved keyspacerestore.Backup,
 ) ([]string, error) {
 	// The cluster's name for the group differs from the backup's if a restore, perhaps an
@@ -311,7 +314,7 @@ func (b *Bucket) restoreKeyspace(
 	// group is left.
 	if g.Keyspace != g.Backup.Name {
 		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d",
-			g.Backup.Life, g.Backup.Name, s.Revision)
+			g.Backup.Life, g.Backup.Name, replayed.Revision)
 		err := b.call(ctx, func(ctx context.Context) error {
 			return b.discardReplaced(ctx, g)
 		})
@@ -321,14 +324,22 @@ func (b *Bucket) restoreKeyspace(
 		return []string{note}, nil
 	}
 
-	options := client.RestoreOptions{State: true, Replace: true, Recover: true}
-	if b.namesStates {
+	options := client.RestoreOptions{
+		State:   true, // The upload is in flotilla's own format, and not a snapshot file of etcd.
+		Replace: true,
+		Recover: true,
+	}
+	if b.nodesCheckPlans {
 		options.For = g.LostState()
 	}
 
+	// The recovered catalog may have lost revocations, so those in the backup must be repeated.
+	const clusterHasAllRevocations = false
+	source := keyspacerestore.FromBackup(saved, g.Keyspace, replayed, clusterHasAllRevocations)
+
 	var result keyspacerestore.Result
 	write := func(w io.Writer) error {
-		_, err := s.WriteTo(w)
+		_, err := replayed.WriteTo(w)
 		return err
 	}
 	err := byteio.Pipe(write, func(data io.Reader) (err error) {
@@ -336,13 +347,11 @@ func (b *Bucket) restoreKeyspace(
 			Name:    g.Keyspace,
 			Options: options,
 			Timeout: b.options.Timeout,
-			// The argument false (not the cluster's own backup) has the saved revocations repeated
-			// too, since the recovered catalog may lack some.
-			Source: keyspacerestore.FromBackup(saved, g.Keyspace, s, false),
+			Source:  source,
 			// Ask no questions. The operator has confirmed the plan, and the saved access rules are
 			// newer than any that the cluster knows.
 			Confirm:       func(bool) error { return nil },
-			ConfirmAccess: func(backup.Terms) error { return nil },
+			ConfirmAccess: func(policy) error { return nil },
 			Data:          func() io.Reader { return data },
 		})
 		return err
@@ -351,14 +360,15 @@ func (b *Bucket) restoreKeyspace(
 	crashpoint.Here(crashpoint.RecoverRestored)
 	// Record the new group that has taken the old one's place.
 	g.Successor = result.Imported.Group
-	return slices.Concat(s.Avoided, result.Imported.Notes, result.Notes), err
+	notesOnUnusableObjects := replayed.Avoided
+	return slices.Concat(notesOnUnusableObjects, result.Imported.Notes, result.Notes), err
 }
 
 // discardReplaced deletes the group g, whose name has passed to a successor. Since g was planned,
 // it may have come back and taken writes that the backup lacks. The node then refuses, but version
 // 0.5 has no such check.
 func (b *Bucket) discardReplaced(ctx context.Context, g *ops.GroupRecovery) error {
-	if !b.namesStates {
+	if !b.nodesCheckPlans {
 		return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace)
 	}
 	_, err := ops.DiscardLost.Call(ctx, b.cluster, g.LostState())
@@ -374,8 +384,11 @@ func (clientWithoutSurvey) Survey(context.Context) (client.Status, error) {
 	return client.Status{}, nil
 }
 
-// policyReader reads the saved policies (access and settings) of keyspaces, one at a time. It opens
-// a backup.Reader of its own, because the Bucket's reader is busy restoring.
+// policy is a keyspace's access rules and settings, as the backup has saved them.
+type policy = backup.Terms
+
+// policyReader reads the policies of keyspaces, one at a time. It opens a backup.Reader
+// of its own, because the Bucket's reader is busy restoring.
 type policyReader struct {
 	open func() (*backup.Reader, error)
 	// turn is a lock that is held during a read. It is a channel so that a caller can give up while
@@ -384,18 +397,18 @@ type policyReader struct {
 	reader *backup.Reader
 }
 
-// Terms returns the saved policy of a keyspace. The name has nothing to do with Raft's terms.
-func (p *policyReader) Terms(ctx context.Context, name string, id wire.GroupID) (_ backup.Terms, err error) {
+// read returns the saved policy of a keyspace.
+func (p *policyReader) read(ctx context.Context, name string, id wire.GroupID) (_ policy, err error) {
 	select {
 	case p.turn <- struct{}{}:
 		defer func() { <-p.turn }()
 	case <-ctx.Done():
-		return backup.Terms{}, context.Cause(ctx)
+		return policy{}, context.Cause(ctx)
 	}
 	if p.reader == nil {
 		p.reader, err = p.open()
 		if err != nil {
-			return backup.Terms{}, err
+			return policy{}, err
 		}
 	}
 	return p.reader.Terms(ctx, name, id)
@@ -407,12 +420,15 @@ func (p *policyReader) close() {
 	}
 }
 
-// savedKeyspace implements keyspacerestore.Backup for one keyspace. It supplies the saved policy,
-// through Terms, and the revision bump.
+// savedKeyspace implements keyspacerestore.Backup for one keyspace.
 type savedKeyspace struct {
-	*policyReader
+	policies *policyReader
 	// bump is how far the restore raises the keyspace's revision.
 	bump int64
+}
+
+func (k savedKeyspace) Terms(ctx context.Context, name string, id wire.GroupID) (policy, error) {
+	return k.policies.read(ctx, name, id)
 }
 
 func (k savedKeyspace) RevisionBump(context.Context, string, int64, int64) (int64, error) {

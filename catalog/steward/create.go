@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/cluster/peek"
 	"flotilla/raft/wire"
 )
 
@@ -115,23 +116,12 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 		return refuse(wire.CodeBadRequest, "the id is too high: use ids below %d", limit)
 	case v.RoomForGroups() <= 0:
 		return refuse(wire.CodeConflict, "the cluster has no room for more groups; deleted ones may count too")
-	case v.RoomForGroups() <= gapReserve && id > lowestUnusedID(v):
+	case v.RoomForGroups() <= gapReserve && id > peek.NextGroupID(v):
 		return refuse(wire.CodeConflict,
 			"the cluster has no room for more groups above an unused id, where deleted ones count too: use id %d",
-			lowestUnusedID(v))
+			peek.NextGroupID(v))
 	}
 	return false, nil
-}
-
-// lowestUnusedID returns the id that CreateGroup would take.
-func lowestUnusedID(v *catalog.View) wire.GroupID {
-	for id := max(v.Spent, v.Recovery().FirstFree); ; id++ {
-		_, isGroup := v.FindGroup(id)
-		_, isImport := v.FindImport(id)
-		if !isGroup && !isImport {
-			return id
-		}
-	}
 }
 
 // CreateGroups creates n groups of a kind, and returns their sorted ids. It is faster than

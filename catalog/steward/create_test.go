@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/cluster/peek"
 	"flotilla/raft/wire"
 )
 
@@ -52,7 +53,7 @@ func TestEnsureGroupRefusesUnusableIDs(t *testing.T) {
 // Tombstones above an unused id are not collected, so they must not take all the room.
 func TestEnsureGroupAboveAGapLeavesRoom(t *testing.T) {
 	s, m := fourNodeSteward(t)
-	lowest := lowestUnusedID(m.View())
+	lowest := peek.NextGroupID(m.View())
 	id := wire.GroupID(100_000)
 	for range m.view.RoomForGroups() - gapReserve - 1 {
 		m.view.Groups = append(m.view.Groups, catalog.Group{ID: id, Deleted: true})

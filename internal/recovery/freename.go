@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peek"
 	"flotilla/raft/wire"
 )
 
@@ -23,7 +24,7 @@ import (
 func GuardFreeName(at CatalogNode, name string, deleted *DeletedNames, planned ops.LostState) (RestoreGuard, error) {
 	v := at.View()
 	if !planned.Named {
-		firstNew := firstNewGroup(v)
+		firstNew := peek.NextGroupID(v)
 		planned = ops.LostState{Named: true, FirstNew: firstNew, Pending: countPending(v, name, firstNew)}
 	}
 	// The restore's own import may fill the gap below these ids, and they would then look new.
@@ -40,7 +41,7 @@ func GuardFreeName(at CatalogNode, name string, deleted *DeletedNames, planned o
 // chosenIDs returns the ids of the groups and tombstones above the next id. These groups were
 // created with an id of their own choice, which no restored keyspace is.
 func chosenIDs(v *catalog.View) map[wire.GroupID]bool {
-	next := firstNewGroup(v)
+	next := peek.NextGroupID(v)
 	chosen := map[wire.GroupID]bool{}
 	for i := range v.Groups {
 		if id := v.Groups[i].ID; id > next {
@@ -68,22 +69,11 @@ func mayHaveBeenDeleted(
 		}
 	}
 	// A tombstone above the next id has a chosen id too.
-	next := firstNewGroup(v)
+	next := peek.NextGroupID(v)
 	return slices.ContainsFunc(v.Groups, func(g catalog.Group) bool {
 		isNew := planned.FirstNew <= g.ID && g.ID < next && !chosen[g.ID]
 		return g.Deleted && isNew && deleted.mayHaveHad(g.ID, name)
 	})
-}
-
-// firstNewGroup returns the id that the next keyspace gets.
-func firstNewGroup(v *catalog.View) wire.GroupID {
-	for id := max(v.Spent, v.Recovery().FirstFree); ; id++ {
-		_, isGroup := v.FindGroup(id)
-		_, isImport := v.FindImport(id)
-		if !isGroup && !isImport {
-			return id
-		}
-	}
 }
 
 // countPending counts the groups and imports below the id firstNew that have the name, or may get

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peek"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
@@ -85,7 +86,7 @@ func TestWhichDeletionsMakeTheRestoreOfAFreeNameLate(t *testing.T) {
 				at.view = now
 			}
 			if v := at.view; isSwept {
-				v.Spent = firstNewGroup(v)
+				v.Spent = peek.NextGroupID(v)
 				v.Groups = slices.DeleteFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted && g.ID < v.Spent })
 			}
 

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peek"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/raft/wire"
@@ -342,7 +343,7 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 		p.Backup = compared.Copies[p.Group]
 	}
 	reply.OnlyInBackup = compared.OnlyInBackup
-	firstNew := firstNewGroup(v)
+	firstNew := peek.NextGroupID(v)
 	for i := range reply.OnlyInBackup {
 		g := &reply.OnlyInBackup[i]
 		g.FirstNew = firstNew

@@ -6,13 +6,14 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peek"
 )
 
 // Groups with high ids of their callers' choice neither hide the deletion of a new keyspace, nor
 // pass for one.
 func TestOwnIDsDoNotMisleadTheGuardOfAFreeName(t *testing.T) {
 	v := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 500, Deleted: true}, {ID: 501}}}
-	planned := ops.LostState{Named: true, FirstNew: firstNewGroup(v)}
+	planned := ops.LostState{Named: true, FirstNew: peek.NextGroupID(v)}
 	if mayHaveBeenDeleted(v, "prod", new(DeletedNames), planned, nil) {
 		t.Error("the order is late although nothing has changed")
 	}

@@ -1,5 +1,6 @@
 // Package peek looks up a group in the catalog without copying its entry. It is for the hot path of
-// a request, where the copies of a catalog.Group would take 2 KiB of stack.
+// a request, where the copies of a catalog.Group would take 2 KiB of stack. It also finds the next
+// free id.
 package peek
 
 import (
@@ -27,4 +28,16 @@ func Group(v *catalog.View, id wire.GroupID) (*catalog.Group, bool) {
 		return &catalog.Group{ID: id, Deleted: true}, true
 	}
 	return &catalog.Group{}, false
+}
+
+// NextGroupID returns the id that the catalog gives to the next group or import. The catalog's own
+// search for it is not exported, because users do not need it.
+func NextGroupID(v *catalog.View) wire.GroupID {
+	for id := max(v.Spent, v.Recovery().FirstFree); ; id++ {
+		_, isGroup := Group(v, id)
+		_, isImport := v.FindImport(id)
+		if !isGroup && !isImport {
+			return id
+		}
+	}
 }

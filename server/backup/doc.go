@@ -89,6 +89,7 @@
 //	spool.go           fetching each pack once for all keyspaces
 //	scratch.go         whether the keyspaces fit on this machine
 //	verify.go          Verify
+//	snapshots.go       finding the snapshots of the groups that are not keyspaces
 //	catalogs.go        the saved catalogs, and which one a moment has
 //	policy.go          a keyspace's saved access rules and settings
 //	bump.go            how far a restored revision must rise

@@ -168,7 +168,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 			t.Errorf("the search for a name takes %d requests after a month, and %d after a year", month, year)
 		}
 
-		// So do the readers of snapshots, in a cluster that deletes some keyspaces every day. Only a
+		// So do the readers of snapshots, in a cluster that deletes keyspaces every day. Only a
 		// restore of the cluster to a moment needs all snapshots.
 		snapshotsPerDay = 40
 		delete(ways, "a dry run for a recent moment")

@@ -53,7 +53,7 @@ type Bucket struct {
 	hasLostChanges bool
 	// lostKeyspaces has the keyspaces among those changes.
 	lostKeyspaces []ops.BackupCopy
-	// nodesCheckPlans says that an order to replace or delete a group may say how the plan has found
+	// nodesCheckPlans says that an order to replace or delete a group may say how the plan found
 	// that group (ops.LostState). The node then refuses the order if the group has changed since.
 	// It is false while a node runs version 0.5, which cannot decode such an order.
 	nodesCheckPlans bool

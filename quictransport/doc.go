@@ -21,7 +21,7 @@
 // # Files
 //
 //   - The API: transport.go, config.go, limits.go, event.go, stats.go, reason.go (why a connection
-//     ended), close.go.
+//     ended), close.go, path.go (round trips and loss).
 //   - Connecting: dial.go, accept.go, ratemeter.go (of handshakes), peers.go (one connection per
 //     peer), conn.go, join.go (new nodes).
 //   - Checking a peer: ban.go (removed or shut out), generation.go (its data directory), starts.go

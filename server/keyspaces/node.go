@@ -114,6 +114,9 @@ type Node struct {
 	// compare their data with these limits. It is safe for concurrent use.
 	requestLimits requestLimits
 
+	// waits is nil until the processors are first contended.
+	waits atomic.Pointer[waits]
+
 	// shipper is the continuous backup, or nil if there is none.
 	shipper atomic.Pointer[Shipper]
 }
@@ -165,6 +168,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.leases = newLeases(n, o.Memory)
 	n.tenants = newTenants(o.Memory)
+	n.tenants.waitsOf = n.waitsOf
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)
 	n.store.Observe(mvcc.Observer{Ended: n.lockWrites.forget})

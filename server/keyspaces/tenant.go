@@ -3,6 +3,7 @@ package keyspaces
 import (
 	"runtime"
 	"sync"
+	"time"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -41,6 +42,8 @@ type tenants struct {
 	scheduler *fair.Scheduler
 	sampler   *activity.Sampler
 	byGroup   sync.Map // maps a flotilla.GroupID to its *Tenant
+	// waitsOf is Node.waitsOf.
+	waitsOf func(flotilla.GroupID) (peers, disk time.Duration)
 }
 
 func newTenants(memory int64) *tenants {
@@ -57,11 +60,26 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 	if !found {
 		t, _ = ts.byGroup.LoadOrStore(id, &Tenant{
 			Memory: ts.budget.Account(),
-			Share:  ts.scheduler.Share(),
+			Share:  ts.newShare(id),
 			Meter:  ts.sampler.NewMeter(),
 		})
 	}
 	return t.(*Tenant)
+}
+
+// newShare returns the lanes of keyspace id, and tells each what its requests wait for.
+func (ts *tenants) newShare(id flotilla.GroupID) *fair.Share {
+	share := ts.scheduler.Share()
+	share.Writes.Wait = func() time.Duration {
+		peers, disk := ts.waitsOf(id)
+		return peers + disk
+	}
+	share.Reads.Wait = func() time.Duration {
+		peers, _ := ts.waitsOf(id)
+		return peers
+	}
+	share.Lists.Wait = share.Reads.Wait
+	return share
 }
 
 // forgetDeleted drops the tenants of the keyspaces that the catalog view marks as deleted. It

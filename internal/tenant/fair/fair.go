@@ -6,7 +6,8 @@
 // own, called lanes, with one for each kind of request. The "window" is how much work a lane may
 // have under way, and is the same for all lanes of the node. It is unlimited unless there is
 // contention: the processors are saturated while at least two keyspaces are active. Then the window
-// becomes narrow, and long computations take breaks.
+// becomes narrow, and long computations take breaks. Requests that wait for far peers or a slow
+// disk use no processor meanwhile, so their lanes get a multiple of the window.
 //
 // No request waits for a request of another keyspace, so a keyspace whose file hangs blocks nobody
 // else. docs/internals/adr/0016-fair-shares.md gives the reasons.
@@ -22,6 +23,9 @@ const (
 	// perProcessor sets the narrowest window: it allows this many small requests for each
 	// processor. Fewer would leave the processors idle while the requests wait for the disk.
 	perProcessor = 3
+	// waitPerWindow is about how long a request takes on a busy node whose peers are near. For each
+	// such time that its requests only wait, a lane gets the window once more.
+	waitPerWindow = 4 * time.Millisecond
 	// unlimited is a window that throttles nobody.
 	unlimited = 1 << 30
 	// maxWindow is the size beyond which a widening window becomes unlimited. It is more requests

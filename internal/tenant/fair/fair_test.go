@@ -11,11 +11,12 @@ import (
 )
 
 // underWay runs 100 clients whose requests take 10 ms, and returns how many were under way on
-// average in the third second.
-func underWay(t *testing.T, saturated, neighbour bool) (average int64) {
+// average in the third second. wait is the part of the 10 ms that the lane knows to be waiting.
+func underWay(t *testing.T, saturated, neighbour bool, wait time.Duration) (average int64) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := New(2, func() bool { return saturated })
 		busy, quiet := s.Share(), s.Share()
+		busy.Writes.Wait = func() time.Duration { return wait }
 		ctx, stop := context.WithCancel(t.Context())
 		var clients sync.WaitGroup
 		var done atomic.Int64
@@ -61,8 +62,17 @@ func TestOnlyContentionThrottles(t *testing.T) {
 		saturated, neighbour bool
 		want                 int64
 	}{{false, false, 100}, {true, false, 100}, {false, true, 100}, {true, true, 2 * perProcessor}} {
-		if got := underWay(t, c.saturated, c.neighbour); got != c.want {
+		if got := underWay(t, c.saturated, c.neighbour, 0); got != c.want {
 			t.Errorf("%+v: %d requests under way", c, got)
+		}
+	}
+}
+
+func TestWaitingIsNoWork(t *testing.T) {
+	const window = 2 * perProcessor
+	for wait, want := range map[time.Duration]int64{time.Millisecond: window, 2 * waitPerWindow: 3 * window} {
+		if got := underWay(t, true, true, wait); got != want {
+			t.Errorf("%d requests that wait %v are under way, want %d", got, wait, want)
 		}
 	}
 }

@@ -1,6 +1,9 @@
 package fair
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // unitBytes is the number of a request's bytes that take about as much CPU time as handling one
 // small request.
@@ -19,6 +22,15 @@ func Weight(bytes int) int64 { return 1 + int64(bytes/unitBytes) }
 type Lane struct {
 	waitQueue
 	share *Share
+
+	// Wait, if not nil, returns how long each request waits for peers and disks. That must not
+	// include waits for a processor, or a wider lane would lengthen them and so widen itself
+	// further. Set it before the first request. It must not block.
+	Wait func() time.Duration
+	// lastWait is what Wait has returned at the Scheduler's time askedAt. The queue's mutex guards
+	// both.
+	lastWait time.Duration
+	askedAt  int64
 }
 
 // Enter waits until a request of the given weight may begin. If it returns nil, the caller must
@@ -36,5 +48,20 @@ func (l *Lane) Leave(weight int64) { l.leave(l, weight) }
 // to that is allowed without asking, and quiet keyspaces never cause a poll.
 func (l *Lane) allows(weight int64) bool {
 	s := l.share.scheduler
-	return weight <= s.minWindow || weight <= s.currentWindow()
+	if weight <= s.minWindow {
+		return true
+	}
+	window := s.currentWindow()
+	return weight <= window || weight <= window*l.windows()
+}
+
+// windows returns how many times the lane gets the window. For example, a write that waits 80 ms
+// keeps its place 21 times as long as a near one, so it takes 21 windows to reach the same rate.
+func (l *Lane) windows() int64 {
+	now := l.share.scheduler.now()
+	if l.Wait != nil && now-l.askedAt >= int64(pollInterval) {
+		l.lastWait = l.Wait()
+		l.askedAt = now
+	}
+	return 1 + int64(l.lastWait/waitPerWindow)
 }

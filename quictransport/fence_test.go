@@ -80,7 +80,7 @@ func TestEpochIsStampedAtWriteTime(t *testing.T) {
 		)
 		mustSend(t, a, 2, wire.LaneAppend, first)
 		after(20 * time.Millisecond)
-		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 2, make([]byte, 64<<10))) // queued in epoch 0
+		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 2, make([]byte, 64<<10)))
 		after(20 * time.Millisecond)
 		a.fence.Apply(5)
 		b.fence.Apply(5)

@@ -35,12 +35,12 @@ const (
 	maxAlwaysSmall      = 4 << 10
 	smallForwardBacklog = 32 << 10
 	smallAppendBacklog  = 96 << 10
-	// maxParkedBytes bounds the small appends that wait at their receiver for large ones of the same
-	// groups (appendOrder). Beyond it the small lane is not read.
+	// maxParkedBytes bounds the small appends that wait at their receiver for large ones of the
+	// same groups (appendOrder). Beyond it the small lane is not read.
 	maxParkedBytes = 4 << 20
 	// forwardFramesPerRoundTrip bounds how often a forward lane writes on a long path. The fence
-	// refuses a whole round trip's frames after a new epoch, and the lane keeps only twice this many
-	// to send them again.
+	// refuses a whole round trip's frames after a new epoch, and the lane keeps only twice this
+	// many to send them again.
 	forwardFramesPerRoundTrip = 128
 	// maxUniStreams is how many one-way streams a peer may open: the control lane and the others.
 	maxUniStreams = 1 + forwardLanes + appendLanes
@@ -126,8 +126,8 @@ const (
 	// minProbeTimeout is the least time, in addition to the round trips, that a peer has to answer
 	// a probe (see probeRounds). It exceeds the 25 ms by which QUIC may delay an acknowledgement.
 	minProbeTimeout = 40 * time.Millisecond
-	// longRoundTrip is the round trip from which forwardFramesPerRoundTrip applies. A timer may be a
-	// millisecond late, which would be felt on a shorter path.
+	// longRoundTrip is the round trip from which forwardFramesPerRoundTrip applies. A timer may be
+	// a millisecond late, which would be felt on a shorter path.
 	longRoundTrip = 16 * time.Millisecond
 	// goodbyeTimeout is how long Close waits for peers to disconnect.
 	goodbyeTimeout = 300 * time.Millisecond
@@ -136,8 +136,8 @@ const (
 // Limits are the bounds of a Transport that its user may change. A zero field means the default.
 type Limits struct {
 	// LaneBytes bounds the data that is queued in one connection's append lanes together, and
-	// separately that in its forward lanes. The last 32nd is kept for small messages. An append that
-	// is sent alone needs only to begin below the bound. Default 8 MiB.
+	// separately that in its forward lanes. The last 32nd is kept for small messages. An append
+	// that is sent alone needs only to begin below the bound. Default 8 MiB.
 	LaneBytes int
 	// Forwards bounds the forwarded requests that await a reply from one peer, and separately those
 	// from that peer that are being served. Default 4096.

@@ -435,7 +435,7 @@ func TestUnsentAppendIsSentAgainAlone(t *testing.T) {
 
 	answers := []wire.Message{
 		{Type: wire.MsgAppendReply, From: 2, Index: refused.Index},
-		{Type: wire.MsgHeartbeatReply, From: 2, Index: refused.Index}, // nothing is in flight any more
+		{Type: wire.MsgHeartbeatReply, From: 2, Index: refused.Index}, // nothing is in flight
 	}
 	for _, answer := range answers {
 		b.core.Unsent(&refused)

@@ -18,8 +18,9 @@ const (
 	// receiver keeps the count, to notice if the sender's data directory is later replaced by an
 	// older copy.
 	NoticeCommits NoticeKind = 3
-	// NoticeAfter is the only notice on an append lane. It says that the lane's next message was sent
-	// after frame Seq of the other append lane, which may have an earlier message of the same group.
+	// NoticeAfter is the only notice on an append lane. It says that the lane's next message was
+	// sent after frame Seq of the other append lane, which may have an earlier message of the same
+	// group.
 	NoticeAfter NoticeKind = 4
 )
 
@@ -31,8 +32,8 @@ type Notice struct {
 	// came, and Index tells the lanes of that kind apart.
 	Lane  Lane
 	Index uint8
-	// Seq is a count of commits for NoticeCommits. Otherwise it is the number of a frame in its lane,
-	// from 1.
+	// Seq is a count of commits for NoticeCommits. Otherwise it is the number of a frame in its
+	// lane, from 1.
 	Seq uint64
 }
 

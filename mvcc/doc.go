@@ -138,6 +138,7 @@
 //	salvage.go      what a file that may be damaged can contribute to the state of another
 //	stitch.go       repairer: patching nodes, and rebuilding a state from several files
 //	repair.go       doing that for a running node, and answering its peers
+//	donorahead.go   asking a peer for a run of damaged leaves at once
 //	rescue.go       doing that for stopped nodes, and naming what is gone
 //
 // Below this package, internal/tree is the map and its file, watch has the rules of watches, expiry

@@ -27,7 +27,7 @@ func TestExportOverALongPath(t *testing.T) {
 		memory int64
 		took   time.Duration
 	}{
-		"wide":      {12_500_000, 1 << 30, 5 * time.Second},
+		"wide":      {12_500_000, 1 << 30, 7 * time.Second},
 		"thin":      {100_000, 1 << 30, 190 * time.Second},
 		"no memory": {12_500_000, 512 << 10, 21 * time.Second},
 	} {

@@ -13,7 +13,7 @@ const (
 	// maxAssumedLead is well below QUIC's window for the stream, so that the least lead does not
 	// block a write, however slow the receiver is.
 	maxAssumedLead = 1 << 20
-	// maxLead bounds the lead. It costs the sender no memory: QUIC's window bounds what is buffered.
+	// maxLead bounds the lead. It costs no memory, since QUIC's window bounds what is buffered.
 	maxLead = 32 << 20
 )
 

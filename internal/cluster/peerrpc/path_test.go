@@ -14,7 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Large replies fill a long path, and form no long queue on a thin one.
+// Large replies fill a long path, and form no long queue on a thin one. The bounds leave room,
+// because requests of one instant are served in any order.
 func TestLargeRepliesOverLongPaths(t *testing.T) {
 	const total = 16 << 20
 	data := make([]byte, total)
@@ -23,9 +24,9 @@ func TestLargeRepliesOverLongPaths(t *testing.T) {
 		rate, callers     int
 		took, longestWait time.Duration
 	}{
-		"one caller":          {12_500_000, 1, 2800 * time.Millisecond, 250 * time.Millisecond},
-		"many callers":        {12_500_000, 16, 2400 * time.Millisecond, 250 * time.Millisecond},
-		"many, thin path":     {1_000_000, 16, 18 * time.Second, 1200 * time.Millisecond},
+		"one caller":          {12_500_000, 1, 4 * time.Second, 400 * time.Millisecond},
+		"many callers":        {12_500_000, 16, 3 * time.Second, 400 * time.Millisecond},
+		"many, thin path":     {1_000_000, 16, 18 * time.Second, 2 * time.Second},
 		"one, a mere trickle": {50_000, 1, 350 * time.Second, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

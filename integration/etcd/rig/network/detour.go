@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sort"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -44,6 +45,11 @@ type detour struct {
 
 	seen, dropped, delayed, duplicated atomic.Uint64
 
+	carried struct {
+		sync.Mutex
+		bytes map[Link]int64
+	}
+
 	// Only the goroutine that executes run uses the following fields. When run has returned, its
 	// error is in failure and done is closed. Other goroutines may then read failure.
 	random  *rand.Rand
@@ -76,6 +82,7 @@ func openDevice() (*os.File, error) {
 
 func startDetour(device *os.File, seed uint64) *detour {
 	d := &detour{device: device, random: rand.New(rand.NewPCG(seed, 0)), done: make(chan struct{})}
+	d.carried.bytes = map[Link]int64{}
 	d.injections.Store(new([]*injection))
 	go func() {
 		defer close(d.done)
@@ -165,6 +172,11 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	case copies > 1:
 		d.duplicated.Add(1)
 	}
+
+	d.carried.Lock()
+	d.carried.bytes[link] += int64(len(packet))
+	d.carried.Unlock()
+
 	if delay == 0 {
 		for range copies {
 			d.send(packet)
@@ -191,10 +203,14 @@ func (d *detour) drawDelivery(link Link, size int, now time.Time) (copies int, d
 		if i.Cut || (i.MTU > 0 && size > i.MTU) || d.random.Float64() < i.Loss {
 			return 0, 0
 		}
+		queued, fits := i.enqueue(link, size, now)
+		if !fits {
+			return 0, 0
+		}
 		if d.random.Float64() < i.Duplicate {
 			copies++
 		}
-		delay += i.Delay + time.Duration(d.random.Float64()*float64(i.Jitter))
+		delay += queued + i.Delay + time.Duration(d.random.Float64()*float64(i.Jitter))
 	}
 	return copies, delay
 }

@@ -11,9 +11,9 @@
 //	                 the detour
 //
 // The kernel forwards the packets of a healthy link. A routing rule sends those of a faulty link to
-// a TUN device, where this process drops, delays or doubles them. They have left the sender by
-// then, so it never gets an error. The clients run in the router's namespace, and no rule matches
-// their packets or the answers to them.
+// a TUN device, where this process drops, queues, delays or doubles them. They have left the sender
+// by then, so it never gets an error. The clients run in the router's namespace, and no rule
+// matches their packets or the answers to them.
 //
 // The only outside program is ip(8). Without it, or without root, nodes get loopback addresses and
 // there are no faults.

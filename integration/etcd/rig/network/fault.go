@@ -35,6 +35,11 @@ type Fault struct {
 	Delay     time.Duration // each packet is held this long
 	Jitter    time.Duration // and up to this much longer, at random, so packets overtake each other
 
+	// If Mbit is not 0, each link has a bottleneck that passes this many megabits a second, headers
+	// included. Packets queue for it before their Delay begins. The queue holds one round trip,
+	// which is twice the Delay, but at least 20 ms. A packet that finds it full is lost.
+	Mbit int
+
 	// If MTU is not 0, a packet of more bytes, headers included, is lost. No ICMP message tells the
 	// sender, as in a tunnel behind a firewall. So a TCP connection stalls at its first full
 	// segment. A healthy link carries 1,500 bytes.
@@ -55,8 +60,8 @@ func (f Fault) Validate() error {
 		errs = append(errs, fmt.Errorf("delay %v, jitter %v and flap %v must not be negative",
 			f.Delay, f.Jitter, f.Flap))
 	}
-	if f.MTU < 0 {
-		errs = append(errs, fmt.Errorf("MTU %d must not be negative", f.MTU))
+	if min(f.MTU, f.Mbit) < 0 {
+		errs = append(errs, fmt.Errorf("MTU %d and %d Mbit/s must not be negative", f.MTU, f.Mbit))
 	}
 	return errors.Join(errs...)
 }
@@ -70,11 +75,32 @@ type Counts struct {
 	Duplicated uint64
 }
 
-// An injection is a fault in force. Its fields do not change.
+// An injection is a fault in force. Its fields do not change, except for busyUntil.
 type injection struct {
 	Fault
 	links map[Link]bool
 	since time.Time
+	// busyUntil says when each link's queue will be empty. Only the detour's goroutine uses it.
+	busyUntil map[Link]time.Time
+}
+
+// minQueue is the least that a bottleneck's queue holds. The detour reads packets in bursts, after
+// it has waited for a processor, and a shorter queue would punish the sender for that.
+const minQueue = 20 * time.Millisecond
+
+// enqueue returns how long a packet of size bytes takes to get through the link's bottleneck. It
+// reports false if the queue is full.
+func (i *injection) enqueue(link Link, size int, arrival time.Time) (time.Duration, bool) {
+	if i.Mbit == 0 {
+		return 0, true
+	}
+	wait := max(0, i.busyUntil[link].Sub(arrival))
+	if wait > max(2*i.Delay, minQueue) {
+		return 0, false
+	}
+	wait += time.Duration(8*size) * time.Microsecond / time.Duration(i.Mbit)
+	i.busyUntil[link] = arrival.Add(wait)
+	return wait, true
 }
 
 // actsOn reports whether the fault applies to the link now. A flapping fault is on in every second
@@ -84,7 +110,7 @@ func (i *injection) actsOn(link Link, now time.Time) bool {
 }
 
 func newInjection(fault Fault, links []Link) *injection {
-	i := &injection{Fault: fault, links: map[Link]bool{}, since: time.Now()}
+	i := &injection{Fault: fault, links: map[Link]bool{}, since: time.Now(), busyUntil: map[Link]time.Time{}}
 	for _, link := range links {
 		i.links[link] = true
 	}

@@ -121,7 +121,7 @@ func (n *Network) Add(id int) (*Node, error) {
 	if node := n.mu.nodes[id]; node != nil {
 		return node, nil
 	}
-	node := &Node{addr: netip.AddrFrom4([4]byte{n.prefix[0], n.prefix[1], byte(id >> 8), byte(id)})}
+	node := &Node{id: id, addr: netip.AddrFrom4([4]byte{n.prefix[0], n.prefix[1], byte(id >> 8), byte(id)})}
 	if n.detour != nil {
 		if err := connect(node, wire(id)); err != nil {
 			return nil, fmt.Errorf("add node %d: %w", id, err)
@@ -252,6 +252,22 @@ func (n *Network) Counts() Counts {
 		Delayed:    d.delayed.Load(),
 		Duplicated: d.duplicated.Load(),
 	}
+}
+
+// Carried returns the bytes that the links have accepted while they had a fault, headers included.
+// A packet counts once, when it sets out, unless the fault drops it. To count on a healthy link,
+// inject the zero Fault.
+func (n *Network) Carried(links []Link) (bytes int64) {
+	if n.detour == nil {
+		return 0
+	}
+	carried := &n.detour.carried
+	carried.Lock()
+	defer carried.Unlock()
+	for _, link := range links {
+		bytes += carried.bytes[link]
+	}
+	return bytes
 }
 
 // Close takes the network apart. It ends no process.

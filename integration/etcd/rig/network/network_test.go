@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"flotilla/internal/testutil/testenv"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -260,6 +262,64 @@ func TestDelayKeepsOrderAndJitterDoesNot(t *testing.T) {
 	}
 }
 
+func TestBottleneckQueuesOneRoundTrip(t *testing.T) {
+	const (
+		ms   = time.Millisecond
+		size = 1250 // takes a millisecond at 10 Mbit/s
+	)
+	for delay, queue := range map[time.Duration]time.Duration{40 * ms: 80 * ms, ms: minQueue} {
+		d := &detour{random: rand.New(rand.NewPCG(1, 1))}
+		d.injections.Store(&[]*injection{newInjection(Fault{Delay: delay, Mbit: 10}, Between(all, all))})
+		began := time.Now()
+		want := func(link Link, at time.Duration, wantCopies int, wantDelay time.Duration) {
+			t.Helper()
+			copies, got := d.drawDelivery(link, size, began.Add(at))
+			if copies != wantCopies || got != wantDelay {
+				t.Fatalf("%d copies arrive after %v, want %d after %v", copies, got, wantCopies, wantDelay)
+			}
+		}
+
+		for ahead := time.Duration(0); ahead <= queue; ahead += ms {
+			want(Link{1, 2}, 0, 1, ahead+ms+delay)
+		}
+		want(Link{1, 2}, 0, 0, 0)
+		want(Link{2, 1}, 0, 1, ms+delay)         // Each link has its own queue.
+		want(Link{1, 2}, ms, 1, queue+ms+delay)  // The lost packet has taken no room.
+		want(Link{1, 2}, time.Hour, 1, ms+delay) // An idle link saves nothing up.
+	}
+}
+
+func TestOnlyBytesThatArriveAreCounted(t *testing.T) {
+	b := needFaults(t)
+	b.inject(Fault{Mbit: 1, Loss: 0.2}, Between(all, all))
+	arrived := int64(1000 * len(b.send(1, 2, 50, 1000)))
+	if got := b.Carried(OneWay(all, []int{2})); got != arrived || got == 0 {
+		t.Errorf("%d bytes were counted, and %d arrived", got, arrived)
+	}
+	if got := b.Carried([]Link{{2, 1}, {1, 3}}); got != 0 {
+		t.Errorf("%d bytes were counted on idle links", got)
+	}
+}
+
+func TestCongestionControlHoldsAtBothEnds(t *testing.T) {
+	b := needFaults(t)
+	// One of the two is not the machine's default.
+	for _, want := range []string{"reno", "cubic"} {
+		must(t, b.node(1).SetCongestionControl(want))
+		must(t, b.node(2).SetCongestionControl(want))
+		out, in := b.stream(1, 2)
+		for _, conn := range []net.Conn{out, in} {
+			file, err := conn.(*net.TCPConn).File()
+			must(t, err)
+			got, err := unix.GetsockoptString(int(file.Fd()), unix.IPPROTO_TCP, unix.TCP_CONGESTION)
+			must(t, errors.Join(err, file.Close()))
+			if got != want {
+				t.Errorf("%v uses %q, want %q", conn.LocalAddr(), got, want)
+			}
+		}
+	}
+}
+
 func TestSmallMTU(t *testing.T) {
 	b := needFaults(t)
 	heal := b.inject(Fault{MTU: 1280}, Between(all, all))
@@ -342,7 +402,7 @@ func TestCommandsStartInTheirNode(t *testing.T) {
 
 func TestBadFaultsAreRefused(t *testing.T) {
 	b := needFaults(t)
-	for _, f := range []Fault{{Loss: 20}, {Duplicate: math.NaN()}, {Delay: -1}, {MTU: -1}} {
+	for _, f := range []Fault{{Loss: 20}, {Duplicate: math.NaN()}, {Delay: -1}, {MTU: -1}, {Mbit: -1}} {
 		if _, err := b.Inject(f, []Link{{1, 2}}); err == nil {
 			t.Errorf("%+v was accepted", f)
 		}

@@ -17,9 +17,13 @@ const threadNamespace = "/proc/thread-self/ns/net"
 // A Node is a host in the network, with its own address. It outlives the processes that are
 // started there.
 type Node struct {
+	id        int
 	addr      netip.Addr
 	namespace *os.File // nil on loopback
 }
+
+// ID returns the number by which a Link names the node.
+func (n *Node) ID() int { return n.id }
 
 // Addr returns the address at which clients and other nodes reach the node. No other node shares
 // its ports.
@@ -36,6 +40,17 @@ func (n *Node) Do(f func() error) error {
 		return f()
 	}
 	return inNamespace(func() error { return unix.Setns(int(n.namespace.Fd()), unix.CLONE_NEWNET) }, f)
+}
+
+// SetCongestionControl chooses the algorithm, such as "cubic", for the node's later TCP connections
+// with other nodes. Without it they use the machine's default, which differs between machines.
+func (n *Node) SetCongestionControl(name string) error {
+	if n.namespace == nil {
+		return ErrNoFaults
+	}
+	return n.Do(func() error {
+		return ip(fmt.Sprintf("route change %s via %s congctl %s", nodeRange, routerAddr, name))
+	})
 }
 
 // newNamespace makes a network namespace, which lasts while the file is open or a process is in it.

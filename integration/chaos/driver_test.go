@@ -91,6 +91,27 @@ func TestShapesOfPartitions(t *testing.T) {
 	}
 }
 
+func TestLongAndThinPathsLieBetweenRegions(t *testing.T) {
+	for _, variant := range []string{schedule.LongPath, schedule.ThinPath} {
+		x := &activeFault{
+			Fault: schedule.Fault{Kind: schedule.Delay, Variant: variant},
+			rand:  rand.New(rand.NewPCG(1, 1)),
+		}
+		linkCounts := map[int]bool{}
+		for range 50 {
+			fault, links := linkFault(x, []int{1, 2, 3, 4, 5}, nil)
+			if fault.Delay == 0 || fault.Mbit == 0 {
+				t.Fatalf("%s: %+v lacks a delay or a bottleneck", x.Name(), fault)
+			}
+			linkCounts[len(links)] = true
+		}
+		// One node is far from four, two are far from three, or all are far from each other.
+		if diff := cmp.Diff(map[int]bool{8: true, 12: true, 20: true}, linkCounts); diff != "" {
+			t.Errorf("%s: the numbers of links differ:\n%s", x.Name(), diff)
+		}
+	}
+}
+
 func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 	nodes := []*cluster.Node{testNode(1), testNode(2), testNode(3), testNode(4), testNode(5)}
 	group := func(voters ...wire.NodeID) protocol.GroupStatus { return protocol.GroupStatus{Voters: voters} }

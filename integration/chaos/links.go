@@ -48,6 +48,8 @@ func describeNetworkFault(f network.Fault) string {
 	switch {
 	case f.Flap > 0:
 		return fmt.Sprint("links go down and up every ", f.Flap)
+	case f.Mbit > 0:
+		return fmt.Sprintf("paths have a round trip of %v and carry %d Mbit/s", 2*f.Delay, f.Mbit)
 	case f.Loss > 0:
 		return fmt.Sprintf("%.0f%% of the packets are lost", 100*f.Loss)
 	case f.Delay > 0:
@@ -105,6 +107,16 @@ func (r *run) linksToOtherSite(nodes []*cluster.Node) []network.Link {
 	return network.Between(cluster.Hosts(nodes), cluster.Hosts(r.second.cluster.Members()))
 }
 
+// drawRegions spreads the nodes over regions, and returns the links between those. Either each node
+// has its own region, or a minority with the first node is far from the rest.
+func drawRegions(active *activeFault, nodes []int) []network.Link {
+	if active.rand.IntN(2) == 0 {
+		return network.OneWay(nodes, nodes)
+	}
+	far := 1 + active.rand.IntN((len(nodes)-1)/2)
+	return network.Between(nodes[:far], nodes[far:])
+}
+
 // linkFault translates an active fault into a network fault and the links that it applies to. side
 // has the ids of the fault's nodes, and others has the ids of the other members.
 func linkFault(active *activeFault, side, others []int) (network.Fault, []network.Link) {
@@ -131,6 +143,15 @@ func linkFault(active *activeFault, side, others []int) (network.Fault, []networ
 	case schedule.Loss:
 		return network.Fault{Loss: float64(randomIn(2, 20)) / 100}, everywhere
 	case schedule.Delay:
+		switch active.Variant {
+		case schedule.LongPath:
+			delay := time.Duration(randomIn(40, 150)) * time.Millisecond
+			return network.Fault{Delay: delay, Mbit: 100}, drawRegions(active, side)
+		case schedule.ThinPath:
+			delay := time.Duration(randomIn(15, 40)) * time.Millisecond
+			mbit := 1 << randomIn(0, 3)
+			return network.Fault{Delay: delay, Mbit: mbit}, drawRegions(active, side)
+		}
 		delay := time.Duration(randomIn(5, 80)) * time.Millisecond
 		return network.Fault{Delay: delay, Jitter: delay / 2}, everywhere
 	case schedule.Duplicate:

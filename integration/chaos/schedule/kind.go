@@ -128,6 +128,13 @@ const (
 	RecordFile   = "record" // the small files beside the catalog, such as the record of starts
 )
 
+// The variants of Delay.
+const (
+	Jitter   = "jitter"    // packets overtake each other
+	LongPath = "long path" // nodes are as far apart as continents
+	ThinPath = "thin path" // a bottleneck, which a snapshot or a large write fills
+)
+
 // The variants of DamageAll say in which state the nodes are when their files are damaged.
 const (
 	Running = "running"
@@ -226,7 +233,7 @@ var table = []traits{
 	{Flap, "network", cutsLinks, 2, 4, 6, nil},
 	{PauseCut, "network", stopsNode, 3, 3, 4, nil},
 	{Loss, "network", mild, 2, 3, 5, nil},
-	{Delay, "network", mild, 2, 3, 5, nil},
+	{Delay, "network", mild, 2, 3, 5, []string{Jitter, LongPath, ThinPath}},
 	{Duplicate, "network", mild, 1, 3, 5, nil},
 	{SmallMTU, "network", mild, 1, 3, 5, nil},
 

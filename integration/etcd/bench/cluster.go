@@ -25,6 +25,11 @@ type cluster struct {
 	root         *clientv3.Client
 	pool, direct pool
 	keepFiles    bool // if set, close leaves the directory in place
+
+	// siblings are the clusters that etcd needs for its further tenants. They end with this one.
+	siblings []*cluster
+	// tenantsAt has a pool for each node, with a client for each tenant. connectTenants sets it.
+	tenantsAt []pool
 }
 
 // systems are the two programs that are compared, flotilla first.
@@ -41,6 +46,27 @@ func startCluster(ctx context.Context, o rig.Options) (*cluster, error) {
 	}
 	c, err := rig.Start(ctx, home, o)
 	return &cluster{Cluster: c}, err
+}
+
+// startForTenants starts one cluster of etcd for each tenant, ten at a time, or one cluster of
+// flotilla with a keyspace for each tenant. The caller closes the clusters, even after an error.
+func startForTenants(ctx context.Context, o rig.Options, tenants int) ([]*cluster, error) {
+	started := make([]*cluster, 1)
+	if o.Server == rig.Etcd {
+		started = make([]*cluster, max(1, tenants))
+	}
+	err := inParallel(len(started), 10, func(i int) error {
+		c, err := startCluster(ctx, o)
+		if err == nil {
+			started[i] = c
+		}
+		return err
+	})
+	started = slices.DeleteFunc(started, func(c *cluster) bool { return c == nil })
+	if err == nil && o.Server == rig.Flotilla {
+		_, err = started[0].createTenants(ctx, tenants)
+	}
+	return started, err
 }
 
 // options returns the options for a cluster of three nodes of system, which are started with flags.
@@ -70,7 +96,11 @@ func onFlotilla(f func(context.Context, *cluster) error) func(context.Context) e
 // directory stays so that the node's log can be read.
 func (c *cluster) close() error {
 	c.disconnect()
-	if err := c.Close(); err != nil || c.keepFiles {
+	err := c.Close()
+	for _, sibling := range c.siblings {
+		err = errors.Join(err, sibling.close())
+	}
+	if err != nil || c.keepFiles {
 		return err
 	}
 	return os.RemoveAll(c.Dir)
@@ -114,6 +144,23 @@ func (c *cluster) createTenants(ctx context.Context, n int) (names []string, err
 		_, err := c.Admin(ctx, append([]string{"keyspace", "create"}, batches[i]...)...)
 		return err
 	})
+}
+
+// connectTenants connects each of n tenants to each of its nodes.
+func (c *cluster) connectTenants(n int) error {
+	homes := append([]*cluster{c}, c.siblings...)
+	c.tenantsAt = make([]pool, c.Nodes)
+	for tenant := range n {
+		home := homes[tenant%len(homes)]
+		for node := range c.Nodes {
+			clients, err := home.connectTo(home.Members[node:node+1], tenantName(tenant))
+			if err != nil {
+				return err
+			}
+			c.tenantsAt[node] = append(c.tenantsAt[node], clients...)
+		}
+	}
+	return nil
 }
 
 func (c *cluster) fillTenant(ctx context.Context, i, keys int) error {

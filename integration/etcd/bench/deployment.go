@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"syscall"
 	"time"
 
@@ -54,7 +53,8 @@ func (dep *deployment) start(ctx context.Context) (err error) {
 		fmt.Println("LEFT OUT:", err)
 	}
 
-	if err := dep.startClusters(ctx); err != nil {
+	dep.clusters, err = startForTenants(ctx, dep.site.options(dep.system, dep.parent), dep.cell.Tenants)
+	if err != nil {
 		return err
 	}
 	// The first cell.Active tenants get the load, which writes its own keys. The others only get a
@@ -70,28 +70,6 @@ func (dep *deployment) start(ctx context.Context) (err error) {
 	}
 	fmt.Printf("%s: set up in %.1f s\n", dep.system.Name, time.Since(began).Seconds())
 	return nil
-}
-
-// startClusters starts one cluster of etcd for each tenant, ten at a time, or one cluster of
-// flotilla with a keyspace for each tenant. If some fail to start, dep.clusters has the others, so
-// that close stops them.
-func (dep *deployment) startClusters(ctx context.Context) error {
-	started := make([]*cluster, 1)
-	if dep.system == rig.Etcd {
-		started = make([]*cluster, dep.cell.Tenants)
-	}
-	err := inParallel(len(started), 10, func(i int) error {
-		c, err := startCluster(ctx, dep.site.options(dep.system, dep.parent))
-		if err == nil {
-			started[i] = c
-		}
-		return err
-	})
-	dep.clusters = slices.DeleteFunc(started, func(c *cluster) bool { return c == nil })
-	if err == nil && dep.system == rig.Flotilla {
-		_, err = dep.clusters[0].createTenants(ctx, dep.cell.Tenants)
-	}
-	return err
 }
 
 // clusterOf returns the tenant's own cluster of etcd, or the one cluster of flotilla.

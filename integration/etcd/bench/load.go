@@ -101,6 +101,16 @@ func (p pool) customLoad(clients int, rate float64, op func(ctx context.Context,
 // play runs the load until task returns, and then waits for the requests under way. It returns an
 // error if the task has failed, or if any request has failed or was never sent.
 func (l *load) play(ctx context.Context, task func(context.Context) error) (workload.Result, error) {
+	r, err := l.playDespiteFailures(ctx, task)
+	if r.Failed+r.Missed > 0 {
+		err = errors.Join(err, fmt.Errorf("%d requests were never sent, and %d failed: %v",
+			r.Missed, r.Failed, r.Causes))
+	}
+	return r, err
+}
+
+// playDespiteFailures is like play, but only counts the requests that failed or were never sent.
+func (l *load) playDespiteFailures(ctx context.Context, task func(context.Context) error) (workload.Result, error) {
 	if l.err != nil {
 		return workload.Result{}, l.err
 	}
@@ -113,12 +123,7 @@ func (l *load) play(ctx context.Context, task func(context.Context) error) (work
 	// Ignore Play's error, which only says that its context has ended.
 	r, _ := l.Play(running, math.MaxInt64)
 	l.succeeded += r.All.Count
-	err := <-ended
-	if r.Failed+r.Missed > 0 {
-		err = errors.Join(err, fmt.Errorf("%d requests were never sent, and %d failed: %v",
-			r.Missed, r.Failed, r.Causes))
-	}
-	return r, err
+	return r, <-ended
 }
 
 // warmUp stores the load's keys, opens its watches, and plays about n requests. The load is closed

@@ -30,19 +30,35 @@ type dataset struct {
 	// No load may change such data, because later runs use it again. The nodes restart after the
 	// fill, even without -keep.
 	storedAs string
+
+	// tenants is the number of tenants for cluster.tenantsAt. A stored dataset has none.
+	tenants int
+	// arrange, if set, prepares the network and the options before the nodes start.
+	arrange func(*system) error
 }
 
 // open returns a running cluster that holds the data, and whose clients are connected. The caller
 // must close the cluster if it is not nil, even after an error.
 func (d *dataset) open(ctx context.Context, s system) (*cluster, error) {
+	if d.arrange != nil {
+		if err := d.arrange(&s); err != nil {
+			return nil, err
+		}
+	}
 	if d.storedAs != "" {
 		return d.openStored(ctx, s)
 	}
-	c, err := startCluster(ctx, s.Options)
-	if err != nil {
+
+	started, err := startForTenants(ctx, s.Options, d.tenants)
+	if len(started) == 0 {
 		return nil, err
 	}
-	err = c.connectLoad(ctx)
+	c := started[0]
+	c.siblings = started[1:]
+	if err != nil {
+		return c, err
+	}
+	err = errors.Join(c.connectLoad(ctx), c.connectTenants(d.tenants))
 	if err == nil && d.fill != nil {
 		err = d.fill(ctx, c)
 	}

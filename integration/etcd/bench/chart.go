@@ -48,7 +48,7 @@ func chart(context.Context) error {
 // setting.
 func rateChart(rows []row) ([]byte, error) {
 	var panels []bars.Panel
-	for _, setting := range tableSettings(rows) {
+	for _, setting := range settingsOf(rows, "table") {
 		for _, l := range tableLoads() {
 			ours, theirs, ok := findPair(
 				rows, subject{Scenario: "table", Load: l.name, Setting: setting}, rig.Etcd.Name,

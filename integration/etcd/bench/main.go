@@ -5,8 +5,8 @@
 //	go run ./bench [flags] [SCENARIO]...
 //
 // A scenario is one kind of measurement, and docs/reference/performance.md describes each. If none
-// is named, bench runs all except fleets, sizing, loss, large, growth, replace, print and chart.
-// The figures for CPU and memory are the sums over all nodes.
+// is named, bench runs all except fleets, sizing, loss, regions, large, growth, replace, print and
+// chart. The figures for CPU and memory are the sums over all nodes.
 package main
 
 import (
@@ -51,6 +51,7 @@ var scenarios = []scenario{
 	{"import", onFlotilla(importFile)},
 	{"disk", disk},
 	{"loss", loss},
+	{regionsName, regions},
 	{"large", large},
 	{"growth", growth},
 	{"replace", onFlotilla(replacement)},
@@ -60,7 +61,7 @@ var scenarios = []scenario{
 
 // onlyByName lists the scenarios that run only if the command line names them. They need root, much
 // disk space, or the results of other runs.
-var onlyByName = []string{"fleets", "sizing", "loss", "large", "growth", "replace", "print", "chart"}
+var onlyByName = []string{"fleets", "sizing", "loss", regionsName, "large", "growth", "replace", "print", "chart"}
 
 func main() {
 	log.SetFlags(0)
@@ -69,11 +70,12 @@ func main() {
 	// start this program again, with the environment variable noiseVariable set. Such a process
 	// only runs makeNoise.
 	noiseSpec := os.Getenv(noiseVariable)
-	// The scenario "loss" and the flag -cloud need a network of their own. isolate starts this
-	// program again in new namespaces, and returns only in that process.
-	if noiseSpec == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
+	// The scenarios "loss" and "regions" and the flag -cloud need a network of their own. isolate
+	// starts this program again in new namespaces, and returns only in that process.
+	needsNetwork := *cloud || slices.Contains(flag.Args(), "loss") || slices.Contains(flag.Args(), regionsName)
+	if noiseSpec == "" && needsNetwork {
 		if err := isolate(); err != nil {
-			log.Fatal("loss and -cloud: ", err)
+			log.Fatal("loss, regions and -cloud: ", err)
 		}
 	}
 
@@ -132,6 +134,9 @@ func parseArguments() (chosen []scenario) {
 	}
 	if *keepDir != "" && (*withTLS || *withAuth || slices.Contains(flag.Args(), "loss")) {
 		log.Fatal("-keep works only without -tls, -auth and loss")
+	}
+	if *withAuth && slices.Contains(flag.Args(), regionsName) {
+		log.Fatal("regions works only without -auth")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool {

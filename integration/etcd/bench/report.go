@@ -67,6 +67,7 @@ func newRow(of subject, samples []sample) row {
 // The names of the figures that charts and tables show.
 const (
 	rateName         = "per second"
+	medianName       = "median ms"
 	p99Name          = "p99 ms"
 	slowestName      = "slowest ms"
 	secondsName      = "seconds"
@@ -94,7 +95,7 @@ func (s sample) text(name string) string {
 func (r result) sample() sample {
 	return sample{
 		rateName:          r[perSecond],
-		"median ms":       r[p50],
+		medianName:        r[p50],
 		p99Name:           r[p99],
 		"p99.9 ms":        r[p999],
 		coresName:         r[cores],

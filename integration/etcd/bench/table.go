@@ -6,7 +6,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,9 +16,9 @@ import (
 )
 
 var (
-	only  = flag.String("only", "", "table, loss: `regexp` for the names of the loads")
-	scale = flag.Float64("scale", 1, "table, loss: factor for the requests of a round; below 1 it also shrinks the data")
-	older = flag.String("older", "", "table, loss: another `program` of flotilla, which is measured as a third system")
+	only  = flag.String("only", "", "table, loss, regions: `regexp` for the names of the loads")
+	scale = flag.Float64("scale", 1, "table, loss, regions: factor for the requests of a round; below 1 it also shrinks the data")
+	older = flag.String("older", "", "table, loss, regions: another `program` of flotilla, which is measured as a third system")
 )
 
 // olderName is the name of the third system in the table, the program that the flag -older names.
@@ -42,6 +41,8 @@ type tableLoad struct {
 	showSlowest bool
 	// long makes the load run only with -saturate, and for a single round.
 	long bool
+	// withoutEtcd measures only flotilla. Loads that share their data must agree in it.
+	withoutEtcd bool
 }
 
 type (
@@ -102,10 +103,13 @@ func table(ctx context.Context) error {
 // comparison is one run of the table.
 type comparison struct {
 	systems []system
+	// scenario names the rows in the JSON file. If it is empty, they are those of "table".
+	scenario string
 	// setting describes the conditions of the measurement in words, such as "TLS".
 	setting string
 
-	clusters []*cluster // one for each system
+	sides    []system   // the systems that take part in the present load
+	clusters []*cluster // one for each side
 	data     *dataset   // the data that the clusters hold
 }
 
@@ -124,7 +128,8 @@ func (comp *comparison) run(ctx context.Context, loads []tableLoad, pattern stri
 		return fmt.Errorf("-only: no load matches %q; the load saturated also needs -saturate", pattern)
 	}
 	if *jsonFile == "" {
-		*jsonFile = filepath.Join(*dir, fmt.Sprintf("flotilla-etcd-bench-%d.json", os.Getpid()))
+		// A pid would not tell runs apart, because in new namespaces it is much the same each time.
+		*jsonFile = filepath.Join(*dir, fmt.Sprintf("flotilla-etcd-bench-%d.json", time.Now().UnixMilli()))
 		fmt.Println("The figures go to", *jsonFile)
 	}
 
@@ -141,20 +146,23 @@ func (comp *comparison) run(ctx context.Context, loads []tableLoad, pattern stri
 		fmt.Printf("%s FAILED: %v\n", l.name, failed)
 		err = errors.Join(err, fmt.Errorf("%s: %w", l.name, failed), comp.close())
 		// Record the failure, in place of any figures that an earlier run left in the file.
-		for _, s := range comp.systems {
+		for _, s := range comp.sides {
 			err = errors.Join(err, record(comp.subject(l, s.name), sample{failedName: 1}))
 		}
 	}
-	return errors.Join(err, ctx.Err(), comp.close(), printTable(comp.setting))
+	return errors.Join(err, ctx.Err(), comp.close(), comp.print())
 }
 
 func (comp *comparison) subject(l tableLoad, system string) subject {
-	return subject{Scenario: "table", Load: l.name, Setting: comp.setting, System: system}
+	return subject{Scenario: cmp.Or(comp.scenario, "table"), Load: l.name, Setting: comp.setting, System: system}
 }
 
 // measure prepares one load on all systems, and measures it. It starts new clusters, unless the
 // present ones hold the data that the load asks for.
 func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
+	comp.sides = slices.DeleteFunc(slices.Clone(comp.systems), func(s system) bool {
+		return l.withoutEtcd && s.Server == rig.Etcd
+	})
 	if l.data == nil || l.data != comp.data {
 		if err := comp.replaceClusters(ctx, l.data); err != nil {
 			return err
@@ -163,7 +171,7 @@ func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	prepared := make([]round, len(comp.systems))
+	prepared := make([]round, len(comp.sides))
 	err := comp.each(func(i int) (err error) {
 		prepared[i], err = l.prepare(ctx, comp.clusters[i])
 		if err != nil {
@@ -183,19 +191,19 @@ func (comp *comparison) replaceClusters(ctx context.Context, data *dataset) erro
 	if err := comp.close(); err != nil {
 		return err
 	}
-	comp.clusters = make([]*cluster, len(comp.systems))
+	comp.clusters = make([]*cluster, len(comp.sides))
 	comp.data = data
 	return comp.each(func(i int) (err error) {
-		comp.clusters[i], err = cmp.Or(data, new(dataset)).open(ctx, comp.systems[i])
+		comp.clusters[i], err = cmp.Or(data, new(dataset)).open(ctx, comp.sides[i])
 		return err
 	})
 }
 
 // each calls f for all systems concurrently.
 func (comp *comparison) each(f func(i int) error) error {
-	return inParallel(len(comp.systems), len(comp.systems), func(i int) error {
+	return inParallel(len(comp.sides), len(comp.sides), func(i int) error {
 		if err := f(i); err != nil {
-			return fmt.Errorf("%s: %w", comp.systems[i].name, err)
+			return fmt.Errorf("%s: %w", comp.sides[i].name, err)
 		}
 		return nil
 	})
@@ -204,30 +212,30 @@ func (comp *comparison) each(f func(i int) error) error {
 // alternate measures each system -rounds times, and records the samples. The systems take turns at
 // going first, and the others are idle while one is measured.
 func (comp *comparison) alternate(ctx context.Context, l tableLoad, prepared []round) (err error) {
-	n, samples := *rounds, make([][]sample, len(comp.systems))
+	n, samples := *rounds, make([][]sample, len(comp.sides))
 	if l.long {
 		n = 1
 	}
 
 	for index := range n {
-		for turn := range comp.systems {
+		for turn := range comp.sides {
 			// i is the system whose turn it is. With two systems, the order is 0 1, 1 0, 0 1,
 			// and so on.
-			i := (index + turn) % len(comp.systems)
+			i := (index + turn) % len(comp.sides)
 			m := &meter{
 				cluster:     comp.clusters[i],
 				roundIndex:  index,
 				isLastRound: index == n-1,
-				name:        fmt.Sprint(l.name, ".", comp.systems[i].name, index+1),
+				name:        fmt.Sprint(l.name, ".", comp.sides[i].name, index+1),
 			}
 			if err := m.run(ctx, prepared[i]); err != nil {
-				return fmt.Errorf("%s: %w", comp.systems[i].name, err)
+				return fmt.Errorf("%s: %w", comp.sides[i].name, err)
 			}
 			samples[i] = append(samples[i], m.figures)
 		}
 	}
 
-	for i, s := range comp.systems {
+	for i, s := range comp.sides {
 		err = errors.Join(err, record(comp.subject(l, s.name), samples[i]...))
 	}
 	return err

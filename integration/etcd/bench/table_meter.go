@@ -60,7 +60,7 @@ func (m *meter) run(ctx context.Context, r round) (err error) {
 }
 
 func (m *meter) setLatencies(median, p99, slowest float64) {
-	m.figures["median ms"] = median
+	m.figures[medianName] = median
 	m.figures[p99Name] = p99
 	m.figures[slowestName] = slowest
 }

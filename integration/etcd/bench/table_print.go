@@ -16,7 +16,7 @@ import (
 const markAbove = 1.1
 
 // printTables runs the scenario "print". It measures nothing, and prints the results that the
-// scenario "table" has stored in the file of the flag -json.
+// scenarios "table" and "regions" have stored in the file of the flag -json.
 //
 // That file is a list of rows. A row has the figures of one system, such as flotilla or etcd, under
 // one load and one setting. A setting says what differs from the defaults. The row's Samples hold
@@ -27,20 +27,24 @@ func printTables(context.Context) error {
 	if err != nil {
 		return err
 	}
-	settings := tableSettings(rows)
-	if len(settings) == 0 {
+	var text string
+	for _, setting := range settingsOf(rows, "table") {
+		text += tablesOf(rows, setting)
+	}
+	for _, setting := range settingsOf(rows, regionsName) {
+		text += regionTables(rows, setting)
+	}
+	if text == "" {
 		return fmt.Errorf("-json %q has no figures of the table", *jsonFile)
 	}
-	for _, setting := range settings {
-		fmt.Print(tablesOf(rows, setting))
-	}
+	fmt.Print(text)
 	return nil
 }
 
-// tableSettings returns the distinct settings of the rows of the scenario "table", sorted.
-func tableSettings(rows []row) (settings []string) {
+// settingsOf returns the distinct settings of the rows of a scenario, sorted.
+func settingsOf(rows []row, scenario string) (settings []string) {
 	for _, r := range rows {
-		if r.Scenario == "table" {
+		if r.Scenario == scenario {
 			settings = append(settings, r.Setting)
 		}
 	}
@@ -48,9 +52,13 @@ func tableSettings(rows []row) (settings []string) {
 	return slices.Compact(settings)
 }
 
-func printTable(setting string) error {
+func (comp *comparison) print() error {
 	rows, err := readRows(*jsonFile)
-	fmt.Print(tablesOf(rows, setting))
+	if comp.scenario == regionsName {
+		fmt.Print(regionTables(rows, comp.setting))
+	} else {
+		fmt.Print(tablesOf(rows, comp.setting))
+	}
 	return err
 }
 
@@ -99,15 +107,18 @@ func tableLine(cells []string) string { return "| " + strings.Join(cells, " | ")
 // findPair returns the row of flotilla and the row of the other system that match the subject of,
 // which names a scenario, a load and a setting.
 func findPair(rows []row, of subject, other string) (ours, theirs row, ok bool) {
-	find := func(system string) int {
-		of.System = system
-		return slices.IndexFunc(rows, func(r row) bool { return r.subject == of })
+	ours, hasOurs := findRow(rows, of, rig.Flotilla.Name)
+	theirs, hasTheirs := findRow(rows, of, other)
+	return ours, theirs, hasOurs && hasTheirs
+}
+
+func findRow(rows []row, of subject, system string) (row, bool) {
+	of.System = system
+	i := slices.IndexFunc(rows, func(r row) bool { return r.subject == of })
+	if i < 0 {
+		return row{}, false
 	}
-	i, k := find(rig.Flotilla.Name), find(other)
-	if i < 0 || k < 0 {
-		return ours, theirs, false
-	}
-	return rows[i], rows[k], true
+	return rows[i], true
 }
 
 // cells returns the cells of the table's line for the load l. The constants such as cpuName are the

@@ -35,6 +35,9 @@ func (c *cluster) usage() (usage, error) { return usageOf(c.Members) }
 
 func usageOf(members []*rig.Member) (u usage, err error) {
 	for _, m := range members {
+		if !m.Started() {
+			continue // A load has stopped it. A node that has crashed is still an error.
+		}
 		proc, err := procfs.NewProc(m.Pid())
 		if err != nil {
 			return u, err
@@ -170,7 +173,7 @@ func (r reading) since(before reading, played workload.Result) sample {
 		s["due per second"] = float64(played.Due) / duration.Seconds()
 		// This is the nodes' CPU time per request, in microseconds.
 		s[cpuName] = s[coresName] * seconds * 1e6 / float64(played.All.Count)
-		s["median ms"] = inMs(played.All.P50)
+		s[medianName] = inMs(played.All.P50)
 		s[p99Name] = inMs(played.All.P99)
 		s["writes' p99 ms"] = inMs(played.Writes.P99)
 		s["client's lateness p99 ms"] = inMs(played.Lateness.P99)

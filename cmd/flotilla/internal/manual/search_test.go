@@ -103,7 +103,7 @@ func TestQuestionsLeadToTheirPage(t *testing.T) {
 		"How do I clone a keyspace?":                         "tenants.md backup.md",
 		"How do I move a tenant to another cluster?":         "standby.md",
 		"What happens when the disk is full?":                "reference/failures.md troubleshooting.md",
-		"Can a cluster span regions?":                        "reference/placement.md",
+		"Can a cluster span regions?":                        "regions.md",
 		"How do I give somebody read-only access?":           "security.md reference/access.md",
 		"How do I report a bug?":                             "troubleshooting.md reference/diagnostics.md",
 		"How do I replace a failed disk?":                    "scale.md troubleshooting.md",

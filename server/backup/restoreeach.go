@@ -329,9 +329,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 
 	newest, _, err := r.newestSnapshot(ctx, id)
-	// The comparison may have gone by the inventory, which still lists a lost snapshot. An older
-	// one may have less than the survivors.
-	if err == nil && newest.Last != copies[id].Time {
+	if err == nil && r.isOlderThan(ctx, newest, copies[id]) {
 		err = errors.New("its last snapshot is missing from the backup")
 	}
 	if err == nil { // Change nothing until the whole object is known to be intact.
@@ -352,4 +350,15 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		return 0, refusal(err)
 	}
 	return successor, restoreErr
+}
+
+// isOlderThan reports whether a snapshot is older than the copy that was compared with the
+// survivors, and so may have less than they do. The inventory and the watermark both still count a
+// snapshot that is lost.
+func (r *Reader) isOlderThan(ctx context.Context, snapshot piece, compared ops.BackupCopy) bool {
+	if snapshot.Last != compared.Time {
+		return true
+	}
+	state, read := r.snapshotState(ctx, snapshot)
+	return read && state.Index < compared.Index
 }

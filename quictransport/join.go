@@ -241,7 +241,8 @@ func askJoin(
 		qt.Conn.LocalAddr(),
 		addr,
 		func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
-			return qt.Dial(ctx, to, conf, quicConfig())
+			qc, err := qt.Dial(ctx, to, conf, quicConfig())
+			return qc, explainTimeout(err, to)
 		},
 		closeDuplicate,
 	)

@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -217,6 +219,41 @@ func TestARestoreOfOneDisasterSparesKVInTheNext(t *testing.T) {
 		c.loseQuorumAgain()
 		if g := c.restoreAsPlanned(plan.Groups[kv]); !strings.Contains(g.Problem, "since its restore was planned") {
 			t.Errorf("the late order: %+v", g)
+		}
+	})
+}
+
+// The survivor has a write that the only remaining snapshot of kv lacks.
+func TestNoOlderSnapshotOfKVStandsInForALostOne(t *testing.T) {
+	snapshots := func(c *lagging) []string {
+		paths, _ := filepath.Glob(filepath.Join(c.bucket, "*", "groups", "*[1-9]", "*"))
+		return paths
+	}
+	put := func(c *lagging, value string) {
+		_, err := c.admin.Put(c.t.Context(), []byte("key"), []byte(value))
+		testenv.Must(c.t, err)
+	}
+	var oldest []string
+	before := func(c *lagging) {
+		put(c, "only in the oldest snapshot")
+		c.wait(25)
+		oldest = snapshots(c)
+		put(c, "at the survivor")
+	}
+	simulateLagging(t, catalog.Backup{EverySeconds: 10, KeepSeconds: 240}, before, func(t *testing.T, c *lagging) {
+		put(c, "lost")
+		c.wait(90) // an audit writes the watermarks
+		c.loseOthers()
+		for _, path := range snapshots(c) {
+			if !slices.Contains(oldest, path) {
+				testenv.Must(t, os.Remove(path))
+			}
+		}
+
+		result, _ := c.recover(t.Context(), disaster.BackupOptions{}, false)
+		refused := func(g ops.GroupRecovery) bool { return strings.Contains(g.Problem, "its last snapshot is missing") }
+		if !slices.ContainsFunc(result.Groups, refused) {
+			t.Errorf("the recovery: %+v", result.Groups)
 		}
 	})
 }

@@ -34,8 +34,16 @@ func InOrder[T any](
 
 		allowed := newDepth(1, limit)
 		var pending []chan result[T] // the oldest first
+		lastAsked := time.Now()
 		for yielded := range n {
-			for len(pending) < min(allowed.size, n-yielded) {
+			wanted := allowed.size
+			// While the depth shrinks, nothing is asked. Behind a slow loop that could last until
+			// the other node drops the data as abandoned.
+			if time.Since(lastAsked) >= slowAnswer {
+				wanted = max(wanted, len(pending)+1)
+			}
+			for len(pending) < min(wanted, n-yielded) {
+				lastAsked = time.Now()
 				i := yielded + len(pending)
 				done := make(chan result[T], 1)
 				pending = append(pending, done)

@@ -79,3 +79,24 @@ func TestAPanicReachesTheCaller(t *testing.T) {
 		t.Error("got a result")
 	}
 }
+
+func TestSlowLoopKeepsAsking(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const step = 4 * time.Second
+		var asked [60]time.Time
+		fetch := func(_ context.Context, i int) (int, error) {
+			asked[i] = time.Now()
+			// The answers become slow halfway, which makes the depth shrink.
+			time.Sleep(time.Millisecond + time.Duration(i/30)*time.Second)
+			return i, nil
+		}
+		for range InOrder(t.Context(), len(asked), 16, fetch) {
+			time.Sleep(step)
+		}
+		for i := 1; i < len(asked); i++ {
+			if gap := asked[i].Sub(asked[i-1]); gap > 2*step {
+				t.Errorf("request %d came %v after the one before", i, gap)
+			}
+		}
+	})
+}

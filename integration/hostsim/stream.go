@@ -239,4 +239,4 @@ func (e *streamEnd) Reset(quictransport.Reason) { _ = e.Close() }
 func (*streamEnd) SetDeadline(time.Time) error { return nil }
 
 // Now gives the courier the simulated time, by which it decides how far a sender runs ahead.
-func (e *streamEnd) Now() time.Time { return time.Time{}.Add(e.c.s.now) }
+func (e *streamEnd) Now() time.Time { return time.Time{}.Add(e.courier.s.now) }

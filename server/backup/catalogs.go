@@ -95,7 +95,7 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 // newestUsableCatalog is lastCatalog for all saved catalogs. It lists the older ones only if the
 // newest is unusable.
 func (r *Reader) newestUsableCatalog(ctx context.Context) (savedCatalog, error) {
-	c, err := r.readNewestCatalog(ctx)
+	c, err := r.readNewestCatalog(ctx, uploads{})
 	if !isPieceError(err) || errors.Is(err, ErrKey) {
 		return c, err
 	}
@@ -106,8 +106,8 @@ func (r *Reader) newestUsableCatalog(ctx context.Context) (savedCatalog, error) 
 	return c, err
 }
 
-func (r *Reader) readNewestCatalog(ctx context.Context) (savedCatalog, error) {
-	p, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
+func (r *Reader) readNewestCatalog(ctx context.Context, uploaded uploads) (savedCatalog, error) {
+	p, found, err := r.newestUploaded(ctx, uploaded, wire.MetadataGroup)
 	if err != nil || !found {
 		return savedCatalog{}, cmp.Or(err, errNoCatalog)
 	}

@@ -313,6 +313,15 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 		return err
 	}
 
+	uploaded, err := l.readUploads(ctx, l.watermarks)
+	if err != nil {
+		return err
+	}
+	// The inventory may know of a later snapshot than the last audit did.
+	for _, r := range groups {
+		l.watermarks.add(watermark{Group: r.group, To: uploaded.inventory.newestSnapshot(l.lifeID, r.group).To})
+	}
+
 	visit := func(h *keyspaceHistory) error {
 		end := h.findEnd()
 		l.byName[end.last.Name] = append(l.byName[end.last.Name], end)
@@ -335,7 +344,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	}
 
 	// Add the groups that are not keyspaces.
-	err = l.eachSnapshotHistory(ctx, groupsFolder(l.lifeID), newestState, visit)
+	err = l.eachWithLostCatalog(ctx, uploaded, visit)
 	for _, ends := range l.byName {
 		slices.SortFunc(ends, func(a, b groupEnd) int {
 			return cmp.Compare(a.last.Group, b.last.Group)

@@ -34,6 +34,7 @@
 //	changes.go         the commands in a section
 //	parenthash.go      the hash that links a section to the history before it
 //	lives.go           the lives of clusters at a location, and choosing one
+//	lostsnapshots.go   whether the newest snapshot of a group is lost
 //	watermarks.go      up to when each keyspace is complete
 //	inventory.go       the objects that the newest states need, in place of a listing
 //	intents.go         announcing the uploads that the inventory does not have yet

@@ -27,6 +27,8 @@ type piece struct {
 	// replay skips those that end at or before this index. They are not needed, and may be
 	// encrypted to another key.
 	after wire.Index
+	// unusable, if set, is the result of every attempt to read the piece (see withLost).
+	unusable error
 }
 
 // keyspaceHistory is everything that the bucket holds of one group under one name. Restores, audits

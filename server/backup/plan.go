@@ -99,6 +99,14 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		keyspaces: map[wire.GroupID]*keyspaceSource{},
 		snapshots: map[wire.GroupID]piece{},
 	}
+	// Ignore an error. Without watermarks the restore still works, but can confirm less of the
+	// backup as complete.
+	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.lifeID)
+	uploaded, err := r.readUploads(ctx, p.watermarks)
+	if err != nil {
+		return nil, err
+	}
+
 	// Any snapshot may show that the time of a moment is in doubt (see checkSnapshotTimes).
 	neededSnapshots := need
 	if !at.IsZero() {
@@ -108,15 +116,12 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 	snapshots, err := r.allSnapshots(ctx, neededSnapshots)
 	r.lacksOlderSnapshots = r.usedInventory
 	if err == nil {
-		err = p.findCatalog(ctx, snapshots[wire.MetadataGroup])
+		err = p.findCatalog(ctx, uploaded, snapshots[wire.MetadataGroup])
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	// Ignore an error. Without watermarks the restore still works, but can confirm less of the
-	// backup as complete.
-	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.lifeID)
 	histories, err := r.historiesAt(ctx, "", p.moment, need)
 	if err != nil {
 		return nil, err
@@ -137,7 +142,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 		if isPermanentKeyspace(g) && mixed[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name], p.watermarks[g.ID].To)
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
-			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
+			if err := p.findSnapshot(ctx, uploaded, g.ID, snapshots[g.ID]); err != nil {
 				return nil, err
 			}
 		}
@@ -193,7 +198,11 @@ func (p *plan) checkUnreadablePacks() {
 // findCatalog sets p.newest, and p.catalog to the catalog of the moment. The access rules, which
 // say which certificates and CAs ("trust") are accepted, are not rolled back with the catalog. So a
 // certificate that has been revoked since, or a CA that is no longer trusted, stays refused.
-func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
+func (p *plan) findCatalog(ctx context.Context, uploaded uploads, catalogs []piece) error {
+	if len(catalogs) == 0 {
+		return errNoCatalog
+	}
+	catalogs = p.withLost(ctx, uploaded, wire.MetadataGroup, catalogs)
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
 		p.addFault(
@@ -401,7 +410,12 @@ func (history *keyspaceHistory) newestChain() (chain, bool) {
 
 // findSnapshot adds to the plan the last intact snapshot of a group up to the moment, or the first
 // snapshot if all are later.
-func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
+func (p *plan) findSnapshot(ctx context.Context, uploaded uploads, id wire.GroupID, snapshots []piece) error {
+	// The records of a deleted group outlast its snapshots, until the next audit.
+	mayHaveExpired := len(snapshots) == 0 && isDeleted(p.newest.View, id)
+	if !mayHaveExpired {
+		snapshots = p.withLost(ctx, uploaded, id, snapshots)
+	}
 	if len(snapshots) == 0 {
 		p.addWarning(id, "group %d is left out: it was never saved", id)
 		return nil

@@ -48,10 +48,15 @@ type Terms struct {
 //
 // The policy must never admit a client whose access was withdrawn later. So:
 //   - Terms returns the last policy, even if the data is restored to an earlier moment.
-//   - It fails if that catalog is damaged, instead of using an older one.
+//   - It fails if that catalog is damaged or lost, instead of using an older one.
 //   - If the name has passed to another group, the result admits only the clients that both
 //     groups admit.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
+	uploaded, err := r.readCatalogUploads(ctx)
+	if err != nil {
+		return policy, err
+	}
+
 	// Both wrappers only retry. tryInventoryFirst first tries with the stored list of the newest
 	// objects, and then with a full listing. reread starts again if an object has vanished since it
 	// was listed.
@@ -63,6 +68,7 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (polic
 			if err != nil {
 				return err
 			}
+			catalogs = r.withLost(ctx, uploaded, wire.MetadataGroup, catalogs)
 			histories, err := r.historiesFor(ctx, name, need)
 			if err == nil {
 				policy, err = r.findPolicy(ctx, catalogs, name, id, histories)

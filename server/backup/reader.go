@@ -366,6 +366,9 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 	// opened[i] delivers piece i. The list has an element for each download that has been started.
 	opened := make([]<-chan openedPiece, 0, len(pieces))
 	for i, p := range pieces {
+		if p.unusable != nil {
+			return p.unusable
+		}
 		for len(opened) < min(i+fetchesAtOnce, len(pieces)) {
 			next := pieces[len(opened)]
 			opened = append(opened, r.prefetch(ctx, &fetching, next))

@@ -146,14 +146,24 @@ func (t *target) findLostChanges(
 	view *catalog.View,
 	forks []catalog.Fork,
 ) (found string, _ error) {
-	err := readerOf(t.bucket, t.lifeID).eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
+	r := readerOf(t.bucket, t.lifeID)
+	uploaded, err := r.readCatalogUploads(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	visit := func(history *keyspaceHistory) error {
 		for _, p := range history.pieces {
 			for _, f := range forks {
 				found = cmp.Or(found, lostAt(f, view, p.extent))
 			}
 		}
 		return nil
-	})
+	}
+	err = r.eachKeyspace(ctx, "", newestState, visit)
+	if err == nil {
+		err = r.eachWithLostCatalog(ctx, uploaded, visit)
+	}
 	return found, err
 }
 

@@ -242,10 +242,14 @@ func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use
 	return use(s, revisions.BumpAbove(seen, s.Revision))
 }
 
-// NewestCatalog returns the last catalog that was saved. If that catalog is damaged, it fails and
-// does not fall back to an older one, which may lack revocations of certificates.
+// NewestCatalog returns the last catalog that was saved. If that catalog is damaged or lost, it
+// fails and does not fall back to an older one, which may lack revocations of certificates.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
-	c, err := r.readNewestCatalog(ctx)
+	uploaded, err := r.readCatalogUploads(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, err := r.readNewestCatalog(ctx, uploaded)
 	return c.View, err
 }
 
@@ -328,9 +332,11 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}
 
-	newest, _, err := r.newestSnapshot(ctx, id)
-	if err == nil && r.isOlderThan(ctx, newest, copies[id]) {
-		err = errors.New("its last snapshot is missing from the backup")
+	// A snapshot that falls short of the compared copy may have less than the survivors.
+	compared := uploads{marks: watermarks{id: {To: copies[id].Index}}}
+	newest, found, err := r.newestUploaded(ctx, compared, id)
+	if err == nil && !found {
+		err = errSnapshotLost
 	}
 	if err == nil { // Change nothing until the whole object is known to be intact.
 		err = r.readPieces(ctx, []piece{newest}, discard)
@@ -350,15 +356,4 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		return 0, refusal(err)
 	}
 	return successor, restoreErr
-}
-
-// isOlderThan reports whether a snapshot is older than the copy that was compared with the
-// survivors, and so may have less than they do. The inventory and the watermark both still count a
-// snapshot that is lost.
-func (r *Reader) isOlderThan(ctx context.Context, snapshot piece, compared ops.BackupCopy) bool {
-	if snapshot.Last != compared.Time {
-		return true
-	}
-	state, read := r.snapshotState(ctx, snapshot)
-	return read && state.Index < compared.Index
 }

@@ -12,9 +12,9 @@ import (
 )
 
 // A group that is not a keyspace is saved as snapshots. The retention keeps one of each day, and
-// those of the catalog around each deletion of a group. In most backups one request lists them all,
-// which is cheaper than reading the inventory. A reader that needs only the newest snapshots
-// therefore turns to the inventory only if the listing fills a page.
+// those of the catalog around each deletion of a group. In most backups one request lists them all.
+// A reader that needs only the newest snapshots therefore takes them from the inventory only
+// if the listing fills a page.
 
 // snapshotsFolder returns the folder of one group that is not a keyspace.
 func snapshotsFolder(life wire.ClusterID, id wire.GroupID) string {
@@ -58,12 +58,13 @@ func (r *Reader) eachSnapshotHistory(
 }
 
 // snapshotsByInventory returns the newest snapshot of each group in folder, and the markers of
-// their deletions. It returns nothing if the inventory cannot be relied on.
+// their deletions. It returns nothing if the inventory cannot be relied on, as when it was written
+// without snapshots, and so has no catalog.
 func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (pieces []piece, _ error) {
 	v, err := r.currentInventory(ctx, folder)
 	if errors.Is(err, errInventoryUnusable) {
 		return nil, nil
-	} else if err != nil || !v.complete {
+	} else if err != nil || !v.complete || !v.hasCatalog() {
 		return nil, err
 	}
 	for id := range v.entries {

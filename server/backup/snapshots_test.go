@@ -74,6 +74,9 @@ func TestOlderCatalogStandsInForThatOfTheInventory(t *testing.T) {
 			check(t, err)
 			all, err := c.reader().Saved(ctx, time.Time{})
 			check(t, err)
+			if len(all.Faults) != 1 {
+				t.Errorf("the faults are %q", all.Faults)
+			}
 			if all.Groups[g].Open == nil {
 				t.Errorf("keyspace a cannot be restored: %s", all.Groups[g].Fault)
 			}

@@ -233,11 +233,19 @@ func TestNoOlderSnapshotOfKVStandsInForALostOne(t *testing.T) {
 		_, err := c.admin.Put(c.t.Context(), []byte("key"), []byte(value))
 		testenv.Must(c.t, err)
 	}
-	var oldest []string
+	// The retention deletes the oldest snapshots, so the test puts them back.
+	oldest := map[string][]byte{}
 	before := func(c *lagging) {
 		put(c, "only in the oldest snapshot")
 		c.wait(25)
-		oldest = snapshots(c)
+		for _, path := range snapshots(c) {
+			content, err := os.ReadFile(path)
+			testenv.Must(c.t, err)
+			oldest[path] = content
+		}
+		if len(oldest) == 0 {
+			c.t.Fatal("kv was not saved")
+		}
 		put(c, "at the survivor")
 	}
 	simulateLagging(t, catalog.Backup{EverySeconds: 10, KeepSeconds: 240}, before, func(t *testing.T, c *lagging) {
@@ -245,9 +253,10 @@ func TestNoOlderSnapshotOfKVStandsInForALostOne(t *testing.T) {
 		c.wait(90) // an audit writes the watermarks
 		c.loseOthers()
 		for _, path := range snapshots(c) {
-			if !slices.Contains(oldest, path) {
-				testenv.Must(t, os.Remove(path))
-			}
+			testenv.Must(t, os.Remove(path))
+		}
+		for path, content := range oldest {
+			testenv.Must(t, os.WriteFile(path, content, 0o600))
 		}
 
 		result, _ := c.recover(t.Context(), disaster.BackupOptions{}, false)
@@ -255,6 +264,27 @@ func TestNoOlderSnapshotOfKVStandsInForALostOne(t *testing.T) {
 		if !slices.ContainsFunc(result.Groups, refused) {
 			t.Errorf("the recovery: %+v", result.Groups)
 		}
+	})
+}
+
+// The catalog that remains in the bucket is no later than that of the survivor.
+func TestNoOlderCatalogStandsInForALostOne(t *testing.T) {
+	simulateLagging(t, catalog.Backup{KeepSeconds: 240}, nil, func(t *testing.T, c *lagging) {
+		folders, _ := filepath.Glob(filepath.Join(c.bucket, "*", "groups", "0"))
+		older := t.TempDir()
+		testenv.Must(t, os.CopyFS(older, os.DirFS(folders[0])))
+		testenv.Must(t, c.Node(2).Host.Admin().DeleteKeyspace(t.Context(), "shop"))
+		c.wait(90) // an audit writes the inventory
+		c.loseOthers()
+		testenv.Must(t, os.RemoveAll(folders[0]))
+		testenv.Must(t, os.CopyFS(folders[0], os.DirFS(older)))
+
+		result, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
+		if err == nil || !strings.Contains(err.Error(), "its last snapshot is missing") {
+			t.Fatalf("the recovery: %+v, %v", result, err)
+		}
+		_, err = c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
 	})
 }
 

@@ -228,7 +228,10 @@ func TestOutcomeStaysUnknownAfterASnapshot(t *testing.T) {
 		leader := c.leader(1)
 		origin := c.other(leader)
 		c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
-			c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == origin.id })
+			// Heartbeats pass. Without them the origin would give up for the loss of its leader.
+			c.net.dropIf(func(_, to wire.NodeID, m *wire.Message) bool {
+				return to == origin.id && m.Type == wire.MsgAppend
+			})
 			_, err := pass()
 			must(t, err)
 			for range 200 {

@@ -16,7 +16,9 @@ func TestSmoke(t *testing.T) {
 
 	var sum Stats
 	for seed := first; seed <= maxSmokeSeeds; seed++ {
-		if seed >= first+seeds && (testing.Short() || len(neverHappened(&sum)) == 0) {
+		// Joins are rare, so any change to the product can leave the first seeds without them.
+		membersChanged := sum.Joined+sum.Replaced >= int(seeds) && sum.Reports >= 50*int(seeds)
+		if seed >= first+seeds && membersChanged && (testing.Short() || len(neverHappened(&sum)) == 0) {
 			break
 		}
 		r := Simulate(seed)

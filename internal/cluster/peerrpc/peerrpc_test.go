@@ -19,9 +19,12 @@ func pair(t testing.TB) (caller, server *Exchange) {
 	server.Handle("echo", func(_ context.Context, _ wire.NodeID, request []byte) ([]byte, error) {
 		return request, nil
 	})
-	refuse := false
+	refused := map[string]bool{} // by request, because several chunks are fetched at a time
 	return New(1, func(ctx context.Context, _ wire.NodeID, request []byte) ([]byte, error) {
-		refuse = !refuse && len(server.parked.replies) > 0
+		server.parked.mu.Lock()
+		refuse := !refused[string(request)] && len(server.parked.replies) > 0
+		refused[string(request)] = refuse
+		server.parked.mu.Unlock()
 		if refuse {
 			return nil, &wire.Error{Code: wire.CodeStaleEpoch}
 		}

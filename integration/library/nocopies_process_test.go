@@ -52,7 +52,8 @@ func (n *blobNode) open(t *testing.T) {
 	machine, err := openBlobs(n.machineFile())
 	check(t, err)
 	// With 1 GiB, the threshold and the election timeout are the defaults.
-	election := max(100*time.Millisecond, time.Duration(n.StateBytes>>20)*time.Second/1024)
+	// A timeout below that of the other tests would let a busy machine depose leaders.
+	election := max(500*time.Millisecond, time.Duration(n.StateBytes>>20)*time.Second/1024)
 	cfg := flotilla.Config{
 		NodeID: n.ID, Dir: n.dataDir(), CADir: n.CADir, Listen: n.Addr, InitialCluster: n.Founders, Join: n.Join,
 		Heartbeat: election / 10, ElectionTimeout: election,

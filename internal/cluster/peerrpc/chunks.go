@@ -14,11 +14,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// All calls between two nodes share one stream of the transport, the forward lane. A large reply
-// would hold up the small ones behind it. So it is "parked": kept for a short time at the node that
-// made it. The caller gets a ticket in its place, which has a random number and the reply's size.
-// With that number it fetches the reply chunk by chunk, and other replies can pass between
-// the chunks.
+// All calls between two nodes share the transport's forward lanes. A large reply would hold up the
+// others in its lane. So it is "parked": kept for a short time at the node that made it. The caller
+// gets a ticket in its place, which has a random number and the reply's size. With that number it
+// fetches the reply chunk by chunk, and other replies can pass between the chunks.
 const (
 	// MaxInlineBytes is the size up to which a reply should be sent directly ("inline"). A larger
 	// one is worth parking.
@@ -28,7 +27,7 @@ const (
 	chunkBytes = 256 << 10
 	// A node fetches chunksPerPeer chunks from one peer at a time, so that little queues in front
 	// of other replies. It fetches up to maxChunksPerPeer while they form no queue. Those are half
-	// of what the peer's transport may hold for this node.
+	// of what the peer's transport may hold for this node. A short chunk counts by its size.
 	chunksPerPeer    = 4
 	maxChunksPerPeer = 16
 	// maxParked bounds the total size of the replies that Park keeps. A single reply may be larger.
@@ -155,11 +154,12 @@ func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]
 	reserved := reply[:cap(reply)]
 	fetch := func(ctx context.Context, i int) ([]byte, error) {
 		offset := i * chunkBytes
-		chunk, err := x.fetchChunk(ctx, at, chunkRequest(number, offset))
+		wanted := min(chunkBytes, size-offset)
+		chunk, err := x.fetchChunk(ctx, at, chunkRequest(number, offset), wanted)
 		if err != nil {
 			return nil, err
 		}
-		if len(chunk) != min(chunkBytes, size-offset) {
+		if len(chunk) != wanted {
 			return nil, errors.New("a piece has the wrong size")
 		}
 		if reserved == nil {
@@ -198,7 +198,7 @@ func (x *Exchange) reserveReply(ctx context.Context, at wire.NodeID, number uint
 	defer cancel()
 	if err := reservation.Take(waiting, int64(size)); err != nil {
 		// Fetch the last byte, which makes the peer drop the reply before its timer does.
-		_, _ = x.fetchChunk(ctx, at, chunkRequest(number, size-1))
+		_, _ = x.fetchChunk(ctx, at, chunkRequest(number, size-1), 1)
 		return nil, &wire.Error{
 			Code:   wire.CodeUnknownOutcome,
 			Detail: "done, but there is no memory for the reply",
@@ -223,9 +223,10 @@ func chunkRequest(number uint64, offset int) []byte {
 	return encode(chunkService, appendPair(nil, number, offset))
 }
 
-// fetchChunk sends a chunkRequest to the node at, and repeats it after a temporary refusal.
-func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
-	leave, err := x.budgetOf(at).chunks.Enter(ctx)
+// fetchChunk sends a chunkRequest to the node at, and repeats it after a temporary refusal. size is
+// that of the chunk.
+func (x *Exchange) fetchChunk(ctx context.Context, at wire.NodeID, request []byte, size int) ([]byte, error) {
+	leave, err := x.budgetOf(at).chunks.Enter(ctx, size)
 	if err != nil {
 		return nil, err
 	}

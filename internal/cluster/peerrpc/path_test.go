@@ -26,6 +26,7 @@ func TestLargeRepliesOverLongPaths(t *testing.T) {
 	}{
 		"one caller":          {12_500_000, 1, 4 * time.Second, 400 * time.Millisecond},
 		"many callers":        {12_500_000, 16, 3 * time.Second, 400 * time.Millisecond},
+		"many short replies":  {12_500_000, 512, 3 * time.Second, 400 * time.Millisecond},
 		"many, thin path":     {1_000_000, 16, 18 * time.Second, 2 * time.Second},
 		"one, a mere trickle": {50_000, 1, 350 * time.Second, 0},
 	} {
@@ -53,7 +54,7 @@ func TestLargeRepliesOverLongPaths(t *testing.T) {
 				calling.Wait()
 				took := time.Since(began)
 				t.Logf("%d bytes in %v, with a queue of %v", path.Bytes, took, path.LongestWait)
-				if took > c.took || path.LongestWait > c.longestWait || path.Bytes > total+1000 {
+				if took > c.took || path.LongestWait > c.longestWait || path.Bytes > total+20*c.callers {
 					t.Errorf("want %d bytes in %v, with a queue of %v", total, c.took, c.longestWait)
 				}
 			})

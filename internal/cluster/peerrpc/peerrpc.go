@@ -130,7 +130,8 @@ func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.peers[peer] == nil {
-		x.peers[peer] = &budget{chunks: readahead.NewGate(chunksPerPeer, maxChunksPerPeer)}
+		chunks := readahead.NewGate(chunksPerPeer*chunkBytes, maxChunksPerPeer*chunkBytes)
+		x.peers[peer] = &budget{chunks: chunks}
 	}
 	return x.peers[peer]
 }

@@ -6,26 +6,36 @@ import "time"
 // reading ahead does not break a transfer that would succeed without it.
 const slowAnswer = 2 * time.Second
 
-// depth is the number of requests that may be under way. Invariant: least <= size <= most.
-type depth struct {
+// Depth is the total weight of the requests that may be under way. The weight of a request is 1, or
+// the size of its answer. A Depth is not safe for concurrent use.
+//
+// Invariant: least <= size <= most.
+type Depth struct {
 	size, least, most int
 	quickest          time.Duration // the shortest time that an answer took; at most slowAnswer
 }
 
-func newDepth(least, most int) depth {
-	return depth{size: least, least: least, most: most, quickest: slowAnswer}
+// NewDepth returns a Depth of the size least, which can grow to most.
+func NewDepth(least, most int) Depth {
+	return Depth{size: least, least: least, most: most, quickest: slowAnswer}
 }
 
-// adjust changes the size by at most one, after the answer to one of underWay requests. So the size
-// can double with each round trip.
-func (d *depth) adjust(took time.Duration, underWay int) {
+// Size returns the weight that may be under way now.
+func (d *Depth) Size() int { return d.size }
+
+// Adjust changes the size by at most weight, after the answer to a request of that weight. So the
+// size can double with each round trip. underWay is the weight of all requests, including this one.
+func (d *Depth) Adjust(took time.Duration, weight, underWay int) {
 	d.quickest = min(d.quickest, took)
 	switch {
 	case took >= min(2*d.quickest, slowAnswer):
 		// The request has waited in a queue, which more requests would only lengthen.
-		d.size = max(d.size-1, d.least)
+		d.Shrink(weight)
 	case 2*underWay > d.size:
 		// A quick answer shows room for more only if much of the present size was in use.
-		d.size = min(d.size+1, d.most)
+		d.size = min(d.size+weight, d.most)
 	}
 }
+
+// Shrink lowers the size, so that no request takes the place of a slow one of that weight.
+func (d *Depth) Shrink(weight int) { d.size = max(d.size-weight, d.least) }

@@ -32,7 +32,7 @@ func InOrder[T any](
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 
-		allowed := newDepth(1, limit)
+		allowed := NewDepth(1, limit)
 		var pending []chan result[T] // the oldest first
 		lastAsked := time.Now()
 		for yielded := range n {
@@ -54,7 +54,7 @@ func InOrder[T any](
 			if r.panicked != "" {
 				panic(r.panicked)
 			}
-			allowed.adjust(r.took, len(pending))
+			allowed.Adjust(r.took, 1, len(pending))
 			pending = pending[1:]
 			if !yield(r.value, r.err) || r.err != nil {
 				return

@@ -96,6 +96,13 @@ func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 // keyspace's file becomes invalid if the file is rewritten before the export has opened it.
 const exportTries = 3
 
+// turnTaker is a writer of package server, which limits the exports that use the disk at a time.
+// Export asks for the turn only after its barrier, so that waiting for peers holds up no other
+// export.
+type turnTaker interface {
+	AwaitExportTurn() error
+}
+
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call.
 // Call it on the group's leader; the machine must be a Snapshotter. Export holds one chunk in
 // memory at a time. A snapshotstream.Decoder reads the output (docs/internals/format.md), and
@@ -115,6 +122,11 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 
 	if err := g.catchUpForExport(ctx); err != nil {
 		return snapshotstream.Header{}, err
+	}
+	if limited, ok := w.(turnTaker); ok {
+		if err := limited.AwaitExportTurn(); err != nil {
+			return snapshotstream.Header{}, err
+		}
 	}
 
 	var header snapshotstream.Header

@@ -17,7 +17,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// These are the limits of prefetching. At most 256 snapshots of 64 KiB, or 16 MiB, are kept
+// These are the limits of prefetching. At most 256 snapshots of 256 KiB, or 64 MiB, are kept
 // in memory.
 const (
 	// minPrefetchGroups is the number of groups above which the fetcher prefetches.
@@ -25,13 +25,20 @@ const (
 	// prefetchGroups is the number of groups that one call of prefetch covers. prefetchBytes is the
 	// size of the largest snapshot that it keeps.
 	prefetchGroups = 256
-	prefetchBytes  = 64 << 10
+	prefetchBytes  = 256 << 10
 	// prefetchWorkers bounds the exports that run at the same time. The groups are divided by their
-	// leader into prefetchLeaders parts, and each part has two workers. An export first commits a
-	// barrier, an entry that makes sure that the snapshot has all earlier writes. With two workers,
-	// the node commits the barrier for one export while it writes the snapshot of another.
-	prefetchWorkers = 2 * prefetchLeaders
+	// leader into prefetchLeaders parts, and each part begins with minPartWorkers. An export first
+	// commits a barrier, an entry that makes sure that the snapshot has all earlier writes. With
+	// two workers, the node commits the barrier for one export while it writes the snapshot
+	// of another.
+	prefetchWorkers = maxPartWorkers * prefetchLeaders
 	prefetchLeaders = 8
+	minPartWorkers  = 2
+	maxPartWorkers  = 16
+	// A small export that takes distantExport has mostly waited for round trips, so its part gets
+	// another worker. No distance explains congestedExport, so then the part loses an added worker.
+	distantExport   = 25 * time.Millisecond
+	congestedExport = 2 * time.Second
 	// prefetchLeaderWait is how long a worker waits for a group without a leader. It is short,
 	// because the export that streams the group later waits again.
 	prefetchLeaderWait = 500 * time.Millisecond
@@ -96,30 +103,60 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.coveredThrough = groups[len(groups)-1].ID
 	ctx = ops.WithLeaderWait(ctx, prefetchLeaderWait)
-	started := make([]atomic.Bool, len(groups))
-	var running sync.WaitGroup
-	for worker := range f.workerLinks {
-		running.Go(func() { f.prefetchShare(ctx, worker, groups, started) })
+	var parts [prefetchLeaders]prefetchPart
+	for i := range groups {
+		if g := &groups[i]; !g.Deleted && g.ID != f.skipped {
+			part := &parts[g.Leader%prefetchLeaders]
+			part.groups = append(part.groups, g)
+		}
 	}
-	running.Wait()
+
+	for i := range parts {
+		parts[i].links = f.workerLinks[i*maxPartWorkers:][:maxPartWorkers]
+		for range minPartWorkers {
+			f.addWorker(ctx, &parts[i])
+		}
+	}
+	for i := range parts {
+		parts[i].running.Wait()
+	}
 }
 
-// prefetchShare is the work of one worker of prefetch. The groups are divided into parts by their
-// preferred leader, and two workers share each part. The one that first sets started[i] takes
-// groups[i].
-func (f *fetcher) prefetchShare(ctx context.Context, worker int, groups []catalog.Group, started []atomic.Bool) {
-	ownPart := worker % prefetchLeaders
-	for i := range groups {
-		g := &groups[i]
-		if g.Deleted || g.ID == f.skipped || int(g.Leader%prefetchLeaders) != ownPart {
-			continue
-		}
-		if taken := started[i].Swap(true); taken {
-			continue
-		}
-		keep := func(r io.Reader) error { return f.cache(g.ID, r) }
-		if err := f.c.export(ctx, f.workerLinks[worker], g.ID, g.Leader, keep); err != nil {
+// prefetchPart is the work of one call of prefetch for some of the preferred leaders.
+type prefetchPart struct {
+	groups  []*catalog.Group
+	taken   atomic.Int64  // the index of the next group to export
+	links   []exportLinks // one for each possible worker
+	workers atomic.Int64  // the index of the next worker to start
+	running sync.WaitGroup
+}
+
+// addWorker starts a worker for part, unless it has had all of its workers.
+func (f *fetcher) addWorker(ctx context.Context, part *prefetchPart) {
+	if worker := int(part.workers.Add(1)) - 1; worker < len(part.links) {
+		part.running.Go(func() { f.prefetchShare(ctx, part, worker) })
+	}
+}
+
+// prefetchShare is the work of one worker of prefetch.
+func (f *fetcher) prefetchShare(ctx context.Context, part *prefetchPart, worker int) {
+	for {
+		i := int(part.taken.Add(1)) - 1
+		if i >= len(part.groups) {
 			return
+		}
+		g := part.groups[i]
+		keep := func(r io.Reader) error { return f.cache(g.ID, r) }
+		began := time.Now()
+		if err := f.c.export(ctx, part.links[worker], g.ID, g.Leader, keep); err != nil {
+			return
+		}
+
+		switch took := time.Since(began); {
+		case took >= congestedExport && worker >= minPartWorkers:
+			return
+		case took >= distantExport && took < congestedExport:
+			f.addWorker(ctx, part)
 		}
 	}
 }

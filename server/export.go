@@ -51,7 +51,9 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		t.group = wire.MetadataGroup
 	}
 
-	err := c.server.host.Export(ctx, t.group, out)
+	limited := &exportWriter{out: out}
+	defer limited.endTurn()
+	err := c.server.host.Export(ctx, t.group, limited)
 	if err == nil {
 		err = out.awaitBufferSpace()
 	}
@@ -59,6 +61,39 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, withCauseAsDetail(queryError(t.group, err))
 	}
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
+}
+
+// exportWriter passes a snapshot on to out, once it has one of the node's limits.exportTurns.
+type exportWriter struct {
+	out     *chunkWriter
+	hasTurn bool
+}
+
+// AwaitExportTurn waits for a turn, unless w has one. flotilla.Group.Export calls it after it has
+// heard from the group's quorum, and before it makes the snapshot.
+func (w *exportWriter) AwaitExportTurn() error {
+	if w.hasTurn {
+		return nil
+	}
+	if err := w.out.c.server.exportTurns.Acquire(w.out.ctx, 1); err != nil {
+		return &wire.Error{Code: wire.CodeStopped, Cause: err}
+	}
+	w.hasTurn = true
+	return nil
+}
+
+// Write implements io.Writer. It takes the turn for a Host that has not asked for it.
+func (w *exportWriter) Write(b []byte) (int, error) {
+	if err := w.AwaitExportTurn(); err != nil {
+		return 0, err
+	}
+	return w.out.Write(b)
+}
+
+func (w *exportWriter) endTurn() {
+	if w.hasTurn {
+		w.out.c.server.exportTurns.Release(1)
+	}
 }
 
 // startChunks returns the writer that sends the chunks of t's answer. It also sends keep-alives

@@ -17,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -168,7 +169,7 @@ func TestExportBreaksOff(t *testing.T) {
 // QUIC's buffers. A client that reads nothing is disconnected, which frees its slot.
 func TestExportWaitsForItsReader(t *testing.T) {
 	l := defaultLimits()
-	l.exports, l.writeTimeout = 1, 500*time.Millisecond
+	l.exports, l.exportTurns, l.writeTimeout = 1, 1, 500*time.Millisecond
 	c := newCluster(t, newBackend(1), 1, l)
 	file, _ := snapshotOf(t, 1, 32<<20)
 	var written atomic.Int64
@@ -336,25 +337,29 @@ func TestSave(t *testing.T) {
 }
 
 // Many groups are saved over few connections. One is too large to be fetched ahead, and one breaks
-// off once.
-func TestSaveOfManyGroups(t *testing.T) {
+// off once. The time is simulated, because slow exports make the client open more connections.
+func TestSaveOfManyGroups(t *testing.T) { testenv.Bubble(t, saveManyGroups) }
+
+func saveManyGroups(t *testing.T) {
 	const groups, large, broken = 300, 100, 280
-	c := newCluster(t, newBackend(groups), 1, defaultLimits())
+	c := newSimulatedCluster(t, newBackend(groups), 1, defaultLimits())
 	c.mu.Lock()
-	c.mu.leaders[0] = 1
+	for g := range wire.GroupID(groups + 1) {
+		c.mu.leaders[g] = 1
+	}
 	c.mu.Unlock()
 	files := map[wire.GroupID][]byte{0: encodedOf(t, 0, catalogOf(t, groups))}
 	for g := wire.GroupID(1); g <= groups; g++ {
 		files[g], _ = snapshotOf(t, g, 10)
 	}
 
-	files[large], _ = snapshotOf(t, large, 100<<10)
+	files[large], _ = snapshotOf(t, large, 300<<10)
 	var mu sync.Mutex
 	conns, exports, cut := map[*clientConn]bool{}, 0, false
 	c.setExport(func(_ context.Context, g wire.GroupID, w io.Writer) error {
 		mu.Lock()
 		defer mu.Unlock()
-		conns[w.(*chunkWriter).c] = true
+		conns[w.(*exportWriter).out.c] = true
 		exports++
 		file := files[g]
 		if g == broken && !cut {
@@ -365,10 +370,67 @@ func TestSaveOfManyGroups(t *testing.T) {
 	})
 	m := archive.Manifest{ClusterID: wire.ClusterID{1}, Cluster: "test", Saved: time.Unix(1, 0).UTC()}
 	f := must[*archive.File](t)(archive.Create(filepath.Join(t.TempDir(), "file"), m, archive.Fresh))
-	headers, err := c.dial(t).Save(t.Context(), f, nil)
+	cl := must[*client.Client](t)(c.dialSimulated(t, 0))
+	headers, err := cl.Save(t.Context(), f, nil)
 	mu.Lock()
 	defer mu.Unlock()
-	if err != nil || len(headers) != groups+1 || exports != groups+3 || len(conns) > 2 {
+	// There are two workers. The one that abandons the large snapshot needs a new connection.
+	if err != nil || len(headers) != groups+1 || exports != groups+3 || len(conns) > 3 {
 		t.Errorf("%d groups by %d exports over %d connections: %v", len(headers), exports, len(conns), err)
 	}
+}
+
+// Exports wait for their barriers together, but only two at a time make and send their snapshots.
+func TestExportsWaitForTheirQuorumsTogether(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const exports, roundTrip = 12, 200 * time.Millisecond
+		c := newSimulatedCluster(t, newBackend(1), 1, defaultLimits())
+		file, state := snapshotOf(t, 1, 10)
+		var sending atomic.Int64
+		c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error {
+			time.Sleep(roundTrip)
+			_, err := w.Write(file)
+			defer sending.Add(-1)
+			if n := sending.Add(1); n > 2 {
+				t.Errorf("%d snapshots are sent at a time", n)
+			}
+			time.Sleep(time.Millisecond)
+			return err
+		})
+		cl := must[*client.Client](t)(c.dialSimulated(t, 0))
+
+		began := time.Now()
+		var running sync.WaitGroup
+		for range exports {
+			running.Go(func() {
+				if got, err := fetchExport(t.Context(), cl, 1); err != nil || !bytes.Equal(got, state) {
+					t.Errorf("%d bytes, %v", len(got), err)
+				}
+			})
+		}
+		running.Wait()
+		if took := time.Since(began); took >= 2*roundTrip {
+			t.Errorf("%d exports took %v", exports, took)
+		}
+	})
+}
+
+// A real host asks for the turn before it makes the snapshot, and not only by writing it.
+func TestExportMakesNoSnapshotWithoutATurn(t *testing.T) {
+	c := newRealCluster(t, 1)
+	c.start(Config{}, 1)
+	n := c.nodes[1]
+	left, leave := context.WithCancel(t.Context())
+	leave()
+	w := &exportWriter{out: &chunkWriter{ctx: left, c: &clientConn{server: n.server}}}
+	until(t, func() string {
+		h, err := n.host.Group(wire.MetadataGroup).Export(t.Context(), w)
+		if h.Index != 0 {
+			t.Fatalf("a snapshot was made at index %d", h.Index)
+		}
+		if !errors.Is(err, context.Canceled) {
+			return fmt.Sprint("the turn was not refused: ", err)
+		}
+		return ""
+	})
 }

@@ -50,7 +50,7 @@ type limits struct {
 	replyBytes, hardReplyBytes int
 	helloTimeout, writeTimeout time.Duration
 	leaderWait                 time.Duration
-	exports                    int64
+	exports, exportTurns       int64
 	exportBytes                int
 	exportKeepAlive            time.Duration
 }
@@ -83,9 +83,12 @@ func defaultLimits() limits {
 		writeTimeout: 10 * time.Second,
 		// The default of Config.LeaderWait: three default election timeouts.
 		leaderWait: 3 * time.Second,
-		// The number of concurrent exports. An export writes a group's snapshot to disk, and reads
-		// it back to send it to a client.
-		exports: 2,
+		// The number of concurrent exports. Most of them wait for their group's quorum or for a
+		// turn, which costs two goroutines each.
+		exports: 32,
+		// The number of exports that may write a group's snapshot to disk, and read it back to send
+		// it to a client.
+		exportTurns: 2,
 		// The size of a connection's unsent output at which an export waits before it adds more.
 		exportBytes: 4 * protocol.MaxPieceBytes,
 		// The interval between keep-alives while an export has no data to send.

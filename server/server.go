@@ -127,9 +127,10 @@ type Server struct {
 	cfg    Config
 	limits limits
 	// pool has the goroutines that run native requests.
-	pool    pool
-	exports *fair.Gate // bounds concurrent exports
-	metrics metrics
+	pool        pool
+	exports     *fair.Gate // bounds concurrent exports
+	exportTurns *fair.Gate // bounds those that make or send their snapshot
+	metrics     metrics
 	// surveys lets concurrent status requests share one survey, which collects the reports of
 	// all nodes.
 	surveys   surveys
@@ -173,6 +174,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.mu.conns = make(map[*clientConn]struct{})
 	s.exports = fair.NewGate(l.exports)
+	s.exportTurns = fair.NewGate(l.exportTurns)
 	s.uploads, s.downloads = fair.NewGate(bodyBytes), fair.NewGate(bodyBytes)
 	s.startedAt = time.Now()
 	s.pool = pool{work: make(chan task), done: s.ctx.Done(), max: int64(l.workers)}

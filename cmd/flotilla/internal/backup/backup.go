@@ -8,7 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -380,19 +383,57 @@ func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) 
 // with. An empty name means all keyspaces. There are no hashes if the backup is of another cluster.
 // Before it returns, it waits a while for the backup to reach the hashed states.
 func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[wire.GroupID]flotilla.StateHash {
-	hashes := map[wire.GroupID]flotilla.StateHash{}
 	if c.Client == nil {
-		return hashes
+		return map[wire.GroupID]flotilla.StateHash{}
 	}
 	if st, err := c.Status(c.BaseCtx); err != nil || st.ClusterID != cluster.String() {
-		return hashes
+		return map[wire.GroupID]flotilla.StateHash{}
 	}
 
+	var wanted []protocol.KeyspaceStatus
 	for _, k := range runningKeyspaces(c) {
-		if !canBeCompared(k) || (name != "" && k.Name != name) {
-			continue
+		if canBeCompared(k) && (name == "" || k.Name == name) {
+			wanted = append(wanted, k)
 		}
-		if h, err := c.HashKeyspace(c.BaseCtx, k.Name); err == nil && len(h.Sum) == 32 {
+	}
+	hashes := hashKeyspaces(c.BaseCtx, wanted, c.HashKeyspace)
+	awaitShipping(c, name, time.Now())
+	return hashes
+}
+
+// Hashing a small keyspace takes little but round trips, so up to hashSlots are hashed at a time. A
+// large one keeps a node's disk and CPU busy, and takes another slot for each bytesPerHashSlot.
+const (
+	hashSlots        = 32
+	bytesPerHashSlot = 2 << 20
+)
+
+// hashKeyspaces calls hash for the keyspaces concurrently. It leaves out those for which it fails.
+func hashKeyspaces(
+	ctx context.Context,
+	keyspaces []protocol.KeyspaceStatus,
+	hash func(ctx context.Context, name string) (protocol.StateHash, error),
+) map[wire.GroupID]flotilla.StateHash {
+	answers := make([]protocol.StateHash, len(keyspaces))
+	slots := semaphore.NewWeighted(hashSlots)
+	var hashing sync.WaitGroup
+	for i, k := range keyspaces {
+		weight := min(1+max(k.SizeBytes, 0)/bytesPerHashSlot, hashSlots)
+		if slots.Acquire(ctx, weight) != nil {
+			break
+		}
+		hashing.Go(func() {
+			defer slots.Release(weight)
+			if h, err := hash(ctx, k.Name); err == nil {
+				answers[i] = h
+			}
+		})
+	}
+	hashing.Wait()
+
+	hashes := map[wire.GroupID]flotilla.StateHash{}
+	for _, h := range answers {
+		if len(h.Sum) == 32 {
 			hashes[h.Group] = flotilla.StateHash{
 				Group: h.Group,
 				Index: h.Index,
@@ -400,7 +441,6 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 			}
 		}
 	}
-	awaitShipping(c, name, time.Now())
 	return hashes
 }
 

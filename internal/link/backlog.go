@@ -10,7 +10,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc"
 	"flotilla/mvcc/state"
 )
@@ -125,7 +124,7 @@ func (r *runner) replayBacklog(ctx context.Context) error {
 		reservation := r.tenant.Memory.Reservation()
 		defer reservation.Close()
 		reservation.Count(maxQueuedBytes)
-		b := &backlogReplay{r: r}
+		b := &backlogReplay{r: r, replayer: newReplayer(r)}
 		r.log.Info("a keyspace catches up from a snapshot of its source",
 			"revision", r.revision(), "source_revision", revision)
 		users, err := r.m.node.ReadSnapshot(ctx, r.id, snapshot, 0, func(head state.Head, record state.Record) error {
@@ -164,9 +163,9 @@ type backlogReplay struct {
 	overlap []mvcc.Event
 
 	// events are the events that wait for flush, and bytes is their size in memory.
-	events  []*mvccpb.Event
-	bytes   int
-	encoder linkwire.Encoder
+	events   []*mvccpb.Event
+	bytes    int
+	replayer *replayer
 }
 
 // begin loads the copy's last events, which the snapshot must repeat. If a compaction has removed
@@ -242,9 +241,12 @@ func (b *backlogReplay) flush(ctx context.Context) error {
 		return err
 	}
 	b.r.received(b.events)
-	err := b.r.replayEvents(ctx, &b.encoder, b.events)
+	err := b.replayer.add(ctx, b.events)
 	b.events, b.bytes = nil, 0
-	return err
+	if err != nil {
+		return err
+	}
+	return b.replayer.commit(ctx)
 }
 
 // finish replays the remaining events, after the snapshot's last record. revision is one that the
@@ -259,5 +261,5 @@ func (b *backlogReplay) finish(ctx context.Context, revision int64) error {
 	if err := b.flush(ctx); err != nil {
 		return err
 	}
-	return b.r.replayCommands(ctx, b.encoder.Flush()...)
+	return b.replayer.flush(ctx)
 }

@@ -58,6 +58,7 @@
 //	session.go    one connection to one member, and the probes of that member
 //	stream.go     receiving revisions, and replaying them in batches
 //	queue.go      the revisions between those two steps
+//	replayer.go   committing several commands of revisions at a time
 //	backlog.go    catching up from a snapshot where a watch would cost etcd more
 //	history.go    whether the source continues the history of the copy
 //	lineage.go    checking that by the keys alone

@@ -63,9 +63,18 @@ const (
 	leaseBatch = 1024
 
 	// maxQueuedBytes and maxQueuedResponses bound the watch responses that wait to be replayed. A
-	// single response that is larger is queued only when the queue is empty.
+	// single response that is larger is queued only when the queue is empty. A watch that keeps up
+	// has one revision in each response, and a response stays for two round trips between the
+	// copy's voters. So at 200 ms the queue passes 20,000 small revisions a second.
 	maxQueuedBytes     = 4 << 20
-	maxQueuedResponses = 1024
+	maxQueuedResponses = 8192
+	// maxReplayCommands bounds the commands with revisions that are under way at a time. That many
+	// hold a full queue.
+	maxReplayCommands = 8
+	// maxReplayBytes bounds such commands for all links of a node. Beyond it, a link commits one at
+	// a time. It is a quarter of the requests that may wait in a node, which leaves room for
+	// clients.
+	maxReplayBytes = 16 << 20
 	// eventBytes is the memory of a decoded event besides its key and value.
 	eventBytes = 200
 	// replayInterval is the minimum time between two batches of replayed events, so that a busy

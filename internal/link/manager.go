@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
@@ -36,6 +37,9 @@ type Config struct {
 //
 // A Manager is safe for concurrent use.
 type Manager struct {
+	// replayBytes is the size of the commands that the replayers commit several at a time.
+	replayBytes atomic.Int64
+
 	node *keyspaces.Node
 	host *flotilla.Host
 	log  *slog.Logger

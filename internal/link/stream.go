@@ -201,13 +201,14 @@ func (r *runner) received(events []*mvccpb.Event) {
 // replay proposes the queued revisions in batches. All that arrive during one proposal go into
 // the next.
 func (s *session) replay(ctx context.Context) error {
+	replayer := newReplayer(s.r)
 	for {
 		batch, err := s.queue.take(ctx)
 		if err != nil {
 			return err
 		}
 		began := time.Now()
-		if err := s.replayBatch(ctx, batch); err != nil {
+		if err := s.replayBatch(ctx, replayer, batch); err != nil {
 			return err
 		}
 		s.r.setProblem(replaying, nil)
@@ -220,26 +221,14 @@ func (s *session) replay(ctx context.Context) error {
 	}
 }
 
-func (s *session) replayBatch(ctx context.Context, batch []queuedEvents) error {
+func (s *session) replayBatch(ctx context.Context, replayer *replayer, batch []queuedEvents) error {
 	defer s.queue.release(batch)
-	var encoder linkwire.Encoder
 	for _, response := range batch {
-		if err := s.r.replayEvents(ctx, &encoder, response.events); err != nil {
+		if err := replayer.add(ctx, response.events); err != nil {
 			return err
 		}
 	}
-	return s.r.replayCommands(ctx, encoder.Flush()...)
-}
-
-// replayEvents adds events to encoder, and commits the commands that become complete.
-func (r *runner) replayEvents(ctx context.Context, encoder *linkwire.Encoder, events []*mvccpb.Event) error {
-	for _, e := range events {
-		encoder.Event(keyValueOf(e.Kv), e.Type == mvccpb.DELETE)
-		if err := r.replayCommands(ctx, encoder.Take()...); err != nil {
-			return err
-		}
-	}
-	return nil
+	return replayer.flush(ctx)
 }
 
 func keyValueOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {

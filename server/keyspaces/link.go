@@ -8,6 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/pipeline"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -116,7 +117,8 @@ func (n *Node) Replay(
 		// Every command also needs space in the voters' Raft logs. The check above implies that,
 		// unless it was skipped or the disk of this node's log is nearly full (logLow).
 		if size == 0 || n.leases.diskSpace.logLow.Load() {
-			if err := n.AdmitEntry(ctx, g); err != nil {
+			// A question to the voters must not use up the command's turn in a pipeline.
+			if err := n.AdmitEntry(pipeline.With(ctx, nil), g); err != nil {
 				return revision, err
 			}
 		}

@@ -1,6 +1,10 @@
 package mvcc
 
-import "bytes"
+import (
+	"bytes"
+	"math/bits"
+	"slices"
+)
 
 const (
 	// minDamagedRun is how many damaged leaves in a row suggest that more will follow. One bad page
@@ -10,38 +14,63 @@ const (
 	rawAheadBytes = 192 << 10
 )
 
-// aheadDonor wraps the donor of a peer, so that a run of damaged leaves does not take a round trip
-// for each. It asks for the entries of the following leaves too, and keeps that one answer. An
+// aheadDonor wraps the donor of a peer, so that damaged leaves near each other do not take a round
+// trip each. It asks for the entries of the following leaves too, and keeps that one answer. An
 // outdated or incomplete answer can only make a patch fail, because a leaf must match its checksum.
 type aheadDonor struct {
 	peer donor
 	// run counts the queries that each began where the one before had ended. The last ended at end.
 	run int
 	end []byte
-	// kept is the peer's answer for the keys from some query of this run on.
+	// misses counts the queries that kept could not answer. After one that it could, the next miss
+	// counts as number minDamagedRun.
+	misses uint
+	// kept is the peer's answer for the keys from some earlier query on.
 	kept []fragment
 }
 
 // serve implements donor.
 func (d *aheadDonor) serve(q fragmentQuery) []fragment {
-	if q.RawBytes == 0 || !bytes.Equal(q.From, d.end) {
+	if q.RawBytes == 0 || bytes.Compare(q.From, d.end) < 0 {
+		*d = aheadDonor{peer: d.peer}
+	}
+	if !bytes.Equal(q.From, d.end) {
 		d.run = 0
-		d.kept = nil
 	}
 	d.run++
 	d.end = bytes.Clone(q.To)
-	if d.run < minDamagedRun || q.RawBytes >= rawAheadBytes {
+	if q.RawBytes == 0 || q.RawBytes >= rawAheadBytes {
 		return d.peer(q)
 	}
 
-	if !d.covers(q.To) {
-		wide := q
-		wide.To = []byte{0xff}
-		wide.RawBytes = rawAheadBytes
-		d.kept = d.peer(wide)
+	if d.covers(q.To) {
+		// If the peer had nothing there, ask again. It may have caught up since.
+		if within := d.keptWithin(q.From, q.To); slices.ContainsFunc(within, hasEntries) {
+			d.misses = minDamagedRun - 1
+			return within
+		}
 	}
+	d.misses++
+	if !d.expectsMore() {
+		return d.peer(q)
+	}
+
+	wide := q
+	wide.To = []byte{0xff}
+	wide.RawBytes = rawAheadBytes
+	d.kept = d.peer(wide)
 	return d.keptWithin(q.From, q.To)
 }
+
+// expectsMore reports whether the following leaves are worth fetching. Keys do not show how far
+// apart scattered leaves are. So that is tried at miss 4, 8, 16 and so on, which wastes little if
+// they are far apart.
+func (d *aheadDonor) expectsMore() bool {
+	isTrial := d.misses >= minDamagedRun && bits.OnesCount(d.misses) == 1
+	return isTrial || d.run >= minDamagedRun
+}
+
+func hasEntries(f fragment) bool { return len(f.Entries) > 0 }
 
 // covers reports whether no kept fragment was cut off before the key to.
 func (d *aheadDonor) covers(to []byte) bool {

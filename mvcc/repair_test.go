@@ -367,17 +367,18 @@ func FuzzTestify(f *testing.F) {
 
 // Each query takes a round trip, and a leaf has only a few KiB.
 func TestRunOfDamagedLeavesIsPatchedWithFewQueries(t *testing.T) {
-	for _, want := range []struct{ leaves, queries, bytes int }{
-		{leaves: 2, queries: 2, bytes: 12_000},
-		{leaves: 80, queries: 6, bytes: 520_000},
+	for _, want := range []struct{ leaves, step, queries, bytes int }{
+		{leaves: 2, step: 1, queries: 2, bytes: 12_000},
+		{leaves: 80, step: 1, queries: 6, bytes: 520_000},
+		{leaves: 27, step: 3, queries: 6, bytes: 520_000},
 	} {
 		c := equalReplicas(t, 5000)
 		c.corrupt(func(i int, file []byte, l *disktest.Layout) {
 			if i > 0 {
 				return
 			}
-			for _, leaf := range l.Leaves[10:][:want.leaves] {
-				clear(leaf.Of(file))
+			for n := range want.leaves {
+				clear(l.Leaves[10+n*want.step].Of(file))
 			}
 		})
 

@@ -13,14 +13,20 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
-const longRoundTrip = 80 * time.Millisecond
+const (
+	longRoundTrip = 80 * time.Millisecond
+	farGroups     = 5
+)
 
 // farApart runs f with three nodes that are longRoundTrip apart. The roles are those in group 1.
 func farApart(t *testing.T, f func(t *testing.T, c *testCluster, leader, follower *flotilla.Host)) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.sim = quictest.NewNetwork(longRoundTrip / 2)
 		t.Cleanup(c.sim.Close)
-		c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = time.Second }
+		c.change = func(cfg *flotilla.Config) {
+			cfg.ElectionTimeout = time.Second
+			cfg.Groups = farGroups
+		}
 		c.openAll()
 		sleepFor(t, 20*time.Second) // until the leaderships are spread
 		leader, err := c.hosts[1].Group(1).WaitLeader(t.Context())
@@ -82,30 +88,41 @@ func TestManyClientsWaitNoMoreRoundTripsThanOne(t *testing.T) {
 func TestNodeThatCatchesUpGetsEachEntryOnce(t *testing.T) {
 	farApart(t, func(t *testing.T, c *testCluster, leader, follower *flotilla.Host) {
 		c.close(follower.NodeID())
-		const commands, size = 20, 500_000
+		const size = 250_000
 		one := append(bytes.Repeat([]byte("0"), size-1), '1')
-		for _, group := range []flotilla.GroupID{1, 2} {
-			for range commands {
-				_, err := leader.Group(group).ProposeWait(t.Context(), one)
-				check(t, err)
+		commands := 0
+		write := func(times int) {
+			for range times {
+				var proposals []*flotilla.Proposal
+				for group := range flotilla.GroupID(farGroups) {
+					proposals = append(proposals, leader.Group(group+1).ProposeAsync(t.Context(), one))
+				}
+				for _, proposal := range proposals {
+					_, err := proposal.Result()
+					check(t, err)
+					commands++
+				}
 			}
 		}
+		for group := range flotilla.GroupID(farGroups) {
+			check(t, leader.Group(group+1).TransferLeader(t.Context(), leader.NodeID()))
+		}
 
-		// Together the two groups' windows overflow the leader's queue.
-		check(t, leader.Group(2).TransferLeader(t.Context(), leader.NodeID()))
+		// The backlog almost fills the leader's queue. So later commands find no room, while earlier
+		// ones of their groups are still under way.
+		write(6)
 		c.sim.Limit(leader.Addr(), 6_000_000)
 		returned := c.open(follower.NodeID())
-		for range 50 {
-			add(t, leader, 1, 0)
-			add(t, leader, 2, 0)
-		}
-		if got := sum(t, returned, 1) + sum(t, returned, 2); got != 2*commands {
-			t.Fatalf("the node has %d commands", got)
-		}
+		write(6)
+		sleepFor(t, 20*time.Second) // copies would arrive after the node has caught up
+
 		if leader.Stats().Transport.Append.Dropped == 0 {
 			t.Error("the queue was never full")
 		}
-		if ratio := float64(returned.Stats().Transport.Append.ReceivedBytes) / (2 * commands * size); ratio > 1.01 {
+		// If the node becomes a leader meanwhile, it gets that group's commands as forwards.
+		lanes := returned.Stats().Transport
+		ratio := float64(lanes.Append.ReceivedBytes+lanes.Forward.ReceivedBytes) / float64(commands*size)
+		if ratio < 1 || ratio > 1.01 {
 			t.Errorf("the node got %.2f times what it lacked", ratio)
 		}
 	})

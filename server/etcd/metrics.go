@@ -82,7 +82,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 	// The lane is the queue in which the keyspace's large reads (lists) wait for their share of the
 	// CPUs. Wait there too, so that a tenant which scrapes in a loop gets no more CPU time than one
 	// which lists.
-	lane := &c.keyspace.tenant.Share.Lists
+	lane := &c.keyspace.tenant.Share.StaleLists
 	if err := lane.Enter(c.ctx, 1); err != nil {
 		return err
 	}

@@ -13,7 +13,7 @@ import (
 const (
 	// maxScans is the most reads of many keys that one keyspace runs concurrently. It is half of
 	// the queries that its state machine runs concurrently, so the other half is left for reads of
-	// one key.
+	// one key. More may be under way while they mostly wait for far nodes.
 	maxScans = 16
 	// scanTimeout is added to the timeout of a query that may read a whole keyspace.
 	scanTimeout = 2 * time.Minute
@@ -115,11 +115,22 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 		return nil, err
 	}
 	c.stopwatch.Enter(diagnose.Admission)
-	if err := c.keyspace.scans.Acquire(c.ctx, 1); err != nil {
+	if err := c.keyspace.scans.Acquire(c.ctx); err != nil {
 		return nil, err
 	}
-	defer c.keyspace.scans.Release(1)
-	return c.query(&c.keyspace.tenant.Share.Lists, query, stale, scanTimeout)
+	began := time.Now()
+	var wait func() time.Duration // stays nil unless a quorum has answered
+	defer func() { c.keyspace.scans.Release(time.Since(began), wait) }()
+
+	lane := &c.keyspace.tenant.Share.Lists
+	if stale {
+		lane = &c.keyspace.tenant.Share.StaleLists
+	}
+	answer, err := c.query(lane, query, stale, scanTimeout)
+	if err == nil {
+		wait = lane.Wait
+	}
+	return answer, err
 }
 
 // readLatest runs a linearizable read.

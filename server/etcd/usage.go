@@ -42,7 +42,7 @@ type usage struct {
 	// that are held for watch streams whose clients do not read.
 	watches, stalled gauge
 	// scans bounds how many scans run at the same time.
-	scans *fair.Gate
+	scans *fair.WideningGate
 	// writes bounds how many changes of keys are being proposed at the same time. It is nil if
 	// Limits.KeyspaceWrites is 0.
 	writes *fair.Gate
@@ -78,7 +78,7 @@ func (s *Server) keyspaceUsage() usage {
 		stalled:      all.stalled.child(l.KeyspaceBytes),
 		unreadLists:  all.unreadLists.child(l.KeyspaceBytes),
 		lookups:      all.requests.child(l.KeyspaceRequests),
-		scans:        fair.NewGate(maxScans),
+		scans:        fair.NewWideningGate(maxScans),
 		writes:       writes,
 	}
 }

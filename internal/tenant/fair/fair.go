@@ -119,7 +119,7 @@ func (s *Scheduler) adjust(since time.Duration) {
 // Share holds the lanes of one keyspace. There is a lane for each kind of request, so that requests
 // of one kind do not wait behind those of another.
 type Share struct {
-	Writes, Reads, StaleReads, Lists Lane
+	Writes, Reads, StaleReads, Lists, StaleLists Lane
 	// long is the lane of long computations, which enter it through a Slot.
 	long      Lane
 	scheduler *Scheduler
@@ -128,7 +128,8 @@ type Share struct {
 // Share returns a new set of lanes, for one keyspace. They need no closing.
 func (s *Scheduler) Share() *Share {
 	share := &Share{scheduler: s}
-	for _, l := range [...]*Lane{&share.Writes, &share.Reads, &share.StaleReads, &share.Lists, &share.long} {
+	lanes := [...]*Lane{&share.Writes, &share.Reads, &share.StaleReads, &share.Lists, &share.StaleLists, &share.long}
+	for _, l := range lanes {
 		l.share = share
 	}
 	return share

@@ -86,6 +86,8 @@ type Options struct {
 	// Replaces, if set, is a cluster that has stopped. Each new node serves etcd's API at the
 	// address of the old node with the same id.
 	Replaces *Cluster
+	// RoundTrip, if set, is the round trip between the nodes of a simulated cluster.
+	RoundTrip time.Duration
 }
 
 // Node is one running node.
@@ -135,7 +137,7 @@ func Start(t testing.TB, o Options) *Cluster {
 func Simulate(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	o.Complete = true
-	return startOn(t, newSimulated(t), o)
+	return startOn(t, newSimulated(t, o.RoundTrip), o)
 }
 
 func startOn(t testing.TB, on network, o Options) *Cluster {

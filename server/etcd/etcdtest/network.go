@@ -76,8 +76,9 @@ type simulated struct {
 	poolsEmptied bool
 }
 
-func newSimulated(t testing.TB) *simulated {
-	s := &simulated{Network: simtcp.NewNetwork(clientDelay), udp: quictest.NewNetwork(peerDelay)}
+func newSimulated(t testing.TB, roundTrip time.Duration) *simulated {
+	delay := cmp.Or(roundTrip/2, peerDelay)
+	s := &simulated{Network: simtcp.NewNetwork(clientDelay), udp: quictest.NewNetwork(delay)}
 	t.Cleanup(func() {
 		s.udp.Close()
 		_ = syncutil.Sleep(context.Background(), linger)

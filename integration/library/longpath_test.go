@@ -108,8 +108,8 @@ func TestNodeThatCatchesUpGetsEachEntryOnce(t *testing.T) {
 			check(t, leader.Group(group+1).TransferLeader(t.Context(), leader.NodeID()))
 		}
 
-		// The backlog almost fills the leader's queue. So later commands find no room, while earlier
-		// ones of their groups are still under way.
+		// The backlog almost fills the leader's queue. So later commands find no room, while
+		// earlier ones of their groups are still under way.
 		write(6)
 		c.sim.Limit(leader.Addr(), 6_000_000)
 		returned := c.open(follower.NodeID())

@@ -17,13 +17,14 @@ import (
 // timeOfLists has so many clients list ten times each, and returns the median time of their last
 // lists.
 func timeOfLists(t *testing.T, kv pb.KVClient, clients int) time.Duration {
+	request := &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}
 	took := make([]time.Duration, clients)
 	var listing sync.WaitGroup
 	for i := range clients {
 		listing.Go(func() {
 			for range 10 {
 				began := time.Now()
-				if _, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); err != nil {
+				if _, err := kv.Range(t.Context(), request); err != nil {
 					t.Error(err)
 				}
 				took[i] = time.Since(began)

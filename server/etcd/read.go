@@ -77,10 +77,12 @@ func (c *call) query(lane *fair.Lane, withoutCaller []byte, stale bool, extra ti
 	// A replica that lags may not know the caller's login yet. Read again linearizably before
 	// refusing the caller.
 	if stale && err == nil && c.loginIsUnknown(answer) {
-		// The second read must not wait in the lane of the stale reads, so let read choose another
-		// lane for it.
-		if lane == &c.keyspace.tenant.Share.StaleReads {
-			return c.read(withoutCaller, linearizableRead, extra)
+		// The second read must not wait in a lane of stale reads.
+		switch share := c.keyspace.tenant.Share; lane {
+		case &share.StaleReads:
+			lane = &share.Reads
+		case &share.StaleLists:
+			lane = &share.Lists
 		}
 		return c.query(lane, withoutCaller, linearizableRead, extra)
 	}
@@ -115,6 +117,15 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 		return nil, err
 	}
 	c.stopwatch.Enter(diagnose.Admission)
+	lane := &c.keyspace.tenant.Share.Lists
+	if stale {
+		lane = &c.keyspace.tenant.Share.StaleLists
+		if err := c.keyspace.staleScans.Acquire(c.ctx, 1); err != nil {
+			return nil, err
+		}
+		defer c.keyspace.staleScans.Release(1)
+	}
+
 	if err := c.keyspace.scans.Acquire(c.ctx); err != nil {
 		return nil, err
 	}
@@ -122,10 +133,6 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	var wait func() time.Duration // stays nil unless a quorum has answered
 	defer func() { c.keyspace.scans.Release(time.Since(began), wait) }()
 
-	lane := &c.keyspace.tenant.Share.Lists
-	if stale {
-		lane = &c.keyspace.tenant.Share.StaleLists
-	}
 	answer, err := c.query(lane, query, stale, scanTimeout)
 	if err == nil {
 		wait = lane.Wait

@@ -41,8 +41,10 @@ type usage struct {
 	// watches counts the watches, each with a weight for what it costs. stalled counts the bytes
 	// that are held for watch streams whose clients do not read.
 	watches, stalled gauge
-	// scans bounds how many scans run at the same time.
-	scans *fair.WideningGate
+	// scans bounds how many scans run at the same time. Serializable ones wait for no peer, so
+	// staleScans keeps them from using the room that scans has gained for waiting.
+	scans      *fair.WideningGate
+	staleScans *fair.Gate
 	// writes bounds how many changes of keys are being proposed at the same time. It is nil if
 	// Limits.KeyspaceWrites is 0.
 	writes *fair.Gate
@@ -79,6 +81,7 @@ func (s *Server) keyspaceUsage() usage {
 		unreadLists:  all.unreadLists.child(l.KeyspaceBytes),
 		lookups:      all.requests.child(l.KeyspaceRequests),
 		scans:        fair.NewWideningGate(maxScans),
+		staleScans:   fair.NewGate(maxScans),
 		writes:       writes,
 	}
 }

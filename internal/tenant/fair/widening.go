@@ -22,10 +22,12 @@ type WideningGate struct {
 	waitQueue
 	usual int64
 
-	// depth is the present size. It lapses activeFor after adjustedAt, because cheap requests of
-	// the past must not let in a burst of costly ones. The queue's mutex guards both.
-	depth      readahead.Depth
-	adjustedAt time.Time
+	// depth is the present size. confirmedAt is when it was made, or a request last left it wider
+	// than usual. It lapses activeFor later, so that cheap requests of the past let in no burst of
+	// costly ones, and a path that has become longer is measured anew. The queue's mutex guards
+	// both.
+	depth       readahead.Depth
+	confirmedAt time.Time
 }
 
 // NewWideningGate returns a gate that usually admits so many requests at a time.
@@ -56,17 +58,20 @@ func (g *WideningGate) Release(took time.Duration, wait func() time.Duration) {
 func (g *WideningGate) adjust(took, wait time.Duration) {
 	if g.lapsed() {
 		g.depth = readahead.NewDepth(int(g.usual), int(g.usual)*maxWidening)
+		g.confirmedAt = time.Now()
 	}
-	g.adjustedAt = time.Now()
 	isFar := wait >= waitPerWindow
 	if isFar && took < maxWaits*wait {
 		g.depth.Adjust(took, 1, int(g.running))
 	} else {
 		g.depth.Shrink(1)
 	}
+	if int64(g.depth.Size()) > g.usual {
+		g.confirmedAt = time.Now()
+	}
 }
 
-func (g *WideningGate) lapsed() bool { return time.Since(g.adjustedAt) > activeFor }
+func (g *WideningGate) lapsed() bool { return time.Since(g.confirmedAt) > activeFor }
 
 func (g *WideningGate) allows(weight int64) bool {
 	return weight <= g.usual || (weight <= int64(g.depth.Size()) && !g.lapsed())

@@ -53,3 +53,15 @@ func TestGateWidensOnlyForRequestsThatWait(t *testing.T) {
 		}
 	})
 }
+
+func TestGateWidensAgainWhenThePathBecomesLonger(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		g := NewWideningGate(16)
+		mostAdmitted(t, g, 16*time.Millisecond, 0)
+		began := time.Now()
+		mostAdmitted(t, g, 160*time.Millisecond, 0)
+		if took := time.Since(began); took > 6*time.Second {
+			t.Errorf("ten rounds of 160 ms took %v", took)
+		}
+	})
+}

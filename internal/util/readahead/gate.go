@@ -12,7 +12,7 @@ import (
 // the order of their arrival. It is safe for concurrent use.
 //
 // Invariant: of the allowed.most slots, the Gate itself holds all but allowed.size. A slot stands
-// for one byte of an answer.
+// for one unit of weight, such as a byte of an answer.
 type Gate struct {
 	slots *semaphore.Weighted
 
@@ -21,7 +21,7 @@ type Gate struct {
 	underWay int
 }
 
-// NewGate returns a Gate that admits requests for least bytes at a time, and for up to most on a
+// NewGate returns a Gate that admits a total weight of least at a time, and up to most on a
 // path that carries them without a queue.
 func NewGate(least, most int) *Gate {
 	g := &Gate{
@@ -32,31 +32,31 @@ func NewGate(least, most int) *Gate {
 	return g
 }
 
-// Enter waits until a request for so many bytes may be sent, or ctx ends. They must not exceed the
-// Gate's least size. Call leave once, when the request is answered.
-func (g *Gate) Enter(ctx context.Context, bytes int) (leave func(), _ error) {
-	if g.slots.Acquire(ctx, int64(bytes)) != nil {
+// Enter waits until a request of that weight may be sent, or ctx ends. The weight must not exceed
+// the Gate's least size. Call leave once, when the request is answered.
+func (g *Gate) Enter(ctx context.Context, weight int) (leave func(), _ error) {
+	if g.slots.Acquire(ctx, int64(weight)) != nil {
 		return nil, context.Cause(ctx)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.underWay += bytes
+	g.underWay += weight
 	began := time.Now()
-	return func() { g.leave(bytes, time.Since(began), ctx.Err() == nil) }, nil
+	return func() { g.leave(weight, time.Since(began), ctx.Err() == nil) }, nil
 }
 
 // leave frees a request's slots. The time of a request that was given up says nothing of the path.
-func (g *Gate) leave(bytes int, took time.Duration, answered bool) {
+func (g *Gate) leave(weight int, took time.Duration, answered bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.allowed.size
 	if answered {
-		g.allowed.Adjust(took, bytes, g.underWay)
+		g.allowed.Adjust(took, weight, g.underWay)
 	}
 	growth := g.allowed.size - before
-	g.slots.Release(int64(bytes + growth))
+	g.slots.Release(int64(weight + growth))
 
-	g.underWay -= bytes
+	g.underWay -= weight
 	if g.underWay == 0 {
 		// Measure anew, because the path may be another by the next request.
 		g.allowed.quickest = slowAnswer

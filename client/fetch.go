@@ -98,8 +98,8 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 
 // prefetch fetches the small snapshots of groups. A large snapshot is discarded and streamed later,
 // so the node makes it twice. To limit that waste, a worker stops at its first large snapshot. It
-// also stops at an error, which the other workers may have caused by keeping a node busy. The
-// groups that are left over are streamed later.
+// also stops at an error, which the other workers may have caused by keeping a node busy. When two
+// have stopped, so do all others of their part. The groups that are left over are streamed later.
 func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.coveredThrough = groups[len(groups)-1].ID
 	ctx = ops.WithLeaderWait(ctx, prefetchLeaderWait)
@@ -128,6 +128,7 @@ type prefetchPart struct {
 	taken   atomic.Int64  // the index of the next group to export
 	links   []exportLinks // one for each possible worker
 	workers atomic.Int64  // the index of the next worker to start
+	failed  atomic.Int64  // counts the exports that have failed, or were too large
 	running sync.WaitGroup
 }
 
@@ -140,7 +141,7 @@ func (f *fetcher) addWorker(ctx context.Context, part *prefetchPart) {
 
 // prefetchShare is the work of one worker of prefetch.
 func (f *fetcher) prefetchShare(ctx context.Context, part *prefetchPart, worker int) {
-	for {
+	for part.failed.Load() < minPartWorkers {
 		i := int(part.taken.Add(1)) - 1
 		if i >= len(part.groups) {
 			return
@@ -149,6 +150,7 @@ func (f *fetcher) prefetchShare(ctx context.Context, part *prefetchPart, worker 
 		keep := func(r io.Reader) error { return f.cache(g.ID, r) }
 		began := time.Now()
 		if err := f.c.export(ctx, part.links[worker], g.ID, g.Leader, keep); err != nil {
+			part.failed.Add(1)
 			return
 		}
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
@@ -32,11 +33,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	}
 	defer c.transferring.Store(false)
 	if !c.server.exports.TryAcquire(1) {
-		return protocol.Reply{}, &wire.Error{
-			Code:   wire.CodeOverloaded,
-			Group:  t.group,
-			Detail: "this node is busy with other snapshots for clients",
-		}
+		return protocol.Reply{}, busyWithExports(t.group)
 	}
 	defer c.server.exports.Release(1)
 
@@ -51,7 +48,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 		t.group = wire.MetadataGroup
 	}
 
-	limited := &exportWriter{out: out}
+	limited := &exportWriter{out: out, group: t.group}
 	defer limited.endTurn()
 	err := c.server.host.Export(ctx, t.group, limited)
 	if err == nil {
@@ -63,9 +60,21 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
+func busyWithExports(group wire.GroupID) *wire.Error {
+	return &wire.Error{
+		Code:   wire.CodeOverloaded,
+		Group:  group,
+		Detail: "this node is busy with other snapshots for clients",
+	}
+}
+
+// maxExportTurnWait ends an export's wait for its turn before the first keep-alive is due.
+const maxExportTurnWait = 500 * time.Millisecond
+
 // exportWriter passes a snapshot on to out, once it has one of the node's limits.exportTurns.
 type exportWriter struct {
 	out     *chunkWriter
+	group   wire.GroupID
 	hasTurn bool
 }
 
@@ -75,7 +84,15 @@ func (w *exportWriter) AwaitExportTurn() error {
 	if w.hasTurn {
 		return nil
 	}
-	if err := w.out.c.server.exportTurns.Acquire(w.out.ctx, 1); err != nil {
+	// The wait is short, because keep-alives would hold the client for ever behind exports that
+	// hang. After a refusal it can ask again, ask another node, or give up.
+	server := w.out.c.server
+	ctx, cancel := context.WithTimeout(w.out.ctx, maxExportTurnWait)
+	defer cancel()
+	if err := server.exportTurns.Acquire(ctx, 1); err != nil {
+		if w.out.ctx.Err() == nil {
+			return busyWithExports(w.group)
+		}
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
 	}
 	w.hasTurn = true

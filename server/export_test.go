@@ -434,3 +434,24 @@ func TestExportMakesNoSnapshotWithoutATurn(t *testing.T) {
 		return ""
 	})
 }
+
+func TestExportGivesUpBehindExportsThatHang(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := newSimulatedCluster(t, newBackend(1), 1, defaultLimits())
+		file, _ := snapshotOf(t, 1, 10)
+		var hang sync.Once
+		c.setExport(func(_ context.Context, _ wire.GroupID, w io.Writer) error {
+			server := w.(*exportWriter).out.c.server
+			hang.Do(func() { server.exportTurns.TryAcquire(server.limits.exportTurns) })
+			_, err := w.Write(file)
+			return err
+		})
+		cl := must[*client.Client](t)(c.dialSimulated(t, 0))
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := fetchExport(ctx, cl, 1); err == nil || ctx.Err() != nil {
+			t.Errorf("the export has not given up within a minute: %v", err)
+		}
+	})
+}

@@ -238,14 +238,19 @@ func (w *world) leaderZonesLoad() []regionLoad {
 }
 
 func stopNearNode(ctx context.Context, m *meter) error {
-	if err := rig.Eventually(ctx, m.checkLeadersAreNear); err != nil {
+	// The near nodes take turns, because one that restarts often gets no leaderships for minutes.
+	nearNodes := len(m.Members) - 1
+	stopping := 1 + m.roundIndex%nearNodes
+	asked := 1 + (m.roundIndex+1)%nearNodes
+	isReady := func(ctx context.Context) error { return m.checkLeadersAreNear(ctx, stopping) }
+	if err := rig.Eventually(ctx, isReady); err != nil {
 		return err
 	}
 	// A leader prefers a successor that has all entries, so let the far node be among those.
 	if err := m.awaitFarNode(ctx); err != nil {
 		return err
 	}
-	stopped := m.Members[otherNode]
+	stopped := m.Members[stopping]
 	if err := stopped.Stop(ctx); err != nil {
 		return err
 	}
@@ -259,15 +264,15 @@ func stopNearNode(ctx context.Context, m *meter) error {
 	}
 	m.figures[farLeadersName] = float64(outside)
 	puts := traffic{kind: workload.Put, clients: 10, rate: 5}
-	results, err := m.playFor(ctx, time.Second, puts.through(m.tenantsAt[leadingNode]...))
+	results, err := m.playFor(ctx, time.Second, puts.through(m.tenantsAt[asked]...))
 	m.setWorst(results)
 	return errors.Join(err, stopped.Start())
 }
 
-// checkLeadersAreNear checks that farNode leads nothing, and otherNode has something to hand over.
-func (c *cluster) checkLeadersAreNear(ctx context.Context) error {
+// checkLeadersAreNear checks that farNode leads nothing, and stopping has something to hand over.
+func (c *cluster) checkLeadersAreNear(ctx context.Context, stopping int) error {
 	far, farErr := c.tenantsLedBy(ctx, farNode)
-	near, nearErr := c.tenantsLedBy(ctx, otherNode)
+	near, nearErr := c.tenantsLedBy(ctx, stopping)
 	if err := errors.Join(farErr, nearErr); err != nil {
 		return err
 	}

@@ -59,6 +59,10 @@ func (d *aheadDonor) serve(q fragmentQuery) []fragment {
 	wide.To = []byte{0xff}
 	wide.RawBytes = rawAheadBytes
 	d.kept = d.peer(wide)
+	if len(d.kept) == 0 {
+		// The large answer may have timed out on a thin path, which a small one can still pass.
+		return d.peer(q)
+	}
 	return d.keptWithin(q.From, q.To)
 }
 

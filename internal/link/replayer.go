@@ -33,12 +33,13 @@ func newReplayer(r *runner) *replayer {
 	return &replayer{r: r, underWay: readahead.NewGate(1, maxReplayCommands)}
 }
 
-// add encodes events, and commits whenever maxReplayCommands commands are complete.
+// add encodes events, and commits whenever the complete commands reach maxReplayCommands or
+// maxQueuedBytes. More bytes could fill the group's queue, which the copy's reads need too.
 func (p *replayer) add(ctx context.Context, events []*mvccpb.Event) error {
 	for _, e := range events {
 		p.encoder.Event(keyValueOf(e.Kv), e.Type == mvccpb.DELETE)
 		p.commands = append(p.commands, p.encoder.Take()...)
-		if len(p.commands) < maxReplayCommands {
+		if len(p.commands) < maxReplayCommands && sizeOf(p.commands) < maxQueuedBytes {
 			continue
 		}
 		if err := p.commit(ctx); err != nil {
@@ -63,13 +64,10 @@ func (p *replayer) commit(ctx context.Context) error {
 		return p.r.replayCommands(ctx, commands...)
 	}
 
-	var size int64
-	for _, command := range commands {
-		size += int64(cap(command))
-	}
+	size := sizeOf(commands)
 	reservation := p.r.tenant.Memory.Reservation()
 	defer reservation.Close()
-	reservation.Count(size)
+	reservation.Count(2 * size) // a command is copied when it is proposed
 
 	inNode := &p.r.m.replayBytes
 	if inNode.Add(size) > maxReplayBytes {
@@ -98,7 +96,7 @@ func (p *replayer) propose(ctx context.Context, commands [][]byte) []error {
 	var failed atomic.Bool
 	outcomes := make([]error, len(commands))
 	for i, command := range commands {
-		leave, err := p.underWay.Enter(ctx, 1) // this Gate counts commands
+		leave, err := p.underWay.Enter(ctx, 1)
 		if err != nil {
 			outcomes[i] = err
 			break
@@ -123,4 +121,11 @@ func (p *replayer) propose(ctx context.Context, commands [][]byte) []error {
 	}
 	proposing.Wait()
 	return outcomes
+}
+
+func sizeOf(commands [][]byte) (bytes int64) {
+	for _, command := range commands {
+		bytes += int64(len(command))
+	}
+	return bytes
 }

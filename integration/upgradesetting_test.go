@@ -24,23 +24,31 @@ func buildWithNovelSetting(t *testing.T) string {
 		}
 	}
 	dir, replaced := t.TempDir(), map[string]string{}
-	for file, edits := range map[string]*strings.Replacer{
-		"../internal/format/level/table.go": strings.NewReplacer(`3: "DeleteRange",`, "", `15: "SetQuota",`, ""),
-		"../catalog/settings.go": strings.NewReplacer(
-			"AuditWrites bool",
-			"AuditWrites, Novel bool",
-			"w.AuditWrites == o.AuditWrites",
-			"w.AuditWrites == o.AuditWrites && w.Novel == o.Novel",
-		),
-		"../catalog/steward/settings.go": strings.NewReplacer(
-			`"audit-writes": `,
-			`"novel": boolSetting("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }), "audit-writes": `,
-		),
+	const novelSetting = `"novel": boolSetting("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }),`
+	for file, edits := range map[string]map[string]string{
+		"../internal/format/level/table.go": {
+			`3:  "DeleteRange",`: "",
+			`15: "SetQuota",`:    "",
+		},
+		"../catalog/settings.go": {
+			"AuditWrites bool": "AuditWrites, Novel bool",
+			"== o.AuditWrites": "== o.AuditWrites && w.Novel == o.Novel",
+		},
+		"../catalog/steward/settings.go": {
+			`"audit-writes": `: novelSetting + `"audit-writes": `,
+		},
 	} {
-		source, err := os.ReadFile(file)
+		content, err := os.ReadFile(file)
 		must(err)
+		source := string(content)
+		for before, after := range edits {
+			if !strings.Contains(source, before) {
+				t.Fatalf("%s no longer contains %q, which this test replaces", file, before)
+			}
+			source = strings.ReplaceAll(source, before, after)
+		}
 		replaced[file] = filepath.Join(dir, filepath.Base(filepath.Dir(file))+"-"+filepath.Base(file))
-		must(os.WriteFile(replaced[file], []byte(edits.Replace(string(source))), 0o600))
+		must(os.WriteFile(replaced[file], []byte(source), 0o600))
 	}
 
 	overlay, err := json.Marshal(fields{"Replace": replaced})

@@ -229,7 +229,8 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 		}
 
 		c.kill(1)
-		if took := restart(); took < timeout || took > timeout+heartbeat {
+		// Leave room for the next tick and for the pause between two tries of the write.
+		if took := restart(); took < timeout || took > timeout+2*heartbeat {
 			t.Errorf("the first write took %v beside a dead peer, want an election timeout", took)
 		}
 	})

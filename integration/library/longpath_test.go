@@ -116,6 +116,13 @@ func TestNodeThatCatchesUpGetsEachEntryOnce(t *testing.T) {
 		write(6)
 		sleepFor(t, 20*time.Second) // copies would arrive after the node has caught up
 
+		var applied uint64
+		for group := range flotilla.GroupID(farGroups) {
+			applied += sum(t, returned, group+1)
+		}
+		if applied != uint64(commands) {
+			t.Fatalf("the node has %d of %d commands", applied, commands)
+		}
 		if leader.Stats().Transport.Append.Dropped == 0 {
 			t.Error("the queue was never full")
 		}

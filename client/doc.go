@@ -44,5 +44,5 @@
 //	access.go, revoke.go               a keyspace's trusted CAs; revocation and suspension
 //	keyspacefile.go, restore.go        importing, exporting, restoring and copying a keyspace
 //	export.go                          the snapshot of one group
-//	save.go, fetch.go                  an archive of all groups, with prefetching
+//	save.go, fetch.go, prefetch.go     an archive of all groups, with prefetching
 package client

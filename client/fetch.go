@@ -2,179 +2,254 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"errors"
 	"io"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"flotilla/catalog"
-	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream"
 )
 
-// These are the limits of prefetching. At most 256 snapshots of 256 KiB, or 64 MiB, are kept
-// in memory.
 const (
-	// minPrefetchGroups is the number of groups above which the fetcher prefetches.
-	minPrefetchGroups = 64
-	// prefetchGroups is the number of groups that one call of prefetch covers. prefetchBytes is the
-	// size of the largest snapshot that it keeps.
-	prefetchGroups = 256
-	prefetchBytes  = 256 << 10
-	// prefetchWorkers bounds the exports that run at the same time. The groups are divided by their
-	// leader into prefetchLeaders parts, and each part begins with minPartWorkers. An export first
-	// commits a barrier, an entry that makes sure that the snapshot has all earlier writes. With
-	// two workers, the node commits the barrier for one export while it writes the snapshot
-	// of another.
-	prefetchWorkers = maxPartWorkers * prefetchLeaders
-	prefetchLeaders = 8
-	minPartWorkers  = 2
-	maxPartWorkers  = 16
-	// A small export that takes distantExport has mostly waited for round trips, so its part gets
-	// another worker. No distance explains congestedExport, so then the part loses an added worker.
+	// prefetchMemory bounds the total size of the snapshots that wait in memory.
+	prefetchMemory = 64 << 20
+	// maxPrefetchBytes is the size of the largest snapshot that is kept in memory. Sending a larger
+	// one takes several round trips itself, so there is little to gain.
+	maxPrefetchBytes = prefetchMemory / 4
+	// After a failed prefetch, none starts for failurePause times as long as it has run. That bounds
+	// the waste where prefetching does not work, as on a thin path or among huge groups.
+	failurePause = 10
+
+	// exportPools is the number of pools among which the leaders are divided.
+	exportPools = 8
+	// A pool usually runs two exports at a time. An export first commits a barrier, an entry that
+	// makes sure that the snapshot has all earlier writes. With two, the node commits the barrier
+	// for one export while it writes the snapshot of another.
+	usualPoolExports = 2
+	maxPoolExports   = 16
+	// An export that takes distantExport may have waited for round trips. No distance explains
+	// congestedExport.
 	distantExport   = 25 * time.Millisecond
 	congestedExport = 2 * time.Second
-	// prefetchLeaderWait is how long a worker waits for a group without a leader. It is short,
-	// because the export that streams the group later waits again.
-	prefetchLeaderWait = 500 * time.Millisecond
 )
 
 // fetcher obtains the snapshots for Client.Save, which writes all groups of a cluster into one
 // archive, in order of id. To export a group is to ask a node for its snapshot.
 //
-// Exporting a small group takes little but round trips and syncs, so exporting thousands one after
-// the other would be slow. The fetcher therefore works ahead:
-//  1. When Save asks for a group that prefetch has not covered, prefetch exports that group and the
-//     following ones in parallel, and keeps the small snapshots in memory.
-//  2. export answers from memory if it can.
-//  3. Any other snapshot is streamed from a node when Save asks for it.
+// An export waits for round trips and syncs, so exporting thousands of groups one after the other
+// would be slow. While Save waits for one group, the fetcher therefore prefetches the following
+// ones, as many as are likely to fit in memory.
+//
+// Invariants:
+//   - Only Save's goroutine changes the fields. A prefetch uses just c, memory and ended.
+//   - Prefetches compete for a node's few turns to export, and may fail for that reason alone. So a
+//     group whose prefetch has failed is exported again while no prefetch runs.
 type fetcher struct {
-	c *Client
-	// workerLinks holds each worker's idle connections to the nodes. Exports outside prefetch use
-	// those of worker 0.
-	workerLinks    [prefetchWorkers]exportLinks
-	prefetched     sync.Map     // wire.GroupID -> []byte, verified
-	coveredThrough wire.GroupID // the id of the last group that prefetch has covered
-	skipped        wire.GroupID // the group that SaveWithout saves empty; 0 if none
+	c       *Client
+	skipped wire.GroupID // the group that SaveWithout saves empty; 0 if none
+	pools   [exportPools]exportPool
+	memory  *semaphore.Weighted // of prefetchMemory
+	ended   chan *prefetch
+
+	next       int                        // the index in the catalog of the next group to consider
+	prefetches map[wire.GroupID]*prefetch // those that Save has not taken yet
+	running    int64                      // how many of them have not been received from ended
+	heldBytes  int64                      // the size of the others' snapshots
+	// likelyBytes is a cautious guess at the size of the next snapshot. It is 0 before the first.
+	likelyBytes int64
+	pausedUntil time.Time // see failurePause
 }
 
 func newFetcher(c *Client) *fetcher {
-	f := &fetcher{c: c}
-	for i := range f.workerLinks {
-		f.workerLinks[i] = exportLinks{}
+	f := &fetcher{
+		c:          c,
+		memory:     semaphore.NewWeighted(prefetchMemory),
+		ended:      make(chan *prefetch),
+		prefetches: map[wire.GroupID]*prefetch{},
+	}
+	for i := range f.pools {
+		f.pools[i].limit = usualPoolExports
 	}
 	return f
 }
 
 func (f *fetcher) close() {
-	for _, links := range f.workerLinks {
-		links.close()
+	f.stopPrefetches()
+	for _, pool := range f.pools {
+		for _, links := range pool.idle {
+			links.close()
+		}
 	}
 }
 
-// export passes the snapshot of group id to consume, like Client.Export, but uses a prefetched
-// snapshot if there is one. v is the catalog that is being saved. It is nil while group 0 is
-// exported, since the catalog comes from that group's snapshot.
+// export passes the snapshot of group id to consume, like Client.Export. Call it in order of id.
+// v is the catalog that is being saved. It is nil while group 0 is exported, since the catalog
+// comes from that group's snapshot.
 func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, consume func(io.Reader) error) error {
 	if v == nil {
-		return f.c.export(ctx, f.workerLinks[0], id, wire.NoNode, consume)
+		return f.c.Export(ctx, id, consume)
 	}
-	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int {
-		return cmp.Compare(g.ID, id)
+
+	f.startPrefetches(ctx, v, id)
+	p := f.prefetches[id]
+	if p == nil {
+		return f.exportAlone(ctx, v, id, consume)
+	}
+	var consumeErr error
+	for !p.collected {
+		select {
+		case ended := <-f.ended:
+			f.collect(ended)
+			f.startPrefetches(ctx, v, id)
+		case stream := <-p.streams:
+			consumeErr = p.accept(stream, consume)
+		}
+	}
+
+	delete(f.prefetches, id)
+	size := int64(len(p.snapshot))
+	f.heldBytes -= size
+	defer f.memory.Release(size)
+	switch {
+	case consumeErr != nil && p.err == consumeErr:
+		// Client.export wraps all errors but consume's own, which another export would meet again.
+		return p.err
+	case p.err != nil:
+		return f.exportAlone(ctx, v, id, consume)
+	case p.snapshot != nil:
+		return consume(bytes.NewReader(p.snapshot))
+	}
+	return nil // consume has read it as a stream
+}
+
+// exportAlone stops the prefetches, and streams the snapshot of group id to consume.
+func (f *fetcher) exportAlone(
+	ctx context.Context,
+	v *catalog.View,
+	id wire.GroupID,
+	consume func(io.Reader) error,
+) error {
+	f.stopPrefetches()
+	g, _ := v.FindGroup(id)
+	pool := f.poolOf(g.Leader)
+	links := pool.take()
+	began := time.Now()
+	defer func() { pool.put(links, time.Since(began)) }()
+
+	return f.c.export(ctx, links, id, g.Leader, func(r io.Reader) error {
+		header, whole, err := peekHeader(r)
+		if err != nil {
+			return err
+		}
+		f.recordSize(header.FileSize())
+		return consume(whole)
 	})
-	if len(v.Groups) > minPrefetchGroups && id > f.coveredThrough {
-		f.prefetch(ctx, v.Groups[at:min(at+prefetchGroups, len(v.Groups))])
-	}
-	if b, ok := f.prefetched.LoadAndDelete(id); ok {
-		return consume(bytes.NewReader(b.([]byte)))
-	}
-	return f.c.export(ctx, f.workerLinks[0], id, v.Groups[at].Leader, consume)
 }
 
-// prefetch fetches the small snapshots of groups. A large snapshot is discarded and streamed later,
-// so the node makes it twice. To limit that waste, a worker stops at its first large snapshot. It
-// also stops at an error, which the other workers may have caused by keeping a node busy. When two
-// have stopped, so do all others of their part. The groups that are left over are streamed later.
-func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
-	f.coveredThrough = groups[len(groups)-1].ID
-	ctx = ops.WithLeaderWait(ctx, prefetchLeaderWait)
-	var parts [prefetchLeaders]prefetchPart
-	for i := range groups {
-		if g := &groups[i]; !g.Deleted && g.ID != f.skipped {
-			part := &parts[g.Leader%prefetchLeaders]
-			part.groups = append(part.groups, g)
+// startPrefetches starts as many prefetches as the limits allow, of groups from the id first on.
+func (f *fetcher) startPrefetches(ctx context.Context, v *catalog.View, first wire.GroupID) {
+	if time.Now().Before(f.pausedUntil) {
+		return
+	}
+	for ; f.next < len(v.Groups); f.next++ {
+		g := &v.Groups[f.next]
+		if g.ID < first || g.Deleted || g.ID == f.skipped || f.prefetches[g.ID] != nil {
+			continue
 		}
-	}
-
-	for i := range parts {
-		parts[i].links = f.workerLinks[i*maxPartWorkers:][:maxPartWorkers]
-		for range minPartWorkers {
-			f.addWorker(ctx, &parts[i])
-		}
-	}
-	for i := range parts {
-		parts[i].running.Wait()
-	}
-}
-
-// prefetchPart is the work of one call of prefetch for some of the preferred leaders.
-type prefetchPart struct {
-	groups  []*catalog.Group
-	taken   atomic.Int64  // the index of the next group to export
-	links   []exportLinks // one for each possible worker
-	workers atomic.Int64  // the index of the next worker to start
-	failed  atomic.Int64  // counts the exports that have failed, or were too large
-	running sync.WaitGroup
-}
-
-// addWorker starts a worker for part, unless it has had all of its workers.
-func (f *fetcher) addWorker(ctx context.Context, part *prefetchPart) {
-	if worker := int(part.workers.Add(1)) - 1; worker < len(part.links) {
-		part.running.Go(func() { f.prefetchShare(ctx, part, worker) })
-	}
-}
-
-// prefetchShare is the work of one worker of prefetch.
-func (f *fetcher) prefetchShare(ctx context.Context, part *prefetchPart, worker int) {
-	for part.failed.Load() < minPartWorkers {
-		i := int(part.taken.Add(1)) - 1
-		if i >= len(part.groups) {
+		pool := f.poolOf(g.Leader)
+		if pool.running >= pool.limit || !f.anotherMayFit() {
 			return
 		}
-		g := part.groups[i]
-		keep := func(r io.Reader) error { return f.cache(g.ID, r) }
-		began := time.Now()
-		if err := f.c.export(ctx, part.links[worker], g.ID, g.Leader, keep); err != nil {
-			part.failed.Add(1)
-			return
-		}
+		f.prefetches[g.ID] = f.startPrefetch(ctx, g, pool.take())
+		f.running++
+	}
+}
 
-		switch took := time.Since(began); {
-		case took >= congestedExport && worker >= minPartWorkers:
-			return
-		case took >= distantExport && took < congestedExport:
-			f.addWorker(ctx, part)
+// anotherMayFit reports whether the snapshot of one more prefetch is likely to find room in memory.
+func (f *fetcher) anotherMayFit() bool {
+	if f.likelyBytes == 0 || f.likelyBytes > maxPrefetchBytes {
+		return false
+	}
+	return f.heldBytes+(f.running+1)*f.likelyBytes <= prefetchMemory
+}
+
+// recordSize updates the guess at the next size. A large snapshot raises it immediately, and a few
+// small ones lower it again.
+func (f *fetcher) recordSize(size int64) {
+	f.likelyBytes = min(max(size, f.likelyBytes/2), prefetchMemory)
+}
+
+// collect records that p has ended.
+func (f *fetcher) collect(p *prefetch) {
+	p.collected = true
+	f.running--
+	f.heldBytes += int64(len(p.snapshot))
+	pool := f.poolOf(p.group.Leader)
+	pool.put(p.links, p.took)
+	if p.size > 0 {
+		f.recordSize(p.size)
+	}
+
+	if p.err != nil {
+		pool.limit = usualPoolExports
+		if until := time.Now().Add(failurePause * p.took); until.After(f.pausedUntil) {
+			f.pausedUntil = until
 		}
 	}
 }
 
-// cache verifies a snapshot and keeps it in memory. It fails if the snapshot is too large.
-func (f *fetcher) cache(id wire.GroupID, r io.Reader) error {
-	b, err := io.ReadAll(io.LimitReader(r, prefetchBytes+1))
-	if err != nil {
-		return err
+// stopPrefetches cancels the running prefetches and waits for them. Their groups, and those of
+// failed ones, may be prefetched again.
+func (f *fetcher) stopPrefetches() {
+	for _, p := range f.prefetches {
+		p.cancel()
 	}
-	if len(b) > prefetchBytes {
-		return errors.New("too large to fetch ahead")
+	for f.running > 0 {
+		f.collect(<-f.ended)
 	}
-	if _, err := snapshotstream.Verify(bytes.NewReader(b)); err != nil {
-		return err
+	for id, p := range f.prefetches {
+		if p.err != nil {
+			delete(f.prefetches, id)
+			f.next = 0
+		}
 	}
-	f.prefetched.Store(id, b)
-	return nil
+}
+
+func (f *fetcher) poolOf(leader wire.NodeID) *exportPool { return &f.pools[leader%exportPools] }
+
+// exportPool has the connections for the exports from some of the preferred leaders, and decides
+// how many of those exports may run at a time.
+//
+// Package readahead would not suit. It compares each answer's time with the quickest, but groups
+// differ in their size and in the distance of their quorum.
+type exportPool struct {
+	idle           []exportLinks
+	running, limit int
+}
+
+// take begins an export. It returns the connections that were used last, because their congestion
+// windows are the most likely to be open.
+func (p *exportPool) take() exportLinks {
+	p.running++
+	last := len(p.idle) - 1
+	if last < 0 {
+		return exportLinks{}
+	}
+	links := p.idle[last]
+	p.idle = p.idle[:last]
+	return links
+}
+
+// put ends an export, and adapts the limit to its time.
+func (p *exportPool) put(links exportLinks, took time.Duration) {
+	p.running--
+	p.idle = append(p.idle, links)
+	switch {
+	case took >= congestedExport:
+		p.limit = max(p.limit-1, usualPoolExports)
+	case took >= distantExport:
+		p.limit = min(p.limit+1, maxPoolExports)
+	}
 }

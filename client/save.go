@@ -147,22 +147,18 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 		}
 	}
 
-	var headerBytes bytes.Buffer
-	// Decode only the header, which gives the size. Keep the bytes that this consumes, so that the
-	// file gets them too.
-	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &headerBytes))
+	header, whole, err := peekHeader(r)
 	if err != nil {
 		return err
 	}
 
 	current := &s.current
-	current.Header, current.Done = d.Header(), s.done
+	current.Header, current.Done = header, s.done
 	size := current.Header.FileSize()
 	// The estimate assumes groups of similar size.
 	current.Total = (s.done + size) * int64(current.Of) / int64(current.Nth)
-	// Write the header and the rest to the file. The bytes also go to s.Write, which counts them
-	// for the progress.
-	h, err := s.file.Add(io.TeeReader(io.MultiReader(&headerBytes, r), s))
+	// The bytes also go to s.Write, which counts them for the progress.
+	h, err := s.file.Add(io.TeeReader(whole, s))
 	if err != nil {
 		return err
 	}
@@ -175,6 +171,17 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	current.Done, current.Saved = s.done, true
 	s.report()
 	return nil
+}
+
+// peekHeader decodes the header of the snapshot in r, which gives its size. whole reads the
+// snapshot from its beginning.
+func peekHeader(r io.Reader) (_ snapshotstream.Header, whole io.Reader, _ error) {
+	var consumed bytes.Buffer
+	d, err := snapshotstream.NewDecoder(io.TeeReader(r, &consumed))
+	if err != nil {
+		return snapshotstream.Header{}, nil, err
+	}
+	return d.Header(), io.MultiReader(&consumed, r), nil
 }
 
 // addEmpty adds g to the file as a group of kv without keys.

@@ -97,6 +97,11 @@ func (answer script) serve(welcome protocol.Welcome, qc *quic.Conn) {
 		}
 		if r := answer(welcome.Node, &q); r != nil {
 			r.ID = q.ID
+			for r.Kind == protocol.ReplyExport && len(r.Value) > protocol.MaxPieceBytes {
+				chunk := &protocol.Reply{Kind: r.Kind, ID: q.ID, More: true, Value: r.Value[:protocol.MaxPieceBytes]}
+				send(func(b []byte) []byte { return protocol.AppendReply(b, chunk) })
+				r.Value = r.Value[protocol.MaxPieceBytes:]
+			}
 			send(func(b []byte) []byte { return protocol.AppendReply(b, r) })
 		}
 	}

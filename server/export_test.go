@@ -336,8 +336,8 @@ func TestSave(t *testing.T) {
 	}
 }
 
-// Many groups are saved over few connections. One is too large to be fetched ahead, and one breaks
-// off once. The time is simulated, because slow exports make the client open more connections.
+// Many groups are saved over few connections. One takes several chunks, and one breaks off once.
+// The time is simulated, because slow exports make the client open more connections.
 func TestSaveOfManyGroups(t *testing.T) { testenv.Bubble(t, saveManyGroups) }
 
 func saveManyGroups(t *testing.T) {
@@ -374,8 +374,8 @@ func saveManyGroups(t *testing.T) {
 	headers, err := cl.Save(t.Context(), f, nil)
 	mu.Lock()
 	defer mu.Unlock()
-	// There are two workers. The one that abandons the large snapshot needs a new connection.
-	if err != nil || len(headers) != groups+1 || exports != groups+3 || len(conns) > 3 {
+	// The catalog has a connection of its own, and two exports run at a time.
+	if err != nil || len(headers) != groups+1 || exports != groups+2 || len(conns) > 3 {
 		t.Errorf("%d groups by %d exports over %d connections: %v", len(headers), exports, len(conns), err)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
@@ -37,8 +36,8 @@ type Config struct {
 //
 // A Manager is safe for concurrent use.
 type Manager struct {
-	// replayBytes is the size of the commands that the replayers commit several at a time.
-	replayBytes atomic.Int64
+	// replayBytes bounds the size of the commands that the replayers commit several at a time.
+	replayBytes *semaphore.Weighted
 
 	node *keyspaces.Node
 	host *flotilla.Host
@@ -73,13 +72,14 @@ type Manager struct {
 // once, after n.Start.
 func Start(n *keyspaces.Node, cfg Config) *Manager {
 	m := &Manager{
-		node:       n,
-		host:       n.Host(),
-		log:        cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
-		dial:       cfg.Dial,
-		snapshots:  semaphore.NewWeighted(maxSnapshots),
-		runners:    map[flotilla.GroupID]*runner{},
-		surveyRate: rate.NewLimiter(surveysPerSecond, surveysPerSecond),
+		node:        n,
+		host:        n.Host(),
+		log:         cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)),
+		dial:        cfg.Dial,
+		replayBytes: semaphore.NewWeighted(maxReplayBytes),
+		snapshots:   semaphore.NewWeighted(maxSnapshots),
+		runners:     map[flotilla.GroupID]*runner{},
+		surveyRate:  rate.NewLimiter(surveysPerSecond, surveysPerSecond),
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.serve()

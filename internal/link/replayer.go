@@ -69,12 +69,10 @@ func (p *replayer) commit(ctx context.Context) error {
 	defer reservation.Close()
 	reservation.Count(2 * size) // a command is copied when it is proposed
 
-	inNode := &p.r.m.replayBytes
-	if inNode.Add(size) > maxReplayBytes {
-		inNode.Add(-size)
+	if !p.r.m.replayBytes.TryAcquire(size) {
 		return p.r.replayCommands(ctx, commands...)
 	}
-	defer inNode.Add(-size)
+	defer p.r.m.replayBytes.Release(size)
 
 	for i, err := range p.propose(ctx, commands) {
 		if flotilla.CodeOf(err) == flotilla.CodeOverloaded {

@@ -34,6 +34,8 @@ const (
 	maxStuckBytes = 16 << 10
 	// maxConcurrentQueries bounds the concurrent calls of one machine's QueryConcurrent.
 	maxConcurrentQueries = 32
+	// maxConcurrentScans is how many of those calls may be scans (see scanQuerier).
+	maxConcurrentScans = maxConcurrentQueries * 3 / 4
 
 	// maxPackedCommands and maxPackedBytes bound a log entry into which several commands are
 	// packed. They are large enough to make the overhead of an entry negligible. They are small

@@ -129,6 +129,15 @@ type ContextQuerier interface {
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
+// scanQuerier is a ContextQuerier, such as a keyspace, that tells which queries are scans: those
+// that may run for long. Scans cannot take all slots for concurrent queries, so other queries never
+// wait for them, however many arrive and from whichever node.
+type scanQuerier interface {
+	ContextQuerier
+	// IsScan looks only at the request, which may be malformed. It must neither block nor panic.
+	IsScan(request []byte) bool
+}
+
 // callConcurrentQuery calls a ConcurrentQuerier, which answers concurrently with the applier. The
 // caller owns the answer.
 func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
@@ -149,12 +158,11 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	}
 	defer g.release(r.cost)
 
-	select {
-	case g.readers <- struct{}{}:
-		// The query has taken a slot of g.readers, the semaphore that limits concurrent queries.
-	case <-ctx.Done():
-		return outcome{}, r.cancel(g.id, context.Cause(ctx))
-	case <-g.e.done:
+	isScan := g.scanners != nil && g.machine.(scanQuerier).IsScan(r.request)
+	if !g.enterQuery(ctx, isScan) {
+		if ctx.Err() != nil {
+			return outcome{}, r.cancel(g.id, context.Cause(ctx))
+		}
 		return outcome{err: g.stoppedError()}, nil
 	}
 
@@ -165,7 +173,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		r.beginQuery()
 	}
 	started := g.e.appliers.spawn(func() {
-		defer func() { <-g.readers }()
+		defer g.leaveQuery(isScan)
 		// after a fault, the machine may already be closed
 		if fault := g.fault.Load(); fault != nil {
 			r.respond(outcome{err: fault})
@@ -188,7 +196,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		})
 	})
 	if !started {
-		<-g.readers
+		g.leaveQuery(isScan)
 		return outcome{err: g.stoppedError()}, nil
 	}
 	out, cancelErr = r.wait(ctx, g.id)
@@ -198,6 +206,37 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		return outcome{}, r.cancel(g.id, context.Cause(ctx))
 	}
 	return out, cancelErr
+}
+
+// enterQuery takes the slots that a concurrent query needs, which leaveQuery frees. It returns
+// false if ctx ends or the engine stops first.
+func (g *group) enterQuery(ctx context.Context, isScan bool) bool {
+	if isScan && !g.takeSlot(ctx, g.scanners) {
+		return false
+	}
+	entered := g.takeSlot(ctx, g.readers)
+	if isScan && !entered {
+		<-g.scanners
+	}
+	return entered
+}
+
+func (g *group) leaveQuery(isScan bool) {
+	<-g.readers
+	if isScan {
+		<-g.scanners
+	}
+}
+
+func (g *group) takeSlot(ctx context.Context, slots chan<- struct{}) bool {
+	select {
+	case slots <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	case <-g.e.done:
+		return false
+	}
 }
 
 // isEndOf reports whether ctx has ended, and err says so.

@@ -213,6 +213,49 @@ func (m *concurrentSleepingMachine) QueryConcurrent(request []byte) ([]byte, err
 	return m.Query(request)
 }
 
+// scanningMachine takes every query that sleeps for a scan.
+type scanningMachine struct{ concurrentSleepingMachine }
+
+func (m *scanningMachine) QueryContext(_ context.Context, request []byte) ([]byte, error) {
+	return m.Query(request)
+}
+
+func (m *scanningMachine) IsScan(request []byte) bool { return string(request) != "0s" }
+
+func TestShortQueryDoesNotWaitForScans(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		var runs atomic.Int64
+		c := newCluster(t, 3, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
+			return &scanningMachine{concurrentSleepingMachine{sleepingMachine{runs: &runs}}}
+		}
+		c.startAll()
+		leader := c.leader(1)
+		follower := c.other(leader)
+
+		const scans = 3 * maxConcurrentQueries
+		results := make(chan error, scans)
+		for range scans {
+			go func() {
+				_, err := follower.engine.QueryAt(timeoutCtx(time.Minute), leader.id, 1, []byte("1s"))
+				results <- err
+			}()
+		}
+		time.Sleep(300 * time.Millisecond)
+		if n := runs.Load(); n != maxConcurrentScans {
+			t.Errorf("%d scans are running", n)
+		}
+		if _, err := leader.engine.Query(timeoutCtx(300*time.Millisecond), 1, []byte("0s")); err != nil {
+			t.Errorf("the short query: %v", err)
+		}
+		for range scans {
+			if err := <-results; err != nil {
+				t.Errorf("a scan: %v", err)
+			}
+		}
+	})
+}
+
 // A long query makes its replica stuck, and outlasts forwardTimeout. Neither is a reason to begin
 // it again elsewhere.
 func TestLongQueryRunsOnce(t *testing.T) {

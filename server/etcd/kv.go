@@ -6,6 +6,7 @@ import (
 	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/server/internal/querykind"
 )
 
 // This file serves etcd's KV service. A call is one request of a client, with its keyspace already
@@ -63,7 +64,7 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 
 	var answer mvccwire.Answer
 	// A request that may read many keys runs as a scan, for which there are separate limits.
-	if op == mvccwire.OpTxn || (op == mvccwire.OpRange && hasRangeEnd(message)) {
+	if querykind.IsScan(request) {
 		answer, err = answerOf(c.scan(request, traits.Serializable))
 	} else {
 		answer, err = answerOf(c.read(request, traits.Serializable, noExtraTime))
@@ -80,13 +81,6 @@ func (c *call) countRead(began time.Time) {
 	if read := c.server.cfg.Read; read != nil {
 		read(took)
 	}
-}
-
-// hasRangeEnd reports whether an encoded RangeRequest asks for a range of keys, and not for a
-// single key.
-func hasRangeEnd(rangeRequest []byte) bool {
-	var fields [etcdfield.RangeRequestRangeEnd + 1][]byte
-	return mvccwire.Decode(rangeRequest, nil, fields[:]) == nil && len(fields[etcdfield.RangeRequestRangeEnd]) > 0
 }
 
 // rangeStream serves etcd's RangeStream, which returns a range of keys in several responses, called

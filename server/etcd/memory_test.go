@@ -5,16 +5,20 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"flotilla"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -79,6 +83,36 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 		default:
 			others.Close()
 			wantError(t, <-listed, nil)
+		}
+	})
+}
+
+// The lists go straight to the replica, as those of other nodes do, and wait there for memory.
+func TestAGetDoesNotWaitForABurstOfLists(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
+		conn := c.Dial(1, "default")
+		id := c.Create("default")
+		memory := c.Node(1).Keyspaces.Tenant(id).Memory
+		fillMiB(t, conn, 2)
+		others := memory.Reservation()
+		defer others.Close()
+		eventuallyEquals(t, nil, func() error { return others.TryTake(memory.MaxReservation() - 1<<20) })
+
+		var listing sync.WaitGroup
+		defer listing.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		list := mvccwire.Request(mvccwire.OpRange, mustValue(proto.Marshal(everyKey())))
+		for range 100 {
+			listing.Go(func() { _, _ = c.Node(1).Host.Group(id).Query(ctx, list) })
+		}
+		time.Sleep(time.Second)
+
+		began := time.Now()
+		wantError(t, errOf(pb.NewKVClient(conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("absent")})), nil)
+		if took := time.Since(began); took > 100*time.Millisecond {
+			t.Errorf("the get took %v", took)
 		}
 	})
 }

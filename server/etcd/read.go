@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// maxScans is the most reads of many keys that one keyspace runs concurrently. It is half of
-	// the queries that its state machine runs concurrently, so the other half is left for reads of
-	// one key. More may be under way while they mostly wait for far nodes.
+	// maxScans is the most reads of many keys that one keyspace has under way through this node.
+	// The others wait here, where they hold nothing of a replica or of a connection between nodes.
+	// More may be under way while they mostly wait for far nodes.
 	maxScans = 16
 	// scanTimeout is added to the timeout of a query that may read a whole keyspace.
 	scanTimeout = 2 * time.Minute

@@ -13,6 +13,7 @@ import (
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
+	"flotilla/server/internal/querykind"
 	"flotilla/server/internal/stack"
 )
 
@@ -140,6 +141,9 @@ type fairFrozen struct {
 func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.ctx, w))
 }
+
+// IsScan lets the engine keep some of its slots for queries free of scans.
+func (machine) IsScan(request []byte) bool { return querykind.IsScan(request) }
 
 // QueryContext implements multiraft.ContextQuerier. If the query is refused memory, QueryContext
 // waits for that memory and runs it again. The caller may pass an empty budget.Reservation in ctx.

@@ -18,8 +18,8 @@ const (
 	// maxPrefetchBytes is the size of the largest snapshot that is kept in memory. Sending a larger
 	// one takes several round trips itself, so there is little to gain.
 	maxPrefetchBytes = prefetchMemory / 4
-	// After a failed prefetch, none starts for failurePause times as long as it has run. That bounds
-	// the waste where prefetching does not work, as on a thin path or among huge groups.
+	// After a failed prefetch, none starts for failurePause times as long as it has run. That
+	// bounds the waste where prefetching does not work, as on a thin path or among huge groups.
 	failurePause = 10
 
 	// exportPools is the number of pools among which the leaders are divided.

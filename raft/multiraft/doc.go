@@ -45,6 +45,7 @@
 //	pack.go             many commands in one log entry
 //	read.go             Query; read index rounds; asking the leader when this replica cannot apply
 //	query.go            calling the machine to answer a read
+//	queryslots.go       the bounds on concurrent queries
 //	watcher.go          waiting for an applied index
 //	forward.go          sending a request to another node, and serving one that came from there
 //	failover.go         how a proposal survives the loss of its leader

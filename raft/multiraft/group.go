@@ -45,11 +45,8 @@ type group struct {
 	w        *worker
 	machine  StateMachine               // called by the applier that runs the group
 	validate func(command []byte) error // GroupConfig.Vet; nil accepts every command
-	// readers is a semaphore that bounds the concurrent queries. It is nil unless machine is a
-	// ConcurrentQuerier. A scan first takes a slot of scanners, which is nil unless machine is
-	// a scanQuerier.
-	readers       chan struct{}
-	scanners      chan struct{}
+	// readers bounds the concurrent queries. It is nil unless machine is a ConcurrentQuerier.
+	readers       *querySlots
 	progress      *atomic.Uint64 // the machine's count of its work, if it is a Progressor
 	maxCommand    int32          // the largest command, in bytes
 	quickValidate bool           // validate never blocks
@@ -300,10 +297,7 @@ func (e *Engine) configuredGroup(cfg *GroupConfig) *group {
 	}
 
 	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
-		g.readers = make(chan struct{}, maxConcurrentQueries)
-	}
-	if _, ok := cfg.Machine.(scanQuerier); ok {
-		g.scanners = make(chan struct{}, maxConcurrentScans)
+		g.readers = newQuerySlots(e.done)
 	}
 	if p, ok := cfg.Machine.(Progressor); ok {
 		g.progress = p.Progress()

@@ -158,8 +158,9 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	}
 	defer g.release(r.cost)
 
-	isScan := g.scanners != nil && g.machine.(scanQuerier).IsScan(r.request)
-	if !g.enterQuery(ctx, isScan) {
+	scanner, hasScans := g.machine.(scanQuerier)
+	isScan := hasScans && scanner.IsScan(r.request)
+	if !g.readers.enter(ctx, isScan) {
 		if ctx.Err() != nil {
 			return outcome{}, r.cancel(g.id, context.Cause(ctx))
 		}
@@ -173,7 +174,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		r.beginQuery()
 	}
 	started := g.e.appliers.spawn(func() {
-		defer g.leaveQuery(isScan)
+		defer g.readers.leave(isScan)
 		// after a fault, the machine may already be closed
 		if fault := g.fault.Load(); fault != nil {
 			r.respond(outcome{err: fault})
@@ -196,7 +197,7 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 		})
 	})
 	if !started {
-		g.leaveQuery(isScan)
+		g.readers.leave(isScan)
 		return outcome{err: g.stoppedError()}, nil
 	}
 	out, cancelErr = r.wait(ctx, g.id)
@@ -208,54 +209,10 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	return out, cancelErr
 }
 
-// enterQuery takes the slots that a concurrent query needs, which leaveQuery frees. It returns
-// false if ctx ends or the engine stops first.
-func (g *group) enterQuery(ctx context.Context, isScan bool) bool {
-	if isScan && !g.takeSlot(ctx, g.scanners) {
-		return false
-	}
-	entered := g.takeSlot(ctx, g.readers)
-	if isScan && !entered {
-		<-g.scanners
-	}
-	return entered
-}
-
-func (g *group) leaveQuery(isScan bool) {
-	<-g.readers
-	if isScan {
-		<-g.scanners
-	}
-}
-
-func (g *group) takeSlot(ctx context.Context, slots chan<- struct{}) bool {
-	select {
-	case slots <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	case <-g.e.done:
-		return false
-	}
-}
-
 // isEndOf reports whether ctx has ended, and err says so.
 func isEndOf(ctx context.Context, err error) bool {
 	if err == nil || ctx.Err() == nil {
 		return false
 	}
 	return errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))
-}
-
-// excludeReaders waits until no concurrent query is running, by taking all slots of the semaphore
-// g.readers. No query begins until release is called. Only the applier may call excludeReaders.
-func (g *group) excludeReaders() (release func()) {
-	for range cap(g.readers) {
-		g.readers <- struct{}{}
-	}
-	return func() {
-		for range cap(g.readers) {
-			<-g.readers
-		}
-	}
 }

@@ -269,6 +269,9 @@ func sum(t testing.TB, h *flotilla.Host, group flotilla.GroupID) uint64 {
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
-	testenv.Overlap(8)
+	// Under the race detector these tests mostly compute, so overlapping ones miss their deadlines.
+	if !testenv.Race() {
+		testenv.Overlap(8)
+	}
 	m.Run()
 }

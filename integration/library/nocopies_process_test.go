@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
 	"flotilla/server"
 )
@@ -211,7 +212,10 @@ func TestMachineOnDiskTakesItsSize(t *testing.T) {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		return
 	}
-	t.Parallel()
+	// Under the race detector this test's load would starve the clusters of other tests.
+	if !testenv.Race() {
+		t.Parallel()
+	}
 
 	caDir := filepath.Join(t.TempDir(), "ca")
 	nodes := newBlobNodes(t, caDir, 4, 3)

@@ -258,6 +258,8 @@ func TestWipedNodeComesBack(t *testing.T) {
 		c.close(1)
 		c.close(2) // what is left has all that was acknowledged
 		c.open(2)
+		// A write that node 3 accepts before it has a majority again may have an unknown outcome.
+		c.awaitReady(2)
 		if got := add(t, c.hosts[3], 1, 1); got != 3 {
 			t.Errorf("group 1 adds up to %d, want 3", got)
 		}

@@ -156,7 +156,8 @@ func TestFailedWriteOfAPrefetchedStreamIsNotRepeated(t *testing.T) {
 	})
 }
 
-// Each group takes long to make, and then finds no room.
+// No snapshot finds room. Even groups take 10 s to make and odd ones 5 s, so a prefetched odd group
+// is ready too early, and is discarded.
 func TestPrefetchingPausesAfterWastedWork(t *testing.T) {
 	const groups = 12
 	n := &exportingNode{sizes: slices.Repeat([]int{10}, groups)}

@@ -34,7 +34,8 @@ type prefetch struct {
 	links  exportLinks
 	memory *semaphore.Weighted
 	cancel context.CancelFunc
-	// Whoever receives from streams reads the snapshot, and sends the result to consumed.
+	// streams passes a snapshot without room in memory to Save's goroutine (offer and accept).
+	// consumed returns the result of reading it, so that the export can retry a broken stream.
 	streams  chan io.Reader
 	consumed chan error
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/testutil/probe"
 	"flotilla/server/backup/internal/storage"
 )
 
@@ -58,6 +59,12 @@ func explainReadOnly(err error) error {
 
 func (d directory) path(key string) string { return filepath.Join(d.root, filepath.FromSlash(key)) }
 
+// begin counts a request for key, and lets a test hold it.
+func (d directory) begin(ctx context.Context, key string) {
+	d.requests.Add(1)
+	probe.BeforeBucketRequest(ctx, key)
+}
+
 // makeFolder creates a directory and its missing parents, and syncs the parent of each.
 func makeFolder(path string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
@@ -89,7 +96,7 @@ func (d directory) mounted() error {
 }
 
 func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
-	d.requests.Add(1)
+	d.begin(ctx, key)
 	f, err := fileutil.CreateTemp(d.path(partialFolder), "")
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s is not the backup's directory here: it must be one file system that every node has mounted",
@@ -119,7 +126,7 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 }
 
 func (d directory) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
-	d.requests.Add(1)
+	d.begin(ctx, key)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -136,7 +143,7 @@ func (d directory) Get(ctx context.Context, key string, offset, length int64) (i
 
 func (d directory) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		d.requests.Add(1)
+		d.begin(ctx, folder)
 		err := cmp.Or(ctx.Err(), d.mounted())
 		if err == nil {
 			err = d.walk(ctx, folder, yield)
@@ -184,7 +191,7 @@ func unlessNotExist(err error) error {
 // Delete implements Bucket. It also removes the folders that become empty, and the old files that
 // crashes have left in partialFolder.
 func (d directory) Delete(ctx context.Context, keys []string) error {
-	d.requests.Add(1)
+	d.begin(ctx, "")
 	if err := cmp.Or(ctx.Err(), d.mounted()); err != nil {
 		return err
 	}

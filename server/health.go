@@ -91,7 +91,7 @@ func (s *Server) serving() error {
 // and next is the earliest time for the next survey.
 type wholeChecks struct {
 	surveys
-	next time.Time // guarded by surveys.mu
+	next time.Time // guarded by surveys.turn
 }
 
 // checkWhole returns nil if a survey that begins after the call finds no node or replica missing.

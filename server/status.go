@@ -56,7 +56,11 @@ type surveys struct {
 	// inside share.
 	begun   atomic.Uint64
 	waiting atomic.Int64
-	mu      sync.Mutex // held during a survey
+	// turn is full during a survey, and guards the fields below. It is no mutex, because a survey
+	// waits for other nodes, and a goroutine that waits for a mutex stops the clock of a simulated
+	// test.
+	turn     chan struct{}
+	makeTurn sync.Once
 	// last is the result of the latest survey. It is nil while no call is inside share.
 	last *protocol.Status
 	// persistent holds the codes of the transientFindings that were still there when the last
@@ -70,8 +74,10 @@ type surveys struct {
 func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
 	before := s.begun.Load()
 	s.waiting.Add(1)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.makeTurn.Do(func() { s.turn = make(chan struct{}, 1) })
+	s.turn <- struct{}{}
+	defer func() { <-s.turn }()
+
 	// Call run only if no other caller has begun a run since this call arrived. If one has, that
 	// run has ended by now, and its result is fresh enough.
 	if s.begun.Load() == before || s.last == nil {

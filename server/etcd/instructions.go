@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -269,19 +269,11 @@ func (r connectFacts) goClient(fields string) string {
 		"}" + fields + "})"
 }
 
-// plainWord matches a word that no shell expands. It excludes the brackets of an IPv6 address,
-// which a shell takes for a pattern.
-var plainWord = regexp.MustCompile(`^[\w.,:/-]+$`)
-
 // shellList returns URLs as one word for a shell.
 func shellList(urls []url.URL) string {
 	var texts []string
 	for _, u := range urls {
 		texts = append(texts, u.String())
 	}
-	list := strings.Join(texts, ",")
-	if plainWord.MatchString(list) {
-		return list
-	}
-	return "'" + strings.ReplaceAll(list, "'", `'\''`) + "'"
+	return textutil.ShellWord(strings.Join(texts, ","))
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/internal/format/property"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
@@ -41,11 +42,12 @@ func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Miss
 }
 
 // commandValue returns the value that the property p has in the cluster v, in the form in which an
-// operator passes it to the command that brings the property back.
+// operator passes it to the command that brings the property back. The catalog stores this text, and
+// nodes of every version print it as it is, so it has its quotes already.
 func commandValue(p *property.Property, v *catalog.View) string {
 	switch p.Name {
 	case property.Backup:
-		return backupArguments(v.Backup())
+		return BackupArguments(v.Backup()).String()
 	case property.Standby:
 		return standbyYAML(v.Standby())
 	}
@@ -68,9 +70,9 @@ func standbyYAML(s catalog.Standby) string {
 	return text + "}"
 }
 
-// backupArguments returns the arguments, a location and flags, of a command that sets up the backup
+// BackupArguments returns the arguments, a location and flags, of a command that sets up the backup
 // b again.
-func backupArguments(b catalog.Backup) string {
+func BackupArguments(b catalog.Backup) textutil.Command {
 	keys := strings.Join(b.Recipients, ",")
 	// If the keys are too long to print, show a placeholder. Leaving out --encrypt-to instead would
 	// lead the operator to an unencrypted backup.
@@ -79,7 +81,7 @@ func backupArguments(b catalog.Backup) string {
 	}
 	keep := time.Duration(b.KeepSeconds) * time.Second
 	every := time.Duration(b.EverySeconds) * time.Second
-	words := []string{b.To, "--keep", textutil.FormatDuration(keep), "--every", textutil.FormatDuration(every)}
+	words := textutil.Command{b.To, "--keep", textutil.FormatDuration(keep), "--every", textutil.FormatDuration(every)}
 	for _, flag := range [][2]string{
 		{"s3-endpoint", b.Endpoint}, {"s3-region", b.Region}, {"credentials", b.Credentials}, {"encrypt-to", keys},
 	} {
@@ -87,7 +89,7 @@ func backupArguments(b catalog.Backup) string {
 			words = append(words, "--"+flag[0], flag[1])
 		}
 	}
-	return strings.Join(words, " ")
+	return words
 }
 
 // withValue replaces the placeholder VALUE in command with value. If value is empty, the
@@ -150,9 +152,29 @@ func report(p *property.Property, owner phrase.Phrase, m catalog.Missing) Report
 		text = phrase.Of("%s: %s", text, m.Value)
 	}
 
-	next := fmt.Sprintf("to get it back: %s; to do without: %s", p.Back, p.Dismiss)
-	next = withValue(strings.ReplaceAll(next, "NAME", m.Keyspace), m.Value)
+	// The value of a keyspace's property is one argument. See commandValue for the cluster's.
+	value := m.Value
+	if m.Keyspace != "" && value != "" {
+		value = textutil.ShellWord(value)
+	}
+	template := fmt.Sprintf("to get it back: %s; to do without: %s", MarkCommand(p.Back), MarkCommand(p.Dismiss))
+	template = strings.ReplaceAll(template, "NAME", m.Keyspace)
+	next := withValue(template, value)
+	// A longer text would be cut on its way to the operator, and half a command may still run.
+	if len(next) > protocol.MaxTextBytes {
+		next = template
+	}
 	return Report{text, phrase.Next(p.Name, next, targets...)}
+}
+
+// MarkCommand puts the command in some advice into backquotes, as all findings do. The command ends
+// with the advice, or before " with `", which quotes a line of a file.
+func MarkCommand(advice string) string {
+	advice = strings.Replace(advice, "flotilla ", "`flotilla ", 1)
+	if command, line, found := strings.Cut(advice, " with `"); found {
+		return command + "` with `" + line
+	}
+	return advice + "`"
 }
 
 // keyspaceList returns a phrase that names the keyspaces in the given order. A phrase has a long

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/carry"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -108,18 +109,8 @@ func remedies() string {
 	var text strings.Builder
 	for _, p := range slices.Concat(property.Tenant, property.Cluster) {
 		if p.Back != "" && !strings.HasPrefix(p.Back, "flotilla keyspace set ") {
-			fmt.Fprintf(&text, "| %s | %s | %s |\n", p.Name, quoteCommand(p.Back), quoteCommand(p.Dismiss))
+			fmt.Fprintf(&text, "| %s | %s | %s |\n", p.Name, carry.MarkCommand(p.Back), carry.MarkCommand(p.Dismiss))
 		}
 	}
 	return text.String()
-}
-
-// quoteCommand marks the command in some advice as code. The command ends with the advice, or
-// before " with `", which quotes a line of a file.
-func quoteCommand(advice string) string {
-	advice = strings.Replace(advice, "flotilla ", "`flotilla ", 1)
-	if command, line, found := strings.Cut(advice, " with `"); found {
-		return command + "` with `" + line
-	}
-	return advice + "`"
 }

@@ -234,13 +234,13 @@ func TestCatalogFollowsTheRules(t *testing.T) {
 func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	old := fullView()
 	old.Groups[0].Missing = nil
-	old.Groups[0].Backup = catalog.Backup{To: "/b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
+	old.Groups[0].Backup = catalog.Backup{To: "/a b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
 	old.Groups[0].Standby = catalog.Standby{Of: []string{"https://a:2379"}, Except: []string{"x-*"}}
 	plan := birth.Refounding{Plan: birth.Plan{Authority: &x509.Certificate{}}, Old: old}
 	_, v := plan.Of(1)
 	r := carry.Reports(&v)
 	if len(r) != 2 ||
-		!strings.Contains(r[0].Next.String(), "backup configure --to /b --keep 1m --every 10s --encrypt-to age1k;") ||
+		!strings.Contains(r[0].Next.String(), "backup configure --to '/a b' --keep 1m --every 10s --encrypt-to age1k`;") ||
 		!strings.Contains(r[1].Next.String(), `standby: {of: ["https://a:2379"], except: ["x-*"]}`) {
 		t.Errorf("%+v", r)
 	}
@@ -249,6 +249,19 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	_, v = plan.Of(1)
 	if v.Groups[0].Missing != nil {
 		t.Errorf("at level 4: %+v", v.Groups[0].Missing)
+	}
+}
+
+func TestAdviceAboutALostLinkCanBePasted(t *testing.T) {
+	for source, want := range map[string]string{
+		"https://[::1]:2379":                  "--from 'https://[::1]:2379'`",
+		strings.Repeat("https://a:2379,", 30): "--from VALUE`",
+	} {
+		v := fullView()
+		v.Groups[0].Missing = []catalog.Missing{{Keyspace: "a", Name: property.Link, Value: source}}
+		if r := carry.Reports(v); len(r) != 1 || !strings.Contains(r[0].Next.String(), want) {
+			t.Errorf("got %+v, want %s", r, want)
+		}
 	}
 }
 

@@ -340,7 +340,7 @@ func (p *plan) result() Result {
 
 	for _, m := range carry.ClusterMissing(property.WholeCluster, p.newCatalog) {
 		if m.Name == property.Backup {
-			r.BackupFlags = "--to " + m.Value
+			r.BackupFlags = append([]string{"--to"}, carry.BackupArguments(r.BackupSettings)...)
 		}
 	}
 

@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/recovery/saved"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -87,7 +88,7 @@ type Result struct {
 	Backup, Life string
 	// BackupFlags are the flags with which "flotilla backup configure" starts the lost cluster's
 	// backup again. They are empty if the cluster had no backup.
-	BackupFlags string
+	BackupFlags textutil.Command
 	// BackupSettings are the settings of the lost cluster's backup.
 	BackupSettings catalog.Backup
 	// Groups is sorted by id, and begins with group 0, the catalog.

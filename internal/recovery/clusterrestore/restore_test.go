@@ -375,7 +375,7 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 		must(t, os.WriteFile(q.Backup.IdentityFiles[0], []byte(key.String()), 0o600))
 		restored, r := c.restore(q)
 		expect(t, restored, "default", "secret", 0)
-		if !strings.Contains(r.BackupFlags, key.Recipient().String()) {
+		if !strings.Contains(r.BackupFlags.String(), key.Recipient().String()) {
 			t.Errorf("the backup is to go on with %q", r.BackupFlags)
 		}
 	})

@@ -6,4 +6,5 @@
 // [AppendEscaped] spells out the characters that a reader would not see: those that command a
 // terminal, reorder text, break a line or have no shape. Every log and every output of the program
 // passes users' text through it. [Redact] removes what may be a key, a value or a credential.
+// [Command] and [ShellWord] quote what the reader may paste into a shell.
 package textutil

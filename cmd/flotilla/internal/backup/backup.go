@@ -649,13 +649,14 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 		// Name the unusable objects that were worked around, and the parts that the file lacks.
 		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
-		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: flotilla cluster restore --from %[1]s",
-			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout))
+		next := textutil.Command{"flotilla", "cluster", "restore", "--from", path}
 		// Without this flag, the restore would find the backup and prefer its later state to
 		// the file's.
 		if !at.IsZero() {
-			message += " --without-backup"
+			next = append(next, "--without-backup")
 		}
+		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: %s",
+			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout), next)
 
 		shown := sh.ShowDone(c.Mode, message, assembled)
 		if err == nil {

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/phrase"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
@@ -43,7 +44,9 @@ func ClusterRestoreCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("from", "", "the surviving data, `DIR[,DIR]`: data directories of stopped nodes, saved files, a backup's directory or s3://BUCKET/PREFIX"),
 			cmdline.Toggle("dry-run", "show what each keyspace would be restored from and what may be missing, and write nothing"),
 		}, ClusterSourceFlags(),
-			serve.FlagsShowing("node-id", "data", "listen", "advertise", "tls-dir", "cluster", "config"),
+			serve.FlagsShowing(
+				"node-id", "data", "listen", "advertise", "etcd-listen", "zone", "tls-dir", "cluster", "config",
+			),
 			[]cli.Flag{shell.OutputFlag()}),
 		Action: sh.Action(clusterRestore),
 	}
@@ -170,10 +173,9 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 		s.Invalid(
 			s.Find("initial-cluster"),
 			"a cluster is restored at one node, the first of this list, and the others join it with empty data directories; "+
-				"to restore it at this node and not at node %d, give --initial-cluster %d=%s instead",
+				"to restore it at this node and not at node %d, give %s instead",
 			ids[0],
-			id,
-			addr,
+			textutil.Command{"--initial-cluster", fmt.Sprintf("%d=%s", id, addr)},
 		)
 	}
 	return cfg
@@ -266,8 +268,8 @@ func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result,
 
 	for i, x := range next {
 		lines = append(lines, "", fmt.Sprintf("%d. %s", i+1, x.What))
-		if len(x.Commands) > 0 {
-			lines = append(lines, "   "+strings.Join(x.Commands, "\n   "))
+		for _, command := range x.Commands {
+			lines = append(lines, "   "+command.String())
 		}
 	}
 	return sh.Show(mode, strings.Join(lines, "\n"), out)

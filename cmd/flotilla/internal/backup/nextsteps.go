@@ -8,18 +8,18 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/recovery/clusterrestore"
+	"flotilla/internal/util/textutil"
 
 	"github.com/urfave/cli/v2"
 )
 
 // step is one instruction for the operator after "flotilla cluster restore".
 type step struct {
-	What     string   `json:"what"`
-	Commands []string `json:"commands,omitzero"`
+	What     string             `json:"what"`
+	Commands []textutil.Command `json:"commands,omitzero"`
 }
 
 // nextSteps returns the instructions that are printed after a restore: start the restored node, let
@@ -34,23 +34,43 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 		{
 			What: "Keep the old nodes off. They cannot enter the new cluster, but a quorum of them would serve clients beside it.",
 		},
-		{"Start this node, as the user who owns its data directory.", []string{serveCommand(s)}},
+		startStep(s, node, r),
 	}
 	if joins := joinCommands(s, node, r); len(joins) > 0 {
 		steps = append(steps, step{
 			"Do NOT restore at the other nodes: each would be a cluster of its own. Let them join, each with an empty data directory, " +
-				"a certificate of the same CA, and its other flags. These are their old ids and addresses.", joins,
+				"a certificate of the same CA, and its other flags, such as --etcd-listen. " +
+				"These are their old ids and addresses.", joins,
 		})
 	}
 
-	endpoints := " --endpoints " + escape.Word(node.Nodes[node.NodeID])
-	if r.BackupFlags != "" {
+	endpoints := textutil.Command{"--endpoints", node.Nodes[node.NodeID]}
+	if len(r.BackupFlags) > 0 {
+		configure := slices.Concat(textutil.Command{"flotilla", "backup", "configure"}, r.BackupFlags, endpoints)
 		steps = append(steps, step{
 			"Start the backup again, with an administrator's certificate. It starts a new history, and keeps the old one.",
-			[]string{"flotilla backup configure " + r.BackupFlags + endpoints},
+			[]textutil.Command{configure},
 		})
 	}
-	return append(steps, step{checkRestored, []string{"flotilla status" + endpoints}})
+	status := slices.Concat(textutil.Command{"flotilla", "status"}, endpoints)
+	return append(steps, step{checkRestored, []textutil.Command{status}})
+}
+
+// startStep returns the step that starts the restored node. A backup does not record how the old
+// nodes served their clients, so the step can only remind the operator of the etcd port.
+func startStep(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) step {
+	what := "Start this node, as the user who owns its data directory."
+	if r.Restored.Keyspaces > 0 && s.Text("etcd-listen") == "" {
+		what += " Add --etcd-listen HOST:2379 and its other flags: without that port, no client reaches a keyspace."
+	}
+
+	command := serveCommand(s)
+	// The nodes that join get their old zones, so this one must not be the only one without.
+	old := slices.IndexFunc(r.Nodes, func(n catalog.Node) bool { return n.ID == node.NodeID })
+	if old >= 0 && r.Nodes[old].Zone != "" && !s.Given("zone") {
+		command = append(command, "--zone", r.Nodes[old].Zone)
+	}
+	return step{what, []textutil.Command{command}}
 }
 
 const checkRestored = "Check the cluster. It has the saved users, passwords, trust and revocations, so take away again any access that was withdrawn since."
@@ -61,8 +81,8 @@ var firstStartFlags = []string{"initial-cluster", "bootstrap", "join", "join-tok
 
 // serveCommand returns the command line that starts the restored node with the settings that the
 // restore was given.
-func serveCommand(s *cmdline.Settings) string {
-	words := []string{"flotilla serve"}
+func serveCommand(s *cmdline.Settings) textutil.Command {
+	words := textutil.Command{"flotilla", "serve"}
 	for _, f := range serve.Flags() {
 		setting := s.Find(f.Names()[0])
 		_, toggle := f.(*cli.BoolFlag)
@@ -74,26 +94,30 @@ func serveCommand(s *cmdline.Settings) string {
 			// A boolean flag is written as --name if it is true, and otherwise as --name=false.
 			words = append(words, strings.TrimSuffix(fmt.Sprintf("--%s=%s", setting.Name, setting.Value), "=true"))
 		default:
-			words = append(words, "--"+setting.Name, escape.Word(setting.Value))
+			words = append(words, "--"+setting.Name, setting.Value)
 		}
 	}
-	return strings.Join(words, " ") + clearInitialClusterFlag(s)
+	return append(words, clearInitialClusterFlag(s)...)
 }
 
 // clearInitialClusterFlag returns a flag that clears --initial-cluster, the list of a cluster's
 // first members, if a configuration file or the environment may set that list. Otherwise it returns
-// "". A node refuses to start if the list names members that its cluster does not have yet, and
+// nil. A node refuses to start if the list names members that its cluster does not have yet, and
 // refuses to join with any list.
-func clearInitialClusterFlag(s *cmdline.Settings) string {
+func clearInitialClusterFlag(s *cmdline.Settings) textutil.Command {
 	if s.Given("initial-cluster") && (s.FromEnvOrFile("initial-cluster") || s.Given("config")) {
-		return " --initial-cluster ''"
+		return textutil.Command{"--initial-cluster", ""}
 	}
-	return ""
+	return nil
 }
 
 // joinCommands returns a command line for each node that must join to bring the cluster back to its
 // old size.
-func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) (commands []string) {
+func joinCommands(
+	s *cmdline.Settings,
+	node *flotilla.RestoreConfig,
+	r *clusterrestore.Result,
+) (commands []textutil.Command) {
 	self, listed := node.Nodes[node.NodeID], shell.ReadInitialCluster(s)
 	others := slices.DeleteFunc(slices.Clone(r.Nodes), func(n catalog.Node) bool {
 		return n.ID == node.NodeID || n.Addr == self
@@ -108,15 +132,14 @@ func joinCommands(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterr
 		if addr, found := listed[n.ID]; found {
 			n.Addr = addr
 		}
-		command := fmt.Sprintf("flotilla serve --node-id %d --listen %s --join %s",
-			n.ID, escape.Word(n.Addr), escape.Word(self))
+		command := textutil.Command{"flotilla", "serve", "--node-id", n.ID.String(), "--listen", n.Addr, "--join", self}
 		if name := r.Restored.Identity.ClusterName; name != s.Default("cluster") {
-			command += " --cluster " + escape.Word(name)
+			command = append(command, "--cluster", name)
 		}
 		if n.Zone != "" {
-			command += " --zone " + escape.Word(n.Zone)
+			command = append(command, "--zone", n.Zone)
 		}
-		commands = append(commands, command+clearInitialClusterFlag(s))
+		commands = append(commands, append(command, clearInitialClusterFlag(s)...))
 	}
 	return commands
 }

@@ -19,6 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/textutil"
 	"flotilla/salvage"
 
 	"github.com/urfave/cli/v2"
@@ -204,8 +205,9 @@ func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
 
 	lines := append([]string{t.String()}, r.Notes...)
 	if saved {
-		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla cluster restore --from %[1]s",
-			path, r.Cluster, progress.Size(int64(r.Bytes))))
+		next := textutil.Command{"flotilla", "cluster", "restore", "--from", path}
+		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: %s",
+			path, r.Cluster, progress.Size(int64(r.Bytes)), next))
 	}
 
 	return sh.Show(mode, strings.Join(lines, "\n"), struct {

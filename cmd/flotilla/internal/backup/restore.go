@@ -441,7 +441,7 @@ func (x *restorer) fromFile(path string) error {
 		return exit.New(
 			exit.Precondition,
 			fmt.Errorf("%s has no keyspace %s", path, x.name),
-			"see what it has: flotilla snapshot inspect "+path,
+			"see what it has: flotilla snapshot inspect "+textutil.ShellWord(path),
 		)
 	}
 

@@ -11,13 +11,13 @@ import (
 	"flotilla"
 	"flotilla/catalog/restore"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/epoch"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/recovery/saved"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
 
@@ -118,11 +118,11 @@ func readBumpTime(s *cmdline.Settings) time.Time {
 func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
 	message := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
 		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
-	message += fmt.Sprintf("once every node is restored: flotilla serve --data %s --listen %s",
-		escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
+	start := textutil.Command{"flotilla", "serve", "--data", cfg.Dir, "--listen", cfg.Nodes[cfg.NodeID]}
 	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
-		message += " --tls-dir " + escape.Word(cfg.TLSDir)
+		start = append(start, "--tls-dir", cfg.TLSDir)
 	}
+	message += "once every node is restored: " + start.String()
 
 	return sh.Show(mode, message, struct {
 		Data      string `json:"data"`

@@ -12,8 +12,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/textutil"
 
 	"github.com/urfave/cli/v2"
 )
@@ -159,7 +159,7 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 func mentionKeyspaces(err error, verb string, key []byte) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
 		e.Hint = fmt.Sprintf("kv shares no keys with keyspaces; for a key of a keyspace: flotilla etcd %s %s; "+
-			"see what kv has: flotilla kv scan PREFIX ('' for all keys)", verb, escape.Word(string(key)))
+			"see what kv has: flotilla kv scan PREFIX ('' for all keys)", verb, textutil.ShellWord(string(key)))
 	}
 	return err
 }
@@ -218,7 +218,7 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if !t.HasRows() && sh.Terminal {
 			defer sh.PrintNotes([]string{
 				"kv shares no keys with keyspaces; for those of a keyspace: flotilla etcd get " +
-					escape.Word(s.Args[0]) + " --prefix",
+					textutil.ShellWord(s.Args[0]) + " --prefix",
 			})
 		}
 		return t.Print(sh.Out)

@@ -1,29 +1,15 @@
 // Package escape keeps a terminal from interpreting untrusted text as control sequences. It applies
-// the escaping of package textutil to the output of commands, table cells and shell words.
+// the escaping of package textutil to the output of commands, and to table cells.
 package escape
 
 import (
 	"io"
-	"regexp"
-	"strings"
 
 	"flotilla/internal/util/textutil"
 )
 
 // Line escapes s, including its tabs and line feeds.
 func Line(s string) string { return string(escaped([]byte(s), "")) }
-
-// plainWord matches the words that need no quoting in a shell.
-var plainWord = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
-
-// Word is Line for a word of a command that the reader may paste into a POSIX shell. It quotes s if
-// necessary.
-func Word(s string) string {
-	if plainWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(Line(s), "'", `'\''`) + "'"
-}
 
 // Writer escapes what is written to To. A Write must not end inside a character.
 type Writer struct {

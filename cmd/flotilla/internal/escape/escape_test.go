@@ -13,14 +13,3 @@ func TestWriter(t *testing.T) {
 		t.Errorf("wrote %q: %d, %v", b.String(), n, err)
 	}
 }
-
-func TestWord(t *testing.T) {
-	for word, want := range map[string]string{
-		"/srv/données-1": "/srv/données-1", "": "''", "my dir": "'my dir'", "[::1]:7400": "'[::1]:7400'", "~": "'~'",
-		"it's $HOME": `'it'\''s $HOME'`, "a\n": `'a\u000a'`,
-	} {
-		if got := Word(word); got != want {
-			t.Errorf("%q is written %s, want %s", word, got, want)
-		}
-	}
-}

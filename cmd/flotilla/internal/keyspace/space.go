@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/tenant/retention"
 	"flotilla/internal/util/phrase"
+	"flotilla/internal/util/textutil"
 
 	"github.com/urfave/cli/v2"
 )
@@ -124,13 +125,13 @@ func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shown
 	if space.HistoryBytes == 0 {
 		return shownSpace{Space: space}
 	}
-	command := []string{fmt.Sprintf("flotilla keyspace compact %s --revision %d", name, space.Revision)}
+	command := textutil.Command{"flotilla", "keyspace", "compact", name, "--revision", fmt.Sprint(space.Revision)}
 	for _, flag := range []string{"endpoints", "tls-dir"} {
 		if s.Given(flag) && !s.Inherited(s.Find(flag)) {
-			command = append(command, "--"+flag, escape.Word(s.Text(flag)))
+			command = append(command, "--"+flag, s.Text(flag))
 		}
 	}
-	return shownSpace{Space: space, CompactCommand: strings.Join(command, " ")}
+	return shownSpace{Space: space, CompactCommand: command.String()}
 }
 
 // addFacts adds the rows about live data, history and automatic compaction to t, the first table of

@@ -19,6 +19,7 @@ import (
 	"flotilla/internal/node"
 	"flotilla/internal/node/nodelog"
 	"flotilla/internal/util/phrase"
+	"flotilla/internal/util/textutil"
 )
 
 // The command "flotilla dev" runs a whole cluster in one process (devCluster). This file has what
@@ -35,7 +36,7 @@ func callName(arg0 string) string {
 	if strings.Contains(filepath.ToSlash(arg0), "/go-build") {
 		return "go run ./cmd/flotilla"
 	}
-	return escape.Word(arg0)
+	return textutil.ShellWord(arg0)
 }
 
 // welcome prints commands to try. Client commands normally find a dev cluster through a file that
@@ -44,15 +45,14 @@ func callName(arg0 string) string {
 // include the flags that reach this one.
 func (d *devCluster) welcome(notFoundReason string) {
 	call := callName(os.Args[0])
-	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
+	flags := " " + textutil.Command{"--endpoints", strings.Join(d.endpoints(), ","), "--tls-dir", d.tlsDir}.String()
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(loopbackHost), ",http://")
 	// heading is the line above the commands. It stays empty for now if they need no flags.
 	heading := cmp.Or(notFoundReason, environmentWarning())
 
-	more := []string{
-		"as an etcd:       etcdctl --endpoints " +
-			strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.unsafeHost, loopbackHost)), ",") + " put greeting hello",
-	}
+	etcdPorts := strings.Join(d.etcdEndpoints(cmp.Or(d.etcd.unsafeHost, loopbackHost)), ",")
+	etcdctl := textutil.Command{"etcdctl", "--endpoints", etcdPorts, "put", "greeting", "hello"}
+	more := []string{"as an etcd:       " + etcdctl.String()}
 	// d.etcd.unsafeHost is set by --etcd-unsafe-host, which is used when the cluster runs in a
 	// container. A browser outside cannot reach the container's loopback address, so no URL is
 	// printed then.

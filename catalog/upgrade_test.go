@@ -41,13 +41,14 @@ func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	wantResults(t, apply(t, c, 1, joiner), Result{Done, 5})
 }
 
-// Each version refuses the formats above its own: 4 for version 0.2, 5 for 0.3, 6 for 0.4, and 7
-// for 0.5.
+// Each version refuses the formats above its own: 4 for version 0.2, 5 for 0.3, 6 for 0.4, 7 for
+// 0.5, and 8 for 0.6.
 func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
 	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)
 	wantFormatAfter(t, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, level.Version05, 7)
 	wantFormatAfter(t, RaiseLevel{To: level.Version06, Founders: nodes(1, 2, 3)}, level.Version06, 8)
+	wantFormatAfter(t, RaiseLevel{To: level.Version07, Founders: nodes(1, 2, 3)}, level.Version07, 9)
 }
 
 func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
@@ -86,6 +87,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 	}{
 		{"0.4", level.Numbered, 6},
 		{"0.5", level.Version05, 7},
+		{"0.6", level.Version06, 8},
 	} {
 		t.Run(release.version, func(t *testing.T) {
 			path := unpackCatalog(t, "testdata/catalog-"+release.version+".db.gz")
@@ -95,7 +97,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 				ID:         node.ID,
 				Generation: node.Generation,
 				Addr:       node.Addr,
-				Version:    MarkVersion("0.6"),
+				Version:    MarkVersion("0.7"),
 			}
 
 			for _, step := range []struct {
@@ -103,9 +105,9 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 				level  Level
 				format uint64
 			}{
-				{RaiseLevel{To: level.Version06}, release.level, release.format},
+				{RaiseLevel{To: level.Top}, release.level, release.format},
 				{upgraded, release.level, release.format},
-				{RaiseLevel{To: level.Version06}, level.Version06, 8},
+				{RaiseLevel{To: level.Top}, level.Version07, 9},
 			} {
 				apply(t, c, 1, step.change)
 				v := c.View()
@@ -135,14 +137,14 @@ func unpackCatalog(t *testing.T, fixture string) string {
 }
 
 func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
-	for _, older := range []string{"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5"} {
+	for _, older := range []string{"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5", "0.6+l6+born+c5"} {
 		t.Run(older, func(t *testing.T) { wantRaiseLevelToReject(t, older) })
 	}
 }
 
 func wantRaiseLevelToReject(t *testing.T, older string) {
 	c, _ := bootstrapped(t)
-	this, raise := MarkVersion("0.6"), RaiseLevel{To: level.Top}
+	this, raise := MarkVersion("0.7"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}

@@ -42,9 +42,11 @@ const (
 	Version05 Level = 5
 	// Version06 is the level of version 0.6.
 	Version06 Level = 6
+	// Version07 is the level of version 0.7.
+	Version07 Level = 7
 
 	// Top is the highest level that this program knows.
-	Top = Version06
+	Top = Version07
 	// LastAutomatic is the highest level to which a cluster rises automatically, when one of the
 	// level's features is first used. Released versions have promised that behavior.
 	LastAutomatic = Tenants

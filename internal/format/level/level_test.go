@@ -14,6 +14,7 @@ var released = map[Level]uint32{
 	Tenants:   0x2f619a11,
 	Numbered:  0xd4a288e1,
 	Version05: 0xed53083,
+	Version06: 0xbec52c4e,
 }
 
 // A row that is copied from its neighbour would tell the cluster that a released version knows

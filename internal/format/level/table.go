@@ -151,4 +151,9 @@ var table = [Top + 1]additions{
 		fields:  []string{"keyspacesRecord.NoKeyspaces"},
 		formats: map[string]uint64{"catalog": 8, "packed commands": 2},
 	},
+	Version07: {
+		release: "0.7",
+		summary: "the catalog format of version 0.7",
+		formats: map[string]uint64{"catalog": 9},
+	},
 }

@@ -28,6 +28,7 @@
 //	peer.go, conn.go      dialling one address; the calls on one connection
 //	routes.go             the map of shards and leaders
 //	view.go, survey.go    one node's routes or status; the reports of all nodes
+//	canvass.go            asking all nodes in reach, before something is given up
 //	retry.go, watch.go    retrying a request; moving calls away from a leader that does not answer
 //	cluster.go            keeping to one cluster, and following its restore
 //	errors.go             Error and its sentinels

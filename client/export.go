@@ -202,6 +202,10 @@ func (c *Client) connectDedicated(ctx context.Context, p *peer) (*link, error) {
 		}
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
 	}
+	if err := checkNotShunned(ctx, p, l); err != nil {
+		l.close()
+		return nil, err
+	}
 	return l, nil
 }
 

@@ -292,16 +292,24 @@ func (c *Client) dialAny(
 }
 
 func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error) {
-	qc, err := c.transport.Dial(ctx, addr, c.tls, &quic.Config{
-		MaxIdleTimeout: idleTimeout, KeepAlivePeriod: keepAlive, HandshakeIdleTimeout: dialTimeout,
-		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, InitialPacketSize: initialPacketSize,
-	})
+	qc, err := c.dialQUIC(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
+	return c.greet(ctx, qc)
+}
 
+func (c *Client) dialQUIC(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, error) {
+	return c.transport.Dial(ctx, addr, c.tls, &quic.Config{
+		MaxIdleTimeout: idleTimeout, KeepAlivePeriod: keepAlive, HandshakeIdleTimeout: dialTimeout,
+		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, InitialPacketSize: initialPacketSize,
+	})
+}
+
+// greet makes a link of a new connection. It closes the connection if that fails.
+func (c *Client) greet(ctx context.Context, qc *quic.Conn) (*link, error) {
 	l := &link{qc: qc}
-	err = l.handshake(ctx)
+	err := l.handshake(ctx)
 	// Ask the node for its cluster's id, unless the client accepts any cluster.
 	if err == nil && !c.anyCluster {
 		err = l.identify(ctx)

@@ -126,6 +126,9 @@ func (c *Client) try(
 		cn.fail(err)
 		return r, false, err
 	}
+	if err := checkNotShunned(ctx, p, cn.link); err != nil {
+		return r, false, err
+	}
 
 	q.Timeout = attemptTimeout
 	switch op := requestop.Of(q); {

@@ -77,6 +77,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Finalizes:  !keptQuorum && merged.Level < level.Numbered,
 		Unknown:    merged.Unknown,
 		KeptQuorum: keptQuorum,
+		ShutOut:    union(merged.ShutOut, merged.Recovery.Gone),
 	}
 	// After a forced election all logs are alike, so they do not show which survivor's log was
 	// kept. But the catalog has the index of the entry that the recovery appended, and the kept log

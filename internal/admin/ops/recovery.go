@@ -95,6 +95,9 @@ type Recovery struct {
 	// KeptQuorum is true if group 0 still has its quorum, and so loses nothing. It is set only in
 	// the reply to a request with WithQuorum.
 	KeptQuorum bool `json:"group_0_kept_quorum,omitzero" record:",optional"`
+	// ShutOut has the nodes that some survivor refuses for good, because of this recovery or an
+	// earlier one. Nodes before version 0.7 leave it empty.
+	ShutOut []wire.NodeID `json:"-" record:",optional"`
 }
 
 // PlanGroupRecovery and RecoverGroup are for one data group, after the nodes with a majority of its

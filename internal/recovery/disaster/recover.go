@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
@@ -68,15 +69,16 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 		request:     q,
 		lostRequest: ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true},
 	}
-	if err := r.plan(ctx); err != nil || q.DryRun {
+	ctx = canvass.Shunning(ctx, r.lostRequest.Nodes)
+	if err := r.planGuarded(ctx); err != nil || q.DryRun {
 		return r.Result, err
 	}
 
 	if err := r.checkReadable(); err != nil {
 		return r.Result, err
 	}
-	if r.changesSomething() && q.Confirm != nil {
-		if err := q.Confirm(&r.Result); err != nil {
+	if r.changesSomething() {
+		if err := r.confirm(ctx); err != nil {
 			return r.Result, err
 		}
 	}
@@ -86,6 +88,16 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 		err = &BegunError{err}
 	}
 	return r.Result, err
+}
+
+// confirm gets the operator's consent to the plan, and then makes sure that the plan still holds.
+func (r *run) confirm(ctx context.Context) error {
+	if r.request.Confirm != nil {
+		if err := r.request.Confirm(&r.Result); err != nil {
+			return err
+		}
+	}
+	return r.checkStillGone(ctx)
 }
 
 // changesSomething reports whether the plan changes the cluster, and so needs the operator's

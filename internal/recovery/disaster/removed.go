@@ -9,6 +9,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -17,8 +18,11 @@ import (
 // majority was removed. It needs no backup, and works with nodes of version 0.4.
 
 // PlanRemoved plans the recovery of the groups ids. If ids is empty, it plans for every group whose
-// majority was removed, except keyspaces. The result is not nil.
+// majority was removed, except keyspaces. It refuses if one of their removed voters answers. After
+// a success, the result is not nil.
 func PlanRemoved(ctx context.Context, c *client.Client, ids []wire.GroupID) ([]ops.GroupRecovery, error) {
+	answers := c.Canvass(ctx)
+	ctx = canvass.Shunning(ctx, removedAmong(answers))
 	if len(ids) == 0 {
 		st, err := c.Survey(ctx)
 		if err != nil {
@@ -35,7 +39,7 @@ func PlanRemoved(ctx context.Context, c *client.Client, ids []wire.GroupID) ([]o
 		}
 		plans = append(plans, plan)
 	}
-	return plans, nil
+	return plans, answers.CheckRecovery(canvass.Recovery{Groups: pendingGroups(plans)})
 }
 
 // withRemovedMajority returns the groups, other than keyspaces, whose majority was removed, or
@@ -58,8 +62,13 @@ func withRemovedMajority(st *client.Status) (ids []wire.GroupID) {
 }
 
 // RecoverRemoved carries out the plans of PlanRemoved in order, each within timeout, and overwrites
-// each with its result. It stops at the first error.
-func RecoverRemoved(ctx context.Context, c Cluster, plans []ops.GroupRecovery, timeout time.Duration) (err error) {
+// each with its result. It stops at the first error. Like PlanRemoved, it first asks for the removed
+// voters, which may have come back since.
+func RecoverRemoved(ctx context.Context, c Cluster, plans []ops.GroupRecovery, timeout time.Duration) error {
+	answers := c.Canvass(ctx)
+	ctx = canvass.Shunning(ctx, removedAmong(answers))
+	err := answers.CheckRecovery(canvass.Recovery{Groups: pendingGroups(plans)})
+
 	r := &run{cluster: c, request: Request{Timeout: timeout}}
 	for i := 0; i < len(plans) && err == nil; i++ {
 		if !plans[i].Done {

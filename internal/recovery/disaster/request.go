@@ -8,6 +8,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
 
@@ -22,6 +23,7 @@ import (
 // concurrent use.
 type Cluster interface {
 	ops.Sender
+	canvass.Asker
 	Status(context.Context) (client.Status, error)
 	UndrainNode(context.Context, wire.NodeID) error
 }
@@ -29,7 +31,8 @@ type Cluster interface {
 // Request says which nodes are lost, and which losses the operator accepts.
 type Request struct {
 	// Gone lists the lost nodes. It may be empty if the nodes that lost their disks have rejoined.
-	// The caller must be sure that no node still runs on one of the old disks.
+	// The recovery refuses if one of them answers. The caller must be sure that none runs out of
+	// its reach.
 	Gone []wire.NodeID
 	// DryRun only makes the plan, and changes nothing.
 	DryRun bool

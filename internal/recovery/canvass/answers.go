@@ -1,0 +1,129 @@
+package canvass
+
+import (
+	"context"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// Asker makes a canvass. *client.Client implements it.
+type Asker interface {
+	Canvass(context.Context) Answers
+}
+
+// Answer is what one node has said.
+type Answer struct {
+	Node wire.NodeID
+	// Address is where the node has answered.
+	Address string
+	// ClusterID is empty if the node has not named its cluster.
+	ClusterID string
+	// Report is the node's own status. It is nil if the node runs, but has given none.
+	Report *protocol.Status
+}
+
+// Answers has one Answer for each node that has answered, sorted by node.
+type Answers []Answer
+
+// Members returns the answers of the nodes that may hold data and act on it. It leaves out a node
+// that has started on a wiped disk, and one that knows of its own removal.
+func (all Answers) Members() Answers {
+	return all.Filter(func(a Answer) bool { return !a.isEmpty() && !a.knowsRemoved(a.Node) })
+}
+
+// Filter returns the answers for which keep is true.
+func (all Answers) Filter(keep func(Answer) bool) Answers {
+	return slices.DeleteFunc(slices.Clone(all), func(a Answer) bool { return !keep(a) })
+}
+
+// Among returns the answers of the given nodes.
+func (all Answers) Among(nodes []wire.NodeID) Answers {
+	return all.Filter(func(a Answer) bool { return slices.Contains(nodes, a.Node) })
+}
+
+// Nodes returns the nodes that have answered.
+func (all Answers) Nodes() (nodes []wire.NodeID) {
+	for _, a := range all {
+		nodes = append(nodes, a.Node)
+	}
+	return nodes
+}
+
+// IsRemoved reports whether some node that has answered knows of the removal of node id. A removal
+// is never undone, so one witness is enough.
+func (all Answers) IsRemoved(id wire.NodeID) bool {
+	return slices.ContainsFunc(all, func(a Answer) bool { return a.knowsRemoved(id) })
+}
+
+// witnesses returns the members that have given a report, and are not known to be removed.
+func (all Answers) witnesses() Answers {
+	return all.Members().Filter(func(a Answer) bool { return a.Report != nil && !all.IsRemoved(a.Node) })
+}
+
+// isEmpty reports whether the node has never taken part in group 0. That is so for a founder that
+// has started again on a wiped disk, and has derived the cluster's id from the list of founders.
+func (a Answer) isEmpty() bool {
+	meta := a.group(wire.MetadataGroup)
+	return meta != nil && meta.Term == 0
+}
+
+// isLed reports whether the node knows a leader of group 0.
+func (a Answer) isLed() bool { return a.Report != nil && a.Report.Led() }
+
+func (a Answer) knowsRemoved(id wire.NodeID) bool {
+	return a.node(id).State == catalog.NodeRemoved.String()
+}
+
+// reaches reports whether the node is connected to node id, or is that node.
+func (a Answer) reaches(id wire.NodeID) bool {
+	n := a.node(id)
+	// A node before version 0.2 gives only its plain status, which has no field Reached.
+	return id == a.Node || n.Reached || n.State == "up"
+}
+
+// node returns the entry of node id in the report, or the zero value.
+func (a Answer) node(id wire.NodeID) protocol.NodeStatus {
+	if a.Report != nil {
+		for _, n := range a.Report.Nodes {
+			if n.ID == id {
+				return n
+			}
+		}
+	}
+	return protocol.NodeStatus{}
+}
+
+// group returns the entry of a group in the report, or nil.
+func (a Answer) group(id wire.GroupID) *protocol.GroupStatus {
+	if a.Report != nil {
+		for i := range a.Report.Groups {
+			if a.Report.Groups[i].ID == id {
+				return &a.Report.Groups[i]
+			}
+		}
+	}
+	return nil
+}
+
+// AddressesIn returns the addresses at which a canvass asks, according to a node's report. They are
+// those of all members, and of the removed nodes that still vote in some group. A removed node that
+// is cut off does not know of its removal.
+func AddressesIn(report *protocol.Status) map[string]wire.NodeID {
+	votes := map[wire.NodeID]bool{}
+	for i := range report.Groups {
+		for _, id := range report.Groups[i].Voters {
+			votes[id] = true
+		}
+	}
+
+	addresses := map[string]wire.NodeID{}
+	for _, n := range report.Nodes {
+		if n.Address != "" && (n.State != catalog.NodeRemoved.String() || votes[n.ID]) {
+			addresses[n.Address] = n.ID
+		}
+	}
+	return addresses
+}

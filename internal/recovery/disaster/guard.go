@@ -1,0 +1,79 @@
+package disaster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
+	"flotilla/raft/wire"
+)
+
+// The survivors refuse to give up a node that they reach. This file refuses to give up one that
+// only the command reaches, as when the survivors are the ones that are cut off.
+
+// planGuarded makes the plan, and refuses it if a node answers that it would give up.
+func (r *run) planGuarded(ctx context.Context) error {
+	answers := r.cluster.Canvass(ctx)
+	named := canvass.Recovery{Gone: r.lostRequest.Nodes}
+	// If only named nodes answer, no survivor is there to make a plan.
+	if len(answers.Among(named.Gone)) == len(answers) {
+		if err := answers.CheckRecovery(named); err != nil {
+			return err
+		}
+	}
+
+	err := r.plan(ctx)
+	// The plan says which nodes are shut out already. If it has failed, a named node that answers
+	// is the likely cause, and the better thing to report.
+	if refusal := answers.CheckRecovery(r.givenUp()); refusal != nil {
+		return refusal
+	}
+	if running := answers.Members().Among(named.Gone); len(running) > 0 {
+		r.note(fmt.Sprintf("stop %s: what is shut out but still runs may acknowledge writes, which are lost",
+			ops.NodePhrase(running.Nodes())))
+	}
+	return err
+}
+
+// checkStillGone asks once more before the first change. The plan and the operator's answer may
+// have taken long enough for a node to come back.
+func (r *run) checkStillGone(ctx context.Context) error {
+	if err := r.cluster.Canvass(ctx).CheckRecovery(r.givenUp()); err != nil {
+		return err
+	}
+	// A canvass that was interrupted has missed answers.
+	return context.Cause(ctx)
+}
+
+// givenUp describes whom the plan gives up.
+func (r *run) givenUp() canvass.Recovery {
+	given := canvass.Recovery{
+		Gone:      r.lostRequest.Nodes,
+		Survivors: r.Survivors,
+		Groups:    pendingGroups(r.Groups),
+		ShutOut:   r.ShutOut,
+	}
+	// Nodes before version 0.7 do not list whom they have shut out. They say only that they are
+	// done with it.
+	if r.Done {
+		given.ShutOut = slices.Concat(given.ShutOut, given.Gone)
+	}
+	return given
+}
+
+// pendingGroups returns the groups of those plans that are still to be carried out.
+func pendingGroups(plans []ops.GroupRecovery) (ids []wire.GroupID) {
+	for i := range plans {
+		if !plans[i].Done {
+			ids = append(ids, plans[i].Group)
+		}
+	}
+	return ids
+}
+
+// removedAmong returns the nodes that have answered although they are removed.
+func removedAmong(answers canvass.Answers) []wire.NodeID {
+	return answers.Filter(func(a canvass.Answer) bool { return answers.IsRemoved(a.Node) }).Nodes()
+}

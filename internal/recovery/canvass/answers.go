@@ -44,6 +44,11 @@ func (all Answers) Among(nodes []wire.NodeID) Answers {
 	return all.Filter(func(a Answer) bool { return slices.Contains(nodes, a.Node) })
 }
 
+// OfCluster returns the answers of the nodes that have named this cluster.
+func (all Answers) OfCluster(id string) Answers {
+	return all.Filter(func(a Answer) bool { return a.ClusterID == id })
+}
+
 // Nodes returns the nodes that have answered.
 func (all Answers) Nodes() (nodes []wire.NodeID) {
 	for _, a := range all {
@@ -61,6 +66,20 @@ func (all Answers) IsRemoved(id wire.NodeID) bool {
 // witnesses returns the members that have given a report, and are not known to be removed.
 func (all Answers) witnesses() Answers {
 	return all.Members().Filter(func(a Answer) bool { return a.Report != nil && !all.IsRemoved(a.Node) })
+}
+
+// groupOf returns the group of the keyspace that has this name. It prefers the report of a node
+// with a leader of group 0, because a node that is cut off may have missed a restore.
+func (all Answers) groupOf(name string) (_ wire.GroupID, found bool) {
+	witnesses := all.witnesses()
+	for _, w := range slices.Concat(witnesses.Filter(Answer.isLed), witnesses) {
+		for i := range w.Report.Keyspaces {
+			if k := &w.Report.Keyspaces[i]; k.Name == name {
+				return k.Group, true
+			}
+		}
+	}
+	return 0, false
 }
 
 // isEmpty reports whether the node has never taken part in group 0. That is so for a founder that

@@ -20,3 +20,21 @@ func Shuns(ctx context.Context, id wire.NodeID) bool {
 	nodes, _ := ctx.Value(givenUpKey{}).([]wire.NodeID)
 	return slices.Contains(nodes, id)
 }
+
+type checkedKey struct{}
+
+// Checked returns a context in which Check asks nobody. It is for a caller that has just made one
+// canvass for many requests.
+func Checked(ctx context.Context) context.Context { return context.WithValue(ctx, checkedKey{}, true) }
+
+// Check makes a canvass, and returns the verdict of rule on it.
+func Check(ctx context.Context, c Asker, rule Rule) error {
+	if ctx.Value(checkedKey{}) != nil {
+		return nil
+	}
+	if err := rule(c.Canvass(ctx)); err != nil {
+		return err
+	}
+	// A canvass that was cut short has missed answers.
+	return context.Cause(ctx)
+}

@@ -19,7 +19,7 @@ func (r *run) planGuarded(ctx context.Context) error {
 	named := canvass.Recovery{Gone: r.lostRequest.Nodes}
 	// If only named nodes answer, no survivor is there to make a plan.
 	if len(answers.Among(named.Gone)) == len(answers) {
-		if err := answers.CheckRecovery(named); err != nil {
+		if err := named.Check(answers); err != nil {
 			return err
 		}
 	}
@@ -27,7 +27,7 @@ func (r *run) planGuarded(ctx context.Context) error {
 	err := r.plan(ctx)
 	// The plan says which nodes are shut out already. If it has failed, a named node that answers
 	// is the likely cause, and the better thing to report.
-	if refusal := answers.CheckRecovery(r.givenUp()); refusal != nil {
+	if refusal := r.givenUp().Check(answers); refusal != nil {
 		return refusal
 	}
 	if running := answers.Members().Among(named.Gone); len(running) > 0 {
@@ -40,11 +40,7 @@ func (r *run) planGuarded(ctx context.Context) error {
 // checkStillGone asks once more before the first change. The plan and the operator's answer may
 // have taken long enough for a node to come back.
 func (r *run) checkStillGone(ctx context.Context) error {
-	if err := r.cluster.Canvass(ctx).CheckRecovery(r.givenUp()); err != nil {
-		return err
-	}
-	// A canvass that was interrupted has missed answers.
-	return context.Cause(ctx)
+	return canvass.Check(ctx, r.cluster, r.givenUp().Check)
 }
 
 // givenUp describes whom the plan gives up.

@@ -39,7 +39,7 @@ func PlanRemoved(ctx context.Context, c *client.Client, ids []wire.GroupID) ([]o
 		}
 		plans = append(plans, plan)
 	}
-	return plans, answers.CheckRecovery(canvass.Recovery{Groups: pendingGroups(plans)})
+	return plans, canvass.Recovery{Groups: pendingGroups(plans)}.Check(answers)
 }
 
 // withRemovedMajority returns the groups, other than keyspaces, whose majority was removed, or
@@ -67,7 +67,7 @@ func withRemovedMajority(st *client.Status) (ids []wire.GroupID) {
 func RecoverRemoved(ctx context.Context, c Cluster, plans []ops.GroupRecovery, timeout time.Duration) error {
 	answers := c.Canvass(ctx)
 	ctx = canvass.Shunning(ctx, removedAmong(answers))
-	err := answers.CheckRecovery(canvass.Recovery{Groups: pendingGroups(plans)})
+	err := canvass.Recovery{Groups: pendingGroups(plans)}.Check(answers)
 
 	r := &run{cluster: c, request: Request{Timeout: timeout}}
 	for i := 0; i < len(plans) && err == nil; i++ {

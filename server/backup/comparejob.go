@@ -72,6 +72,10 @@ func (s *Shipper) listAndCompare(ctx context.Context, view *catalog.View, groups
 	c := &comparison{view: view}
 	var copies map[wire.GroupID]ops.BackupCopy
 	read := func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (err error) {
+		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
+		// known to be late. A bucket that takes no marker can still be compared, and the rounds of
+		// shipping report the failure.
+		_, _ = s.markGone(ctx, t)
 		err = s.listLives(ctx, t, c, lives, groups)
 		if err == nil {
 			copies, err = s.findCopies(ctx, c, groups)

@@ -136,8 +136,8 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		for _, m := range past {
 			c.expect("a", Moment{Revision: m.revision}, m)
 		}
-		if appliedPoints := c.files("recoveries/*"); len(appliedPoints) != 1 || c.findings() != nil {
-			t.Errorf("marks %v, findings %v", appliedPoints, c.findings())
+		if marks := c.files("recoveries/[0-9]*"); len(marks) != 1 || c.findings() != nil {
+			t.Errorf("marks %v, findings %v", marks, c.findings())
 		}
 	})
 }

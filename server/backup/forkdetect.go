@@ -281,12 +281,16 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 		return nil // The leader of group 0 begins the life, or reports why it cannot.
 	}
 
+	// A node that was given up must not begin a life, which would pass for the latest.
+	if shutOut := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); errors.Is(shutOut, errShutOut) {
+		return shutOut
+	}
+
 	next := newLifeID()
 	// nextLifeID gives an id that marks the new life as the successor of the old one, so that a
 	// recovery may take data from the old one. Use it only if the cluster has been recovered from
-	// the loss of group 0's majority. A life that was left only because of a revert must not
-	// supply data.
-	if s.host.View().Recovery().Index != 0 {
+	// the loss of nodes. A life that was left only because of a revert must not supply data.
+	if r := s.host.View().Recovery(); r.Index != 0 || len(r.Gone) > 0 {
 		next = nextLifeID(t.lifeID)
 	}
 	if failure := s.beginLife(ctx, *t, next); failure != nil {
@@ -313,7 +317,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	detector.mu.Unlock()
 	state := historyState{Series: t.settings.Series, Listed: true}
 	// Stop if the cluster was recovered without this node.
-	if err := t.checkNotShutOut(ctx, s.host.View()); err != nil {
+	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
 		return state, err
 	}
 

@@ -53,7 +53,7 @@ func groupsFolder(life wire.ClusterID) string { return life.String() + "/groups/
 func forksFolder(life wire.ClusterID) string { return life.String() + "/forks/" }
 
 // recoveriesFolder returns the folder with the markers about recoveries of group 0 from a lost
-// quorum (see reconcile.go).
+// quorum (see reconcile.go), and about the nodes that were given up (see gonenodes.go).
 func recoveriesFolder(life wire.ClusterID) string { return life.String() + "/recoveries/" }
 
 // packKey returns the key for a new pack of a node. Its name begins with the time, so that packs

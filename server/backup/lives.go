@@ -21,6 +21,9 @@ const (
 	livesFolder = "lives/"
 	// maxNameBytes bounds what is read of a cluster's name.
 	maxNameBytes = 1024
+	// handOverTime is how long the nodes of a cluster may go on writing to a life after it has begun
+	// the next one.
+	handOverTime = 2 * shipInterval
 )
 
 // LatestLife is a special value of Source.Life. It selects the life that began last, among those
@@ -290,8 +293,9 @@ func formatLives(lives []Life) string {
 }
 
 // latestOf returns the last of lives that has any data. lives are sorted oldest first. A life
-// without data is left behind if configuring the backup fails. found is false if the lives may
-// belong to unrelated clusters, because they have different names or ran at the same time.
+// without data is left behind if configuring the backup fails. found is false if the lives have
+// different names or ran at the same time. They may then belong to unrelated clusters, or to a
+// cluster and a clone of its disks.
 func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.ClusterID, found bool, _ error) {
 	if slices.ContainsFunc(lives, func(l Life) bool { return l.Name != lives[0].Name }) {
 		return id, false, nil
@@ -305,9 +309,13 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 		if !has {
 			continue
 		}
-		// Accept this life, unless an earlier life of another cluster was still being written to
-		// after this one began.
-		ranAlongside := func(l Life) bool { return l.Cluster != last.Cluster && l.Last.After(last.Began) }
+		// Accept this life, unless an earlier life was still being written to after this one began.
+		ranAlongside := func(l Life) bool {
+			if l.Cluster == last.Cluster {
+				return l.Last.After(last.Began.Add(handOverTime))
+			}
+			return l.Last.After(last.Began)
+		}
 		return id, !slices.ContainsFunc(lives[:i], ranAlongside), nil
 	}
 	return id, false, nil

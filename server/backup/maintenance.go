@@ -147,7 +147,10 @@ func (s *Shipper) runMaintenance() {
 			continue
 		}
 
-		s.runDueTasks(&schedule)
+		s.watchGone(view)
+		if s.ownsFolder() {
+			s.runDueTasks(&schedule)
+		}
 	}
 }
 
@@ -178,6 +181,7 @@ func (s *Shipper) forgetMaintenanceResults() {
 	s.workErrors.record(workMaintenance, nil)
 	s.workErrors.record(workAuditing, nil)
 	s.workErrors.record(workLeftBehind, nil)
+	s.workErrors.record(workGoneNodes, nil)
 	s.audits.setIncomplete(nil)
 	s.audits.setMixed(nil)
 	s.audits.lifecycle.Store(nil)
@@ -223,7 +227,7 @@ func (s *Shipper) runMaintenanceWork(settings catalog.Backup, do func(context.Co
 // Its error, or a panic, is recorded under the name work for the node's status, unless the node is
 // closing or the settings have changed meanwhile.
 func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.Context, *target) error) error {
-	t, err := s.open(settings)
+	t, err := s.openFenced(settings)
 	if err == nil {
 		defer t.close()
 		ctx, cancel := s.whileFollowed(s.ctx, settings)
@@ -241,14 +245,15 @@ func (s *Shipper) runWork(work string, settings catalog.Backup, do func(context.
 // sorts the oldest packs one at a time, which needs the least space. That takes many more
 // requests, so it is no remedy for throttling.
 func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
-	if err := s.sortPacks(ctx, t); err == nil || errors.Is(err, storage.ErrThrottled) {
+	err := s.sortPacks(ctx, t)
+	if err == nil || errors.Is(err, storage.ErrThrottled) || errors.Is(err, errGoneNodeWrites) {
 		return err
 	}
 	var retentionErr error
 	if s.mayApplyRetention() {
 		_, retentionErr = s.retain(ctx, t)
 	}
-	packs, err := listPacks(ctx, t.bucket, t.lifeID)
+	packs, err := s.listPacksToSort(ctx, t)
 	for i := 0; i < maxPacksSortedSingly && len(packs) > 0 && err == nil; i++ {
 		// A batch with the limit 0 takes only one pack.
 		packs, err = (&batch{log: s.log.Warn}).sort(ctx, t, s.dir, packs)
@@ -264,7 +269,7 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 // when all its sections are in their folders. So a crash, or a second node that sorts too, leaves
 // duplicate sections at worst.
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
-	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.lifeID)
+	packs, err := s.listPacksToSort(ctx, t)
 	for len(packs) > 0 && err == nil {
 		free, _ := fileutil.FreeSpace(s.dir)
 		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
@@ -287,12 +292,37 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	return nil
 }
 
-func listPacks(ctx context.Context, b bucket.Bucket, c wire.ClusterID) (packs []bucket.Object, _ error) {
-	for o, err := range b.List(ctx, packsFolder(c)) {
+// listPacksToSort returns all packs, unless one is from a node that had been given up.
+func (s *Shipper) listPacksToSort(ctx context.Context, t *target) ([]bucket.Object, error) {
+	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.lifeID)
+	if err != nil {
+		return nil, err
+	}
+	return packs, s.checkPacksOfGone(ctx, t, packs)
+}
+
+// listPacks returns all packs of a life.
+func listPacks(ctx context.Context, b bucket.Bucket, life wire.ClusterID) ([]bucket.Object, error) {
+	return listPacksFrom(ctx, b, life, 0)
+}
+
+// listPacksFrom returns the packs whose keys have the time from, in Unix milliseconds, or a later
+// one.
+func listPacksFrom(
+	ctx context.Context,
+	b bucket.Bucket,
+	life wire.ClusterID,
+	from int64,
+) (packs []bucket.Object, _ error) {
+	after := ""
+	if from > 0 {
+		after = fmt.Sprintf("%s%013d", packsFolder(life), from)
+	}
+	for o, err := range b.List(storage.PastDeleted(ctx, after), packsFolder(life)) {
 		if err != nil {
 			return nil, fmt.Errorf("list the packs: %w", err)
 		}
-		if _, ours := packTime(o.Key); ours {
+		if createdAt, ours := packTime(o.Key); ours && createdAt >= from {
 			packs = append(packs, o)
 		}
 	}

@@ -121,19 +121,20 @@ func uncheckedForks(
 // folder when it begins another life. The rest of the name is the epoch of the recovery.
 const leftPrefix = "left-"
 
-// checkNotShutOut fails if the folder has a marker, of either kind, for a recovery that view does
-// not know. This node is then one of the lost nodes, which has started again and reaches no
-// survivor. It must not ship into the survivors' folder. Nor must it begin a new life, because a
-// restore would take that life for the latest.
-func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View) error {
+// checkNotShutOut fails if the folder has a marker which says that the node self is gone (see
+// gonenodes.go), or a marker of either kind above for a recovery that view does not know. The node
+// is then one of the lost nodes, and reaches no survivor. It must not ship into the survivors'
+// folder. Nor must it begin a new life, because a restore would take that life for the latest.
+func (t *target) checkNotShutOut(ctx context.Context, view *catalog.View, self wire.NodeID) error {
 	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.lifeID)) {
 		if err != nil {
 			return err
 		}
 		// e is the marker's epoch, or 0 for an object whose name has none.
 		e, _ := strconv.ParseUint(strings.TrimPrefix(path.Base(o.Key), leftPrefix), 10, 64)
-		if e > uint64(view.Epoch) {
-			return errors.New("the backup shows that the cluster was recovered without this node: stop it, or if it is to go on, give its backup another place")
+		m, isGoneMarker := parseGoneMarker(o.Key)
+		if e > uint64(view.Epoch) || (isGoneMarker && m.node == self) {
+			return errShutOut
 		}
 	}
 	return nil

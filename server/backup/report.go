@@ -220,6 +220,7 @@ const (
 	workAuditing     = "checking the bucket"
 	workFinalFlushes = "uploading a deleted keyspace"
 	workLeftBehind   = "reading an earlier history"
+	workGoneNodes    = "looking for uploads of lost nodes"
 )
 
 // allWork lists the kinds of work. If several fail, Findings reports the first in this order.
@@ -233,6 +234,7 @@ var allWork = []string{
 	workAuditing,
 	workFinalFlushes,
 	workLeftBehind,
+	workGoneNodes,
 }
 
 // workErrors has the last error of each kind of work, and logs when a failure begins or ends.

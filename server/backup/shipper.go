@@ -100,6 +100,7 @@ type Shipper struct {
 	//   - jobs tracks the uploads that run in the background.
 	//   - workErrors has the last error of each kind of work.
 	//   - forkDetector notices if the folder has a later history than this cluster's disks.
+	//   - fence stops this node if a recovery has given it up, and gone concerns other such nodes.
 	//   - audits has the results of checking what the bucket really holds.
 	//   - finalFlushes has the last commands of deleted keyspaces.
 	//   - leftBehind tracks the cluster's earlier histories in the bucket.
@@ -108,6 +109,8 @@ type Shipper struct {
 	jobs         jobs
 	workErrors   workErrors
 	forkDetector forkDetector
+	fence        fence
+	gone         goneNodes
 	audits       audits
 	finalFlushes finalFlushes
 	leftBehind   leftBehind
@@ -164,6 +167,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.observeClock()
 	s.tracker.reset(0)
 	s.namingTimes = map[flotilla.GroupID]int64{}
+	s.fence.turn = make(chan struct{}, 1)
 	s.roundRequests = make(chan func(), 1)
 	s.audits.results = map[flotilla.GroupID]auditResult{}
 	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
@@ -261,7 +265,8 @@ func (s *Shipper) correctReplacedEarlier() {
 }
 
 // watchCatalog reacts to the changes that the next round would see too late. It records when a
-// restored keyspace gets its name, and asks for a round when a keyspace is deleted.
+// restored keyspace gets its name, and asks for a round when a keyspace is deleted or a node is
+// given up.
 func (s *Shipper) watchCatalog() {
 	was := s.host.View()
 	for view := range s.host.Topology(s.ctx) {
@@ -277,13 +282,22 @@ func (s *Shipper) watchCatalog() {
 			s.seriesMu.Unlock()
 			// A final flush may be waiting for this deletion, so ask for a round.
 			if g.Deleted && s.finalFlushes.any.Load() {
-				select {
-				case s.roundRequests <- func() {}:
-				default:
-				}
+				s.requestRound()
 			}
 		}
+		// Nodes that have just been given up must get their markers soon.
+		if len(view.Recovery().Gone) > len(was.Recovery().Gone) {
+			s.requestRound()
+		}
 		was = view
+	}
+}
+
+// requestRound makes the next round come early.
+func (s *Shipper) requestRound() {
+	select {
+	case s.roundRequests <- func() {}:
+	default: // A round has been asked for already.
 	}
 }
 
@@ -403,13 +417,17 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 
 	s.findNew(view)
 	if s.target == nil {
-		t, err := s.open(view.Backup())
+		t, err := s.openFenced(view.Backup())
 		s.workErrors.record(workShipping, err)
 		if err != nil {
 			return false
 		}
 		s.target = t
 	}
+
+	// Shut the lost nodes out first. A failure must not hold up checkHistory, without which the
+	// retention could not free a full bucket.
+	_, markErr := s.markGone(ctx, s.target)
 
 	// Ship nothing until the folder is known to hold this cluster's history (ownsFolder). The check
 	// can make the cluster change to another folder, so the settings are compared again after it.
@@ -422,7 +440,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		return false
 	}
 
-	if err := s.ensureRegistered(ctx, s.target); err != nil {
+	if err := cmp.Or(markErr, s.ensureRegistered(ctx, s.target)); err != nil {
 		s.workErrors.record(workShipping, err)
 		return false
 	}

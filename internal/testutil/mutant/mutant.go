@@ -49,6 +49,7 @@ func All() []Mutant {
 		sleepFaults,
 		serviceFaults,
 		backupFaults,
+		bucketFaults,
 		keyspaceFaults,
 	)
 }

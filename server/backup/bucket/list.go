@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"net/http"
 	"strings"
 	"sync"
 
@@ -70,7 +71,10 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 	// first and last are the first and the highest key so far. After a failure, the listing is
 	// retried from last, for as long as it makes progress.
 	var first, last string
-	return b.doWhileAdvancing(ctx, &last, func() error {
+	if after, _ := storage.StartOf(ctx); after != "" {
+		last = b.prefix + after
+	}
+	list := func() error {
 		for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{
 			Prefix:     b.prefix + folder,
 			Recursive:  recursive,
@@ -97,7 +101,16 @@ func (b *s3) list(ctx context.Context, folder string, recursive bool, visit func
 			}
 		}
 		return ctx.Err() // The client ends a canceled listing without an error.
-	})
+	}
+	start := last
+	err := b.doWhileAdvancing(ctx, &last, list)
+	// Some servers, such as Amazon's directory buckets, cannot begin a listing after a key.
+	status := minio.ToErrorResponse(err).StatusCode
+	if start != "" && first == "" && (status == http.StatusBadRequest || status == http.StatusNotImplemented) {
+		last = ""
+		return b.doWhileAdvancing(ctx, &last, list)
+	}
+	return err
 }
 
 // childListing holds all objects of one child of a folder.

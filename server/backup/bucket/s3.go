@@ -191,4 +191,4 @@ func (b *s3) stamp(key string, header http.Header) string {
 	return fmt.Sprintf("%s %s/%s%s %s %t", b.client.EndpointURL().Host, b.name, b.prefix, key, modified, isReplica)
 }
 
-func (b *s3) Close() { b.transport.current.Load().CloseIdleConnections() }
+func (b *s3) Close() { b.transport.closeIdleConnections() }

@@ -13,24 +13,31 @@ import (
 	"net/netip"
 	"net/url"
 	"sync/atomic"
+	"time"
 
 	"github.com/minio/minio-go/v7"
 
 	"flotilla/internal/sys/dnscache"
+	"flotilla/server/backup/internal/storage"
 )
 
 // maxPageBytes is the most that is read of one page of a listing. It is ample for S3's pages, which
 // have at most 1,000 keys of 1 KiB each.
 const maxPageBytes = 16 << 20
 
+// slowListingTimeout is how long the server may take for a page of a listing that passes many
+// deleted objects (see storage.PastDeleted). Any other answer must begin within a minute.
+const slowListingTimeout = 10 * time.Minute
+
 // transport is the http.RoundTripper of the S3 client. When a server's certificate is not trusted,
 // it reads the trusted CAs again, and replaces its http.Transport. So a CA that the operator adds
 // takes effect at the next request, without a restart.
 type transport struct {
 	// secure says that the endpoint uses HTTPS.
-	secure  bool
-	current atomic.Pointer[http.Transport]
-	names   *dnscache.Cache
+	secure bool
+	// patient is a copy of current that waits for slowListingTimeout.
+	current, patient atomic.Pointer[http.Transport]
+	names            *dnscache.Cache
 }
 
 func newTransport(secure bool, names *dnscache.Cache) (*transport, error) {
@@ -64,15 +71,28 @@ func (t *transport) renew() error {
 		}
 	}
 
-	if old := t.current.Swap(next); old != nil {
-		old.CloseIdleConnections()
+	patient := next.Clone()
+	patient.ResponseHeaderTimeout = slowListingTimeout
+	for _, old := range []*http.Transport{t.current.Swap(next), t.patient.Swap(patient)} {
+		if old != nil {
+			old.CloseIdleConnections()
+		}
 	}
 	return nil
 }
 
+func (t *transport) closeIdleConnections() {
+	t.current.Load().CloseIdleConnections()
+	t.patient.Load().CloseIdleConnections()
+}
+
 // RoundTrip implements http.RoundTripper.
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := t.current.Load().RoundTrip(r)
+	via := t.current.Load()
+	if _, pastDeleted := storage.StartOf(r.Context()); pastDeleted {
+		via = t.patient.Load()
+	}
+	resp, err := via.RoundTrip(r)
 	if untrusted(err) {
 		err = cmp.Or(t.renew(), err)
 	}

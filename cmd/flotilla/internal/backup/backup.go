@@ -568,11 +568,18 @@ func (t *verifyTally) result() error {
 	if errors.Is(t.failures[0], backup.ErrKey) || !slices.ContainsFunc(t.failures, backup.IsUnsound) {
 		return t.failures[0]
 	}
+	advice := "if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; " +
+		"older faults stay until they expire"
+	// A new base in the same folder would not help, because a restore refuses the whole name.
+	if errors.Is(errors.Join(t.failures...), backup.ErrMixed) {
+		advice = "stop the other cluster or the lost nodes that upload here, and continue in another directory or prefix " +
+			"with 'flotilla backup configure --to'; keep this one for earlier points in time"
+	}
 	return exit.New(
 		exit.Corrupt,
 		fmt.Errorf("%d of %d parts of the backup failed verification; the first: %w",
 			len(t.failures), t.verdicts, t.failures[0]),
-		"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire",
+		advice,
 	)
 }
 

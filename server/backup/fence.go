@@ -1,0 +1,144 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// This file keeps a node that a recovery has given up from changing the backup (ADR 0057). Such a
+// node may only have been paused or cut off, and still reach the bucket. It cannot hear of the
+// recovery from the survivors, so it looks for their markers in the bucket (see gonenodes.go).
+
+// fenceCheckLasts is how long a node goes on writing after it has found that it is not shut out.
+const fenceCheckLasts = time.Second
+
+// errShutOut is the error of every change that a node tries after it was given up.
+var errShutOut = errors.New("the backup shows that the cluster was recovered without this node: " +
+	"stop it, or if it is to go on, give its backup another place")
+
+// fence remembers the last check that found this node not to be shut out.
+type fence struct {
+	// turn is a lock that guards the other fields, and is held during a check. It is a channel so
+	// that a caller can give up.
+	turn chan struct{}
+	// location is the folder whose markers were last listed, and members are the nodes that the
+	// cluster had then.
+	location backupLocation
+	members  []wire.NodeID
+	// checkedAt is when the last check began.
+	checkedAt time.Time
+}
+
+// fencedBucket is a bucket that stores and deletes only while check returns nil.
+type fencedBucket struct {
+	bucket.Bucket
+	check func(context.Context) error
+}
+
+// openFenced is open for the work that changes the folder of the present life.
+func (s *Shipper) openFenced(b catalog.Backup) (*target, error) {
+	t, err := s.open(b)
+	if err != nil {
+		return nil, err
+	}
+	plain := *t
+	t.bucket = fencedBucket{plain.bucket, func(ctx context.Context) error { return s.checkFence(ctx, &plain) }}
+	return t, nil
+}
+
+// withoutFence returns the bucket that b wraps, if b is a fencedBucket.
+func withoutFence(b bucket.Bucket) bucket.Bucket {
+	if fenced, wraps := b.(fencedBucket); wraps {
+		return fenced.Bucket
+	}
+	return b
+}
+
+// Put implements bucket.Bucket. A large upload can outlast a whole recovery, so Put checks again at
+// the end of r, where an error still keeps the object from appearing.
+func (b fencedBucket) Put(ctx context.Context, key string, r io.Reader) error {
+	if err := b.check(ctx); err != nil {
+		return err
+	}
+	return b.Bucket.Put(ctx, key, io.MultiReader(r, checkedEnd(func() error { return b.check(ctx) })))
+}
+
+// Delete implements bucket.Bucket.
+func (b fencedBucket) Delete(ctx context.Context, keys []string) error {
+	if err := b.check(ctx); err != nil {
+		return err
+	}
+	return b.Bucket.Delete(ctx, keys)
+}
+
+// checkedEnd is an empty reader, which fails if its function does.
+type checkedEnd func() error
+
+// Read implements io.Reader.
+func (check checkedEnd) Read([]byte) (int, error) {
+	if err := check(); err != nil {
+		return 0, err
+	}
+	return 0, io.EOF
+}
+
+// checkFence fails if the cluster was recovered without this node, or if that cannot be ruled out.
+//
+// The survivors of a recovery refuse the nodes that were given up. So while all members answer,
+// there has been no recovery, and the bucket need not be asked. That holds only for the members at
+// the last listing, because nodes that were given up may since have removed the survivors.
+func (s *Shipper) checkFence(ctx context.Context, t *target) error {
+	f := &s.fence
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+
+	view, now := s.host.View(), time.Now()
+	location, members := backupLocationOf(t.settings), membersOf(view)
+	wasListed := f.location == location && slices.Equal(f.members, members)
+	// The monotonic clock may stand still while a virtual machine is paused, so ask both clocks.
+	age := max(now.Sub(f.checkedAt), now.Round(0).Sub(f.checkedAt))
+	if wasListed && age < fenceCheckLasts {
+		return nil
+	}
+
+	if !wasListed || !s.allAnswer(ctx, members) {
+		if err := t.checkNotShutOut(ctx, view, s.host.NodeID()); err != nil {
+			return err
+		}
+	}
+	f.location, f.members, f.checkedAt = location, members, now
+	return nil
+}
+
+// membersOf returns the nodes that are not removed from the cluster.
+func membersOf(view *catalog.View) (ids []wire.NodeID) {
+	for _, n := range view.Topology.Nodes {
+		if n.State != catalog.NodeRemoved {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// allAnswer reports whether each of the nodes answers a call now. A connection is no proof, since
+// it still seems open just after a pause of this process.
+func (s *Shipper) allAnswer(ctx context.Context, nodes []wire.NodeID) bool {
+	reached := s.host.Reached()
+	if slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return !slices.Contains(reached, id) }) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, fenceCheckLasts/2)
+	defer cancel()
+	return len(clockService.Gather(ctx, s.host, nodes, clockReading{})) == len(nodes)
+}

@@ -1,0 +1,236 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// This file is what the survivors of a recovery do about the nodes that it has given up, the gone
+// nodes (ADR 0057). Those may still run, take writes, and reach the bucket.
+//
+//  1. Before the survivors compare the backup or ship anything, they store a marker for each gone
+//     node. A node that finds its marker changes nothing any more (see fence.go).
+//  2. A running node of version 0.6 looks for no marker, and any node may have an upload under way.
+//     So the marker has the time of the node's last pack, and the coordinator looks for later ones.
+//     If it finds one, the folder has a fork, and the cluster begins another life.
+
+const (
+	// recentPacksAge is how far back the packs of gone nodes are looked for. It is longer than a
+	// pack waits to be sorted, and spares a versioned bucket most of its delete markers.
+	recentPacksAge = 2 * sortInterval
+	// The coordinator looks for uploads of gone nodes every shipInterval at first. The pause grows
+	// to 1/goneWatchShare of the time since it has read their markers, up to markerCheckInterval.
+	goneWatchShare = 100
+)
+
+// errGoneNodeWrites ends a sorting, which would hide where the packs came from.
+var errGoneNodeWrites = errors.New("a node that was given up still uploads")
+
+// goneMarker says that a node was given up. lastPack is a time in Unix milliseconds. No pack that
+// the node had stored by then has a later time in its key.
+type goneMarker struct {
+	node     wire.NodeID
+	lastPack int64
+}
+
+const goneMarkerName = "gone-%d-%d"
+
+func (m goneMarker) key(life wire.ClusterID) string {
+	return recoveriesFolder(life) + fmt.Sprintf(goneMarkerName, m.node, m.lastPack)
+}
+
+func parseGoneMarker(key string) (m goneMarker, ok bool) {
+	_, err := fmt.Sscanf(path.Base(key), goneMarkerName, &m.node, &m.lastPack)
+	return m, err == nil
+}
+
+// packNode returns the node that has uploaded a pack, or wire.NoNode if key is not that of a pack.
+func packNode(key string) wire.NodeID {
+	parts := strings.Split(path.Base(key), "-")
+	if len(parts) != 3 {
+		return wire.NoNode
+	}
+	id, _ := strconv.ParseUint(parts[1], 10, 64)
+	return wire.NodeID(id)
+}
+
+// goneNodes is what a node knows of the markers in the present folder.
+type goneNodes struct {
+	marked atomic.Pointer[goneMarkers]
+	// watchedAt is when the coordinator last looked for uploads. Only runMaintenance uses it.
+	watchedAt time.Time
+}
+
+// goneMarkers says that the folder at location has a marker for each of nodes. It never changes.
+type goneMarkers struct {
+	location backupLocation
+	nodes    []wire.NodeID
+	// lastPack has the goneMarker.lastPack of each node.
+	lastPack map[wire.NodeID]int64
+	readAt   time.Time
+}
+
+// markGone returns the markers of the gone nodes in t's folder, and stores those that are missing.
+// It makes requests only the first time for a folder and a set of nodes.
+func (s *Shipper) markGone(ctx context.Context, t *target) (*goneMarkers, error) {
+	markers := &goneMarkers{
+		location: backupLocationOf(t.settings),
+		nodes:    s.host.View().Recovery().Gone,
+		lastPack: map[wire.NodeID]int64{},
+		readAt:   time.Now(),
+	}
+	if len(markers.nodes) == 0 {
+		return markers, nil
+	}
+	known := s.gone.marked.Load()
+	if known != nil && known.location == markers.location && slices.Equal(known.nodes, markers.nodes) {
+		return known, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, putTimeout)
+	defer cancel()
+	if err := markers.read(ctx, t); err != nil {
+		return nil, err
+	}
+	if err := markers.storeMissing(ctx, t); err != nil {
+		return nil, err
+	}
+	s.gone.marked.Store(markers)
+	return markers, nil
+}
+
+// read fills in g.lastPack from the stored markers. Several survivors may have stored one for the
+// same node, and then the earliest counts.
+func (g *goneMarkers) read(ctx context.Context, t *target) error {
+	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.lifeID)) {
+		if err != nil {
+			return err
+		}
+		m, ok := parseGoneMarker(o.Key)
+		if !ok || !slices.Contains(g.nodes, m.node) {
+			continue
+		}
+		if other, twice := g.lastPack[m.node]; !twice || m.lastPack < other {
+			g.lastPack[m.node] = m.lastPack
+		}
+	}
+	return nil
+}
+
+// storeMissing stores a marker for each node that g.lastPack lacks, and adds it there.
+func (g *goneMarkers) storeMissing(ctx context.Context, t *target) error {
+	if len(g.lastPack) == len(g.nodes) {
+		return nil
+	}
+	since := time.Now().Add(-recentPacksAge).UnixMilli()
+	packs, err := listPacksFrom(ctx, t.bucket, t.lifeID, since)
+	if err != nil {
+		return err
+	}
+
+	for _, node := range g.nodes {
+		if _, stored := g.lastPack[node]; stored {
+			continue
+		}
+		m := goneMarker{node, since}
+		for _, o := range packs {
+			if createdAt, _ := packTime(o.Key); packNode(o.Key) == node {
+				m.lastPack = max(m.lastPack, createdAt)
+			}
+		}
+		err := t.bucket.Put(ctx, m.key(t.lifeID), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		if err != nil {
+			return err
+		}
+		g.lastPack[node] = m.lastPack
+	}
+	return nil
+}
+
+// checkPacksOfGone records a fork, and returns errGoneNodeWrites, if a gone node has uploaded one
+// of the packs after it got its marker.
+func (s *Shipper) checkPacksOfGone(ctx context.Context, t *target, packs []bucket.Object) error {
+	markers, err := s.markGone(ctx, t)
+	if err != nil {
+		return err
+	}
+	for _, o := range packs {
+		createdAt, _ := packTime(o.Key)
+		if last, gone := markers.lastPack[packNode(o.Key)]; gone && createdAt > last {
+			s.noteFork(t.settings, fmt.Sprintf("node %d has uploaded changes after it was given up", packNode(o.Key)))
+			return errGoneNodeWrites
+		}
+	}
+	return nil
+}
+
+// noteFork records evidence of a fork. The next round of shipping then leaves the folder.
+func (s *Shipper) noteFork(settings catalog.Backup, evidence string) {
+	s.mergeHistoryState(historyState{Series: settings.Series, Fork: evidence})
+	s.requestRound()
+}
+
+// watchGone is the coordinator's search for what gone nodes have uploaded since they were given up.
+// It does nothing if the last search was recent.
+func (s *Shipper) watchGone(view *catalog.View) {
+	markers := s.gone.marked.Load()
+	if len(view.Recovery().Gone) == 0 || markers == nil {
+		return
+	}
+	// A gone node may have sorted its own packs before a search saw them. An audit then finds that
+	// the folder mixes two histories.
+	if mixed := s.audits.mixedKeyspaces(); len(mixed) > 0 {
+		s.noteFork(view.Backup(), "it is mixed in keyspace "+mixed[0])
+		return
+	}
+	if time.Since(s.gone.watchedAt) < min(time.Since(markers.readAt)/goneWatchShare, markerCheckInterval) {
+		return
+	}
+
+	s.gone.watchedAt = time.Now()
+	s.runWork(workGoneNodes, view.Backup(), func(ctx context.Context, t *target) error {
+		packs, err := listPacksFrom(ctx, t.bucket, t.lifeID, time.Now().Add(-recentPacksAge).UnixMilli())
+		if err == nil {
+			err = s.checkPacksOfGone(ctx, t, packs)
+		}
+		if errors.Is(err, errGoneNodeWrites) {
+			return nil // The search has worked, and the next round acts on its result.
+		} else if err != nil {
+			return err
+		}
+		return s.checkCatalogsOfGone(ctx, t)
+	})
+}
+
+// checkCatalogsOfGone records a fork if a catalog is announced that group 0 has not reached. Gone
+// nodes that are a majority of the old group 0 can change their catalog without shipping a pack, and
+// a restore would take that catalog for the newest.
+func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
+	intents, err := listIntents(ctx, t.bucket, t.lifeID, groupsFolder(t.lifeID))
+	isAhead := func(e extent) bool {
+		meta, _ := s.host.Replica(wire.MetadataGroup)
+		return e.Group == wire.MetadataGroup && e.To > meta.Applied
+	}
+	if err != nil || !s.leads(wire.MetadataGroup) || !slices.ContainsFunc(intents, isAhead) {
+		return err
+	}
+
+	// This node may have been deposed. Reading the settings brings its catalog up to date.
+	ctx, cancel := context.WithTimeout(ctx, shipInterval)
+	defer cancel()
+	if _, err := s.host.Admin().Settings(ctx); err == nil && slices.ContainsFunc(intents, isAhead) {
+		s.noteFork(t.settings, "a node that was given up has saved its catalog")
+	}
+	return nil
+}

@@ -1,0 +1,148 @@
+package backup
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery"
+)
+
+// giveUpRunning recovers node 1 and keyspace "a" without nodes 2 and 3, which go on as a cluster
+// that is cut off from it. It returns the keyspace and those nodes.
+func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
+	c.t.Helper()
+	g := c.createBackedUp("a")
+	c.writeAndExpect(g, "shared")
+	c.wait(2 * shipInterval)
+	lost := *c
+	lost.nodes = map[flotilla.NodeID]*Shipper{2: c.nodes[2], 3: c.nodes[3]}
+	for id := range lost.nodes {
+		delete(c.nodes, id)
+		c.net.Cut(c.addrs[1], c.addrs[id])
+	}
+	c.wait(3 * shipInterval)
+
+	_, err := recovery.Run(c.t.Context(), c.nodes[1].host, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
+	check(c.t, err)
+	_, err = groupsAt(c.nodes[1].host).RecoverOne(c.t.Context(), g)
+	check(c.t, err)
+	c.wait(4 * shipInterval)
+	return g, &lost
+}
+
+// ignoreMarkers makes the nodes behave as those of version 0.6, which look only when they start.
+func (c *cluster) ignoreMarkers() {
+	for _, s := range c.nodes {
+		s.fence.turn <- struct{}{}
+		s.fence.checkedAt = time.Now().Add(time.Hour)
+		<-s.fence.turn
+	}
+}
+
+func TestGoneNodesChangeNothing(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g, lost := c.giveUpRunning()
+		defer lost.killAll()
+		objects := func() []string { return slices.Concat(c.files("*/*"), c.files("*/*/*"), c.files("*/*/*/*")) }
+		before := objects()
+
+		lost.apply(g, put("k", "lost", 0))
+		lost.create("b")
+		lost.wait(2 * shipInterval)
+		s := lost.leader(g)
+		for _, task := range []func() error{
+			func() error { return s.runMaintenanceWork(s.host.View().Backup(), s.sortPacks) },
+			func() error { return s.runWork(workAuditing, s.host.View().Backup(), s.audit) },
+		} {
+			if err := task(); !errors.Is(err, errShutOut) {
+				t.Errorf("a task of a lost coordinator ends with %v", err)
+			}
+		}
+		if after := objects(); !slices.Equal(before, after) {
+			t.Errorf("the lost nodes have changed the folder from\n%q to\n%q", before, after)
+		}
+		if !slices.Contains(lost.findings(), "backup_failing") {
+			t.Errorf("the lost nodes have the findings %v", lost.findings())
+		}
+
+		c.writeAndExpect(g, "recovered")
+		c.lives(1)
+	})
+}
+
+// If group 0 keeps its quorum, no epoch tells the lost nodes from the others.
+func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		to := c.openTarget()
+		check(t, to.bucket.Put(t.Context(), goneMarker{node: 12}.key(to.lifeID), strings.NewReader("")))
+		for node, want := range map[flotilla.NodeID]error{1: nil, 12: errShutOut} {
+			if err := to.checkNotShutOut(t.Context(), c.nodes[1].host.View(), node); !errors.Is(err, want) {
+				t.Errorf("node %d gets %v", node, err)
+			}
+		}
+	})
+}
+
+func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
+	for name, write := range map[string]func(lost *cluster, g flotilla.GroupID){
+		"a pack": func(lost *cluster, g flotilla.GroupID) { lost.apply(g, put("k", "lost", 0)) },
+		"a catalog": func(lost *cluster, _ flotilla.GroupID) {
+			for i := range 20 {
+				check(lost.t, lost.nodes[2].host.Admin().SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+				g, lost := c.giveUpRunning()
+				defer lost.killAll()
+				lost.ignoreMarkers()
+				write(lost, g)
+				c.wait(5 * shipInterval)
+
+				c.source.Life = c.lives(2)[1].ID
+				c.writeAndExpect(g, "recovered")
+				if _, faults := c.verify(); faults != nil || c.findings() != nil {
+					t.Errorf("verify finds %v, and status %v", faults, c.findings())
+				}
+			})
+		})
+	}
+}
+
+func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.killAll()
+		clone := newCluster(t, 1)
+		defer clone.killAll()
+		clone.ca, clone.source = c.ca, c.source
+		check(t, os.CopyFS(filepath.Join(clone.dir, "1"), os.DirFS(filepath.Join(c.dir, "1"))))
+
+		c.startAll()
+		c.writeAndExpect(g, "before the clone starts")
+		clone.startAll()
+		c.wait(6 * shipInterval)
+		c.lives(2)
+		latest := Source{Location: c.source.Location, Life: LatestLife}
+		r, err := Open(t.Context(), latest)
+		check(t, err) // So far this looks like a revert of the disks.
+		r.Close()
+
+		c.apply(g, put("k", "beside the clone", 0))
+		c.wait(shipInterval)
+		if _, err := Open(t.Context(), latest); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("the choice of the latest life ends with %v", err)
+		}
+	})
+}

@@ -29,6 +29,10 @@ const maxPageBytes = 16 << 20
 // deleted objects (see storage.PastDeleted). Any other answer must begin within a minute.
 const slowListingTimeout = 10 * time.Minute
 
+// maxIdleConnections is how many requests a recovery has under way at most: 16 for each of 32
+// keyspaces. With fewer connections to use again, most downloads would pay for a TLS handshake.
+const maxIdleConnections = 512
+
 // transport is the http.RoundTripper of the S3 client. When a server's certificate is not trusted,
 // it reads the trusted CAs again, and replaces its http.Transport. So a CA that the operator adds
 // takes effect at the next request, without a restart.
@@ -53,6 +57,7 @@ func (t *transport) renew() error {
 	}
 
 	next.Proxy = proxyFor
+	next.MaxIdleConns, next.MaxIdleConnsPerHost = maxIdleConnections, maxIdleConnections
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		// Resolve the host through the DNS cache. dnscache.Dial may try several addresses at the
@@ -124,6 +129,10 @@ type checkingTransport struct {
 func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.requests.Add(1)
 	resp, err := c.RoundTripper.RoundTrip(r)
+	if document, wanted := r.Context().Value(rulesKey{}).(*bytes.Buffer); wanted && err == nil {
+		document.Reset() // It may have the answer to an earlier try.
+		resp.Body = readCloser{io.TeeReader(io.LimitReader(resp.Body, maxRulesBytes), document), resp.Body}
+	}
 	// Check only successful listings. S3's request for a listing has the parameter list-type.
 	if err != nil || resp.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {
 		return resp, err

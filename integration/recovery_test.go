@@ -74,6 +74,7 @@ func TestOneCommandRecoversAll(t *testing.T) {
 		})
 	}
 	t.Run("lagged-survivor", testLaggedSurvivor)
+	t.Run("day-of-writes", testDayOfWrites)
 }
 
 // testLaggedSurvivor loses two nodes of three. The survivor has missed a write of every tenant and
@@ -130,6 +131,17 @@ func startLoss(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 // startTenants starts the nodes of c that do not run, and sets up the tenants and the keys for a
 // backup.
 func startTenants(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
+	l := startEmptyTenants(t, c, tenants)
+	l.tenants[0].mebibytes = mebibytes
+	l.stage(fmt.Sprintf("furnish them, one with %d MiB", mebibytes), func() {
+		l.connect(c.Running())
+		l.each(l.tenants, (*witness).furnish)
+	})
+	return l
+}
+
+// startEmptyTenants is startTenants for tenants that have no keys and no users.
+func startEmptyTenants(t *testing.T, c *testCluster, tenants int) *loss {
 	key, err := age.GenerateX25519Identity()
 	must(t, err)
 	l := &loss{testCluster: c, t: t, identity: c.Path("identity"), recipient: key.Recipient().String()}
@@ -145,12 +157,7 @@ func startTenants(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 		create = append(create, w.name)
 	}
 
-	l.tenants[0].mebibytes = mebibytes
-	l.stage(fmt.Sprintf("set up %d tenants, one of %d MiB", tenants, mebibytes), func() {
-		l.admin(create...)
-		l.connect(c.Running())
-		l.each(l.tenants, (*witness).furnish)
-	})
+	l.stage(fmt.Sprintf("create %d tenants", tenants), func() { l.admin(create...) })
 	return l
 }
 

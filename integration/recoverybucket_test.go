@@ -45,6 +45,33 @@ type oldBucket struct {
 	isOld               atomic.Bool
 	// pages counts the requests for a page of a listing, and others all other requests.
 	pages, others atomic.Int64
+	// markerTime is s3age.Age.MarkerTime. Set it before growOld.
+	markerTime time.Duration
+	// downloads counts all downloads, and packDownloads those from packs.
+	downloads, packDownloads downloadCount
+}
+
+type downloadCount struct{ requests, bytes atomic.Int64 }
+
+// countingResponse adds the size of a response to a count.
+type countingResponse struct {
+	http.ResponseWriter
+	bytes *atomic.Int64
+}
+
+func (w countingResponse) Write(b []byte) (int, error) {
+	w.bytes.Add(int64(len(b)))
+	return w.ResponseWriter.Write(b)
+}
+
+// add counts a download, whose response must then be written to the result.
+func (c *downloadCount) add(w http.ResponseWriter) http.ResponseWriter {
+	c.requests.Add(1)
+	return countingResponse{w, &c.bytes}
+}
+
+func (c *downloadCount) String() string {
+	return fmt.Sprintf("%d downloads of %.2f MiB", c.requests.Load(), float64(c.bytes.Load())/(1<<20))
 }
 
 // startOldBucket starts the server. It sets the variables through which the processes that start
@@ -74,16 +101,29 @@ func startOldBucket(t *testing.T) *oldBucket {
 // aging returns a handler that passes requests to s3. Once the bucket is old, it also counts and
 // delays them, and adds the history.
 func (b *oldBucket) aging(s3 http.Handler) http.HandlerFunc {
-	age := s3age.Age{Days: *recoveryDays, PageTime: *recoveryPageTime, Latency: *recoveryLatency}
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !b.isOld.Load() {
 			s3.ServeHTTP(w, r)
 			return
 		}
-		if r.URL.Query().Has("list-type") {
+
+		isListing := r.URL.Query().Has("list-type")
+		if isListing {
 			b.pages.Add(1)
 		} else {
 			b.others.Add(1)
+		}
+		if r.Method == http.MethodGet && !isListing {
+			w = b.downloads.add(w)
+			if strings.Contains(r.URL.Path, "/packs/") {
+				w = b.packDownloads.add(w)
+			}
+		}
+		age := s3age.Age{
+			Days:       *recoveryDays,
+			PageTime:   *recoveryPageTime,
+			Latency:    *recoveryLatency,
+			MarkerTime: b.markerTime,
 		}
 		age.Serve(w, r, s3)
 	}
@@ -124,11 +164,16 @@ func (b *oldBucket) checkSorted(tenants []*witness) error {
 // The first sorting normally comes after five minutes, so the retention is short until then.
 func (l *loss) backUpTo(s3 *oldBucket) {
 	l.bucket = s3.forTest
-	to := []string{"--to", s3.forCluster.URL, "--s3-endpoint", s3.forCluster.Endpoint, "--s3-region", s3.forCluster.Region}
-	l.configureBackup(append(to, "--keep", backup.MinKeep.String())...)
+	l.configureBackup(s3.flags(backup.MinKeep)...)
 	l.awaitShipped(l.tenants)
 	l.await("the backup is sorted", func(context.Context) error { return s3.checkSorted(l.tenants) })
-	l.configureBackup(append(to, "--keep", backup.DefaultKeep.String())...)
+	l.configureBackup(s3.flags(backup.DefaultKeep)...)
+}
+
+// flags returns the flags of `backup configure` for this bucket.
+func (b *oldBucket) flags(keep time.Duration) []string {
+	at := b.forCluster
+	return []string{"--to", at.URL, "--s3-endpoint", at.Endpoint, "--s3-region", at.Region, "--keep", keep.String()}
 }
 
 // addNewcomer creates one more tenant at the nodes that will be lost, and waits until the backup

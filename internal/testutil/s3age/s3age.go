@@ -15,6 +15,7 @@ import (
 	"net/url"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -47,6 +48,9 @@ type Age struct {
 	SnapshotsPerDay int
 	// PageTime is the delay of each page of a listing, and Latency that of any other request.
 	PageTime, Latency time.Duration
+	// MarkerTime makes the bucket a versioned one. It is how long a listing of the packs takes to
+	// pass the delete markers of one day. Each of the Days up to now has them.
+	MarkerTime time.Duration
 }
 
 type object struct {
@@ -71,13 +75,31 @@ func (a Age) Serve(w http.ResponseWriter, r *http.Request, s3 http.Handler) {
 		return
 	}
 
-	_ = syncutil.Sleep(r.Context(), a.PageTime)
+	_ = syncutil.Sleep(r.Context(), a.PageTime+a.timeForMarkers(query))
 	stored, err := listAll(r, s3)
 	if err != nil {
 		s3.ServeHTTP(w, r) // Let s3 answer the original request with its own error.
 		return
 	}
 	_ = xml.NewEncoder(w).Encode(a.page(stored, query))
+}
+
+// timeForMarkers returns how long a listing takes to pass the delete markers after its start.
+func (a Age) timeForMarkers(query url.Values) time.Duration {
+	prefix := query.Get("prefix")
+	if !strings.HasSuffix(prefix, "/packs/") {
+		return 0
+	}
+	// A pack's name begins with its time. Without a start, the error leaves that at 0.
+	startTime, _, _ := strings.Cut(strings.TrimPrefix(startOf(query), prefix), "-")
+	millis, _ := strconv.ParseInt(startTime, 10, 64)
+	days := time.Since(time.UnixMilli(millis)).Hours() / 24
+	return time.Duration(min(max(days, 0), float64(a.Days)) * float64(a.MarkerTime))
+}
+
+// startOf returns the key after which the page that query asks for begins.
+func startOf(query url.Values) string {
+	return cmp.Or(query.Get("continuation-token"), query.Get("start-after"))
 }
 
 // listAll returns the objects that s3 really has below the prefix of a request.
@@ -106,7 +128,7 @@ func listAll(r *http.Request, s3 http.Handler) (all []object, _ error) {
 // page. If the page ends with a subfolder (a common prefix), it is that subfolder followed by "~",
 // which sorts after all keys in it.
 func (a Age) page(stored []object, query url.Values) (p page) {
-	prefix, after := query.Get("prefix"), query.Get("continuation-token")
+	prefix, after := query.Get("prefix"), startOf(query)
 	for len(stored) > 0 {
 		folder, n := nextFolder(stored)
 		objects := stored[:n:n]

@@ -18,7 +18,7 @@ import (
 )
 
 var (
-	firstCrossingSeed = flag.Uint64("crossing-seed", 1, "first seed of TestCrossings and TestClientsKeepTheirKeyspaceAndRights")
+	firstCrossingSeed = flag.Uint64("crossing-seed", 1, "first seed of each test that has seeds")
 	crossingSeeds     = flag.Uint64("crossing-seeds", 0, "how many seeds they run; 0 means a few, and more with the tag long")
 	crossingLength    = flag.Int("crossing-steps", 12, "how many steps a seed of TestCrossings draws")
 	crossingSites     = flag.Int("crossing-sites", 0, "how many sites each seed of TestCrossings has; 0 means two in every fifth seed")
@@ -55,6 +55,7 @@ func crossingSteps() []crossingStep {
 		memberSteps,
 		faultSteps,
 		recoverySteps,
+		mistakeSteps,
 		orderSteps,
 		adviceSteps,
 	)
@@ -110,9 +111,10 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 // only to what has a quorum, so a repetition can take another way.
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
+	disturbed := map[string]int{}
 	seeds := eachSeed(t, 8, 200, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 0, 1)), false)
-		w.tally = advice
+		w.tally, w.disturbed = advice, disturbed
 		for range *crossingLength {
 			site, step, k := w.draw()
 			taken[step.name]++
@@ -123,6 +125,7 @@ func TestCrossings(t *testing.T) {
 		t.Log(strings.Join(w.history, "; "))
 	})
 	t.Log("steps taken:", taken)
+	t.Log("commands disturbed:", disturbed)
 	advice.report(t, seeds)
 	checkAllOrdersWereLate(t, seeds, orders)
 	for _, s := range crossingSteps() {
@@ -210,6 +213,7 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 	if len(w.history)%2 == 1 {
 		w.addAnyClient()
 	}
+	w.drawDisturbance()
 	step.do(w, k)
 	w.deliverLateOrders()
 	w.check()

@@ -3,12 +3,14 @@
 package crossings
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
@@ -54,7 +56,7 @@ var declarationSteps = []crossingStep{
 		onCluster(3, func(w *crossing) bool { return !w.declared.IsZero() }),
 		func(w *crossing, _ *tenant) {
 			w.ask(nil, property.Standby)
-			w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), catalog.Standby{})))
+			w.must(w.give(call(ops.SetStandby, catalog.Standby{})))
 		},
 	},
 	{"switch --all", rows(ops.ShowStandby.Op, ops.PlanSwitch.Op, ops.Switch.Op), func(w *crossing, k *tenant) int {
@@ -87,7 +89,7 @@ func (w *crossing) declareExcept(except []string) {
 	if plan.Failure != "" {
 		w.failf("the source cannot be read: %s", plan.Failure)
 	}
-	w.must(errOf(ops.SetStandby.Call(w.ctx(), w.operator(), plan.Declared)))
+	w.must(w.give(call(ops.SetStandby, plan.Declared)))
 	w.declared = plan.Declared
 }
 
@@ -113,27 +115,43 @@ func (w *crossing) failOver(request ops.SwitchRequest) {
 		expected[k], allPass = e, allPass && (e.mustPass || sourceLost)
 	}
 
-	site, err := failover.Find(w.ctx(), w.loggingOperator(), choice)
-	if err == nil {
-		err = site.Switch(w.within(10*time.Minute), failover.Options{Request: request})
-	} else {
-		site = new(failover.Site)
-	}
-
-	for _, t := range site.Filter((*failover.Tenant).Failed) {
-		err = errors.Join(err, fmt.Errorf("%s: %v %+v", t.Name, t.Err, t.Checks))
-	}
+	switched := map[string]bool{}
+	err := w.giveAt(w.operator, drawnOut, func(ctx context.Context, c *client.Client) error {
+		return switchSite(ctx, loggingClient{c, w}, choice, request, switched)
+	})
 	w.awaitCatalog()
 	for _, k := range standbys {
 		e := expected[k]
 		e.mustPass = e.mustPass && allPass
-		said := slices.ContainsFunc(site.Tenants, func(t *failover.Tenant) bool {
-			return t.Name == k.name && t.Switched
-		})
-		if w.noteSwitch(k, e, err) != said {
+		if said := switched[k.name]; w.noteSwitch(k, e, err) != said {
 			w.failf("the failover says that %s has switched: %t, and that is not so (%v)", k.name, said, err)
 		}
 	}
+}
+
+// switchSite is `keyspace switch --all`. It adds the keyspaces that it calls switched to a set.
+func switchSite(
+	ctx context.Context,
+	operator loggingClient,
+	choice failover.Choice,
+	request ops.SwitchRequest,
+	switched map[string]bool,
+) error {
+	site, err := failover.Find(ctx, operator, choice)
+	if err != nil {
+		return err
+	}
+	err = site.Switch(ctx, failover.Options{Request: request})
+	for _, t := range site.Tenants {
+		if t.Failed() {
+			err = errors.Join(err, fmt.Errorf("%s: %+v", t.Name, t.Checks), t.Err)
+		}
+		switched[t.Name] = switched[t.Name] || t.Switched
+	}
+	if err != nil && slices.ContainsFunc(site.Tenants, func(t *failover.Tenant) bool { return t.Switched }) {
+		return errors.Join(errInPart, err)
+	}
+	return err
 }
 
 // canFailOver reports whether only the checks of its standbys can refuse a planned failover.

@@ -3,11 +3,14 @@
 package crossings
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"flotilla"
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
@@ -149,21 +152,31 @@ var linkSteps = []crossingStep{
 	}, (*crossing).goBack},
 }
 
-// callFinish ends a link as the command line does, which first asks for the group to name.
 func (w *crossing) callFinish(q ops.FinishRequest) error {
-	operator := w.loggingOperator()
-	link, err := ops.ShowLink.Call(w.ctx(), operator, ops.KeyspaceRequest{Keyspace: q.Keyspace})
+	return w.give(func(ctx context.Context, c *client.Client) error { return finishLink(ctx, loggingClient{c, w}, q) })
+}
+
+// finishLink ends a link as the command line does, which first asks for the group to name.
+func finishLink(ctx context.Context, operator ops.Sender, q ops.FinishRequest) error {
+	link, err := ops.ShowLink.Call(ctx, operator, ops.KeyspaceRequest{Keyspace: q.Keyspace})
 	if err != nil {
 		return err
 	}
 	q.For = link.Group
-	return errOf(ops.Finish.Call(w.ctx(), operator, q))
+	return errOf(ops.Finish.Call(ctx, operator, q))
 }
 
-func (w *crossing) callFollow(k *tenant, forward bool) (ops.Followed, error) {
+func (w *crossing) callFollow(k *tenant, forward bool) (flotilla.GroupID, error) {
 	w.note("--forward=%t", forward)
 	source := ops.Source{Endpoints: w.other.urls(), Credentials: w.credentialsFor(k.name), Forward: forward}
-	return ops.Follow.Call(w.ctx(), w.importer(), ops.FollowRequest{Keyspace: k.name, Source: source})
+	return w.giveFollow(k, ops.FollowRequest{Keyspace: k.name, Source: source})
+}
+
+func (w *crossing) giveFollow(k *tenant, q ops.FollowRequest) (flotilla.GroupID, error) {
+	return w.makeKeyspace(k, w.importer, lengthy, func(ctx context.Context, c *client.Client) (flotilla.GroupID, error) {
+		made, err := ops.Follow.Call(ctx, c, q)
+		return made.Group, err
+	})
 }
 
 // follow makes a free name the standby of its twin.
@@ -175,10 +188,10 @@ func (w *crossing) follow(k *tenant) {
 	w.becameStandby(k, made, forward)
 }
 
-func (w *crossing) becameStandby(k *tenant, made ops.Followed, forward bool) {
+func (w *crossing) becameStandby(k *tenant, made flotilla.GroupID, forward bool) {
 	k.bond, w.twin(k).bond, k.revision = sameTenant, reversed, 0
 	w.interrupt(func(*modelClient) bool { return true })
-	w.named(k, made.Group, &content{follows: true, forwards: forward})
+	w.named(k, made, &content{follows: true, forwards: forward})
 }
 
 // goBack makes a fenced keyspace the standby of the one that has taken over. Where the nodes may
@@ -218,16 +231,23 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 		request.For = plan.Group
 	}
 
-	result, err := ops.Switch.Call(w.ctx(), w.loggingOperator(), request)
-	err = errors.Join(err, result.Failure())
-	if err != nil {
-		err = fmt.Errorf("%w: %+v", err, result.Checks)
-	}
+	err := w.giveAt(w.operator, lengthy, func(ctx context.Context, c *client.Client) error {
+		return switchLink(ctx, loggingClient{c, w}, request)
+	})
 
 	w.awaitCatalog()
 	if w.noteSwitch(k, expected, err) != (err == nil) {
 		w.failf("the switch returns %v, and %s has switched: %t", err, k.name, k.switched)
 	}
+}
+
+// switchLink gives the command to switch. A check that fails is an error.
+func switchLink(ctx context.Context, operator ops.Sender, q ops.SwitchRequest) error {
+	result, err := ops.Switch.Call(ctx, operator, q)
+	if err == nil && result.Failure() != nil {
+		return fmt.Errorf("%w: %+v", result.Failure(), result.Checks)
+	}
+	return err
 }
 
 // expectedSwitch is what the model knows before a switch.

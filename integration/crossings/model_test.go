@@ -218,6 +218,8 @@ type crossingRun struct {
 	// knowsTenants says that the sites have begun at the upgrade level at which a link recognizes a
 	// source that was restored.
 	knowsTenants bool
+
+	disturbances
 }
 
 // crossing is the cluster of one site, and its model.
@@ -282,20 +284,24 @@ func (p programContext) Context() context.Context {
 	return probe.With(p.TB.Context(), node)
 }
 
-// newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the
-// upgrade is not finalized. A second site has three nodes, and begins as a standby.
-func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossing {
+// newRun returns a run that has no site yet.
+func newRun(t *testing.T, seed uint64) *crossingRun {
 	// a bubble begins in 2000, and the clock gives revisions from 2025 on
 	time.Sleep(27 * 365 * 24 * time.Hour)
-	run := &crossingRun{
+	return &crossingRun{
 		t:           t,
 		seed:        seed,
 		random:      rand.New(rand.NewPCG(seed, 0)),
-		rightsOnly:  rightsOnly,
 		credentials: t.TempDir(),
 		tally:       newAdviceTally(),
 	}
-	w := run.newSite("")
+}
+
+// newCrossing starts a cluster of three or five nodes with a backup. In a quarter of the seeds the
+// upgrade is not finalized. A second site has three nodes, and begins as a standby.
+func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossing {
+	w := newRun(t, seed).newSite("")
+	w.rightsOnly = rightsOnly
 	nodes := oneOf(w, 3, 3, 3, 5)
 	w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants)
 	if rightsOnly {
@@ -454,12 +460,24 @@ func cheapTLS(conf *tls.Config) *tls.Config {
 	return conf
 }
 
-// operatorAt returns an administrator's client that asks only that node.
+// operatorAt returns an administrator's client that asks only that node. A partition keeps it from
+// the other side, as it does the node.
 func (w *crossing) operatorAt(id flotilla.NodeID) *client.Client {
 	if w.ways[id].operator == nil {
-		w.ways[id].operator = mustValue(client.Direct(w.cluster.NativeConfig(id, pki.AllRights())))
+		w.ways[id].operator = mustValue(client.Direct(w.configAt(seat{node: id, confined: true})))
 	}
 	return w.ways[id].operator
+}
+
+// dropOperators closes the clients of operatorAt, which know the partition that there was when they
+// were made.
+func (w *crossing) dropOperators() {
+	for _, ways := range w.ways {
+		if ways.operator != nil {
+			_ = ways.operator.Close()
+			ways.operator = nil
+		}
+	}
 }
 
 func (w *crossing) operator() *client.Client { return w.operatorAt(w.anyNode()) }

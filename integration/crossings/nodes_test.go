@@ -3,6 +3,7 @@
 package crossings
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 )
@@ -79,7 +81,9 @@ var memberSteps = []crossingStep{
 	{"member add", rows(ops.AddNode), onCluster(1, always), func(w *crossing, _ *tenant) {
 		id := flotilla.NodeID(100 + len(w.history))
 		w.note("node %d", id)
-		w.must(w.operator().AddNode(w.ctx(), id, unusedAddress(id)))
+		w.must(w.give(func(ctx context.Context, c *client.Client) error {
+			return c.AddNode(ctx, id, unusedAddress(id))
+		}))
 		w.nodes[id] = listed
 	}},
 	{"member remove", rows(ops.RemoveNode), onCluster(2, func(w *crossing) bool {
@@ -92,7 +96,7 @@ var memberSteps = []crossingStep{
 		func(w *crossing, _ *tenant) {
 			id := w.drawNode(w.in(down, listed))
 			w.ask(nil, "maintenance")
-			if w.unlessRefused(w.operator().ForceRemoveNode(w.ctx(), id), protocol.ClassFenced) {
+			if w.unlessRefused(w.give(callFor((*client.Client).ForceRemoveNode, id)), protocol.ClassFenced) {
 				w.nodes[id] = removed
 			}
 		},
@@ -102,7 +106,7 @@ var memberSteps = []crossingStep{
 		rows(ops.DrainNode),
 		onCluster(2, func(w *crossing) bool { return len(w.takingReplicas()) >= 3 }),
 		func(w *crossing, _ *tenant) {
-			w.must(w.operator().DrainNode(w.ctx(), w.drawNode(w.in(up))))
+			w.must(w.give(callFor((*client.Client).DrainNode, w.drawNode(w.in(up)))))
 		},
 	},
 	{
@@ -110,7 +114,7 @@ var memberSteps = []crossingStep{
 		rows(ops.UndrainNode),
 		onCluster(6, func(w *crossing) bool { return len(w.draining()) > 0 }),
 		func(w *crossing, _ *tenant) {
-			w.must(w.operator().UndrainNode(w.ctx(), w.drawNode(w.draining())))
+			w.must(w.give(callFor((*client.Client).UndrainNode, w.drawNode(w.draining()))))
 		},
 	},
 	// A node registers its real address when it starts.
@@ -120,20 +124,23 @@ var memberSteps = []crossingStep{
 		onCluster(2, func(w *crossing) bool { return len(w.in(down, listed)) > 0 }),
 		func(w *crossing, _ *tenant) {
 			id := w.drawNode(w.in(down, listed))
-			w.must(w.operator().MoveNode(w.ctx(), id, unusedAddress(1000+id)))
+			w.must(w.give(func(ctx context.Context, c *client.Client) error {
+				return c.MoveNode(ctx, id, unusedAddress(1000+id))
+			}))
 		},
 	},
 	{"group create", rows(ops.CreateGroup), onCluster(2, (*crossing).takesGroups), func(w *crossing, _ *tenant) {
-		id, err := w.operator().CreateGroup(w.ctx(), "", nil)
-		w.note("%d", id)
-		w.must(err)
+		w.must(w.give(func(ctx context.Context, c *client.Client) error {
+			return errOf(c.CreateGroup(ctx, "", nil))
+		}))
 	}},
 	{
 		"group delete",
 		rows(ops.DeleteGroup),
 		onCluster(3, func(w *crossing) bool { return slices.ContainsFunc(w.spareGroups(), w.hasQuorum) }),
 		func(w *crossing, _ *tenant) {
-			w.must(w.operator().DeleteGroup(w.ctx(), oneOf(w, filtered(w.spareGroups(), w.hasQuorum)...)))
+			id := oneOf(w, filtered(w.spareGroups(), w.hasQuorum)...)
+			w.must(w.give(callFor((*client.Client).DeleteGroup, id)))
 		},
 	},
 	{
@@ -141,31 +148,31 @@ var memberSteps = []crossingStep{
 		rows(ops.ForceDeleteGroup),
 		onCluster(3, func(w *crossing) bool { return len(w.spareGroups()) > 0 }),
 		func(w *crossing, _ *tenant) {
-			w.must(w.operator().ForceDeleteGroup(w.ctx(), oneOf(w, w.spareGroups()...)))
+			w.must(w.give(callFor((*client.Client).ForceDeleteGroup, oneOf(w, w.spareGroups()...))))
 		},
 	},
 	{"group transfer", rows(ops.Transfer), onCluster(2, always), func(w *crossing, _ *tenant) {
 		group := w.anyGroupWithQuorum()
 		_, r := w.furthest(group)
 		to := w.drawNode(filtered(r.Members.Voters, func(id flotilla.NodeID) bool { return w.nodes[id] == up }))
-		// the voters may be moving
-		w.unlessRefused(w.operator().TransferLeader(w.ctx(), group, to), protocol.ClassPrecondition)
+		err := w.give(func(ctx context.Context, c *client.Client) error { return c.TransferLeader(ctx, group, to) })
+		w.unlessRefused(err, protocol.ClassPrecondition) // the voters may be moving
 	}},
 	{"group snapshot", rows(ops.Snapshot), onCluster(3, always), func(w *crossing, _ *tenant) {
 		group := w.anyGroupWithQuorum()
 		at, _ := w.furthest(group)
-		w.must(errOf(w.nativeClient().Administer(w.ctx(), protocol.Admin{
-			Op:    protocol.OpSnapshot,
-			Node:  at.Host.NodeID(),
-			Group: group,
-		})))
+		request := protocol.Admin{Op: protocol.OpSnapshot, Node: at.Host.NodeID(), Group: group}
+		w.must(w.giveAt(w.nativeClient, brief, func(ctx context.Context, c *client.Client) error {
+			return errOf(c.Administer(ctx, request))
+		}))
 	}},
 }
 
 func (w *crossing) removeGently(*tenant) {
 	id := w.drawNode(w.in(up, down, listed))
 	w.ask(nil, "maintenance")
-	if w.unlessRefused(w.operator().RemoveNode(w.ctx(), id), protocol.ClassFenced) {
+	err := w.giveAt(w.operator, lengthy, callFor((*client.Client).RemoveNode, id))
+	if w.unlessRefused(err, protocol.ClassFenced) {
 		w.awaitRemoval(id)
 	}
 }
@@ -294,6 +301,7 @@ func (w *crossing) cutOff(side []flotilla.NodeID) {
 	for _, id := range side {
 		w.nodes[id] = cutOff
 	}
+	w.dropOperators()
 	w.awaitElections()
 }
 
@@ -303,5 +311,6 @@ func (w *crossing) endPartition() {
 	for _, id := range w.in(cutOff) {
 		w.nodes[id] = up
 	}
+	w.dropOperators()
 	w.interrupt(func(*modelClient) bool { return true })
 }

@@ -4,6 +4,7 @@ package crossings
 
 import (
 	"cmp"
+	"context"
 	"crypto/x509"
 	"errors"
 	"maps"
@@ -17,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	catalogrestore "flotilla/catalog/restore"
+	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/clusterrestore"
@@ -131,16 +133,12 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	w.dropNativeClient()
 	var planned []ops.GroupRecovery
 	run := func(q disaster.Request) (disaster.Result, error) {
-		bucket := disaster.NewBackup(w.nativeClient(), disaster.BackupOptions{
-			Source: backup.Source{IdentityFiles: w.backupSource().IdentityFiles}, WithoutBackup: q.WithoutBackup,
-		})
-		defer bucket.Close()
-		q.Gone, q.AcceptEmpty, q.Backup = known, true, bucket
+		q.Gone = known
 		q.Confirm = func(plan *disaster.Result) error {
 			planned = slices.Clone(plan.Groups)
 			return nil
 		}
-		return disaster.Recover(w.within(10*time.Minute), loggingClient{w.nativeClient(), w}, q)
+		return w.callRecover(w.within(10*time.Minute), w.nativeClient(), q)
 	}
 	if oneOf(w, false, false, true) {
 		w.must(errOf(run(disaster.Request{DryRun: true})))
@@ -150,6 +148,9 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		return left.applied[k.group] > 0 && k.exists() && !w.hasQuorum(k.group)
 	})
 	said := announcement{keyspaces: map[string]bool{}}
+	if !w.bucketAway {
+		w.attemptRecovery(known, &said, kv)
+	}
 	result, err := run(disaster.Request{})
 	if mustRefuse && !errors.Is(err, disaster.ErrBackupUnreadable) {
 		w.failf("the backup cannot be read, and the recovery goes on: %v", err)
@@ -182,6 +183,34 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	return result.Groups
 }
 
+// callRecover is `cluster recover --accept-empty`.
+func (w *crossing) callRecover(ctx context.Context, c *client.Client, q disaster.Request) (disaster.Result, error) {
+	bucket := disaster.NewBackup(c, disaster.BackupOptions{
+		Source: backup.Source{IdentityFiles: w.backupSource().IdentityFiles}, WithoutBackup: q.WithoutBackup,
+	})
+	defer bucket.Close()
+	q.AcceptEmpty, q.Backup = true, bucket
+	return disaster.Recover(ctx, loggingClient{c, w}, q)
+}
+
+// attemptRecovery makes the first attempt of a disturbed step, and adds what that has said.
+func (w *crossing) attemptRecovery(gone []flotilla.NodeID, said *announcement, kv flotilla.GroupID) {
+	var result disaster.Result
+	first, tried := w.attempt(drawnOut, func(ctx context.Context, c *client.Client) (err error) {
+		result, err = w.callRecover(ctx, c, disaster.Request{Gone: gone})
+		return err
+	})
+	if !tried || first.err != nil && outcomeOf(first.err) != uncertain {
+		return
+	}
+	// The repetition names each group that is not back, and need not name the others.
+	for i := range result.Groups {
+		result.Groups[i].Done = true
+	}
+	w.listen(said, result, kv)
+	w.dropNativeClient()
+}
+
 // listen adds what a run of the recovery has said.
 func (w *crossing) listen(said *announcement, result disaster.Result, kv flotilla.GroupID) {
 	said.notes = append(said.notes, result.Notes...)
@@ -205,7 +234,7 @@ func (w *crossing) recoverKV(*tenant) {
 	w.awaitCatalog()
 	request := ops.LostGroup{Group: kv, AcceptEmpty: true}
 	w.must(errOf(ops.PlanGroupRecovery.Call(w.ctx(), w.operator(), request)))
-	w.must(errOf(ops.RecoverGroup.Call(w.ctx(), w.operator(), request)))
+	w.must(w.giveAt(w.operator, lengthy, call(ops.RecoverGroup, request)))
 	w.awaitCatalog()
 	w.accountKV(left.applied[kv])
 }

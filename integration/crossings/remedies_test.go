@@ -177,7 +177,7 @@ var linkRemedies = []remedy{
 		a.changed = a.revision
 		request := w.followRequest(a.tenant)
 		request.Source.Endpoints = w.other.urls()
-		w.must(errOf(ops.Follow.Call(w.ctx(), w.importer(), request)))
+		w.must(errOf(w.giveFollow(a.tenant, request)))
 	}},
 	{
 		steps("source_replaced/source_replaced", "source_replaced/declare_or_copy_anew"),
@@ -187,7 +187,7 @@ var linkRemedies = []remedy{
 			w.ask(a.tenant)
 			request := w.followRequest(a.tenant)
 			request.Anew = true
-			made, err := ops.Follow.Call(w.ctx(), w.importer(), request)
+			made, err := w.giveFollow(a.tenant, request)
 			w.must(err)
 			w.becameStandby(a.tenant, made, request.Source.Forward)
 		},

@@ -57,7 +57,10 @@ func canBeMade(w *crossing, k *tenant) bool { return !k.exists() && w.takesGroup
 
 var keyspaceSteps = []crossingStep{
 	{"create", rows(ops.CreateKeyspace), onTenant(6, canBeMade), func(w *crossing, k *tenant) {
-		group, err := w.operator().CreateKeyspace(w.ctx(), k.name)
+		create := func(ctx context.Context, c *client.Client) (flotilla.GroupID, error) {
+			return c.CreateKeyspace(ctx, k.name)
+		}
+		group, err := w.makeKeyspace(k, w.operator, brief, create)
 		w.must(err)
 		w.born(k, group, &content{})
 	}},
@@ -68,23 +71,27 @@ var keyspaceSteps = []crossingStep{
 		ops.ForceDeleteAndRevoke, (*client.Client).ForceDeleteKeyspaceAndRevoke, nameTaken),
 	{"forget", rows(ops.ForgetName.Op), onTenant(2, nameFree), func(w *crossing, k *tenant) {
 		w.ask(k)
-		w.must(errOf(ops.ForgetName.Call(w.ctx(), w.operator(), ops.KeyspaceRequest{Keyspace: k.name})))
+		w.must(w.give(call(ops.ForgetName, k.request())))
 		k.forgotten = true
 	}},
 	{"copy", rows(ops.Copy), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
 		from := oneOf(w, w.originals()...)
 		w.note("%s to", from.name)
-		made, err := w.importer().CopyKeyspace(w.ctx(), from.name, k.name, 0)
+		group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+			return c.CopyKeyspace(ctx, from.name, k.name, 0)
+		})
 		w.must(err)
-		w.born(k, made.Group, from.copied())
+		w.born(k, group, from.copied())
 	}},
 	{"export and import", rows(ops.Export, ops.Import), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
 		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
 		w.note("%s to", from.name)
 		w.must(errOf(w.operator().ExportKeyspace(w.ctx(), from.name, file)))
-		made, err := w.importer().ImportKeyspace(w.ctx(), k.name, file, from.quota)
+		group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+			return c.ImportKeyspace(ctx, k.name, bytes.NewReader(file.Bytes()), from.quota)
+		})
 		w.must(err)
-		w.born(k, made.Group, from.copied())
+		w.born(k, group, from.copied())
 	}},
 	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, k *tenant) bool {
 		return w.takesGroups() && len(w.originals()) > 0 && (!k.follows || w.works(k))
@@ -99,7 +106,7 @@ var keyspaceSteps = []crossingStep{
 	},
 	{"compact", rows(ops.Compact.Op), onTenant(2, (*crossing).serves), func(w *crossing, k *tenant) {
 		w.note("%s", k.name)
-		w.must(errOf(ops.Compact.Call(w.ctx(), w.operator(), ops.CompactRequest{Keyspace: k.name})))
+		w.must(w.give(call(ops.Compact, ops.CompactRequest{Keyspace: k.name})))
 	}},
 }
 
@@ -107,12 +114,12 @@ var keyspaceSteps = []crossingStep{
 func deletion(
 	name string,
 	op *ops.Op,
-	call func(*client.Client, context.Context, string) error,
+	remove func(*client.Client, context.Context, string) error,
 	applies func(*crossing, *tenant) bool,
 ) crossingStep {
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
 		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
-		w.must(call(w.operator(), w.ctx(), k.name))
+		w.must(w.give(callFor(remove, k.name)))
 		w.deleted(k)
 		if strings.Contains(name, "--revoke") {
 			w.noteRevoked(k, true)
@@ -176,7 +183,9 @@ func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
 func (w *crossing) setQuota(k *tenant) {
 	w.writes++
 	k.quota, k.changed = 1<<30+int64(w.writes)<<20, k.revision
-	w.must(w.operator().SetKeyspaceQuota(w.ctx(), k.name, k.quota))
+	w.must(w.give(func(ctx context.Context, c *client.Client) error {
+		return c.SetKeyspaceQuota(ctx, k.name, k.quota)
+	}))
 }
 
 // restoreFile gives a name the state of a keyspace, or its export. An export is a snapshot of etcd,
@@ -193,9 +202,9 @@ func (w *crossing) restoreFile(k *tenant) {
 	}
 
 	w.note("of %s to", from.name)
-	made, err := w.importer().RestoreKeyspace(w.ctx(), k.name, file, client.RestoreOptions{
-		State:   !exported,
-		Replace: true,
+	options := client.RestoreOptions{State: !exported, Replace: true}
+	group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+		return c.RestoreKeyspace(ctx, k.name, bytes.NewReader(file.Bytes()), options)
 	})
 	if k.follows {
 		w.note("%s", k.name)
@@ -205,7 +214,7 @@ func (w *crossing) restoreFile(k *tenant) {
 		return
 	}
 	w.must(err)
-	w.restored(k, made.Group, c)
+	w.restored(k, group, c)
 }
 
 // restoreFromBackup takes a keyspace back to its newest moment or to an earlier write, as the
@@ -244,21 +253,49 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 		return
 	}
 
-	done, err := keyspacerestore.Keyspace(w.ctx(), w.importer(), keyspacerestore.Request{
+	request := keyspacerestore.Request{
 		Name:          k.name,
 		Options:       client.RestoreOptions{State: true, Replace: true},
 		Source:        keyspacerestore.FromBackup(r, k.name, s, true),
 		DataOnly:      k.saved == nil,
 		Timeout:       crossingPatience,
-		Data:          func() io.Reader { return &file },
+		Data:          func() io.Reader { return bytes.NewReader(file.Bytes()) },
 		Confirm:       func(bool) error { return nil },
 		ConfirmAccess: func(backup.Terms) error { return nil },
+	}
+	isDisturbed := w.disturbsNext
+	group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+		done, err := keyspacerestore.Keyspace(ctx, c, request)
+		return done.Imported, err
 	})
 	w.must(err)
 	if k.saved != nil {
 		k.terms, w.asked[propertyOf{k.name, ""}] = *k.saved, true
+		if isDisturbed {
+			w.adoptMissingTerms(k, group)
+		}
 	}
-	w.restored(k, done.Imported.Group, got.content())
+	w.restored(k, group, got.content())
+}
+
+// adoptMissingTerms accepts that a restore which was disturbed has not brought back all terms of a
+// keyspace, if the status reports each that is missing.
+func (w *crossing) adoptMissingTerms(k *tenant, group flotilla.GroupID) {
+	w.awaitCatalog()
+	got := w.termsOf(group)
+	for name, differs := range map[string]bool{
+		property.Open:       got.open != k.open,
+		property.Suspension: got.suspended != k.suspended,
+		property.Trust:      got.trusts != k.trusts,
+	} {
+		isReported := slices.ContainsFunc(w.view().Missing(), func(m catalog.Missing) bool {
+			return m.Keyspace == k.name && m.Name == name
+		})
+		if differs && !isReported {
+			w.failf("%s is restored with %+v, want %+v, and nothing reports the %s", k.name, got, k.terms, name)
+		}
+	}
+	k.terms = got
 }
 
 var rightsSteps = []crossingStep{
@@ -274,7 +311,9 @@ var rightsSteps = []crossingStep{
 		w.ask(k, property.Trust)
 		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && c.ca == ca && k.trusts[ca] })
 		k.trusts[ca] = false
-		w.must(w.operator().DistrustAuthorities(w.ctx(), k.name, sha256.Sum256(w.cas[ca].Certificate.Raw)))
+		w.must(w.give(func(ctx context.Context, c *client.Client) error {
+			return c.DistrustAuthorities(ctx, k.name, sha256.Sum256(w.cas[ca].Certificate.Raw))
+		}))
 	}},
 	{"open", rows(ops.OpenKeyspace), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.setOpen(k, true) }},
 	{
@@ -295,15 +334,19 @@ var rightsSteps = []crossingStep{
 		w.ask(nil, property.Revocations)
 		w.interrupt(func(other *modelClient) bool { return other == c })
 		c.revoked = true
-		w.must(w.operator().RevokeCertificate(w.ctx(), c.certificate()))
+		w.must(w.give(callFor((*client.Client).RevokeCertificate, c.certificate())))
 	}},
 	{"revoke all", rows(ops.Revoke), onTenant(1, anyName), func(w *crossing, k *tenant) {
-		w.must(w.operator().Revoke(w.ctx(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name}))
+		w.must(w.give(func(ctx context.Context, c *client.Client) error {
+			return c.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name})
+		}))
 		w.note("%s", k.name)
 		w.noteRevoked(k, true)
 	}},
 	{"unrevoke", rows(ops.Unrevoke), onTenant(1, anyName), func(w *crossing, k *tenant) {
-		w.must(w.operator().Unrevoke(w.ctx(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name}))
+		w.must(w.give(func(ctx context.Context, c *client.Client) error {
+			return c.Unrevoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name})
+		}))
 		w.note("%s", k.name)
 		w.noteRevoked(k, false)
 	}},
@@ -323,13 +366,17 @@ var rightsSteps = []crossingStep{
 func (w *crossing) setOpen(k *tenant, open bool) {
 	w.ask(k, property.Open)
 	k.open = open
-	w.must(w.operator().SetKeyspaceOpen(w.ctx(), k.name, open))
+	w.must(w.give(func(ctx context.Context, c *client.Client) error {
+		return c.SetKeyspaceOpen(ctx, k.name, open)
+	}))
 }
 
 func (w *crossing) setSuspended(k *tenant, suspended bool) {
 	w.ask(k, property.Suspension)
 	k.suspended = suspended
-	w.must(w.operator().SetKeyspaceSuspended(w.ctx(), k.name, suspended))
+	w.must(w.give(func(ctx context.Context, c *client.Client) error {
+		return c.SetKeyspaceSuspended(ctx, k.name, suspended)
+	}))
 }
 
 func (w *crossing) trust(k *tenant, ca int, move bool) {
@@ -350,10 +397,12 @@ func (w *crossing) trust(k *tenant, ca int, move bool) {
 
 	k.trusts[ca] = true
 	if move {
-		w.must(errOf(ops.MoveClients.Call(w.ctx(), w.operator(), request)))
+		w.must(w.give(call(ops.MoveClients, request)))
 		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA })
 	} else {
-		w.must(w.operator().TrustAuthorities(w.ctx(), k.name, w.cas[ca].Certificate))
+		w.must(w.give(func(ctx context.Context, c *client.Client) error {
+			return c.TrustAuthorities(ctx, k.name, w.cas[ca].Certificate)
+		}))
 	}
 	if moves {
 		w.setHome(ca, k.name)
@@ -416,7 +465,10 @@ var settingSteps = []crossingStep{
 			"replication=default",
 		)
 		w.ask(k, name)
-		w.unlessRefused(w.operator().SetKeyspace(w.ctx(), k.name, name, value), protocol.ClassPrecondition)
+		err := w.give(func(ctx context.Context, c *client.Client) error {
+			return c.SetKeyspace(ctx, k.name, name, value)
+		})
+		w.unlessRefused(err, protocol.ClassPrecondition)
 	}},
 	{"cluster set", rows(ops.Set), onCluster(3, always), func(w *crossing, _ *tenant) {
 		name, value := w.setting(
@@ -429,7 +481,8 @@ var settingSteps = []crossingStep{
 			"maintenance=1",
 		)
 		w.ask(nil, name)
-		w.unlessRefused(w.operator().Set(w.ctx(), name, value), protocol.ClassPrecondition, protocol.ClassUsage)
+		err := w.give(func(ctx context.Context, c *client.Client) error { return c.Set(ctx, name, value) })
+		w.unlessRefused(err, protocol.ClassPrecondition, protocol.ClassUsage)
 	}},
 	{
 		"finalize",
@@ -437,10 +490,7 @@ var settingSteps = []crossingStep{
 		onCluster(4, func(w *crossing) bool { return w.view().Level() < level.Top }),
 		func(w *crossing, _ *tenant) {
 			w.ask(nil, levelProperty)
-			w.unlessRefused(
-				errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.operator(), ops.None{})),
-				protocol.ClassPrecondition,
-			)
+			w.unlessRefused(w.give(call(ops.FinalizeUpgrade, ops.None{})), protocol.ClassPrecondition)
 		},
 	},
 	{"backup configure", rows(ops.ConfigureBackup), func(w *crossing, _ *tenant) int {
@@ -448,7 +498,7 @@ var settingSteps = []crossingStep{
 	}, (*crossing).configureBackup},
 	{"backup stop", rows(ops.ConfigureBackup), onCluster(1, (*crossing).backupRuns), func(w *crossing, _ *tenant) {
 		w.ask(nil, property.Backup)
-		w.must(w.operator().ConfigureBackup(w.ctx(), catalog.Backup{}))
+		w.must(w.give(callFor((*client.Client).ConfigureBackup, catalog.Backup{})))
 		w.forgetSaved()
 	}},
 }
@@ -483,7 +533,7 @@ func (w *crossing) configureBackup(*tenant) {
 	if w.recipient != "" {
 		settings.Recipients = []string{w.recipient}
 	}
-	w.must(w.operator().ConfigureBackup(w.ctx(), settings))
+	w.must(w.give(callFor((*client.Client).ConfigureBackup, settings)))
 }
 
 // forgetSaved gives up what the model knows of the saved catalogs.

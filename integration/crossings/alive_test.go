@@ -1,0 +1,100 @@
+//go:build integration
+
+package crossings
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/disaster"
+)
+
+// The other steps give up only what is gone. This one has an operator who is mistaken, as one is
+// who believes a node that is cut off. The operator reaches all nodes, so the command can know
+// better, and must change nothing.
+
+// mistake is a command that gives up something which is alive.
+type mistake struct {
+	name string
+	// draw returns the command for an operator at a node, or nil if there is nothing for it to name.
+	draw func(w *crossing, at flotilla.NodeID) command
+}
+
+var mistakes = []mistake{
+	{"cluster recover", func(w *crossing, at flotilla.NodeID) command {
+		gone := slices.Concat(w.takenForDead(at), w.in(down))
+		w.note("--gone %s", ops.NodeList(gone))
+		request := disaster.Request{Gone: gone, WithoutBackup: w.bucketAway, Timeout: commandTimeout}
+		return func(ctx context.Context, c *client.Client) error { return errOf(w.callRecover(ctx, c, request)) }
+	}},
+	{"group recover", func(w *crossing, _ flotilla.NodeID) command {
+		kv := w.kvGroup()
+		if !w.hasQuorum(kv) && !w.hasQuorumCutOff(kv) {
+			return nil
+		}
+		return func(ctx context.Context, c *client.Client) error {
+			plans, err := disaster.PlanRemoved(ctx, c, []flotilla.GroupID{kv})
+			if err != nil {
+				return err
+			}
+			return disaster.RecoverRemoved(ctx, c, plans, commandTimeout)
+		}
+	}},
+	{"switch --source-lost", func(w *crossing, _ flotilla.NodeID) command {
+		alive := filtered(w.standbys(), w.mustFollow)
+		if len(alive) == 0 {
+			return nil
+		}
+		request := ops.SwitchRequest{Keyspace: oneOf(w, alive...).name, SourceLost: true, IgnoreWriters: true}
+		w.note("%s", request.Keyspace)
+		return func(ctx context.Context, c *client.Client) error { return switchLink(ctx, c, request) }
+	}},
+}
+
+var mistakeSteps = []crossingStep{{"give up what is alive", nil, func(w *crossing, _ *tenant) int {
+	return weightIf(len(w.in(up, cutOff)) > 1, 3+weightIf(len(w.in(cutOff)) > 0, 30))
+}, (*crossing).giveUpAlive}}
+
+// giveUpAlive makes each mistake that can be made, each from a seat of its own.
+func (w *crossing) giveUpAlive(*tenant) {
+	for _, m := range mistakes {
+		from := w.drawSeat(w.random)
+		from.confined = false
+		c := m.draw(w, from.node)
+		if c == nil {
+			continue
+		}
+
+		w.note("[%s %v]", m.name, from)
+		before := w.footprint()
+		operator, err := w.dialAt(from)
+		w.must(err)
+		err = c(w.within(commandTimeout), operator)
+		_ = operator.Close()
+		w.checkIsNoBug(err)
+		time.Sleep(applyDelay)
+		w.checkUnchanged(before, err)
+	}
+}
+
+// takenForDead returns nodes that run, and that an operator at a node takes for dead: the other
+// side of a partition, or else any others.
+func (w *crossing) takenForDead(at flotilla.NodeID) []flotilla.NodeID {
+	others := filtered(w.in(up, cutOff), func(id flotilla.NodeID) bool { return id != at })
+	if apart := filtered(others, func(id flotilla.NodeID) bool { return w.nodes[id] != w.nodes[at] }); len(apart) > 0 {
+		return apart
+	}
+	return someOf(w, 1+w.random.IntN(len(others)), others)
+}
+
+// hasQuorumCutOff reports whether a group has a leader among the nodes that are cut off.
+func (w *crossing) hasQuorumCutOff(group flotilla.GroupID) bool {
+	return !w.hasQuorum(group) && slices.ContainsFunc(w.in(cutOff), func(id flotilla.NodeID) bool {
+		r, _ := w.cluster.Node(id).Host.Replica(group)
+		return r.Leader == id
+	})
+}

@@ -1,0 +1,124 @@
+//go:build integration
+
+package crossings
+
+import (
+	"slices"
+	"testing"
+)
+
+// commandOutcome is what an operator has learned of a command.
+type commandOutcome int
+
+const (
+	succeeded commandOutcome = iota
+	// A declined command was refused for a reason in the cluster's state. A failed one has not
+	// reached the cluster, or found it unable to act. Neither has any effect.
+	declined
+	failed
+	// An uncertain command may take effect at any time after it has begun, or never.
+	uncertain
+)
+
+// given is one command of a race. began and ended order it among the others.
+type given struct {
+	raceCommand
+	began, ended int64
+	outcome      commandOutcome
+	err          error
+}
+
+func (g *given) precedes(other *given) bool { return g.outcome != uncertain && g.ended < other.began }
+
+func (g *given) overlaps(other *given) bool {
+	return g != other && !g.precedes(other) && !other.precedes(g)
+}
+
+// explains reports whether some order of the commands leads from one state to another. A command
+// that has ended comes before all that have begun later.
+func explains(all []*given, from, to raceState) bool {
+	var search func(s raceState, left []*given) bool
+	search = func(s raceState, left []*given) bool {
+		if len(left) == 0 && s == to {
+			return true
+		}
+		for _, next := range s.byItself() {
+			if search(next, left) {
+				return true
+			}
+		}
+		for i, g := range left {
+			if slices.ContainsFunc(left, func(other *given) bool { return other.precedes(g) }) {
+				continue
+			}
+			for _, next := range g.results(s, filtered(all, g.overlaps)) {
+				if search(next, slices.Delete(slices.Clone(left), i, i+1)) {
+					return true
+				}
+			}
+		}
+		return false
+	}
+	return search(from, all)
+}
+
+// results returns the states that g can have left with its outcome, if it has met s. rivals are the
+// commands that have run at the same time.
+func (g *given) results(s raceState, rivals []*given) (all []raceState) {
+	next := s
+	applies := g.apply(&next)
+	if applies && (g.outcome == succeeded || g.outcome == uncertain) {
+		all = append(all, next)
+	}
+
+	switch g.outcome {
+	case succeeded:
+		// A deletion looks the name up first, and is content if that keyspace is gone afterwards.
+		if g.deletes && slices.ContainsFunc(rivals, func(r *given) bool { return r.deletes }) && !applies {
+			all = append(all, s)
+		}
+		return all
+	case declined:
+		if applies && !g.hasOtherRefusals && len(rivals) == 0 {
+			return nil
+		}
+	}
+	if applies && g.holdsName {
+		next.unfinished = true
+		all = append(all, next)
+	}
+	return append(all, s)
+}
+
+func TestExplains(t *testing.T) {
+	give := func(name string, began, ended int64, o commandOutcome) *given {
+		return &given{raceCommand: raceCommandCalled(name), began: began, ended: ended, outcome: o}
+	}
+	free, old := raceState{}, raceState{exists: true, keys: "o"}
+	restored := raceState{exists: true, keys: "a", replaced: "(o)"}
+	withQuota := restored
+	withQuota.quota = true
+
+	for _, c := range []struct {
+		name     string
+		commands []*given
+		from, to raceState
+		want     bool
+	}{
+		{"a quota is kept", []*given{give("restore", 1, 4, succeeded), give("quota", 2, 3, succeeded)}, old, withQuota, true},
+		{"a quota is lost", []*given{give("restore", 1, 4, succeeded), give("quota", 2, 3, succeeded)}, old, restored, false},
+		{"either order", []*given{give("restore", 1, 4, succeeded), give("delete", 2, 3, succeeded)}, old, raceState{replaced: "(o)"}, true},
+		{"against time", []*given{give("restore", 3, 4, succeeded), give("delete", 1, 2, succeeded)}, old, raceState{replaced: "(o)"}, false},
+		{"a failure acts", []*given{give("delete", 1, 2, failed)}, old, free, false},
+		{"no reason to refuse", []*given{give("delete", 1, 2, declined)}, old, old, false},
+		{"acts late", []*given{give("delete", 1, 2, uncertain), give("quota", 3, 4, succeeded)}, old, free, true},
+		{"acts early", []*given{give("create", 1, 2, succeeded), give("delete", 3, 4, uncertain)}, old, raceState{exists: true}, false},
+		{"two creations", []*given{give("create", 1, 4, succeeded), give("create", 2, 3, succeeded)}, free, raceState{exists: true}, false},
+		{"an import is cancelled", []*given{give("import", 1, 4, declined), give("delete", 2, 3, succeeded)}, free, free, true},
+		{"a refused import stays", []*given{give("import", 1, 2, failed)}, free, raceState{exists: true, keys: "b"}, false},
+	} {
+		if got := explains(c.commands, c.from, c.to); got != c.want {
+			t.Errorf("%s: explains = %t, want %t", c.name, got, c.want)
+		}
+	}
+}

@@ -114,8 +114,9 @@ func raiseRevision(ctx context.Context, t *task, lost ops.LostSuccessor) (ops.Ra
 	if err := t.catchUp(ctx); err != nil {
 		return ops.RaisedRevision{}, err
 	}
-	id, exists := t.host().View().Keyspace(lost.Keyspace)
-	if !exists || id >= lost.Group {
+	view := t.host().View()
+	id, exists := view.Keyspace(lost.Keyspace)
+	if !exists || !recovery.GotNameAfter(view, lost.Group, id) {
 		return ops.RaisedRevision{}, nil
 	}
 	return recovery.RaiseRevision(ctx, t.host().Group(id), lost.Revision)

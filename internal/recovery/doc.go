@@ -47,6 +47,7 @@
 //	groupcalls.go   the calls between nodes about data groups
 //	groupplan.go    what each of them comes back from: a survivor, the backup, or nothing
 //	grouprun.go     the loop that recovers them in place
+//	lostname.go     whether a lost change has given a name to another group
 //	raise.go        the higher revision of a keyspace that has outlived its successor
 //	gonefile.go     the stored list of the nodes that are shut out
 package recovery

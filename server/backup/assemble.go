@@ -90,7 +90,7 @@ func (r *Reader) AssembleAt(
 	// reread repeats the whole function if an object has vanished since it was listed.
 	var a *assembly
 	err := reread(ctx, func() error {
-		p, err := r.planCluster(ctx, at)
+		p, err := r.planCluster(ctx, at, nil)
 		if err != nil {
 			return err
 		}
@@ -264,10 +264,7 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 	}
 	s, err := a.replayWithFallback(ctx, source.history, c, a.moment)
 	if err == nil && (a.moment.Time.IsZero() || s.Latest) {
-		// Fail if the new chain ends before the chain from the inventory did. completeUntil makes
-		// that comparison, given a watermark (a record of how far a group was uploaded) at the old
-		// chain's end.
-		_, err = watermarks{c.base.Group: {To: source.chain.end.To}}.completeUntil(c)
+		_, err = a.marks.completeUntil(c)
 	}
 	return s, err
 }

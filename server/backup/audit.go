@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -93,25 +94,23 @@ func (r *auditResult) isComplete() bool {
 // names with pieces from two different clusters.
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	run := s.beginAudit(ctx, t)
-	watermarks, oldWatermarkKeys, err := readWatermarks(ctx, t.bucket, t.lifeID)
-	if err != nil {
-		return err
-	}
-
+	reader := readerOf(t.bucket, t.lifeID)
 	nextInventory := newInventory()
 	// The new inventory replaces only the inventory objects that exist before the folder is listed.
-	nextInventory.replaces, err = listInventory(ctx, t.bucket, t.lifeID)
+	parts, err := listInventory(ctx, t.bucket, t.lifeID)
 	if err != nil {
 		return err
 	}
+	nextInventory.replaces = parts
 
 	archives, ctx := newArchiveSearch(ctx, t.bucket)
 	run.mixtures.reader = readerOf(t.bucket, t.lifeID)
 	run.formerMixtures.reader = run.mixtures.reader
-	err = readerOf(t.bucket, t.lifeID).eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
+	err = reader.eachGroup(ctx, wholeHistory, func(history *keyspaceHistory) error {
 		nextInventory.add(history.pieces...)
 		nextInventory.trim(history.id())
 		e := history.pieces[0].extent
+		run.ends[history.id()] = history.end()
 		run.searchMixtures(ctx, history)
 		if err := archives.removeArchived(ctx, history); err != nil {
 			return err
@@ -123,6 +122,17 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err != nil || s.syncSeries() != t.settings.Series {
 		return err
 	}
+
+	// Read the old records only now, so that they lack what was purged during the listing.
+	uploaded, err := reader.readUploads(ctx)
+	if err := cmp.Or(err, uploaded.unreadMarks); err != nil {
+		return err
+	}
+	if err := run.dropPurged(ctx, reader, s.host.View(), nextInventory, uploaded.recorded); err != nil {
+		return err
+	}
+	run.rememberLost(t.lifeID, nextInventory, uploaded.recorded)
+	watermarks := uploaded.marks
 
 	archived, err := archives.result(ctx)
 	if err != nil {
@@ -148,8 +158,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
 
-	// Store the new inventory and the watermarks, except those of deleted groups that have no
-	// objects left. register restores the objects by which readers find the backup, if they are
+	// Store the new inventory and the watermarks, except those of deleted groups that were purged or
+	// have expired. register restores the objects by which readers find the backup, if they are
 	// missing.
 	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool {
 		return !run.stored[g] && isDeleted(run.view, g)
@@ -163,7 +173,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// Delete the intents that the new inventory covers, and the objects that held the previous
 	// watermarks.
 	intents, err := listIntents(ctx, t.bucket, t.lifeID, "")
-	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, oldWatermarkKeys))
+	return errors.Join(err, nextInventory.deleteFulfilled(ctx, t, intents), t.bucket.Delete(ctx, uploaded.markKeys))
 }
 
 // auditRun is the state of one audit.
@@ -176,7 +186,9 @@ type auditRun struct {
 	// shipped and results have the position and the result of each group that is audited.
 	shipped map[flotilla.GroupID]position
 	results map[flotilla.GroupID]auditResult
-	// stored has the groups that appear in the listing.
+	// ends has the end of each history in the listing.
+	ends map[historyID]listedEnd
+	// stored has the groups that appear in the listing, or that the bucket has lost.
 	stored map[flotilla.GroupID]bool
 	// mixtures examines the names of keyspaces that exist in the cluster, and formerMixtures the
 	// other names.
@@ -190,6 +202,7 @@ func (s *Shipper) beginAudit(ctx context.Context, t *target) *auditRun {
 		view:    s.host.View(),
 		shipped: map[flotilla.GroupID]position{},
 		results: map[flotilla.GroupID]auditResult{},
+		ends:    map[historyID]listedEnd{},
 		stored:  map[flotilla.GroupID]bool{},
 	}
 	run.latest = s.latestIndexes(ctx)

@@ -35,8 +35,11 @@ func (r *Reader) RevisionBump(ctx context.Context, name string, saved, live int6
 // Several keyspaces may have had one name in turn. It covers the given name, or all names if that
 // is empty. It needs no private key to decrypt the backup. It is for `flotilla cluster restore`.
 func (r *Reader) LastRevisions(ctx context.Context, name string) (map[string][]revisions.Seen, error) {
-	histories, err := r.historiesFor(ctx, name, newestState)
-	return lastRevisions(histories), err
+	a, err := r.readAccount(ctx, question{names: []string{name}, need: newestState})
+	if err != nil {
+		return nil, err
+	}
+	return lastRevisions(a.histories), nil
 }
 
 func lastRevisions(histories []*keyspaceHistory) map[string][]revisions.Seen {

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
@@ -92,28 +90,6 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 	return c, faults, err
 }
 
-// newestUsableCatalog is lastCatalog for all saved catalogs. It lists the older ones only if the
-// newest is unusable.
-func (r *Reader) newestUsableCatalog(ctx context.Context) (savedCatalog, error) {
-	c, err := r.readNewestCatalog(ctx, uploads{})
-	if !isPieceError(err) || errors.Is(err, ErrKey) {
-		return c, err
-	}
-	catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup, wholeHistory)
-	if err == nil {
-		c, _, err = r.lastCatalog(ctx, catalogs)
-	}
-	return c, err
-}
-
-func (r *Reader) readNewestCatalog(ctx context.Context, uploaded uploads) (savedCatalog, error) {
-	p, found, err := r.newestUploaded(ctx, uploaded, wire.MetadataGroup)
-	if err != nil || !found {
-		return savedCatalog{}, cmp.Or(err, errNoCatalog)
-	}
-	return r.readCatalog(ctx, p)
-}
-
 // catalogAt returns a catalog that has every keyspace that existed at the given time, and perhaps
 // later ones. Like lastCatalog, it also returns the errors of the snapshots that it had to skip.
 //
@@ -142,32 +118,6 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 		return after, nil, nil
 	}
 	return before, faults, err
-}
-
-// lostSuccessor detects that a keyspace was replaced by another of the same name, which cannot be
-// restored because the backup has no base (full copy) of it. histories are what the backup has of
-// the groups that have had the name, oldest first. lostSuccessor returns the group that holds the
-// name in the saved catalog, if that group is newer than all groups with a base. Otherwise it
-// returns 0.
-func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
-	c, err := r.newestUsableCatalog(ctx)
-	// A single keyspace can be restored without a catalog.
-	if isPieceError(err) || errors.Is(err, errNoCatalog) {
-		return 0, nil
-	} else if err != nil {
-		return 0, err
-	}
-
-	for _, history := range slices.Backward(histories) {
-		if bases := history.ofKind(kindBase); len(bases) > 0 {
-			// Group ids rise, so a higher id means a newer group.
-			if holder, _ := c.Keyspace(bases[0].Name); holder > bases[0].Group {
-				return holder, nil
-			}
-			break
-		}
-	}
-	return 0, nil
 }
 
 // countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for

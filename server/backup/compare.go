@@ -14,6 +14,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 )
@@ -39,8 +40,8 @@ import (
 //
 // If group 0 was recovered too, the catalog may have lost its last changes. The catalog records
 // each such recovery as a fork. The backup may then have keyspaces that the lost changes have
-// created or restored, and lostKeyspaces finds those. Group ids only grow, so of two keyspaces with
-// the same name, the one with the higher id is the later one, or "successor".
+// created or restored, and lostKeyspaces finds those. Of two keyspaces with the same name, the one
+// that has got it later is the "successor" (see holders.go).
 
 const (
 	// reachTimeout is how long the first listing of a comparison may take. A bucket that hangs must
@@ -55,6 +56,8 @@ const (
 // groupEnd is the end of one group's history in one life.
 type groupEnd struct {
 	last piece
+	// holder places the group among those of its name.
+	holder holder
 	// revision is the highest revision of all the group's pieces. deleted is true if the backup has
 	// recorded that the group was deleted.
 	revision int64
@@ -307,23 +310,18 @@ func (s *Shipper) listNeededLives(ctx context.Context, c *comparison, groups []s
 
 // list fills byName. It lists only the folders of the given groups if they are few and the life has
 // no forks to check. Otherwise it lists all keyspaces.
-func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []survivors) (err error) {
-	l.watermarks, _, err = readWatermarks(ctx, l.bucket, l.lifeID)
+func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []survivors) error {
+	a, err := l.readAccount(ctx, aboutGroups)
 	if err != nil {
 		return err
+	} else if a.unreadMarks != nil {
+		return a.unreadMarks
 	}
-
-	uploaded, err := l.readUploads(ctx, l.watermarks)
-	if err != nil {
-		return err
-	}
-	// The inventory may know of a later snapshot than the last audit did.
-	for _, r := range groups {
-		l.watermarks.add(watermark{Group: r.group, To: uploaded.inventory.newestSnapshot(l.lifeID, r.group).To})
-	}
+	l.watermarks = a.marks
 
 	visit := func(h *keyspaceHistory) error {
 		end := h.findEnd()
+		end.holder = holderOf(nil, h)
 		l.byName[end.last.Name] = append(l.byName[end.last.Name], end)
 		return nil
 	}
@@ -344,11 +342,11 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 	}
 
 	// Add the groups that are not keyspaces.
-	err = l.eachWithLostCatalog(ctx, uploaded, visit)
-	for _, ends := range l.byName {
-		slices.SortFunc(ends, func(a, b groupEnd) int {
-			return cmp.Compare(a.last.Group, b.last.Group)
-		})
+	err = a.eachOtherGroup(visit)
+	for name, ends := range l.byName {
+		if name != "" {
+			slices.SortFunc(ends, func(a, b groupEnd) int { return compareHolders(a.holder, b.holder) })
+		}
 	}
 	return err
 }
@@ -385,7 +383,7 @@ func (s survivors) shippedName(view *catalog.View) string {
 // group's name to a successor, it returns the end of the successor's history instead.
 func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	name := group.shippedName(view)
-	if end, lost := l.lostKeyspace(view, name); lost && name == group.name && end.last.Group > group.group {
+	if end, lost := l.lostKeyspace(view, name); lost && name == group.name && end.last.Group != group.group {
 		return end, true
 	}
 	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool {
@@ -408,7 +406,12 @@ func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool
 	}
 	end := ends[len(ends)-1]
 	holder, _ := view.Keyspace(name)
-	return end, !end.deleted && holder < end.last.Group && l.isLost(view, end.last.extent)
+	// The catalog proves that a lost keyspace follows the holder, whatever their times say.
+	if n := len(ends); n > 1 && end.last.Group == holder {
+		end = ends[n-2]
+	}
+	isLater := recovery.GotNameAfter(view, end.last.Group, holder)
+	return end, !end.deleted && isLater && l.isLost(view, end.last.extent)
 }
 
 // isLost reports whether the piece with the extent e may stem from a catalog change that a recovery
@@ -442,7 +445,7 @@ func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 	for _, life := range c.lives {
 		for _, name := range slices.Sorted(maps.Keys(life.byName)) {
 			end, lost := life.lostKeyspace(c.view, name)
-			if lost && newest[name] < end.last.Group {
+			if lost && recovery.GotNameAfter(c.view, end.last.Group, newest[name]) {
 				k := life.copyOf(end)
 				_, exists := c.view.Keyspace(name)
 				k.Ahead, k.Only = true, !exists

@@ -34,11 +34,11 @@
 //	changes.go         the commands in a section
 //	parenthash.go      the hash that links a section to the history before it
 //	lives.go           the lives of clusters at a location, and choosing one
-//	lostsnapshots.go   whether the newest snapshot of a group is lost
+//	uploads.go         what the bucket has once had, and keeping that proof over an audit
 //	watermarks.go      up to when each keyspace is complete
 //	inventory.go       the objects that the newest states need, in place of a listing
 //	intents.go         announcing the uploads that the inventory does not have yet
-//	seal.go            telling a complete inventory from a copy of it
+//	seal.go            telling a complete inventory from a copy, or from an earlier one
 //
 // At the nodes:
 //
@@ -74,6 +74,8 @@
 // Reading:
 //
 //	reader.go          Reader: finding a cluster and the pieces of a keyspace
+//	account.go         the one view of records, catalog and listing that every reader uses
+//	holders.go         the order in which groups have had a name
 //	keyspacehistory.go which pieces lead to a moment
 //	recent.go          which moments the inventory serves, and listing folders for the others
 //	window.go          listing only the part of a long folder that an earlier moment needs
@@ -90,6 +92,8 @@
 //	spool.go           fetching each pack once for all keyspaces
 //	scratch.go         whether the keyspaces fit on this machine
 //	verify.go          Verify
+//	verifychain.go     replaying one history, and comparing its hashes
+//	losses.go          the faults that no replay shows
 //	snapshots.go       finding the snapshots of the groups that are not keyspaces
 //	catalogs.go        the saved catalogs, and which one a moment has
 //	policy.go          a keyspace's saved access rules and settings

@@ -177,14 +177,15 @@ func (r *Reader) choicesAt(
 }
 
 // checkSuccessors returns errClock if, at the time at, the name may already have belonged to a
-// successor of the keyspace that c restores. A successor is a later keyspace of the same name, and
-// has a higher group id. If a wrong clock has dated the successor's first base too late, the
+// successor of the keyspace that c restores. A successor is a later keyspace of the same name, and so
+// follows it in histories. If a wrong clock has dated the successor's first base too late, the
 // restore has wrongly chosen the old keyspace.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
-	for _, history := range histories {
+	restored := slices.Index(histories, historyOf(histories, c))
+	for _, history := range histories[restored+1:] {
 		bases := history.ofKind(kindBase)
 		changes := history.ofKind(kindChanges)
-		if at.IsZero() || len(bases) == 0 || bases[0].Group <= c.base.Group {
+		if at.IsZero() || len(bases) == 0 {
 			continue
 		}
 
@@ -230,13 +231,13 @@ func explainTimes(histories []*keyspaceHistory, m Moment, err error) error {
 // snapshots. It adds a fault to the restore's plan for each group whose snapshots' times do not
 // show which of them was current at the requested time. It checks group 0, and the groups for which
 // the plan has picked a snapshot.
-func (p *plan) checkSnapshotTimes(snapshots map[wire.GroupID][]piece) {
-	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
+func (p *plan) checkSnapshotTimes() {
+	for _, id := range slices.Sorted(maps.Keys(p.groups)) {
 		_, used := p.snapshots[id]
 		if p.moment.Time.IsZero() || (!used && id != wire.MetadataGroup) {
 			continue
 		}
-		if f, found := newTimeline(&keyspaceHistory{snapshots[id]}).fallAt(p.moment.Time); found {
+		if f, found := newTimeline(&keyspaceHistory{p.storedSnapshots(id)}).fallAt(p.moment.Time); found {
 			what := fmt.Sprint("group ", id)
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"

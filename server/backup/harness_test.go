@@ -323,3 +323,21 @@ func (c *cluster) findings() (codes []string) {
 	}
 	return codes
 }
+
+// histories returns the whole history of each group that has had a name, oldest first.
+func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory, error) {
+	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
+	if err != nil {
+		return nil, err
+	}
+	return a.histories, nil
+}
+
+// newestSnapshots returns the newest snapshot of each group, from a listing.
+func (r *Reader) newestSnapshots(ctx context.Context) (map[flotilla.GroupID]piece, error) {
+	newest := map[flotilla.GroupID]piece{}
+	return newest, eachHistory(ctx, r.bucket, r.lifeID, groupsFolder(r.lifeID), func(history *keyspaceHistory) error {
+		newest[history.id().Group] = lastPiece(history.ofKind(kindSnapshot))
+		return nil
+	})
+}

@@ -62,7 +62,7 @@ func (p *plan) checkEnds() {
 		}
 		// until is the time up to which the chain is known to have every write. err says that the
 		// keyspace is truncated.
-		until, err := p.watermarks.completeUntil(c)
+		until, err := p.marks.completeUntil(c)
 		switch {
 		case !at.IsZero() && !at.After(until):
 			// The chain has every write up to the requested time.
@@ -83,35 +83,14 @@ func (p *plan) checkEnds() {
 	}
 }
 
-// mixedOrTruncated is the check for these defects in a verification of the backup. It returns a
-// failed Verdict for each mixed name, and for each truncated keyspace.
-func (v *verification) mixedOrTruncated(
-	ctx context.Context,
-	histories []*keyspaceHistory,
-	watermarks watermarks,
-) (results []Verdict) {
-	histories, faults := v.dropMixedNames(ctx, histories, Moment{})
-	for _, name := range slices.Sorted(maps.Keys(faults)) {
-		results = append(results, Verdict{Span: Span{Name: name}, Err: faults[name]})
+// lostEnd returns an error if the history's newest chain has no gap, but ends before its watermark.
+func (a *account) lostEnd(history *keyspaceHistory) error {
+	c, found := history.newestChain()
+	if !found || c.afterGap != nil {
+		return nil
 	}
-	// If only the latest state is verified, keep only the last history of each name.
-	if v.latest {
-		histories = v.newestPerName(histories)
-	}
-
-	for _, history := range histories {
-		c, found := history.newestChain()
-		if !found || c.afterGap != nil {
-			continue
-		}
-		if _, err := watermarks.completeUntil(c); err != nil {
-			results = append(results, Verdict{
-				Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision},
-				Err:  err,
-			})
-		}
-	}
-	return results
+	_, err := a.marks.completeUntil(c)
+	return err
 }
 
 // mixtureSearch finds the mixed names while the folder is being listed. It holds the histories of
@@ -137,7 +116,6 @@ func (m *mixtureSearch) add(ctx context.Context, history *keyspaceHistory) {
 
 // result checks and then drops the histories that m holds. It returns all mixed names found so far.
 func (m *mixtureSearch) result(ctx context.Context) []string {
-	slices.SortFunc(m.histories, compareHistories)
 	if errors.Is(m.reader.checkUnmixed(ctx, m.histories...), ErrMixed) &&
 		!slices.Contains(m.names, m.histories[0].pieces[0].Name) {
 		m.names = append(m.names, m.histories[0].pieces[0].Name)

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"flotilla/catalog"
@@ -47,8 +48,8 @@ import (
 // began after all nodes were upgraded. Tools that copy a backup follow none of the rules either, so
 // the mark is a seal, which a copy breaks (see seal.go).
 //
-// The inventory still lists a lost object until the next audit. So a reader that meets any fault
-// falls back on listing the folders.
+// The inventory goes on listing a lost object, which is how readers know of the loss (see uploads).
+// So a reader that meets any fault falls back on listing the folders.
 
 // maxInventoryBytes bounds the content of a part. That is enough for six million objects.
 const maxInventoryBytes = 256 << 20
@@ -74,6 +75,11 @@ const (
 type historyID struct {
 	Name  string `max:"name"`
 	Group wire.GroupID
+}
+
+// folder returns the folder of the history of a keyspace.
+func (id historyID) folder(life wire.ClusterID) string {
+	return fmt.Sprintf("%s%d/", keyspacesFolder(life, id.Name), id.Group)
 }
 
 // inventoryEntry describes one object in the folder of a history. It has the fields of the object's
@@ -106,7 +112,8 @@ type inventory struct {
 	// replaces are the parts that may be deleted once this inventory is stored.
 	replaces []bucket.Object
 	// sealBroken says that the inventory would be complete, but a seal does not fit.
-	sealBroken bool
+	// rolledBack says that it would be complete, but lacks the part that was stored last.
+	sealBroken, rolledBack bool
 }
 
 func newInventory() *inventory {
@@ -219,6 +226,9 @@ func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterI
 	if err == nil && v.complete {
 		_, err = putPart(ctx, b, life, storedInventory{Seal: sealOf(key, stamps)})
 	}
+	if err == nil {
+		err = noteLastPart(ctx, b, life, key)
+	}
 	return key, err
 }
 
@@ -269,19 +279,24 @@ var errInventoryUnusable = errors.New("the inventory cannot be used until the ne
 // readInventory returns the union of the parts, and caches it in r for the next call. A listing is
 // not atomic: during a merge it may miss both an old part and the new one. So readInventory lists
 // the parts again after reading them, and starts over if they have changed, up to rereads times.
+//
+// With errInventoryUnusable it returns the union of the parts that it could read. That is not
+// complete, but still shows what was uploaded.
 func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 	parts, err := listInventory(ctx, r.bucket, r.lifeID)
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, err
-	} else if len(parts) == 0 {
+	case len(parts) == 0:
 		return newInventory(), nil
+	case r.inventory != nil && slices.Equal(r.inventory.replaces, parts):
+		return r.inventory, nil
 	}
 
+	var v *inventory
 	for range rereads {
 		var readErr error
-		if r.inventory == nil || !slices.Equal(r.inventory.replaces, parts) {
-			r.inventory, readErr = r.readParts(ctx, parts)
-		}
+		v, readErr = r.readParts(ctx, parts)
 		again, err := listInventory(ctx, r.bucket, r.lifeID)
 		switch {
 		case err != nil:
@@ -289,60 +304,88 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 		case !slices.Equal(again, parts) || isTransient(readErr):
 			parts = again
 		case readErr != nil:
-			return nil, fmt.Errorf("%w: %v", errInventoryUnusable, readErr)
+			return v, fmt.Errorf("%w: %v", errInventoryUnusable, readErr)
 		default:
-			return r.inventory, nil
+			r.inventory = v
+			return v, nil
 		}
 	}
-	return nil, errInventoryUnusable
+	v.complete = false
+	return v, errInventoryUnusable
 }
 
-// readParts downloads the parts, checks their entries, and returns their union.
+// readParts downloads the parts, and returns their union. It goes on after a part that cannot be
+// used, and then returns the first such error with a union that is not complete.
 func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*inventory, error) {
 	v := newInventory()
 	v.replaces = parts
-	var pieces []piece
-	for _, o := range parts {
-		pieces = append(pieces, piece{extent: inventoryExtent, object: o})
-	}
-
-	var seals []seal
+	lastPart := r.readLastPart(ctx)
 	ctx, stamps := storage.WatchStamps(ctx)
-	err := r.readPieces(ctx, pieces, func(_ extent, content io.Reader) error {
-		body, err := io.ReadAll(io.LimitReader(content, maxInventoryBytes))
-		if err != nil {
-			return err
-		}
-		var stored storedInventory
-		if err := codec.Unmarshal(body, &stored); err != nil {
-			return err
-		}
 
-		seals = append(seals, stored.Seal)
-		for _, h := range stored.Histories {
-			unknown := func(e inventoryEntry) bool { return e.Kind < kindBase || e.Kind > kindEnded }
-			if len(h.Entries) == 0 || slices.ContainsFunc(h.Entries, unknown) {
-				return fmt.Errorf("it has no usable entries for %.64q", h.ID.Name)
-			}
-			// Check the name, because it becomes part of a path.
-			if err := catalog.CheckKeyspaceName(h.ID.Name); err != nil && h.ID.Name != "" {
-				return err
-			}
-			if earlier := v.entries[h.ID]; earlier != nil {
-				h.Entries = sortedEntries(append(earlier, h.Entries...))
-			}
-			v.entries[h.ID] = h.Entries
-			if h.Disordered {
-				v.disordered[h.ID] = true
-			}
+	var mu sync.Mutex
+	var seals []seal
+	faults := make([]error, len(parts))
+	err := listConcurrently(ctx, len(parts), fetchesAtOnce, func(ctx context.Context, i int) error {
+		stored, err := r.readPart(ctx, parts[i])
+		if isPieceError(err) || IsUnsound(err) {
+			faults[i] = err
+			return nil
+		} else if err != nil {
+			return err
 		}
+		mu.Lock()
+		defer mu.Unlock()
+		seals = append(seals, stored.Seal)
+		v.merge(stored.Histories)
 		return nil
 	})
-	if err != nil {
-		return nil, err
+	if err := cmp.Or(err, cmp.Or(faults...)); err != nil {
+		return v, err
 	}
 	v.complete, v.sealBroken = isSealed(parts, seals, stamps)
+	v.rolledBack = v.complete && lacksLastPart(parts, lastPart)
+	v.complete = v.complete && !v.rolledBack
 	return v, nil
+}
+
+// readPart downloads one part, and checks its entries.
+func (r *Reader) readPart(ctx context.Context, part bucket.Object) (stored storedInventory, _ error) {
+	var body []byte
+	err := r.readPieces(ctx, []piece{{extent: inventoryExtent, object: part}}, func(_ extent, content io.Reader) (err error) {
+		body, err = io.ReadAll(io.LimitReader(content, maxInventoryBytes))
+		return err
+	})
+	if err != nil {
+		return stored, err
+	}
+	if err := codec.Unmarshal(body, &stored); err != nil {
+		return stored, &ObjectError{part.Key, err}
+	}
+
+	for _, h := range stored.Histories {
+		unknown := func(e inventoryEntry) bool { return e.Kind < kindBase || e.Kind > kindEnded }
+		if len(h.Entries) == 0 || slices.ContainsFunc(h.Entries, unknown) {
+			return stored, &ObjectError{part.Key, fmt.Errorf("it has no usable entries for %.64q", h.ID.Name)}
+		}
+		// Check the name, because it becomes part of a path.
+		if err := catalog.CheckKeyspaceName(h.ID.Name); err != nil && h.ID.Name != "" {
+			return stored, &ObjectError{part.Key, err}
+		}
+	}
+	return stored, nil
+}
+
+// merge adds the histories of a part.
+func (v *inventory) merge(histories []storedHistory) {
+	for _, h := range histories {
+		if earlier := v.entries[h.ID]; earlier != nil {
+			h.Entries = sortedEntries(append(earlier, h.Entries...))
+		}
+		v.entries[h.ID] = h.Entries
+		if h.Disordered {
+			v.disordered[h.ID] = true
+		}
+	}
 }
 
 // eachSorted calls visit for each history in the folders of the keyspaces, which excludes what is
@@ -384,7 +427,8 @@ func (r *Reader) currentInventory(ctx context.Context, folder string) (*inventor
 
 // with returns a copy of the inventory that also has the pieces. A complete one is trimmed.
 func (v *inventory) with(pieces []piece) *inventory {
-	more := &inventory{v.complete, maps.Clone(v.entries), maps.Clone(v.disordered), v.replaces, v.sealBroken}
+	more := new(*v)
+	more.entries, more.disordered = maps.Clone(v.entries), maps.Clone(v.disordered)
 	for _, p := range pieces {
 		id := historyID{p.Name, p.Group}
 		more.entries[id] = slices.Clone(more.entries[id])
@@ -412,19 +456,6 @@ func (v *inventory) each(life wire.ClusterID, name string, visit func(*keyspaceH
 		}
 	}
 	return nil
-}
-
-// tryInventoryFirst calls read with the scope newestState. If that call has used the inventory and
-// fails, tryInventoryFirst calls read again with wholeHistory. Only a listing shows which objects
-// are lost, and finds an older base to use in place of a damaged one. A cancelled ctx or a lack of
-// temporary disk space (ErrScratch) is not retried.
-func (r *Reader) tryInventoryFirst(ctx context.Context, read func(scope) error) error {
-	r.usedInventory = false
-	err := read(newestState)
-	if err == nil || !r.usedInventory || ctx.Err() != nil || errors.Is(err, ErrScratch) {
-		return err
-	}
-	return read(wholeHistory)
 }
 
 // mergeInventory replaces all parts by a single one, so that readers have few objects to fetch. The
@@ -466,9 +497,8 @@ func (v *inventory) isMerged() bool {
 // inventory. That cannot be left to the next audit, because only the current life is audited.
 func (r *Reader) dropFromInventory(ctx context.Context, ids []wire.GroupID) error {
 	v, err := r.readInventory(ctx)
-	if errors.Is(err, errInventoryUnusable) {
-		return nil // Readers ignore an unusable inventory, so it needs no update.
-	} else if err != nil {
+	// The readable parts of an unusable inventory would show the purged keyspaces as lost.
+	if err != nil && !errors.Is(err, errInventoryUnusable) {
 		return err
 	}
 

@@ -390,8 +390,13 @@ func describeSpans(histories []*keyspaceHistory) string {
 	return text
 }
 
-// compareHistories orders histories by name and then by age. A higher group id means a
-// younger group.
-func compareHistories(a, b *keyspaceHistory) int {
-	return cmp.Or(cmp.Compare(a.pieces[0].Name, b.pieces[0].Name), cmp.Compare(a.pieces[0].Group, b.pieces[0].Group))
+// compareIDs orders histories by name and group id. That is the order in which the groups were made,
+// which need not be the one in which they have had the name (see holders.go).
+func compareIDs(a, b *keyspaceHistory) int {
+	return cmp.Or(cmp.Compare(a.id().Name, b.id().Name), cmp.Compare(a.id().Group, b.id().Group))
+}
+
+// hasData reports whether the history has more than markers.
+func (history *keyspaceHistory) hasData() bool {
+	return slices.ContainsFunc(history.pieces, func(p piece) bool { return p.Kind != kindEnded && p.Kind != kindBegan })
 }

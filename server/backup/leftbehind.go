@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -205,9 +206,8 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 	var names []string
 	var parts []phrase.Phrase
 	for _, k := range review.Keyspaces {
-		// Skip a keyspace that has been brought back or created again since the review. Group ids
-		// rise, so it is still lost only if its name has no group, or one with a lower id.
-		if holder, _ := view.Keyspace(k.Name); holder < k.Group {
+		// Skip a keyspace that has been brought back or created again since the review.
+		if holder, _ := view.Keyspace(k.Name); recovery.GotNameAfter(view, k.Group, holder) {
 			names = append(names, k.Name)
 		}
 	}

@@ -38,7 +38,7 @@ const minBump = 500_000_000
 //   - During a replay, each section must continue the command before it (continuityCheck).
 //   - Within a group, the revision must not fall, or jump without a reason (checkRevisions).
 //   - Pieces that cover the same log indexes must have the same commands (checkOverlaps).
-//   - Groups of one name must follow each other in the order of their ids (checkUnmixed).
+//   - Groups of one name must have been made in the order of their ids (checkUnmixed).
 func mixedError(p, q piece) error {
 	return &ObjectError{
 		p.object.Key,
@@ -247,14 +247,14 @@ func (r *Reader) unmixedUpTo(
 	return earlier, r.checkUnmixed(ctx, earlier...)
 }
 
-// checkUnmixed looks for pieces of a second cluster among the keyspace histories of one name, which
-// are given oldest first. A continuityCheck is not enough, because it sees only the pieces that one
+// checkUnmixed looks for pieces of a second cluster among the keyspace histories of one name.
+// A continuityCheck is not enough, because it sees only the pieces that one
 // replay reads. A restore could then follow the cluster with the longer log, although the other
 // cluster is more recent.
 func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
 	// before has the first piece of each earlier history.
 	var before []piece
-	for _, history := range histories {
+	for _, history := range slices.SortedFunc(slices.Values(histories), compareIDs) {
 		pieces := history.history()
 		if err := r.checkRevisions(ctx, history); err != nil {
 			return err

@@ -47,6 +47,8 @@ type Written struct {
 	// ended is set if the backup has recorded the keyspace's deletion. hidden is set if the life
 	// has a later, empty keyspace of the same name, which a restore by name would find instead.
 	ended, hidden bool
+	// holder places the group among those of its name.
+	holder holder
 }
 
 // namesakes describes the keyspaces that have had the same name in one life, one after the other.
@@ -57,8 +59,11 @@ type namesakes map[wire.GroupID]Written
 // time. Those are a full state (kindBase) and a run of commands (kindChanges), and e.Last is the
 // time at which that data ends. An extent of kindEnded records a deletion.
 func (n namesakes) add(e extent) {
-	w := n[e.Group]
+	w, known := n[e.Group]
 	w.Group = e.Group
+	if !known || e.First < w.holder.began {
+		w.holder = holder{historyID: historyID{e.Name, e.Group}, began: e.First}
+	}
 	w.Revision = max(w.Revision, e.Revision)
 	w.ended = w.ended || e.Kind == kindEnded
 	if (e.Kind == kindBase || e.Kind == kindChanges) && timeAt(e.Last).After(w.Time) {
@@ -67,12 +72,12 @@ func (n namesakes) add(e extent) {
 	n[e.Group] = w
 }
 
-// lastWritten returns the newest group that was written to. Newer groups have higher ids.
+// lastWritten returns the last holder of the name that was written to.
 func (n namesakes) lastWritten() (Written, bool) {
-	ids := slices.Sorted(maps.Keys(n))
-	for i, id := range slices.Backward(ids) {
-		if w := n[id]; w.Revision > EmptyRevision {
-			w.hidden = i < len(ids)-1
+	all := slices.SortedFunc(maps.Values(n), func(a, b Written) int { return compareHolders(a.holder, b.holder) })
+	for i, w := range slices.Backward(all) {
+		if w.Revision > EmptyRevision {
+			w.hidden = i < len(all)-1
 			return w, true
 		}
 	}

@@ -24,9 +24,6 @@ import (
 // of one group under one name are a history. The groups that are not keyspaces, including the
 // catalog, are stored as snapshots. In the catalog, those groups have an empty Name.
 //
-// A watermark records up to which log index (To) a keyspace was once uploaded. It reveals a history
-// that has lost its last pieces.
-//
 // newPlan makes a plan in three steps:
 //  1. It finds the saved catalog of the moment, which says which groups existed.
 //  2. It finds a chain for each keyspace, and a snapshot for each other group. It skips keyspaces
@@ -37,17 +34,14 @@ import (
 // A group of the catalog that is in neither keyspaces nor snapshots is left out, and counts as
 // deleted.
 type plan struct {
-	*Reader
-	moment  Moment
-	catalog savedCatalog // the catalog at the moment; savedAt is when it was stored
-	// newest is the latest usable catalog in the backup.
-	newest    savedCatalog
+	*account
+	catalog   savedCatalog // the catalog at the moment; savedAt is when it was stored
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
 	// laterKeyspaces are the histories of keyspaces that have got their names after the catalog was
-	// saved.
+	// saved. adopted has those of them that the plan includes.
 	laterKeyspaces []*keyspaceHistory
-	watermarks     watermarks
+	adopted        []historyID
 	remarks        []remark
 }
 
@@ -76,10 +70,9 @@ type keyspaceSource struct {
 	fromInventory bool
 }
 
-// sourceOf returns the source with the chain c, which belongs to one of the histories that r has
-// just read.
-func (r *Reader) sourceOf(histories []*keyspaceHistory, c chain) keyspaceSource {
-	return keyspaceSource{histories, historyOf(histories, c), c, r.usedInventory}
+// sourceOf returns the source with the chain c, which belongs to one of the histories.
+func (a *account) sourceOf(histories []*keyspaceHistory, c chain) keyspaceSource {
+	return keyspaceSource{histories, historyOf(histories, c), c, a.fromInventory}
 }
 
 func (p *plan) addWarning(id wire.GroupID, format string, args ...any) {
@@ -90,48 +83,22 @@ func (p *plan) addFault(id wire.GroupID, err error) {
 	p.remarks = append(p.remarks, remark{id, err.Error(), err})
 }
 
-// newPlan finds the catalog of the time at, or the latest if at is zero, and the pieces of each
-// group in that catalog. need says how much of each keyspace's history must be read.
-func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, error) {
-	p := &plan{
-		Reader:    r,
-		moment:    Moment{Time: at},
-		keyspaces: map[wire.GroupID]*keyspaceSource{},
-		snapshots: map[wire.GroupID]piece{},
-	}
-	// Ignore an error. Without watermarks the restore still works, but can confirm less of the
-	// backup as complete.
-	p.watermarks, _, _ = readWatermarks(ctx, r.bucket, r.lifeID)
-	uploaded, err := r.readUploads(ctx, p.watermarks)
-	if err != nil {
+// aboutCluster is the question of a restore of the whole cluster to a time, which may be zero.
+func aboutCluster(at time.Time) question {
+	return question{names: everyName, allGroups: true, moment: Moment{Time: at}, need: newestState, waits: true}
+}
+
+// newPlan finds the catalog of the account's moment, and the pieces of each group in that catalog.
+func (a *account) newPlan(ctx context.Context) (*plan, error) {
+	p := &plan{account: a, keyspaces: map[wire.GroupID]*keyspaceSource{}, snapshots: map[wire.GroupID]piece{}}
+	if err := p.findCatalog(ctx); err != nil {
 		return nil, err
 	}
-
-	// Any snapshot may show that the time of a moment is in doubt (see checkSnapshotTimes).
-	neededSnapshots := need
-	if !at.IsZero() {
-		neededSnapshots = wholeHistory
-	}
-	r.usedInventory = false
-	snapshots, err := r.allSnapshots(ctx, neededSnapshots)
-	r.lacksOlderSnapshots = r.usedInventory
-	if err == nil {
-		err = p.findCatalog(ctx, uploaded, snapshots[wire.MetadataGroup])
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	histories, err := r.historiesAt(ctx, "", p.moment, need)
-	if err != nil {
-		return nil, err
-	}
-
 	p.reportUnreadablePacks()
 
 	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
 	// of the cluster. mixed has an error for each such name.
-	histories, mixed := r.dropMixedNames(ctx, histories, p.moment)
+	histories, mixed := a.dropMixedNames(ctx, a.histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixed)) {
 		id, _ := p.catalog.Keyspace(name)
 		p.addFault(id, fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
@@ -140,15 +107,16 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 	byName := p.groupByName(histories)
 	for g := range p.catalog.Live() {
 		if isPermanentKeyspace(g) && mixed[g.Name] == nil {
-			p.findKeyspace(g.ID, g.Name, byName[g.Name], p.watermarks[g.ID].To)
+			p.findKeyspace(g.ID, g.Name, byName[g.Name])
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
-			if err := p.findSnapshot(ctx, uploaded, g.ID, snapshots[g.ID]); err != nil {
+			if err := p.findSnapshot(ctx, g.ID); err != nil {
 				return nil, err
 			}
 		}
 	}
 	// The moment is before the backup began if no keyspace and no catalog was saved by then.
-	if !at.IsZero() && len(p.keyspaces) == 0 && countSavedBy(snapshots[wire.MetadataGroup], at) == 0 {
+	at := p.moment.Time
+	if !at.IsZero() && len(p.keyspaces) == 0 && countSavedBy(p.storedSnapshots(wire.MetadataGroup), at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
 
@@ -156,7 +124,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time, need scope) (*plan, 
 	// snapshots whose times are in doubt.
 	p.checkEnds()
 	p.checkUnreadablePacks()
-	p.checkSnapshotTimes(snapshots)
+	p.checkSnapshotTimes()
 	return p, nil
 }
 
@@ -185,7 +153,7 @@ func (p *plan) checkUnreadablePacks() {
 		// a keyspace that is left out, whose base may be in any pack.
 		var complete time.Time
 		if k := p.keyspaces[g.ID]; k != nil {
-			complete, _ = p.watermarks.completeUntil(k.chain) // checkEnds reports the error.
+			complete, _ = p.marks.completeUntil(k.chain) // checkEnds reports the error.
 		}
 		if err := p.unreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
 			p.addFault(wholeCluster, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
@@ -195,16 +163,15 @@ func (p *plan) checkUnreadablePacks() {
 	}
 }
 
-// findCatalog sets p.newest, and p.catalog to the catalog of the moment. The access rules, which
+// findCatalog sets p.catalog to the catalog of the moment. The access rules, which
 // say which certificates and CAs ("trust") are accepted, are not rolled back with the catalog. So a
 // certificate that has been revoked since, or a CA that is no longer trusted, stays refused.
-func (p *plan) findCatalog(ctx context.Context, uploaded uploads, catalogs []piece) error {
-	if len(catalogs) == 0 {
-		return errNoCatalog
+func (p *plan) findCatalog(ctx context.Context) error {
+	if p.noCatalog != nil {
+		return p.noCatalog
 	}
-	catalogs = p.withLost(ctx, uploaded, wire.MetadataGroup, catalogs)
-	newest, faults, err := p.lastCatalog(ctx, catalogs)
-	for _, fault := range faults {
+	catalogs, newest := p.catalogs, p.newest
+	for _, fault := range p.skipped {
 		p.addFault(
 			wholeCluster,
 			fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w",
@@ -212,15 +179,16 @@ func (p *plan) findCatalog(ctx context.Context, uploaded uploads, catalogs []pie
 		)
 	}
 
-	p.catalog, p.newest = newest, newest
-	if err != nil || p.moment.Time.IsZero() || newest.savedAt <= p.moment.Time.UnixMilli() {
-		return err
+	p.catalog = newest
+	if p.moment.Time.IsZero() || newest.savedAt <= p.moment.Time.UnixMilli() {
+		return nil
 	}
 
-	p.catalog, faults, err = p.catalogAt(ctx, catalogs, p.moment.Time)
+	atMoment, faults, err := p.catalogAt(ctx, catalogs, p.moment.Time)
 	if err != nil {
 		return err
 	}
+	p.catalog = atMoment
 
 	for _, fault := range faults {
 		p.addFault(wholeCluster, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w",
@@ -310,7 +278,7 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 			byName[e.Name] = append(byName[e.Name], history)
 		case !p.existedByMoment(history):
 			// The history begins after the moment, so its absence needs no warning.
-		case isNamedAfterCatalog(e, p.catalog.View):
+		case standingOf(p.catalog.View, history.id()) == laterHolder:
 			p.laterKeyspaces = append(p.laterKeyspaces, history)
 			p.addWarning(e.Group, "keyspace %s was created or restored after the catalog was last saved: restore it by itself into the new cluster",
 				e.Name)
@@ -320,18 +288,6 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 		}
 	}
 	return byName
-}
-
-// isNamedAfterCatalog reports whether the group of e got its name after the catalog view was saved.
-// Either view does not know the group, or it still gives the name to an older group, which has a
-// lower id.
-func isNamedAfterCatalog(e extent, view *catalog.View) bool {
-	if isDeleted(view, e.Group) {
-		return false
-	}
-	_, known := view.FindGroup(e.Group)
-	owner, exists := view.Keyspace(e.Name)
-	return !known || (exists && owner < e.Group)
 }
 
 // existedByMoment reports whether history has a piece from the moment or before.
@@ -351,14 +307,13 @@ func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 	return p.catalog.savedAt > at && !slices.ContainsFunc(history.ofKind(kindEnded), endedBefore)
 }
 
-// findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none. shipped
-// is the log index of the keyspace's watermark, or 0.
+// findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none.
 //
-// A missing chain is only a warning if the keyspace's first base was never uploaded. If shipped is
-// not 0, or if there are changes, then a base has existed and is lost, which is a fault. It is also
+// A missing chain is only a warning if the keyspace's first base was never uploaded. If the records
+// have it, or if there are changes, then a base has existed and is lost, which is a fault. It is also
 // only a warning if the keyspace's backup begins after the moment. That can happen because the
 // catalog that is used may have been saved after the moment.
-func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
+func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
 		return
@@ -367,7 +322,8 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	c, err := p.chainOf(histories)
 	hasChanges := func(history *keyspaceHistory) bool { return len(history.ofKind(kindChanges)) > 0 }
 	now, _ := p.newest.FindGroup(id)
-	waitsForBase := now.Name == name && shipped == 0 && !slices.ContainsFunc(histories, hasChanges)
+	wasUploaded := p.marks[id].To > 0 || p.vanished[historyID{name, id}]
+	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, hasChanges)
 	switch {
 	case err != nil && waitsForBase:
 		p.addWarning(id, "keyspace %s is left out: it has no base snapshot", name)
@@ -384,6 +340,8 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	if err := checkSuccessors(histories, c, p.moment.Time); err != nil {
 		p.addFault(id, err)
 	}
+	// The chain's objects have existed, so a later listing that lacks them shows a loss.
+	p.marks.add(watermark{Group: c.base.Group, To: c.end.To})
 	p.keyspaces[id] = new(p.sourceOf(histories, c))
 }
 
@@ -410,12 +368,8 @@ func (history *keyspaceHistory) newestChain() (chain, bool) {
 
 // findSnapshot adds to the plan the last intact snapshot of a group up to the moment, or the first
 // snapshot if all are later.
-func (p *plan) findSnapshot(ctx context.Context, uploaded uploads, id wire.GroupID, snapshots []piece) error {
-	// The records of a deleted group outlast its snapshots, until the next audit.
-	mayHaveExpired := len(snapshots) == 0 && isDeleted(p.newest.View, id)
-	if !mayHaveExpired {
-		snapshots = p.withLost(ctx, uploaded, id, snapshots)
-	}
+func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID) error {
+	snapshots := p.snapshotsOf(ctx, id)
 	if len(snapshots) == 0 {
 		p.addWarning(id, "group %d is left out: it was never saved", id)
 		return nil

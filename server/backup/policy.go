@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"sort"
 	"time"
@@ -52,64 +53,36 @@ type Terms struct {
 //   - If the name has passed to another group, the result admits only the clients that both
 //     groups admit.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
-	uploaded, err := r.readCatalogUploads(ctx)
-	if err != nil {
-		return policy, err
-	}
-
-	// Both wrappers only retry. tryInventoryFirst first tries with the stored list of the newest
-	// objects, and then with a full listing. reread starts again if an object has vanished since it
-	// was listed.
-	err = r.tryInventoryFirst(ctx, func(need scope) error {
-		return reread(ctx, func() error {
-			// The inventory has only the newest catalog. If that lacks the keyspace, findPolicy
-			// fails, and gets all catalogs in the second try.
-			catalogs, err := r.snapshotsOf(ctx, wire.MetadataGroup, need)
-			if err != nil {
-				return err
-			}
-			catalogs = r.withLost(ctx, uploaded, wire.MetadataGroup, catalogs)
-			histories, err := r.historiesFor(ctx, name, need)
-			if err == nil {
-				policy, err = r.findPolicy(ctx, catalogs, name, id, histories)
-			}
-			return err
-		})
+	// The inventory has only the newest catalog. If that lacks the keyspace, findPolicy fails, and
+	// gets all catalogs in the next try.
+	err = r.consult(ctx, question{names: []string{name}, need: newestState, waits: true}, func(a *account) (err error) {
+		policy, err = a.findPolicy(ctx, name, id)
+		return err
 	})
 	return policy, err
 }
 
-// findPolicy does the work of Terms. catalogs are the saved catalogs, oldest first. histories has
-// the stored data of each group that has had the name, oldest first. A piece is one stored part of
-// a group's data, and its field Group says whose it is.
-func (r *Reader) findPolicy(
-	ctx context.Context,
-	catalogs []piece,
-	name string,
-	id wire.GroupID,
-	histories []*keyspaceHistory,
-) (policy Terms, err error) {
-	if len(catalogs) == 0 {
+// findPolicy does the work of Terms.
+func (a *account) findPolicy(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
+	if errors.Is(a.noCatalog, errNoCatalog) {
 		return policy, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
-	}
-	newest, err := r.readCatalog(ctx, catalogs[len(catalogs)-1])
-	if err != nil {
+	} else if err := a.catalogFault(); err != nil {
 		return policy, err
 	}
 
-	policy, err = r.lastPolicy(ctx, catalogs, newest, name, id)
+	policy, err = a.lastPolicy(ctx, a.catalogs, a.newest, name, id)
 	if err != nil {
 		return policy, err
 	}
 	// If a later group has had the name, admit only the clients that its policy admits too.
-	if n := len(histories); n > 0 && histories[n-1].pieces[0].Group != id {
-		later, err := r.lastPolicy(ctx, catalogs, newest, name, histories[n-1].pieces[0].Group)
+	if n := len(a.histories); n > 0 && a.histories[n-1].id().Group != id {
+		later, err := a.lastPolicy(ctx, a.catalogs, a.newest, name, a.histories[n-1].id().Group)
 		if err != nil {
 			return Terms{}, err
 		}
 		policy.Access = certauth.Restricted(policy.Access, later.Access)
 	}
-	policy.Revoked = newest.Revocations()
+	policy.Revoked = a.newest.Revocations()
 	return policy, nil
 }
 

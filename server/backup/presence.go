@@ -11,7 +11,7 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// The inventory goes on naming a lost object until the next audit. A restore notices that when it
+// The inventory goes on naming an object that the bucket has lost. A restore notices that when it
 // reads the object. A dry run reads none, so it looks for the objects of its chains instead. A
 // request for each object would take too long, and a listing of the folder grows with the backup's
 // age. So it lists narrow prefixes, which takes two or three requests for most keyspaces.
@@ -21,8 +21,8 @@ import (
 const searchesAtOnce = 100
 
 // mustLookForObjects reports whether a dry run has planned from the inventory.
-func (r *Reader) mustLookForObjects(ctx context.Context) bool {
-	return r.usedInventory && saved.IsThorough(ctx)
+func (a *account) mustLookForObjects(ctx context.Context) bool {
+	return a.fromInventory && saved.IsThorough(ctx)
 }
 
 // failLostPlans gives an error to each plan whose objects are not all found.

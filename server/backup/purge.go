@@ -44,23 +44,28 @@ func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	histories, err := r.histories(ctx, name)
-	for _, history := range histories {
-		ids = append(ids, history.pieces[0].Group)
+	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
+	if err != nil {
+		return nil, err
 	}
-	return ids, err
+	for _, history := range a.histories {
+		ids = append(ids, history.id().Group)
+	}
+	return ids, nil
 }
 
 // Deleted returns those of the groups ids that are marked as deleted in the newest catalog that can
 // be read from the backup.
 func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupID, error) {
 	// If the newest catalog is unreadable, an older one will do, because a deletion is permanent.
-	c, err := r.newestUsableCatalog(ctx)
+	a, err := r.readAccount(ctx, question{need: newestState})
 	if err != nil {
 		return nil, err
+	} else if a.noCatalog != nil {
+		return nil, a.noCatalog
 	}
 	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool {
-		return !isDeleted(c.View, id)
+		return !isDeleted(a.newest.View, id)
 	}), nil
 }
 

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +31,8 @@ const (
 	// happens when a node moves the object's content elsewhere meanwhile (see Reader).
 	rereads     = 3
 	rereadDelay = 200 * time.Millisecond
+	// maxPackListings bounds how often the packs are listed again while they keep vanishing.
+	maxPackListings = 16
 	// maxIdentityBytes is the largest allowed size of a file of private keys.
 	maxIdentityBytes = 1 << 20
 )
@@ -62,8 +63,8 @@ type Source struct {
 // sections into a folder for each keyspace, and deletes the packs.
 //
 // A read has two steps:
-//  1. eachKeyspace finds the pieces of each group, which together are its history. A piece is one
-//     section of a pack, or a whole object in a folder.
+//  1. consult makes an account of the backup. It has the pieces of each group, which together are
+//     its history. A piece is one section of a pack, or a whole object in a folder.
 //  2. readPieces downloads and decodes the pieces that the caller has chosen from a history.
 type Reader struct {
 	bucket bucket.Bucket
@@ -87,9 +88,6 @@ type Reader struct {
 	// is used in place of a listing.
 	inventory     *inventory
 	usedInventory bool
-	// lacksOlderSnapshots says that the last plan of the cluster had its snapshots from the
-	// inventory, and so could not fall back on older ones.
-	lacksOlderSnapshots bool
 	// disordered has the histories whose times were out of order, by the inventory last used.
 	disordered map[historyID]bool
 	// freeSpace replaces the query of the file system, in tests.
@@ -153,40 +151,18 @@ func (r *Reader) Life() string { return r.lifeID.String() }
 
 // List returns the spans of history that can be restored for the keyspace name, or for all
 // keyspaces if name is empty. They are sorted by name and then by age. List needs no private key.
-func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
-	// A watermark records how far a keyspace was once uploaded. An error is tolerated: without
-	// watermarks, List works, but cannot show that the end of a history is lost.
-	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
-	err = r.eachKeyspace(ctx, name, wholeHistory, func(history *keyspaceHistory) error {
+func (r *Reader) List(ctx context.Context, name string) (spans []Span, _ error) {
+	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
+	if err != nil {
+		return nil, err
+	}
+	for _, history := range a.histories {
 		spans = append(spans, history.spans()...)
-		// The newest chain is the newest full copy with the commands that follow it. If it has no
-		// gap, compare its end with the watermark, to see whether later commands were lost.
-		if c, found := history.newestChain(); found && c.afterGap == nil {
-			_, lost := watermarks.completeUntil(c)
-			spans[len(spans)-1].Lost = lost != nil
+		if a.lostEnd(history) != nil {
+			spans[len(spans)-1].Lost = true
 		}
-		return nil
-	})
-	slices.SortStableFunc(spans, func(a, b Span) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
-	})
-	return spans, err
-}
-
-// histories returns the whole history of each group that has had the given name, or of all groups
-// if name is empty. They are sorted by name and then by age.
-func (r *Reader) histories(ctx context.Context, name string) ([]*keyspaceHistory, error) {
-	return r.historiesFor(ctx, name, wholeHistory)
-}
-
-// historiesFor is like histories, but need can limit it to what the newest states require.
-func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (histories []*keyspaceHistory, err error) {
-	err = r.eachKeyspace(ctx, name, need, func(history *keyspaceHistory) error {
-		histories = append(histories, history)
-		return nil
-	})
-	slices.SortFunc(histories, compareHistories)
-	return histories, err
+	}
+	return spans, nil
 }
 
 // eachKeyspace calls visit with the history of each group that has had the given name, or of all
@@ -226,8 +202,20 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 	return err
 }
 
-// readPacks lists the packs, and reads the indexes that it does not have yet.
+// readPacks lists the packs, and reads the indexes that it does not have yet. It lists them again if
+// one vanishes before it is read, because a purge moves the other keyspaces' sections to a new pack.
 func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
+	hasVanished := func(o bucket.Object) bool { return r.packs[o.Key] == nil && r.unreadable[o.Key] == nil }
+	for tries := 0; ; tries++ {
+		packs, err := r.readListedPacks(ctx)
+		if err != nil || tries == maxPackListings || !slices.ContainsFunc(packs, hasVanished) {
+			return packs, err
+		}
+	}
+}
+
+// readListedPacks is readPacks with a single listing.
+func (r *Reader) readListedPacks(ctx context.Context) ([]bucket.Object, error) {
 	packs, err := listPacks(ctx, r.bucket, r.lifeID)
 	if err != nil {
 		return nil, err

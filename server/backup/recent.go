@@ -23,7 +23,7 @@ import (
 //     the older objects.
 
 // historiesAt returns the histories of a name, or of all names if it is empty, with all pieces that
-// a restore to m needs. They are sorted by name and then by age. need says whether the inventory
+// a restore to m needs. They are sorted by name and group id. need says whether the inventory
 // may be used, and r.usedInventory says afterwards whether it was.
 func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need scope) ([]*keyspaceHistory, error) {
 	r.usedInventory = false
@@ -43,7 +43,7 @@ func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need sc
 	// One listing takes fewer requests than some for each folder, if most are needed and short.
 	if name == "" && 2*len(toList) > len(byName) && r.foldersSeemShort(ctx, histories) {
 		r.usedInventory = false
-		return r.histories(ctx, name)
+		return r.historiesFor(ctx, name, wholeHistory)
 	}
 
 	names := slices.Sorted(maps.Keys(byName))
@@ -56,6 +56,16 @@ func (r *Reader) historiesAt(ctx context.Context, name string, m Moment, need sc
 		return err
 	})
 	return slices.Concat(found...), err
+}
+
+// historiesFor collects the histories that eachKeyspace finds, sorted by name and group id.
+func (r *Reader) historiesFor(ctx context.Context, name string, need scope) (histories []*keyspaceHistory, err error) {
+	err = r.eachKeyspace(ctx, name, need, func(history *keyspaceHistory) error {
+		histories = append(histories, history)
+		return nil
+	})
+	slices.SortFunc(histories, compareIDs)
+	return histories, err
 }
 
 // foldersSeemShort reports whether one request lists the folder of the keyspace with the longest
@@ -73,8 +83,8 @@ func (r *Reader) foldersSeemShort(ctx context.Context, histories []*keyspaceHist
 	return isShort
 }
 
-// listFor returns the histories of one name with all pieces that a restore to m needs, oldest
-// first. known are its histories by the inventory and the packs.
+// listFor returns the histories of one name with all pieces that a restore to m needs.
+// known are its histories by the inventory and the packs.
 func (r *Reader) listFor(ctx context.Context, known []*keyspaceHistory, m Moment) ([]*keyspaceHistory, error) {
 	name := known[0].id().Name
 	listed, isShort := r.listIfShort(ctx, name)
@@ -131,7 +141,7 @@ func withPackedPieces(listed []piece, known []*keyspaceHistory) []*keyspaceHisto
 	for _, pieces := range byID {
 		histories = append(histories, &keyspaceHistory{pieces})
 	}
-	slices.SortFunc(histories, compareHistories)
+	slices.SortFunc(histories, compareIDs)
 	return histories
 }
 

@@ -100,10 +100,10 @@ func TestMomentsOnBothSidesOfTheLastBase(t *testing.T) {
 			c.expect("a", Moment{Revision: want.revision}, want)
 
 			r := c.reader()
-			p, err := r.newPlan(t.Context(), want.time, newestState)
+			p, err := r.planCluster(t.Context(), want.time, nil)
 			check(t, err)
-			if len(p.keyspaces) != 2 || !r.usedInventory {
-				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.remarks, r.usedInventory)
+			if len(p.keyspaces) != 2 || !p.fromInventory {
+				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.remarks, p.fromInventory)
 			}
 			s, err := (&assembly{plan: p}).stateOf(t.Context(), a)
 			check(t, err)
@@ -139,7 +139,7 @@ func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T)
 			server.Fail(s3test.Aged(s3age.Age{Days: days}).If(func(*http.Request) bool { return n.Add(1) > 0 }))
 			c.expect("a", Moment{Time: want.time}, want)
 			c.expect("a", Moment{Revision: want.revision}, want)
-			p, err := c.reader().planCluster(saved.Thorough(t.Context()), want.time)
+			p, err := c.reader().planCluster(saved.Thorough(t.Context()), want.time, nil)
 			check(t, err)
 			s, err := (&assembly{plan: p}).stateOf(t.Context(), g)
 			check(t, err)

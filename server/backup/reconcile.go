@@ -148,7 +148,7 @@ func (t *target) findLostChanges(
 	forks []catalog.Fork,
 ) (found string, _ error) {
 	r := readerOf(t.bucket, t.lifeID)
-	uploaded, err := r.readCatalogUploads(ctx)
+	a, err := r.readAccount(ctx, aboutGroups)
 	if err != nil {
 		return "", err
 	}
@@ -163,7 +163,7 @@ func (t *target) findLostChanges(
 	}
 	err = r.eachKeyspace(ctx, "", newestState, visit)
 	if err == nil {
-		err = r.eachWithLostCatalog(ctx, uploaded, visit)
+		err = a.eachOtherGroup(visit)
 	}
 	return found, err
 }

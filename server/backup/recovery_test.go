@@ -227,9 +227,9 @@ func (x *lostCluster) packWithoutAnIndexIsALoss() {
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {
-	snapshots, err := x.reader().allSnapshots(x.t.Context(), wholeHistory)
+	a, err := x.reader().readAccount(x.t.Context(), aboutGroups)
 	check(x.t, err)
-	x.flip(slices.Concat(x.pieces("a", kindBase), snapshots[1], snapshots[0][len(snapshots[0])-1:])...)
+	x.flip(slices.Concat(x.pieces("a", kindBase), a.storedSnapshots(1), []piece{lastPiece(a.catalogs)})...)
 	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"b": 2})
 	x.expectMentions(made.Lacking, "keyspace a is left out", "group 1 is left out", "a later catalog cannot be used")
 	if policy, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
@@ -420,7 +420,10 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 	))
 	_, err = x.restored("b", Moment{})
 	x.expectMentions(err, "gives the one before")
-	x.expect("b", Moment{Revision: s.Revision}, x.past["a"][2])
+	x.expect("b", Moment{Time: timeAt(e.Last)}, x.past["a"][2])
+	if _, err := x.restored("b", Moment{Revision: 2}); !errors.Is(err, ErrNoMoment) {
+		x.t.Errorf("a revision of the lost keyspace gives %v", err)
+	}
 }
 
 func (x *lostCluster) lossShowsWithoutAnAudit() {

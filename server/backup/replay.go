@@ -104,30 +104,24 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	// reread repeats the work if an object has vanished since it was listed.
-	err = r.tryInventoryFirst(ctx, func(need scope) error {
-		return reread(ctx, func() (err error) {
-			s, err = r.restoreOnce(ctx, name, m, need)
-			return err
-		})
+	q := question{names: []string{name}, moment: m, need: newestState, waits: true}
+	err = r.consult(ctx, q, func(a *account) (err error) {
+		s, err = a.restore(ctx, name, m)
+		return err
 	})
 	return s, err
 }
 
-// restoreOnce makes one attempt at a restore. It returns either a state or an error. need says
-// whether it may use the inventory.
-func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need scope) (*State, error) {
-	// Ignore an error. Without watermarks, State.Complete is merely earlier than it could be.
-	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.lifeID)
-	histories, err := r.historiesAt(ctx, name, m, need)
+// restore makes one attempt at a restore. It returns either a state or an error.
+func (a *account) restore(ctx context.Context, name string, m Moment) (*State, error) {
+	if n := len(a.histories); m == (Moment{}) && n > 0 && a.vanished[a.histories[n-1].id()] {
+		return nil, vanishedError(name, a.histories[:n-1])
+	}
+	source, err := a.planKeyspace(ctx, a.histories, m)
 	if err != nil {
 		return nil, err
 	}
-	source, err := r.planKeyspace(ctx, histories, m)
-	if err != nil {
-		return nil, err
-	}
-	s, err := r.replayExactly(ctx, source, m)
+	s, err := a.replayExactly(ctx, source, m)
 	if err != nil {
 		return nil, err
 	}
@@ -138,12 +132,12 @@ func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need sc
 	if !s.Latest || byRevision {
 		return s, nil
 	}
-	if err := r.checkNoLostChanges(s, source.chain, watermarks, m); err != nil {
+	if err := a.checkNoLostChanges(s, source.chain, m); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 
 	// A later state could also be in a later group of this name that has no base.
-	s.Successor, err = r.lostSuccessor(ctx, source.namesakes)
+	s.Successor, err = a.lostSuccessor(source.namesakes)
 	if s.Successor != 0 && m.Time.IsZero() {
 		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
 			ErrNoMoment, name, s.Revision)
@@ -154,20 +148,31 @@ func (r *Reader) restoreOnce(ctx context.Context, name string, m Moment, need sc
 	return s, nil
 }
 
+// vanishedError says that the bucket has lost the last keyspace of a name. earlier are the histories
+// of those before it.
+func vanishedError(name string, earlier []*keyspaceHistory) error {
+	err := fmt.Errorf("%w: the objects of the keyspace that was last called %s were uploaded, but are missing",
+		ErrNoMoment, name)
+	if c, noChain := chooseChain(earlier, Moment{}); noChain == nil {
+		return fmt.Errorf("%w; --at %s gives the one before", err, formatTime(c.end.Last))
+	}
+	return err
+}
+
 // planKeyspace chooses the chain that leads to m, given the histories of one name, oldest first.
-func (r *Reader) planKeyspace(ctx context.Context, histories []*keyspaceHistory, m Moment) (keyspaceSource, error) {
+func (a *account) planKeyspace(ctx context.Context, histories []*keyspaceHistory, m Moment) (keyspaceSource, error) {
 	// Refuse pieces that two different clusters have written.
-	histories, err := r.unmixedUpTo(ctx, histories, m)
+	histories, err := a.unmixedUpTo(ctx, histories, m)
 	if err != nil {
 		return keyspaceSource{}, err
 	}
 
 	c, err := chooseChain(histories, m)
 	if err != nil {
-		return keyspaceSource{}, errors.Join(r.unreadableSince(c.end.Last), explainTimes(histories, m, err))
+		return keyspaceSource{}, errors.Join(a.unreadableSince(c.end.Last), explainTimes(histories, m, err))
 	}
 	// Refuse a time at which the name may already have belonged to a later group.
-	return r.sourceOf(histories, c), checkSuccessors(histories, c, m.Time)
+	return a.sourceOf(histories, c), checkSuccessors(histories, c, m.Time)
 }
 
 // replayExactly replays the chain of source up to m. If the result is not certainly the state at m,
@@ -208,9 +213,9 @@ func (r *Reader) replayExactly(ctx context.Context, source keyspaceSource, m Mom
 // checkNoLostChanges fails if changes that m needs may be missing after s, the state at the end of
 // the chain c. They could be in a pack whose index cannot be read, or in objects that the watermark
 // shows as lost. It also sets s.Complete.
-func (r *Reader) checkNoLostChanges(s *State, c chain, marks watermarks, m Moment) error {
-	complete, lostErr := marks.completeUntil(c)
-	if err := r.unreadableSince(complete.UnixMilli()); err != nil {
+func (a *account) checkNoLostChanges(s *State, c chain, m Moment) error {
+	complete, lostErr := a.marks.completeUntil(c)
+	if err := a.unreadableSince(complete.UnixMilli()); err != nil {
 		return fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
 			err, s.Revision)
 	}

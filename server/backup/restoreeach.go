@@ -18,7 +18,6 @@ import (
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/bucket"
 )
 
 // A recovery of the cluster may have to restore many keyspaces from the backup. It names each by an
@@ -31,11 +30,9 @@ import (
 // for each copy, and replays the chains concurrently, up to Moment{}, which stands for the
 // latest state.
 //
-// There are up to two passes, which tryInventoryFirst runs. Their parameter need says how much is
-// read. The first pass looks only for the newest states, and uses the inventory, a stored list of
-// the objects that those states need. If a copy fails there, the second pass tries it again with a
-// listing of the whole history. Between the passes, the copies that are left to do are those that
-// have an error.
+// consult may make several passes, each with a new account of the backup. The first uses the
+// inventory, a stored list of the objects that the newest states need. A copy that meets missing or
+// damaged data is tried again in the next pass, finally with a listing of the whole history.
 //
 // Concurrent restores share restoresAtOnce slots. A keyspace takes one slot, and another for each
 // bytesPerSlot that it has in the bucket. So one of 5 MiB takes 6 slots. One of 31 MiB or more
@@ -49,86 +46,73 @@ type plannedRestore struct {
 	err error
 }
 
-// planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
-// the others. If it needs the whole histories of only a few names, it lists the folder of each
-// name. Otherwise it reads the histories of all keyspaces together.
-func (r *Reader) planRestores(
-	ctx context.Context,
-	copies []ops.BackupCopy,
-	wanted func(i int) bool,
-	need scope,
-) (_ []plannedRestore, err error) {
-	var names []string
-	for i, k := range copies {
-		if wanted(i) && !slices.Contains(names, k.Name) {
-			names = append(names, k.Name)
-		}
+// aboutCopies returns the question about the keyspaces of the copies.
+func aboutCopies(copies []ops.BackupCopy) question {
+	q := question{need: newestState}
+	for _, k := range copies {
+		q.names = append(q.names, k.Name)
 	}
-	if need == newestState || len(names) > fetchesAtOnce {
-		// The empty name stands for all keyspaces.
-		names = []string{""}
-	}
+	return q
+}
 
-	byName := map[string][]*keyspaceHistory{}
-	for i := 0; i < len(names) && err == nil; i++ {
-		var histories []*keyspaceHistory
-		histories, err = r.historiesFor(ctx, names[i], need)
-		for _, history := range histories {
-			byName[history.pieces[0].Name] = append(byName[history.pieces[0].Name], history)
-		}
+// planRestores returns a plan for each copies[i] for which wanted(i) is true, and a zero plan for
+// the others.
+func (a *account) planRestores(ctx context.Context, copies []ops.BackupCopy, wanted func(i int) bool) []plannedRestore {
+	// The nodes may know of later uploads than the bucket records.
+	for _, k := range copies {
+		a.marks.add(watermark{Group: k.Group, To: k.Index})
 	}
 
 	// A plan reads objects where pieces overlap, so the copies are planned side by side.
 	plans := make([]plannedRestore, len(copies))
 	panicked := listConcurrently(ctx, len(copies), fetchesAtOnce, func(ctx context.Context, i int) error {
-		if k := copies[i]; wanted(i) {
-			plans[i].keyspaceSource, plans[i].err = r.planCopy(ctx, k, byName[k.Name])
+		if wanted(i) {
+			plans[i].keyspaceSource, plans[i].err = a.planCopy(ctx, copies[i])
 		}
 		return nil
 	})
-	return plans, errors.Join(err, panicked)
+	if panicked != nil {
+		return slices.Repeat([]plannedRestore{{err: panicked}}, len(copies))
+	}
+	return plans
 }
 
-// planCopy plans the restore of the copy k, given the histories of its name. It is the restore of
-// the latest state, which must also be of the copy's group, and reach the copy's index.
-func (r *Reader) planCopy(ctx context.Context, k ops.BackupCopy, histories []*keyspaceHistory) (keyspaceSource, error) {
-	// Ignore later keyspaces of the same name. Their groups have higher ids.
-	histories = slices.DeleteFunc(slices.Clone(histories), func(history *keyspaceHistory) bool {
-		return history.id().Group > k.Group
-	})
-	source, err := r.planKeyspace(ctx, histories, Moment{})
-	if err != nil {
-		return source, err
-	} else if source.chain.base.Group != k.Group {
-		return source, fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
+// planCopy plans the restore of the copy k, which is the latest state of its group.
+func (a *account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSource, error) {
+	histories := a.historiesOf(k.Name)
+	own := slices.IndexFunc(histories, func(history *keyspaceHistory) bool { return history.id().Group == k.Group })
+	if own < 0 || !histories[own].hasData() {
+		return keyspaceSource{}, fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
 	}
-	// A watermark says how far the backup of a group once reached, and completeUntil fails for a
-	// chain that falls short of it. So make up a watermark at the copy's index.
-	_, err = watermarks{k.Group: {To: k.Index}}.completeUntil(source.chain)
+	// Ignore later keyspaces of the same name.
+	source, err := a.planKeyspace(ctx, histories[:own+1], Moment{})
+	if err == nil {
+		_, err = a.marks.completeUntil(source.chain)
+	}
 	return source, err
 }
 
 // CheckCopies predicts, for each of the copies of keyspaces, the error that RestoreCopies would
-// meet, or nil. It reads only a listing or the inventory, and one object. In a dry run, it also
-// looks for the objects that the inventory names. It is for `flotilla cluster recover`.
+// meet, or nil. It reads only an account of the backup, and one object. In a dry run, it also looks
+// for the objects that the inventory names. It is for `flotilla cluster recover`.
 func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]error, error) {
 	// Each pass plans the copies that have an error, so every copy begins with a placeholder error.
 	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
-	var err error
-	_ = r.tryInventoryFirst(ctx, func(need scope) (unplanned error) {
-		// The errors are in plans and err.
-		var found []plannedRestore
-		found, err = r.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil }, need)
-		if err == nil && need == newestState && r.mustLookForObjects(ctx) {
+	err := r.consult(ctx, aboutCopies(copies), func(a *account) error {
+		found := a.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil })
+		if a.mustLookForObjects(ctx) {
 			r.failLostPlans(ctx, found)
 		}
+		var open []string
 		for i := range plans {
 			if plans[i].err != nil {
 				plans[i] = found[i]
-				unplanned = cmp.Or(unplanned, found[i].err)
+			}
+			if plans[i].err != nil {
+				open = append(open, copies[i].Name)
 			}
 		}
-		return unplanned
+		return a.narrowTo(open)
 	})
 
 	// Try to open one base, to find out whether the backup is encrypted. If it is, and no private
@@ -161,73 +145,77 @@ func (r *Reader) RestoreCopies(
 	copies []ops.BackupCopy,
 	use func(i int, s *State, bump int64) error,
 ) []error {
-	// problems holds the result of each copy, and also serves as the list of what is left to do:
-	// restorePending works on the copies whose entry is a transient error. ErrMissing is such an
-	// error, so every entry begins as ErrMissing. If the first pass meets damaged or missing data
-	// for a copy (an "unsound" error), the second pass sets that entry to ErrMissing again, so that
-	// the copy is retried.
-	problems := slices.Repeat([]error{bucket.ErrMissing}, len(copies))
-	unsound := func(err error) bool { return IsUnsound(err) || isPieceError(err) }
-	_ = r.tryInventoryFirst(ctx, func(need scope) error { // The errors are in problems.
+	// problems holds the result of each copy, and also serves as the list of what is left to do.
+	problems := slices.Repeat([]error{errNotTried}, len(copies))
+	err := r.consult(ctx, aboutCopies(copies), func(a *account) error {
+		a.restorePending(ctx, copies, problems, use)
+		var open []string
 		for i, err := range problems {
-			if unsound(err) {
-				problems[i] = bucket.ErrMissing
+			if isPending(err) {
+				open = append(open, copies[i].Name)
 			}
 		}
-		r.restorePending(ctx, copies, problems, need, use)
-		if i := slices.IndexFunc(problems, unsound); i >= 0 {
-			return problems[i]
+		if i := slices.IndexFunc(problems, isTransient); i >= 0 {
+			return errors.Join(a.narrowTo(open), problems[i])
 		}
-		return nil
+		return a.narrowTo(open)
 	})
+	for i := range problems {
+		if problems[i] == errNotTried {
+			problems[i] = err
+		}
+	}
 	return problems
 }
 
-// restorePending restores each copy whose entry in problems is a transient error, and replaces that
-// entry by the result. Through reread, it tries again if an object has disappeared since the
-// listing or was garbled in transit.
-func (r *Reader) restorePending(
+// errNotTried is the result of a copy before the first pass.
+var errNotTried = errors.New("it was not tried")
+
+// isPending reports whether a copy with the result err is to be tried in the next pass.
+func isPending(err error) bool {
+	return err == errNotTried || isTransient(err) || IsUnsound(err) || isPieceError(err)
+}
+
+// restorePending restores each copy whose entry in problems is pending, and replaces that entry by
+// the result.
+func (a *account) restorePending(
 	ctx context.Context,
 	copies []ops.BackupCopy,
 	problems []error,
-	need scope,
 	use func(i int, s *State, bump int64) error,
 ) {
-	_ = reread(ctx, func() error { // The errors are in problems.
-		plans, err := r.planRestores(ctx, copies, func(i int) bool { return isTransient(problems[i]) }, need)
-		var chains []chain
-		for _, planned := range plans {
-			chains = append(chains, planned.chain)
-		}
-		// Keep the packs that several chains share in temporary disk space (the spool) until this
-		// function returns. The argument 0 reserves none of that space for other uses.
-		defer r.beginSpool(chains, 0)()
+	plans := a.planRestores(ctx, copies, func(i int) bool { return isPending(problems[i]) })
+	var chains []chain
+	for _, planned := range plans {
+		chains = append(chains, planned.chain)
+	}
+	// Keep the packs that several chains share in temporary disk space (the spool) until this
+	// function returns. The argument 0 reserves none of that space for other uses.
+	defer a.beginSpool(chains, 0)()
 
-		slots := semaphore.NewWeighted(restoresAtOnce)
-		var restoring sync.WaitGroup
-		for i, planned := range plans {
-			if !isTransient(problems[i]) {
-				continue
-			}
-			weight := min(1+storedBytes(planned.chain.piecesUpTo(Moment{}))/bytesPerSlot, restoresAtOnce)
-			problems[i] = cmp.Or(err, planned.err)
-			if problems[i] == nil {
-				problems[i] = slots.Acquire(ctx, weight)
-			}
-			if problems[i] == nil {
-				restoring.Go(func() {
-					defer slots.Release(weight)
-					problems[i] = guard.Catch(func() error {
-						return r.restorePlanned(ctx, planned, func(s *State, bump int64) error {
-							return use(i, s, bump)
-						})
+	slots := semaphore.NewWeighted(restoresAtOnce)
+	var restoring sync.WaitGroup
+	for i, planned := range plans {
+		if !isPending(problems[i]) {
+			continue
+		}
+		weight := min(1+storedBytes(planned.chain.piecesUpTo(Moment{}))/bytesPerSlot, restoresAtOnce)
+		problems[i] = planned.err
+		if problems[i] == nil {
+			problems[i] = slots.Acquire(ctx, weight)
+		}
+		if problems[i] == nil {
+			restoring.Go(func() {
+				defer slots.Release(weight)
+				problems[i] = guard.Catch(func() error {
+					return a.restorePlanned(ctx, planned, func(s *State, bump int64) error {
+						return use(i, s, bump)
 					})
 				})
-			}
+			})
 		}
-		restoring.Wait()
-		return errors.Join(problems...)
-	})
+	}
+	restoring.Wait()
 }
 
 // restorePlanned replays one plan, and passes the state and its bump to use.
@@ -245,12 +233,13 @@ func (r *Reader) restorePlanned(ctx context.Context, planned plannedRestore, use
 // NewestCatalog returns the last catalog that was saved. If that catalog is damaged or lost, it
 // fails and does not fall back to an older one, which may lack revocations of certificates.
 func (r *Reader) NewestCatalog(ctx context.Context) (*catalog.View, error) {
-	uploaded, err := r.readCatalogUploads(ctx)
+	a, err := r.readAccount(ctx, question{need: newestState})
 	if err != nil {
 		return nil, err
+	} else if err := a.catalogFault(); err != nil {
+		return nil, err
 	}
-	c, err := r.readNewestCatalog(ctx, uploaded)
-	return c.View, err
+	return a.newest.View, nil
 }
 
 // GroupKey returns the encryption key of the last snapshot of a group of kv, or nil if the snapshot
@@ -332,15 +321,18 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		r.identities = []age.Identity{age.NewInjectedFileKeyIdentity(q.FileKey)}
 	}
 
-	// A snapshot that falls short of the compared copy may have less than the survivors.
-	compared := uploads{marks: watermarks{id: {To: copies[id].Index}}}
-	newest, found, err := r.newestUploaded(ctx, compared, id)
-	if err == nil && !found {
-		err = errSnapshotLost
-	}
-	if err == nil { // Change nothing until the whole object is known to be intact.
-		err = r.readPieces(ctx, []piece{newest}, discard)
-	}
+	var newest piece
+	err = r.consult(ctx, aboutGroups, func(a *account) error {
+		// A snapshot that falls short of the compared copy may have less than the survivors.
+		a.marks.add(watermark{Group: id, To: copies[id].Index})
+		snapshots := a.snapshotsOf(ctx, id)
+		if len(snapshots) == 0 {
+			return errSnapshotLost
+		}
+		// Change nothing until the whole object is known to be intact.
+		newest = lastPiece(snapshots)
+		return r.readPieces(ctx, []piece{newest}, discard)
+	})
 	if errors.Is(err, ErrKey) {
 		return 0, refusal("the backup is encrypted, so the command must be able to read it with --identity FILE")
 	} else if err != nil {

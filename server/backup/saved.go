@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream"
 )
 
@@ -36,12 +37,7 @@ const spoolReserve = 4
 //
 // A keyspace's data is read only when the caller opens it.
 func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error) {
-	// reread tries again if an object has vanished since it was listed, or was garbled in transit.
-	var p *plan
-	err := reread(ctx, func() (err error) {
-		p, err = r.planCluster(ctx, at)
-		return err
-	})
+	p, err := r.planCluster(ctx, at, (*plan).adoptLaterKeyspaces)
 	if err != nil {
 		return nil, err
 	}
@@ -61,18 +57,8 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		}
 	}
 
-	// p.laterKeyspaces has the keyspaces that were created after the catalog was saved. For the
-	// latest state, add them, unless they have been deleted again, which a piece of kindEnded
-	// shows.
-	for _, history := range p.laterKeyspaces {
-		// history has all pieces of one group, and its first piece gives the group's id and name.
-		// findKeyspace adds the keyspace's chain to the plan. A watermark is a separate record of
-		// the log index (To) up to which a keyspace was once uploaded.
-		e := history.pieces[0]
-		if at.IsZero() && len(history.ofKind(kindEnded)) == 0 {
-			p.findKeyspace(e.Group, e.Name, []*keyspaceHistory{history}, p.watermarks[e.Group].To)
-			cluster.Groups[e.Group] = &saved.Group{From: r.url, NewName: e.Name}
-		}
+	for _, id := range p.adopted {
+		cluster.Groups[id.Group] = &saved.Group{From: r.url, NewName: id.Name}
 	}
 
 	var chains []chain
@@ -97,6 +83,26 @@ func (r *Reader) Saved(ctx context.Context, at time.Time) (*saved.Cluster, error
 		endSpool = r.beginSpool(chains, scratchReserve+spoolReserve*largest)
 	}
 	return cluster, nil
+}
+
+// adoptLaterKeyspaces adds to a plan of the latest state the keyspaces that have got their names
+// after the catalog was saved, unless they have been deleted again.
+func (p *plan) adoptLaterKeyspaces() {
+	for i, history := range p.laterKeyspaces {
+		id := history.id()
+		// Of two groups that are offered for one name, the restore takes that with the higher id.
+		isReplacedByOlder := slices.ContainsFunc(p.laterKeyspaces[i+1:], func(next *keyspaceHistory) bool {
+			return next.id().Name == id.Name && next.id().Group < id.Group
+		})
+		if !p.moment.Time.IsZero() || len(history.ofKind(kindEnded)) > 0 || isReplacedByOlder {
+			continue
+		}
+		p.adopted = append(p.adopted, id)
+		p.findKeyspace(id.Group, id.Name, []*keyspaceHistory{history})
+		if err := p.lostEnd(history); err != nil {
+			p.addFault(id.Group, fmt.Errorf("keyspace %s ends early: %w", id.Name, err))
+		}
+	}
 }
 
 // catalogOnly returns a saved.Cluster that has the plan's catalog, and so far no other group than
@@ -127,25 +133,29 @@ func (s *State) saved() saved.State {
 	}
 }
 
-// planCluster returns the plan for a time. It first tries the inventory, a stored list of only the
-// objects from each keyspace's last base on. If that plan is in doubt, it plans from a listing.
-func (r *Reader) planCluster(ctx context.Context, at time.Time) (*plan, error) {
-	p, err := r.newPlan(ctx, at, newestState)
-	needsOlderSnapshot := r.lacksOlderSnapshots && (err != nil || p.hasFault())
-	if needsOlderSnapshot || (err == nil && r.usedInventory && p.isInDoubt(ctx)) {
-		return r.newPlan(ctx, at, wholeHistory)
-	}
+// planCluster returns the plan for a time. It believes a fault only after another look (see consult).
+// extend, unless nil, adds to each plan before that is judged.
+func (r *Reader) planCluster(ctx context.Context, at time.Time, extend func(*plan)) (p *plan, _ error) {
+	err := r.consult(ctx, aboutCluster(at), func(a *account) (err error) {
+		p, err = a.newPlan(ctx)
+		if err != nil {
+			return err
+		}
+		if extend != nil {
+			extend(p)
+		}
+		if p.isInDoubt(ctx) {
+			return errInDoubt
+		}
+		return nil
+	})
 	return p, err
 }
 
-func (p *plan) hasFault() bool {
-	return slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
-}
-
-// isInDoubt reports whether a plan from the inventory has a fault. In a dry run, it is also in
+// isInDoubt reports whether the plan has a fault. In a dry run, a plan from the inventory is also in
 // doubt unless all objects of its chains are found.
 func (p *plan) isInDoubt(ctx context.Context) bool {
-	hasFault := p.hasFault()
+	hasFault := slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
 	if hasFault || !p.mustLookForObjects(ctx) {
 		return hasFault
 	}
@@ -184,12 +194,12 @@ func (p *plan) distributeRemarks(c *saved.Cluster) {
 func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
 	// The chain has all writes up to the time until, and ends at the log index c.end.To.
-	until, _ := p.watermarks.completeUntil(c) // The plan already has a remark about this error.
+	until, _ := p.marks.completeUntil(c) // The plan already has a remark about this error.
 	g.Index = c.end.To
 	// The log has gone beyond the chain if the watermark (the record of how far the backup once
 	// reached) says so, or if a piece follows after a gap. For example, if the chain ends at 100
 	// and a later piece holds 121 to 150, then Index is 100 and Committed is 150.
-	g.Committed = max(c.end.To, p.watermarks[id].To)
+	g.Committed = max(c.end.To, p.marks[id].To)
 	if c.afterGap != nil {
 		g.Committed = max(g.Committed, c.afterGap.To)
 	}
@@ -274,36 +284,57 @@ func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wir
 	return term
 }
 
-// describeSnapshot fills in g for a group that is restored from a snapshot.
+// describeSnapshot fills in g for the group that is restored from a snapshot.
 func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot piece) error {
-	read := func(ctx context.Context, use func(*snapshotstream.Decoder) error) error {
-		return p.readPieces(ctx, []piece{snapshot}, func(_ extent, content io.Reader) error {
+	g.Open = func(ctx context.Context) (saved.State, error) { return p.openSnapshot(ctx, snapshot) }
+	state, err := p.openSnapshot(ctx, snapshot)
+	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
+	g.Position = state.Position
+	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s",
+		formatTime(snapshot.Last), textutil.FormatDuration(every))
+	return err
+}
+
+// openSnapshot returns the state in a snapshot. The retention of a running cluster may have removed
+// it since the plan, in favor of a later one. That one then serves for the latest state.
+func (p *plan) openSnapshot(ctx context.Context, snapshot piece) (saved.State, error) {
+	state, err := p.readSnapshot(ctx, snapshot)
+	if !errors.Is(err, bucket.ErrMissing) || !p.moment.Time.IsZero() {
+		return state, err
+	}
+	newest, _, listErr := p.newestSnapshot(ctx, snapshot.Group)
+	if listErr != nil || compareExtents(newest.extent, snapshot.extent) <= 0 {
+		return state, err
+	}
+	return p.openSnapshot(ctx, newest)
+}
+
+// readSnapshot returns the state in a snapshot. A small one is downloaded once, and at once.
+func (r *Reader) readSnapshot(ctx context.Context, snapshot piece) (state saved.State, _ error) {
+	opened := r.open(ctx, snapshot)
+	read := func(use func(*snapshotstream.Decoder) error) error {
+		err := r.readPiece(ctx, snapshot, opened, func(_ extent, content io.Reader) error {
 			d, err := snapshotstream.NewDecoder(content)
 			if err != nil {
 				return err
 			}
 			return use(d)
 		})
-	}
-	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
-	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s",
-		formatTime(snapshot.Last), textutil.FormatDuration(every))
-	g.Open = func(ctx context.Context) (saved.State, error) {
-		return saved.State{Position: g.Position, Write: func(w io.Writer) error {
-			return read(ctx, func(d *snapshotstream.Decoder) error {
-				_, err := io.Copy(w, d)
-				return err
-			})
-		}}, nil
-	}
-	// Read the snapshot's position from its header, because the index in the object's name may be
-	// an earlier one. errStopReading then ends the reading without an error.
-	return read(ctx, func(d *snapshotstream.Decoder) error {
-		g.Position = saved.Position{
-			Index:     d.Header().Index,
-			Term:      d.Header().Term,
-			Committed: d.Header().Index,
+		if err == nil || err == errStopReading {
+			return nil
 		}
+		return r.classify(ctx, snapshot, err)
+	}
+	state.Write = func(w io.Writer) error {
+		return read(func(d *snapshotstream.Decoder) error {
+			_, err := io.Copy(w, d)
+			return err
+		})
+	}
+	// Read the position from the header, because the index in the object's name may be an earlier one.
+	err := read(func(d *snapshotstream.Decoder) error {
+		state.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
 		return errStopReading
 	})
+	return state, err
 }

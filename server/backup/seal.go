@@ -4,12 +4,16 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"path"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/replica/guard"
+	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/storage"
 )
@@ -57,8 +61,42 @@ func isSealed(parts []bucket.Object, seals []seal, stamps *storage.Stamps) (seal
 	return sealed, false
 }
 
+// A seal cannot show that the bucket has lost a later part, or that the folder of the inventory was
+// rolled back to earlier versions of its objects. So the time of the part that was stored last is
+// also noted outside that folder, before the packs or parts that it replaces are deleted.
+
+// lastPartDigits is the length of that note, which is the time in Unix milliseconds.
+const lastPartDigits = 13
+
+func lastPartKey(life wire.ClusterID) string { return life.String() + "/digests/inventory" }
+
+func noteLastPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, key string) error {
+	at, _ := packTime(key)
+	return b.Put(ctx, lastPartKey(life), strings.NewReader(fmt.Sprintf("%0*d", lastPartDigits, at)))
+}
+
+// readLastPart returns the time that noteLastPart has stored. It returns 0 if there is none, as in
+// a backup of version 0.6, or if it cannot be read.
+func (r *Reader) readLastPart(ctx context.Context) int64 {
+	text, _ := r.fetch(ctx, lastPartKey(r.lifeID), 0, lastPartDigits)
+	at, _ := strconv.ParseInt(string(text), 10, 64)
+	return at
+}
+
+// lacksLastPart reports whether all parts are older than the one that was stored at the time last.
+// A later part covers that one, as the rules of the inventory demand.
+func lacksLastPart(parts []bucket.Object, last int64) bool {
+	return !slices.ContainsFunc(parts, func(part bucket.Object) bool {
+		at, _ := packTime(part.Key)
+		return at >= last
+	})
+}
+
 // whyIncomplete tells the operator why a reader cannot use the inventory v, which is not complete.
 func (v *inventory) whyIncomplete() string {
+	if v.rolledBack {
+		return "its inventory has lost its latest part"
+	}
 	if v.sealBroken {
 		return "the seal of its inventory is broken: the backup was copied, " +
 			"or its files have got another owner or mode, or the nodes use another S3 endpoint"
@@ -70,8 +108,9 @@ func (v *inventory) whyIncomplete() string {
 // if not, because only the listing of an audit justifies a new seal. It asks once until it sees a
 // seal again, so a store in which no seal holds is not listed after every sorting.
 func (s *Shipper) noteSeal(sealed bool) {
-	wasUnsealed := s.audits.unsealed.Swap(!sealed)
-	if !sealed && !wasUnsealed && mayCompleteInventory(s.host.View()) {
+	// An audit cannot seal the inventory before the upgrade is finalized, so ask only afterwards.
+	needsSeal := !sealed && mayCompleteInventory(s.host.View())
+	if hasAsked := s.audits.unsealed.Swap(needsSeal); needsSeal && !hasAsked {
 		s.audits.wanted.Store(true)
 	}
 }

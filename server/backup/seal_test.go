@@ -96,10 +96,8 @@ func TestReplicatedInventoryIsNotUsed(t *testing.T) {
 	})
 }
 
-// breakSeal gives the inventory's files other stamps, and checks that a restore says why it lists.
-func (c *cluster) breakSeal() {
-	c.t.Helper()
-	c.expectSameEnd(true)
+// restampInventory gives the inventory's files other stamps, as a copy has.
+func (c *cluster) restampInventory() {
 	// A chmod might fall into the same tick of the real clock as the upload, so take new inodes.
 	for _, file := range c.files("inventory/*") {
 		content, err := os.ReadFile(file)
@@ -107,6 +105,13 @@ func (c *cluster) breakSeal() {
 		check(c.t, os.WriteFile(file+".new", content, 0o660))
 		check(c.t, os.Rename(file+".new", file))
 	}
+}
+
+// breakSeal gives the inventory's files other stamps, and checks that a restore says why it lists.
+func (c *cluster) breakSeal() {
+	c.t.Helper()
+	c.expectSameEnd(true)
+	c.restampInventory()
 
 	var reason string
 	ctx := saved.WithListingReason(c.t.Context(), func(why string) { reason = why })

@@ -75,27 +75,13 @@ func (r *Reader) snapshotsByInventory(ctx context.Context, folder string) (piece
 	return pieces, nil
 }
 
-// snapshotsIn returns the snapshots that eachSnapshotHistory finds of each group, oldest first.
-func (r *Reader) snapshotsIn(ctx context.Context, folder string, need scope) (map[wire.GroupID][]piece, error) {
-	all := map[wire.GroupID][]piece{}
-	err := r.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
-		if snapshots := history.ofKind(kindSnapshot); len(snapshots) > 0 {
-			all[snapshots[0].Group] = snapshots
-		}
+// findSnapshots returns the snapshots that eachSnapshotHistory finds of one group, oldest first.
+func (r *Reader) findSnapshots(ctx context.Context, id wire.GroupID, need scope) (snapshots []piece, _ error) {
+	err := r.eachSnapshotHistory(ctx, snapshotsFolder(r.lifeID, id), need, func(history *keyspaceHistory) error {
+		snapshots = history.ofKind(kindSnapshot)
 		return nil
 	})
-	return all, err
-}
-
-// allSnapshots is snapshotsIn for all groups that are not keyspaces.
-func (r *Reader) allSnapshots(ctx context.Context, need scope) (map[wire.GroupID][]piece, error) {
-	return r.snapshotsIn(ctx, groupsFolder(r.lifeID), need)
-}
-
-// snapshotsOf is snapshotsIn for one group.
-func (r *Reader) snapshotsOf(ctx context.Context, id wire.GroupID, need scope) ([]piece, error) {
-	all, err := r.snapshotsIn(ctx, snapshotsFolder(r.lifeID, id), need)
-	return all[id], err
+	return snapshots, err
 }
 
 // newestSnapshot returns the newest snapshot that the bucket has of one group.
@@ -104,25 +90,15 @@ func (r *Reader) newestSnapshot(ctx context.Context, id wire.GroupID) (_ piece, 
 	defer func(was bool) { r.usedInventory = was }(r.usedInventory)
 	r.usedInventory = false
 
-	snapshots, err := r.snapshotsOf(ctx, id, newestState)
+	snapshots, err := r.findSnapshots(ctx, id, newestState)
 	if err == nil && r.usedInventory && len(snapshots) > 0 {
 		snapshots, err = r.listPieces(ctx, []string{snapshots[len(snapshots)-1].object.Key})
 		if err == nil && len(snapshots) == 0 {
-			snapshots, err = r.snapshotsOf(ctx, id, wholeHistory)
+			snapshots, err = r.findSnapshots(ctx, id, wholeHistory)
 		}
 	}
 	if err != nil || len(snapshots) == 0 {
 		return piece{}, false, err
 	}
 	return snapshots[len(snapshots)-1], true, nil
-}
-
-// newestSnapshots returns the newest snapshot of each group, from a listing.
-func (r *Reader) newestSnapshots(ctx context.Context) (map[wire.GroupID]piece, error) {
-	all, err := r.allSnapshots(ctx, wholeHistory)
-	newest := map[wire.GroupID]piece{}
-	for id, snapshots := range all {
-		newest[id] = snapshots[len(snapshots)-1]
-	}
-	return newest, err
 }

@@ -25,7 +25,7 @@ func (c *cluster) expectNewestCatalog() piece {
 	listed, err := c.reader().newestSnapshots(c.t.Context())
 	check(c.t, err)
 	want := listed[wire.MetadataGroup]
-	got, err := c.reader().snapshotsOf(c.t.Context(), wire.MetadataGroup, newestState)
+	got, err := c.reader().findSnapshots(c.t.Context(), wire.MetadataGroup, newestState)
 	if err != nil || len(got) != 1 || got[0].extent != want.extent {
 		c.t.Fatalf("the inventory has the catalogs %+v, want %+v: %v", got, want, err)
 	}

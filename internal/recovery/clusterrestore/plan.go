@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
+	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 )
@@ -126,9 +127,9 @@ func (p *plan) adoptIfNew(source *saved.Cluster, id wire.GroupID, groupByName ma
 	if g, _ := p.newCatalog.FindGroup(id); g.Deleted || g.FormerName != "" {
 		return nil
 	}
-	// The catalog has the name for this group already, or for a newer one, which has a higher id.
+	// The catalog has the name for this group already, or for one that has got it later.
 	holder := groupByName[name]
-	if holder >= id {
+	if !recovery.GotNameAfter(p.newCatalog, id, holder) {
 		return nil
 	}
 

@@ -1,0 +1,443 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+const (
+	// uploadLag is how far apart the uploads that stem from one change of the catalog may lie. The
+	// catalog and a group's first copy are uploaded by different nodes, in rounds of their own.
+	uploadLag = 3 * shipInterval
+	// maxUploadWait bounds how long a reader waits for such uploads while others keep arriving.
+	maxUploadWait = time.Minute
+)
+
+// question says what a reader needs to know of the backup.
+type question struct {
+	// names selects keyspaces. It is everyName for all, and empty for none.
+	names []string
+	// allGroups asks for the snapshots of all groups that are not keyspaces. Without it, an account
+	// has only those of the catalog.
+	allGroups bool
+	moment    Moment
+	// need is newestState if the inventory may stand in for a listing.
+	need scope
+	// waits says that a cluster may be writing to the backup, so that an upload which is due is
+	// worth waiting for.
+	waits bool
+	// keyless says that the reader is a node, which has a catalog of its own and no private key.
+	keyless bool
+}
+
+// everyName selects all keyspaces, because the empty name stands for all in a listing.
+var everyName = []string{""}
+
+// aboutGroups is the question of a node. It asks for no keyspace, because a node cannot hold the
+// histories of all. The node visits them one by one, after it has read the account.
+var aboutGroups = question{allGroups: true, need: newestState, keyless: true}
+
+// selects reports whether q asks for the keyspace name, or with "" for the other groups.
+func (q question) selects(name string) bool {
+	if name == "" {
+		return q.allGroups
+	}
+	return slices.Contains(q.names, "") || slices.Contains(q.names, name)
+}
+
+// account is the one view of a backup on which every reader decides (ADR 0056). It joins three
+// sources, none of which is enough by itself:
+//   - The records of uploads (see uploads) say what the bucket has once had.
+//   - The saved catalog says which groups exist, and which of them has a name.
+//   - The packs and the folders say what the bucket has now. A sealed inventory may stand in for a
+//     listing of the folders.
+//
+// Invariants:
+//   - The sources are read in that order. So an upload in between never looks like a loss. A removal
+//     in between can, which is why consult looks again before it reports one.
+//   - A loss is part of the account, in a form that no reader can overlook. A lost end is a
+//     watermark beyond the end of its chain, a lost snapshot is a piece that cannot be read, and a
+//     keyspace that has lost all its data is a history without a base.
+//   - The histories of a name are in the order in which their groups have had it (see holders.go).
+type account struct {
+	*Reader
+	question
+	uploads
+
+	// groups has what the bucket holds of the groups that are not keyspaces. catalogs are the
+	// snapshots of group 0, oldest first, and end with a lost one if there is one. onlyNewest says
+	// that both come from the inventory, and so lack the older snapshots.
+	groups     map[wire.GroupID]*keyspaceHistory
+	catalogs   []piece
+	onlyNewest bool
+	// newest is the latest usable catalog, and skipped has the errors of later ones. If none can be
+	// read, newest.View is nil and noCatalog says why.
+	newest    savedCatalog
+	skipped   []error
+	noCatalog error
+
+	// histories are those of the selected keyspaces, sorted by name and then oldest first.
+	// fromInventory says that they may lack what precedes their last bases, and may have objects
+	// that are lost. vanished has the histories whose data is known only from the records.
+	histories     []*keyspaceHistory
+	fromInventory bool
+	vanished      map[historyID]bool
+	// packsSeen has the keys of the packs that the histories were read from.
+	packsSeen []string
+}
+
+// errInDoubt is what the callback of consult returns if it has found a fault that it reports in its
+// own way, but that another look at the bucket might clear.
+var errInDoubt = fmt.Errorf("%w as a whole", ErrNoMoment)
+
+// consult calls use with an account of the backup. If use fails, consult calls it again with a new
+// account, for as long as that may help:
+//   - The bucket has changed since the account was read, or an object was garbled in transit.
+//   - The account relied on the inventory. Only a listing shows which objects are lost, and finds
+//     an older base in place of a damaged one.
+//
+// It returns the last error of use, but nil for errInDoubt.
+func (r *Reader) consult(ctx context.Context, q question, use func(*account) error) error {
+	for tries := 0; ; {
+		a, err := r.awaitAccount(ctx, q)
+		if err != nil {
+			return err
+		}
+		err = use(a)
+		if err == nil || errors.Is(err, ErrScratch) {
+			return err
+		}
+
+		isListed := !a.fromInventory && !a.onlyNewest
+		mayHaveMoved := errors.Is(err, errGarbled) || (isListed && isTransient(err))
+		mayRetry := tries < rereads && (IsUnsound(err) || isTransient(err)) && syncutil.Sleep(ctx, rereadDelay) == nil
+		switch {
+		case mayRetry && (mayHaveMoved || a.isOutdated(ctx)):
+			tries++
+		case !isListed && ctx.Err() == nil:
+			q.need, tries = wholeHistory, 0
+		case err == errInDoubt:
+			return ctx.Err()
+		default:
+			return err
+		}
+		q.names = a.names
+	}
+}
+
+// narrowTo is for a callback of consult that has finished with all keyspaces but those with the
+// given names. It returns errInDoubt if there are any, and limits the next account to them.
+func (a *account) narrowTo(names []string) error {
+	if len(names) == 0 {
+		return nil
+	}
+	a.names = names
+	return errInDoubt
+}
+
+// awaitAccount is readAccount, but reads again while the saved catalog and the data disagree about
+// a group, and an upload that is under way may explain that. It waits only for the groups of the
+// first account, because a busy cluster may always have a new one.
+func (r *Reader) awaitAccount(ctx context.Context, q question) (*account, error) {
+	a, err := r.readAccount(ctx, q)
+	if err != nil || !q.waits {
+		return a, err
+	}
+	awaited, _ := a.disagreements()
+	for began := time.Now(); time.Since(began) < maxUploadWait; {
+		open, lastUpload := a.disagreements()
+		awaited = slices.DeleteFunc(awaited, func(id wire.GroupID) bool { return !slices.Contains(open, id) })
+		isRecent := time.Since(timeAt(lastUpload)).Abs() <= uploadLag
+		if len(awaited) == 0 || (!isRecent && !a.isOutdated(ctx)) {
+			break
+		}
+		if err := syncutil.Sleep(ctx, shipInterval/5); err != nil {
+			return nil, err
+		}
+		a, err = r.readAccount(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return a, nil
+}
+
+// disagreements returns the groups that the saved catalog has but that were never uploaded, and
+// those that have got a name after it was saved. lastUpload is the time of the latest upload that
+// shows the cluster at work on them.
+func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
+	if a.newest.View == nil {
+		return nil, 0
+	}
+	lastUpload = a.newest.savedAt
+	uploaded := map[wire.GroupID]bool{}
+	for id, history := range a.groups {
+		uploaded[id] = true
+		lastUpload = max(lastUpload, lastPiece(history.ofKind(kindSnapshot)).Last)
+	}
+	for _, history := range a.histories {
+		id := history.id()
+		uploaded[id.Group] = true
+		if standingOf(a.newest.View, id) == laterHolder {
+			groups = append(groups, id.Group)
+			lastUpload = max(lastUpload, history.began())
+		}
+	}
+	for g := range a.newest.Live() {
+		if g.Until == 0 && a.selects(g.Name) && !uploaded[g.ID] && a.marks[g.ID].To == 0 {
+			groups = append(groups, g.ID)
+		}
+	}
+	return groups, lastUpload
+}
+
+// isOutdated reports whether the bucket has changed since a was read, in a way that can make a show
+// a loss that does not exist: the catalog was saved again, or a sorting or a purge has been at work.
+// New packs do not count, so the answer is mostly false even in a busy cluster.
+func (a *account) isOutdated(ctx context.Context) bool {
+	now, err := a.readGroups(ctx, question{need: newestState})
+	if err != nil {
+		return false
+	}
+	if lastPiece(now.catalogs).extent != lastPiece(a.catalogs).extent || !now.uploads.hasSameObjects(a.uploads) {
+		return true
+	}
+
+	packs, err := a.readPacks(ctx)
+	left := map[string]bool{}
+	for _, o := range packs {
+		left[o.Key] = true
+	}
+	return err == nil && slices.ContainsFunc(a.packsSeen, func(key string) bool { return !left[key] })
+}
+
+// readAccount reads the account that answers q. It fails only if the bucket cannot be read.
+func (r *Reader) readAccount(ctx context.Context, q question) (a *account, err error) {
+	err = reread(ctx, func() (err error) {
+		a, err = r.readGroups(ctx, q)
+		if err == nil && !q.keyless {
+			err = a.findNewestCatalog(ctx)
+		}
+		if err == nil && len(q.names) > 0 {
+			err = a.readHistories(ctx)
+		}
+		return err
+	})
+	return a, err
+}
+
+// readGroups begins an account with the records of uploads, and with the groups that are not
+// keyspaces. It decrypts nothing but the header of a catalog whose loss is in question.
+func (r *Reader) readGroups(ctx context.Context, q question) (*account, error) {
+	uploaded, err := r.readUploads(ctx)
+	if err != nil {
+		return nil, err
+	}
+	a := &account{Reader: r, question: q, uploads: uploaded}
+	// Any snapshot may show that the time of a moment is in doubt (see checkSnapshotTimes).
+	if q.allGroups && !q.moment.Time.IsZero() {
+		return a, a.listGroups(ctx, wholeHistory)
+	}
+	return a, a.listGroups(ctx, q.need)
+}
+
+// listGroups sets a.groups, a.catalogs and a.onlyNewest.
+func (a *account) listGroups(ctx context.Context, need scope) error {
+	folder := snapshotsFolder(a.lifeID, wire.MetadataGroup)
+	if a.allGroups {
+		folder = groupsFolder(a.lifeID)
+	}
+	a.groups, a.usedInventory = map[wire.GroupID]*keyspaceHistory{}, false
+	err := a.eachSnapshotHistory(ctx, folder, need, func(history *keyspaceHistory) error {
+		a.groups[history.id().Group] = history
+		return nil
+	})
+	a.onlyNewest = a.usedInventory
+	a.catalogs = a.snapshotsOf(ctx, wire.MetadataGroup)
+	return err
+}
+
+// listOlderSnapshots adds the snapshots that the inventory has left out.
+func (a *account) listOlderSnapshots(ctx context.Context) error {
+	if !a.onlyNewest {
+		return nil
+	}
+	return a.listGroups(ctx, wholeHistory)
+}
+
+// storedSnapshots returns the snapshots that the bucket has of a group, oldest first.
+func (a *account) storedSnapshots(id wire.GroupID) []piece {
+	if a.groups[id] == nil {
+		return nil
+	}
+	return a.groups[id].ofKind(kindSnapshot)
+}
+
+// snapshotsOf is storedSnapshots, followed by an unusable piece if a later snapshot is lost.
+func (a *account) snapshotsOf(ctx context.Context, id wire.GroupID) []piece {
+	snapshots := a.storedSnapshots(id)
+	// The records of a deleted group outlast its snapshots, until the next audit.
+	if len(snapshots) == 0 && a.newest.View != nil && isDeleted(a.newest.View, id) {
+		return nil
+	}
+	return a.withLost(ctx, id, snapshots)
+}
+
+// eachOtherGroup calls visit with the history of each group that is not a keyspace. That of the
+// catalog includes a lost snapshot.
+func (a *account) eachOtherGroup(visit func(*keyspaceHistory) error) error {
+	all := maps.Clone(a.groups)
+	if len(a.catalogs) > 0 {
+		all[wire.MetadataGroup] = &keyspaceHistory{a.catalogs}
+	}
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if err := visit(all[id]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findNewestCatalog sets a.newest, a.skipped and a.noCatalog. A single keyspace can be read without
+// a catalog, so it returns only an error that another try may avoid.
+func (a *account) findNewestCatalog(ctx context.Context) error {
+	c, skipped, err := a.lastCatalog(ctx, a.catalogs)
+	if err != nil && !errors.Is(err, ErrKey) && a.onlyNewest {
+		if err := a.listOlderSnapshots(ctx); err != nil {
+			return err
+		}
+		c, skipped, err = a.lastCatalog(ctx, a.catalogs)
+	}
+	switch {
+	case isTransient(err) || ctx.Err() != nil:
+		return cmp.Or(ctx.Err(), err)
+	case len(a.storedSnapshots(wire.MetadataGroup)) == 0:
+		a.noCatalog = errNoCatalog
+	case err != nil:
+		a.noCatalog = err
+	default:
+		a.newest, a.skipped = c, skipped
+	}
+	return nil
+}
+
+// catalogFault says why the last catalog that was saved cannot be used, or is nil.
+func (a *account) catalogFault() error {
+	if len(a.skipped) > 0 {
+		return a.skipped[0]
+	}
+	return a.noCatalog
+}
+
+// readHistories sets a.histories and what describes them.
+func (a *account) readHistories(ctx context.Context) error {
+	names := a.names
+	// The inventory has all keyspaces anyway, and one listing is cheaper than many.
+	if len(names) > fetchesAtOnce || (len(names) > 1 && a.need == newestState) {
+		names = everyName
+	}
+	for _, name := range names {
+		histories, err := a.historiesAt(ctx, name, a.moment, a.need)
+		if err != nil {
+			return err
+		}
+		a.histories = append(a.histories, histories...)
+		a.fromInventory = a.fromInventory || a.usedInventory
+		a.packsSeen = slices.AppendSeq(a.packsSeen, maps.Keys(a.packs))
+	}
+	a.histories = slices.DeleteFunc(a.histories, func(h *keyspaceHistory) bool { return !a.selects(h.id().Name) })
+
+	if err := a.listUnannounced(ctx); err != nil {
+		return err
+	}
+	a.addVanished()
+	return a.sortByHolder(ctx, a.histories)
+}
+
+// listUnannounced lists the folders of the keyspaces that the saved catalog has and the inventory
+// lacks. Most of them wait for their first base, but the bucket may also have lost an intent.
+func (a *account) listUnannounced(ctx context.Context) error {
+	if !a.fromInventory || a.newest.View == nil {
+		return nil
+	}
+	known := a.byID()
+	var folders []string
+	for g := range a.newest.Live() {
+		if isPermanentKeyspace(g) && a.selects(g.Name) && known[historyID{g.Name, g.ID}] == nil {
+			folders = append(folders, historyID{g.Name, g.ID}.folder(a.lifeID))
+		}
+	}
+	listed, err := a.listPieces(ctx, folders)
+	a.histories = append(a.histories, withPackedPieces(listed, nil)...)
+	return err
+}
+
+// addVanished accounts for the keyspaces that the records name, but of which no data is left. Each
+// gets a marker of its beginning, as if the retention had removed its bases. No reader then takes
+// an earlier keyspace of the name in its place.
+func (a *account) addVanished() {
+	a.vanished = map[historyID]bool{}
+	known := a.byID()
+	for id := range a.recorded.entries {
+		history := known[id]
+		if id.Name == "" || !a.selects(id.Name) || (history != nil && history.hasData()) {
+			continue
+		}
+		recorded := &keyspaceHistory{a.recorded.pieces(a.lifeID, id)}
+		if len(recorded.history()) == 0 || recorded.mayHaveExpired(a.newest.View, history == nil) {
+			continue
+		}
+		// A revision that the keyspace has not reached may be one of an earlier keyspace.
+		if a.moment.Time.IsZero() && a.moment.Revision > recorded.findEnd().revision {
+			continue
+		}
+		if history == nil {
+			history = &keyspaceHistory{}
+			a.histories = append(a.histories, history)
+		}
+		began := recorded.history()[0].extent
+		began.Kind = kindBegan
+		history.pieces = append(history.pieces, piece{extent: began})
+		a.vanished[id] = true
+	}
+}
+
+func (a *account) byID() map[historyID]*keyspaceHistory {
+	all := map[historyID]*keyspaceHistory{}
+	for _, history := range a.histories {
+		all[history.id()] = history
+	}
+	return all
+}
+
+// historiesOf returns the histories of one name, oldest first.
+func (a *account) historiesOf(name string) []*keyspaceHistory {
+	first, _ := slices.BinarySearchFunc(a.histories, name, func(history *keyspaceHistory, name string) int {
+		return strings.Compare(history.id().Name, name)
+	})
+	end := first
+	for end < len(a.histories) && a.histories[end].id().Name == name {
+		end++
+	}
+	return a.histories[first:end:end]
+}
+
+// relist lists the pieces of a history again, because sorting may have moved them. If nothing is
+// left of the history, it stays as it is.
+func (r *Reader) relist(ctx context.Context, history *keyspaceHistory) error {
+	return r.eachKeyspace(ctx, history.id().Name, wholeHistory, func(now *keyspaceHistory) error {
+		if now.id() == history.id() {
+			*history = *now
+		}
+		return nil
+	})
+}

@@ -1,0 +1,117 @@
+//go:build integration
+
+package backup
+
+import (
+	"context"
+	"io"
+	"iter"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// interruptedBucket calls interrupt before one of its requests.
+type interruptedBucket struct {
+	bucket.Bucket
+	left      *atomic.Int64
+	interrupt func()
+}
+
+func (b interruptedBucket) count() {
+	if b.left.Add(-1) == -1 {
+		b.interrupt()
+	}
+}
+
+func (b interruptedBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	b.count()
+	return b.Bucket.Get(ctx, key, offset, length)
+}
+
+func (b interruptedBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+	b.count()
+	return b.Bucket.List(ctx, folder)
+}
+
+// copyBucket returns a reader of a copy of the backup, whose inventory is sealed.
+func (c *cluster) copyBucket() *Reader {
+	copied := *c
+	copied.source.URL = filepath.Join(c.t.TempDir(), "bucket")
+	check(c.t, os.CopyFS(copied.source.URL, os.DirFS(c.source.URL)))
+	r := copied.reader()
+	v, err := r.readInventory(c.t.Context())
+	check(c.t, err)
+	v = v.with(nil)
+	v.complete = true
+	check(c.t, v.store(c.t.Context(), r.bucket, r.lifeID))
+	return copied.reader()
+}
+
+// Each reader is held before each of its requests in turn, while the bucket changes.
+func TestReadersReportNoLossBesideAChange(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		gone, g := c.create("gone"), c.createBackedUp("a")
+		c.sort()
+		c.apply(gone, put("k", "v", 0))
+		c.putAndShip(g, "in a pack with the other keyspace")
+		c.delete("gone")
+		c.putAndShip(g, "in a later pack")
+		s := c.nodes[1]
+		c.killAll()
+
+		changes := map[string]func(*Reader) error{
+			"a purge": func(r *Reader) error {
+				_, err := r.Purge(t.Context(), []wire.GroupID{gone})
+				return err
+			},
+			"a sorting": func(r *Reader) error {
+				return s.sortPacks(t.Context(), &target{lifeID: r.lifeID, bucket: r.bucket})
+			},
+		}
+		for what, change := range changes {
+			for name, read := range readers {
+				left := new(atomic.Int64)
+				for n := int64(0); n == 0 || left.Load() < 0; n++ {
+					left.Store(n)
+					r := c.copyBucket()
+					writer := *r
+					r.bucket = interruptedBucket{r.bucket, left, func() { check(t, change(&writer)) }}
+					if err := read(t.Context(), r, g); err != nil {
+						t.Errorf("%s with %s before request %d: %v", name, what, n, err)
+					}
+				}
+			}
+		}
+	})
+}
+
+func TestReadersReportNoLossBesideARestoreInPlace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.create("a")
+		c.createBackedUp("source")
+		for _, name := range []string{"restore", "dry run"} {
+			left := new(atomic.Int64)
+			for n := int64(0); n == 0 || left.Load() < 0; n += 3 {
+				left.Store(n)
+				old, _ := c.nodes[1].host.View().Keyspace("a")
+				r := c.reader()
+				r.bucket = interruptedBucket{r.bucket, left, func() {
+					c.beginRestore(func() {})
+					c.wait(shipInterval)
+				}}
+				if err := readers[name](t.Context(), r, old); err != nil {
+					t.Errorf("%s with a restore before request %d: %v", name, n, err)
+				}
+				if left.Load() < 0 {
+					check(t, c.nodes[1].host.Admin().DiscardKeyspace(t.Context(), old))
+					c.sort()
+				}
+			}
+		}
+	})
+}

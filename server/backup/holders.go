@@ -1,0 +1,183 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"sort"
+
+	"flotilla/catalog"
+	"flotilla/internal/recovery"
+	"flotilla/raft/wire"
+)
+
+// A name passes from one group to another when its keyspace is restored in place, or is deleted and
+// created again. Those groups are its holders, and this file puts them in order. Their ids do not:
+// the successor of a restore gets its id when the restore begins, and its name only at the end, so
+// it may replace a keyspace that was created meanwhile. The order comes from, by precedence:
+//  1. The newest saved catalog, which says who has the name, who has lost it, and who has yet to
+//     get it.
+//  2. The older catalogs, which show in which order the former holders have lost it. The retention
+//     keeps those around each deletion.
+//  3. The times at which the histories begin. They decide between two saved catalogs, and for a
+//     reader without the private key.
+
+// maxTraced is how many of the last former holders of a name are looked up in the older catalogs.
+// It bounds the downloads for a name that is deleted and created all day.
+const maxTraced = 16
+
+// standing says how a history relates to its name in a catalog. The values are in the order of time.
+type standing int
+
+const (
+	formerHolder standing = iota
+	presentHolder
+	// laterHolder has got the name after the catalog was saved.
+	laterHolder
+)
+
+// standingOf returns the standing of a history in view. Without a view, all stand alike.
+func standingOf(view *catalog.View, id historyID) standing {
+	if view == nil || isDeleted(view, id.Group) {
+		return formerHolder
+	}
+	g, known := view.FindGroup(id.Group)
+	switch {
+	case known && g.Name == id.Name:
+		return presentHolder
+	case !known || recovery.AwaitsName(view, id.Group):
+		return laterHolder
+	}
+	return formerHolder
+}
+
+// began returns the earliest time at which the history shows its group with the name. A history
+// from the inventory may have begun earlier.
+func (history *keyspaceHistory) began() int64 {
+	began := int64(math.MaxInt64)
+	for _, p := range history.pieces {
+		began = min(began, p.First)
+	}
+	return began
+}
+
+// holder is what decides the place of a history among those of its name.
+type holder struct {
+	historyID
+	standing standing
+	// lostName counts the saved catalogs before the first in which the group has lost the name. It
+	// is 0 unless the holder was traced.
+	lostName int
+	began    int64
+}
+
+func holderOf(view *catalog.View, history *keyspaceHistory) holder {
+	return holder{historyID: history.id(), standing: standingOf(view, history.id()), began: history.began()}
+}
+
+// compareHolders orders holders by name, and then oldest first.
+func compareHolders(a, b holder) int {
+	return cmp.Or(
+		cmp.Compare(a.Name, b.Name),
+		cmp.Compare(a.standing, b.standing),
+		cmp.Compare(a.lostName, b.lostName),
+		cmp.Compare(a.began, b.began),
+		cmp.Compare(a.Group, b.Group),
+	)
+}
+
+// sortByHolder sorts histories by name, and then in the order in which they have had it.
+func (a *account) sortByHolder(ctx context.Context, histories []*keyspaceHistory) error {
+	var holders []holder
+	for _, history := range histories {
+		holders = append(holders, holderOf(a.newest.View, history))
+	}
+	slices.SortFunc(holders, compareHolders)
+	if a.needsFormerHolders(holders) {
+		if err := a.traceFormerHolders(ctx, holders); err != nil {
+			return err
+		}
+		slices.SortFunc(holders, compareHolders)
+	}
+
+	place := map[historyID]int{}
+	for i, h := range holders {
+		place[h.historyID] = i
+	}
+	slices.SortFunc(histories, func(a, b *keyspaceHistory) int { return cmp.Compare(place[a.id()], place[b.id()]) })
+	return nil
+}
+
+// needsFormerHolders reports whether the answer may depend on the order of the former ones among
+// the sorted holders. That takes a question about one name, whose present holder does not settle it.
+func (a *account) needsFormerHolders(holders []holder) bool {
+	isAboutOneName := len(a.names) == 1 && a.names[0] != ""
+	if !isAboutOneName || a.newest.View == nil || len(holders) < 2 || holders[1].standing != formerHolder {
+		return false
+	}
+	last := holders[len(holders)-1]
+	isLatest := a.moment == Moment{} && a.need == newestState
+	isOfLast := !a.moment.Time.IsZero() && last.began <= a.moment.Time.UnixMilli()
+	return last.standing == formerHolder || !(isLatest || isOfLast)
+}
+
+// traceFormerHolders sets lostName in the last former ones among the sorted holders of a name. If
+// a catalog that it needs is unusable, it sets none, and so leaves the order to the times.
+func (a *account) traceFormerHolders(ctx context.Context, holders []holder) error {
+	if err := a.listOlderSnapshots(ctx); err != nil {
+		return err
+	}
+	end := sort.Search(len(holders), func(i int) bool { return holders[i].standing != formerHolder })
+	former := holders[max(end-maxTraced, 0):end]
+
+	// The searches meet the same catalogs, so note what each says of all the holders.
+	catalogs := a.catalogs[:len(a.catalogs)-len(a.skipped)]
+	standings := map[int][]standing{}
+	var failure error
+	standingsIn := func(i int) []standing {
+		if standings[i] == nil {
+			c, err := a.readCatalog(ctx, catalogs[i])
+			failure = cmp.Or(failure, err)
+			for _, h := range former {
+				standings[i] = append(standings[i], standingOf(c.View, h.historyID))
+			}
+		}
+		return standings[i]
+	}
+	lostName := make([]int, len(former))
+	for h := range former {
+		lostName[h] = sort.Search(len(catalogs)-1, func(i int) bool { return standingsIn(i)[h] == formerHolder })
+	}
+
+	if isPieceError(failure) {
+		return nil
+	}
+	for h := range former {
+		former[h].lostName = lostName[h]
+	}
+	return failure
+}
+
+// lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base of
+// it, and no later holder has one either. Otherwise it returns 0. histories are those of the name.
+func (a *account) lostSuccessor(histories []*keyspaceHistory) (successor wire.GroupID, _ error) {
+	// A single keyspace can be restored without a catalog.
+	if isPieceError(a.noCatalog) || errors.Is(a.noCatalog, errNoCatalog) {
+		return successor, nil
+	} else if a.noCatalog != nil {
+		return successor, a.noCatalog
+	}
+
+	for _, history := range slices.Backward(histories) {
+		if len(history.ofKind(kindBase)) == 0 {
+			continue
+		}
+		if id := history.id(); standingOf(a.newest.View, id) == formerHolder {
+			successor, _ = a.newest.Keyspace(id.Name)
+		}
+		break
+	}
+	return successor, nil
+}

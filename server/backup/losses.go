@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// losses returns, by name, the faults of keyspaces that no replay shows, because the objects that
+// are left look like an intact backup. A restore meets each of them in the same account.
+func (x *verification) losses(ctx context.Context, a *account) (map[string][]Verdict, error) {
+	found := map[string][]Verdict{}
+	add := func(id historyID, revision int64, err error) {
+		span := Span{Name: id.Name, Group: id.Group, ToRevision: revision}
+		found[id.Name] = append(found[id.Name], Verdict{Span: span, Err: err})
+	}
+
+	unmixed, mixed := a.dropMixedNames(ctx, a.histories, Moment{})
+	for _, name := range slices.Sorted(maps.Keys(mixed)) {
+		add(historyID{Name: name}, 0, mixed[name])
+	}
+
+	inventoryEnds, err := a.inventoryEnds(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, history := range unmixed {
+		id := history.id()
+		if !slices.Contains(x.historiesToVerify(a, id.Name), history) {
+			continue
+		}
+		c, _ := history.newestChain()
+		if a.vanished[id] && standingOf(a.newest.View, id) != presentHolder {
+			add(id, 0, fmt.Errorf("%w: the objects of keyspace %s were uploaded, but are missing", ErrNoMoment, id.Name))
+		} else if err := a.lostEnd(history); err != nil {
+			add(id, c.end.Revision, err)
+		} else if inventoryEnds != nil && a.isHidden(history, inventoryEnds[id]) {
+			add(id, c.end.Revision, fmt.Errorf("%w: the inventory lacks the last objects of keyspace %s, "+
+				"so a restore would give an older state; delete the folder %s, and restores find them",
+				ErrNoMoment, id.Name, inventoryFolder(a.lifeID)))
+		} else if standingOf(a.newest.View, id) == laterHolder && len(history.ofKind(kindEnded)) == 0 {
+			add(id, c.end.Revision, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d, "+
+				"so a restore lacks its trust and settings", ErrNoMoment, id.Name, id.Group))
+		}
+	}
+
+	for _, id := range a.baselessKeyspaces() {
+		add(id, 0, fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot", ErrNoMoment, id.Name))
+	}
+	return found, nil
+}
+
+// baselessKeyspaces returns the keyspaces of the saved catalog that have no data in the backup.
+func (a *account) baselessKeyspaces() (ids []historyID) {
+	if a.newest.View == nil {
+		return nil
+	}
+	known := a.byID()
+	for g := range a.newest.Live() {
+		id := historyID{g.Name, g.ID}
+		hasData := known[id] != nil && known[id].hasData()
+		if isPermanentKeyspace(g) && a.selects(g.Name) && !hasData {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// inventoryEnds returns where the histories end for a restore that relies on the inventory, or nil
+// if a restore would not. It is called after the listing of a, so no end may fall short of that.
+func (a *account) inventoryEnds(ctx context.Context) (map[historyID]listedEnd, error) {
+	v, err := a.readInventory(ctx)
+	if errors.Is(err, errInventoryUnusable) || (err == nil && !v.complete) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+
+	name := ""
+	if len(a.names) == 1 {
+		name = a.names[0]
+	}
+	ends := map[historyID]listedEnd{}
+	err = a.eachKeyspace(ctx, name, newestState, func(history *keyspaceHistory) error {
+		ends[history.id()] = history.end()
+		return nil
+	})
+	return ends, err
+}
+
+// isHidden reports whether a restore would miss the last objects of a listed history, because the
+// inventory has it only up to end. It would not if a watermark or the saved catalog shows more.
+func (a *account) isHidden(history *keyspaceHistory, end listedEnd) bool {
+	id := history.id()
+	if end.isZero() {
+		return history.hasData() && standingOf(a.newest.View, id) != presentHolder
+	}
+	return end.To < history.end().To && end.To >= a.marks[id.Group].To
+}

@@ -58,6 +58,7 @@ func crossingSteps() []crossingStep {
 		mistakeSteps,
 		orderSteps,
 		adviceSteps,
+		bucketSteps,
 	)
 }
 
@@ -115,12 +116,14 @@ func TestCrossings(t *testing.T) {
 	seeds := eachSeed(t, 8, 200, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 0, 1)), false)
 		w.tally, w.disturbed = advice, disturbed
+		w.beginWithReaders()
 		for range *crossingLength {
 			site, step, k := w.draw()
 			taken[step.name]++
 			site.take(step, k)
 		}
 		w.windDown()
+		w.endAtTheBucket()
 		w.orders.countInto(orders)
 		t.Log(strings.Join(w.history, "; "))
 	})
@@ -213,10 +216,13 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 	if len(w.history)%2 == 1 {
 		w.addAnyClient()
 	}
+	beside := w.beginReaders(step)
 	w.drawDisturbance()
 	step.do(w, k)
+	beside.afterStep()
 	w.deliverLateOrders()
 	w.check()
+	beside.judge()
 	w.checkAdviceHasWorked()
 	w.random = rand.New(rand.NewPCG(w.seed, uint64(len(w.history))))
 }

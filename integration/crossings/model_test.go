@@ -265,6 +265,7 @@ type crossing struct {
 	bucketAway                  bool
 	backup                      catalog.Backup
 	life                        string
+	bucketModel
 
 	// catalogs has one entry for each step that ended with a quorum in group 0. asked has what may
 	// differ in the next one.

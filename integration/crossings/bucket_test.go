@@ -1,0 +1,148 @@
+//go:build integration
+
+package crossings
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/admin/ops"
+	"flotilla/quictransport/pki"
+	"flotilla/server/backup"
+)
+
+var crossingEnding = flag.String("crossing-ending", "",
+	"what happens to the bucket at the end of each seed of TestCrossings: damage, given-up, clone or none; by default it is drawn")
+
+// firstMaintenance is a little more than the time after which a new coordinator of the backup sorts
+// the packs and audits the folder.
+const firstMaintenance = 5*time.Minute + 20*time.Second
+
+// bucketModel is the part of a site's model that the readers and the endings need.
+type bucketModel struct {
+	// withReaders says that readers run beside the steps.
+	withReaders bool
+	// objects has the content of each object that the bucket had after some step, by its key.
+	objects map[string][]byte
+	// purged has the groups that were purged from any life.
+	purged []flotilla.GroupID
+	// restoredTLS is the certificate for the readers that restore the whole cluster.
+	restoredTLS *pki.Source
+}
+
+const (
+	minutesPass = "some minutes pass"
+	auditNow    = "audit"
+)
+
+var bucketSteps = []crossingStep{
+	// A node that is alone for so long refuses its clients, which the model does not know. A second
+	// site makes the minutes expensive.
+	{minutesPass, nil, func(w *crossing, _ *tenant) int {
+		nobodyIsAlone := !slices.ContainsFunc(w.sites, func(w *crossing) bool {
+			return w.partitioned() || w.runs() && !w.administrable()
+		})
+		return weightIf(w.backupRuns() && nobodyIsAlone, 1+weightIf(w.other == nil, 3))
+	}, func(*crossing, *tenant) { time.Sleep(firstMaintenance) }},
+	// The manual says that repeating the settings starts an audit.
+	{auditNow, rows(ops.ConfigureBackup), onCluster(3, (*crossing).backupRuns), func(w *crossing, _ *tenant) {
+		settings := w.view().Backup()
+		settings.Series = 0
+		w.must(w.operator().ConfigureBackup(w.ctx(), settings))
+	}},
+	{"purge", nil, onTenant(40, func(w *crossing, k *tenant) bool {
+		return w.backupRuns() && !k.exists() && w.lastKeyspaceOf(k).heldIn == w.life
+	}), (*crossing).purge},
+}
+
+// purge removes the deleted keyspaces of a free name from the backup, as `backup purge --earlier`.
+func (w *crossing) purge(k *tenant) {
+	w.note("%s", k.name)
+	r, err := backup.Open(w.ctx(), w.backupSource())
+	w.must(err)
+	defer r.Close()
+	groups, err := r.Groups(w.ctx(), k.name)
+	w.must(err)
+	groups = filtered(groups, func(id flotilla.GroupID) bool {
+		g, found := w.view().FindGroup(id)
+		return !found || g.Deleted
+	})
+	w.must(errOf(r.Purge(w.ctx(), groups)))
+
+	left, err := r.Groups(w.ctx(), k.name)
+	w.must(err)
+	for _, id := range groups {
+		if slices.Contains(left, id) {
+			w.failf("the backup still has group %d of %s after its purge", id, k.name)
+		}
+		if c := w.contents[id]; c != nil {
+			c.heldIn = ""
+		}
+	}
+	w.purged = append(w.purged, groups...)
+	k.saved = nil
+}
+
+// reportFault fails the seed for something that leaves the model intact, so the seed goes on.
+func (w *crossing) reportFault(format string, args ...any) {
+	w.t.Helper()
+	w.t.Errorf("seed %d, step %d (%s): %.3000s",
+		w.seed, len(w.history)-1, w.history[len(w.history)-1], fmt.Sprintf(format, args...))
+}
+
+// isWell reports whether every group has a quorum, and no node is cut off.
+func (w *crossing) isWell() bool { return w.runs() && !w.lacksQuorum() && !w.partitioned() }
+
+// isSaved reports whether the last check has found all of a site that is well in its backup.
+func (w *crossing) isSaved() bool {
+	return w.isWell() && w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
+}
+
+// beginWithReaders lets readers run beside all later steps. Some seeds begin with an inventory.
+func (w *crossing) beginWithReaders() {
+	for _, site := range w.sites {
+		site.withReaders = true
+	}
+	if w.other == nil {
+		if name := pick(w.dice('B'), "", "", auditNow, minutesPass); name != "" {
+			w.takeIfApplies(name)
+		}
+	}
+}
+
+// endAtTheBucket ends a seed with something that happens to the bucket of one site. The model does
+// not follow that, so no step may come after it.
+func (w *crossing) endAtTheBucket() {
+	dice := w.dice('B')
+	site := pick(dice, w.sites...)
+	ending := pick(dice, "damage", "damage", "damage", "damage", "given-up", "clone", "none")
+	if *crossingEnding != "" {
+		ending = *crossingEnding
+	}
+	if ending == "none" || !site.isWell() {
+		return
+	}
+	if site.backup.IsZero() {
+		site.takeIfApplies("backup configure")
+	}
+
+	// A second writer would also act on the links of the other site.
+	switch {
+	case !site.isSaved():
+	case ending == "given-up" && w.other == nil && len(w.in(up)) > 1:
+		w.endWithGivenUpNodes(dice)
+	case ending == "clone" && w.other == nil:
+		w.endWithClone(dice)
+	default:
+		site.endWithDamage(dice)
+	}
+}
+
+// beginEnding adds a part of an ending to the history.
+func (w *crossing) beginEnding(format string, args ...any) {
+	w.history = append(w.history, w.prefix()+fmt.Sprintf(format, args...))
+	w.note("")
+}

@@ -1,0 +1,195 @@
+//go:build integration
+
+package crossings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/client"
+	"flotilla/internal/recovery/disaster"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+	"flotilla/server/backup"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// writer is a set of nodes that take writes, and ship them to the site's bucket.
+type writer struct {
+	cluster *etcdtest.Cluster
+	nodes   []flotilla.NodeID
+}
+
+// writeAt tries a new key in each keyspace. The model takes no note, since either side may refuse.
+func (w *crossing) writeAt(side writer, dice *rand.Rand) {
+	id := pick(dice, side.nodes...)
+	for _, k := range filtered(w.tenants, (*tenant).exists) {
+		conn, key := side.cluster.Dial(id, k.name), []byte(w.nextKey())
+		_, _ = pb.NewKVClient(conn).Put(w.within(putTimeout), &pb.PutRequest{Key: key, Value: key})
+		_ = conn.Close()
+	}
+}
+
+// writeAtBoth lets the site and a second writer write for some rounds, in a drawn order. The second
+// one may also change its catalog, and may live long enough to sort the packs and to audit.
+func (w *crossing) writeAtBoth(second writer, dice *rand.Rand) {
+	for range 1 + dice.IntN(3) {
+		for _, side := range pick(dice, "1", "2", "12", "12", "2c") {
+			switch side {
+			case '1':
+				w.writeAt(writer{w.cluster, w.in(up)}, dice)
+			case '2':
+				w.writeAt(second, dice)
+			default:
+				w.changeCatalogAt(second, dice)
+			}
+			w.note("%c", side)
+		}
+		time.Sleep(shipRound)
+	}
+	if dice.IntN(5) == 0 {
+		w.note("and %s", minutesPass)
+		time.Sleep(firstMaintenance)
+	}
+}
+
+// changeCatalogAt deletes or creates a keyspace, if the side has a quorum for that.
+func (w *crossing) changeCatalogAt(side writer, dice *rand.Rand) {
+	admin := side.cluster.Node(pick(dice, side.nodes...)).Host.Admin()
+	if k := pick(dice, w.tenants...); k.exists() {
+		_ = admin.DeleteKeyspace(w.within(2*crossingElection), k.name)
+	} else {
+		_, _ = admin.CreateKeyspace(w.within(2*crossingElection), k.name)
+	}
+}
+
+// recoverAt runs `cluster recover` without a look at the model.
+func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster.Result, error) {
+	source := backup.Source{IdentityFiles: w.backupSource().IdentityFiles}
+	bucket := disaster.NewBackup(c, disaster.BackupOptions{Source: source})
+	defer bucket.Close()
+	return disaster.Recover(w.within(10*time.Minute), c, disaster.Request{Gone: gone, AcceptEmpty: true, Backup: bucket})
+}
+
+// endWithGivenUpNodes recovers the cluster at one node. The others reach neither that node nor the
+// operator, but they still run and reach the bucket. They must not spoil the backup.
+func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
+	survivor := pick(dice, w.in(up)...)
+	givenUp := writer{w.cluster, filtered(w.in(up), func(id flotilla.NodeID) bool { return id != survivor })}
+	gone := slices.Concat(givenUp.nodes, w.in(down, listed))
+	w.beginEnding("cluster recover gives up nodes that still run:")
+	w.dropNativeClient()
+	w.cutOff(givenUp.nodes)
+	if dice.IntN(3) == 0 {
+		w.writeAt(givenUp, dice)
+		time.Sleep(shipRound)
+	}
+
+	operator, err := w.dialAt(seat{node: survivor, confined: true})
+	w.must(err)
+	defer operator.Close()
+	w.must(errOf(w.recoverAt(operator, gone)))
+	w.awaitCatalog()
+
+	w.beginEnding("both sides write:")
+	time.Sleep(pick(dice, 0, 3*shipRound))
+	w.writeAtBoth(givenUp, dice)
+	for _, id := range givenUp.nodes {
+		w.kill(id)
+	}
+	w.judgeSecondWriter(dice, w.checkWhole)
+}
+
+// endWithClone starts a second cluster on copies of the disks, in a network of its own. Nothing
+// says which of the two is the right one, so the readers may refuse.
+func (w *crossing) endWithClone(dice *rand.Rand) {
+	w.beginEnding("the disks are cloned")
+	ids, disks := w.in(up), w.t.TempDir()
+	synctest.Wait() // no node writes until the clock goes on
+	for _, id := range ids {
+		w.must(os.CopyFS(filepath.Join(disks, fmt.Sprint(id)), os.DirFS(w.cluster.Node(id).Dir)))
+	}
+	if dice.IntN(2) == 0 {
+		w.note("and fall behind")
+		w.writeAt(writer{w.cluster, ids}, dice)
+		time.Sleep(shipRound)
+	}
+
+	network := quictest.NewNetwork(time.Millisecond)
+	w.t.Cleanup(network.Close)
+	// The test cluster numbers its nodes from 1, whatever ids they have.
+	options := w.options(len(ids), func(c *flotilla.Config) {
+		id := ids[c.NodeID-1]
+		_ = c.Conn.Close()
+		c.NodeID, c.Dir, c.Listen = id, filepath.Join(disks, fmt.Sprint(id)), w.member(id).Addr
+		c.Conn, c.InitialCluster, c.Groups = network.Listen(w.t, c.Listen), nil, 0
+		hosts := []string{"127.0.0.1", etcdtest.Domain, "*." + etcdtest.Domain}
+		c.TLS = pki.NewSource(mustValue(mustValue(w.cluster.CA.IssueNode("test", id, hosts, time.Hour)).Credentials()))
+	})
+	options.Replaces = nil
+	clone := w.cluster.Beside(options)
+	w.awaitElections()
+
+	w.beginEnding("both sides write:")
+	w.writeAtBoth(writer{clone, clone.Running()}, dice)
+	for _, id := range clone.Running() {
+		clone.Kill(id)
+	}
+	w.judgeSecondWriter(dice, func(o outcome, live map[string]readKeyspace) error {
+		var refusals error
+		for i, y := range o.ways {
+			if got := o.readings[i]; got.err != nil && !y.past && y.reader != verifyAll && y.reader != verifyLatest {
+				refusals = errors.Join(refusals, fmt.Errorf("%v refuses: %w", y, got.err))
+			}
+		}
+		return errors.Join(checkNoneIsWrong(o, live), checkVerifications(o, refusals))
+	})
+}
+
+// judgeSecondWriter runs when the second writer has stopped. The site writes once more, and gets
+// time to ship that. Then check judges all ways of restoring the site's present life. Whoever asks
+// for the latest life must get the same or a refusal.
+func (w *crossing) judgeSecondWriter(dice *rand.Rand, check func(outcome, map[string]readKeyspace) error) {
+	w.beginEnding("the second writer has stopped")
+	w.writeAt(writer{w.cluster, w.in(up)}, dice)
+	var err error
+	for _, pause := range []time.Duration{2 * shipRound, crossingPatience} {
+		time.Sleep(pause)
+		w.adoptCluster()
+		live, ways := w.liveKeyspaces(), w.waysToRestore(dice)
+		err = errors.Join(check(w.restoreInAllWays(ways), live), w.checkLatestLife(live))
+		if err == nil {
+			return
+		}
+	}
+	w.reportFault("%v", err)
+}
+
+func (w *crossing) checkLatestLife(live map[string]readKeyspace) error {
+	y := way{assemble, w.newQuery(""), false}
+	y.query.source.Life = backup.LatestLife
+	got := y.run(w.ctx(), y.query)
+	if err := checkNoneIsWrong(outcome{ways: []way{y}, readings: []reading{got}}, live); err != nil {
+		return fmt.Errorf("with --life latest, %w", err)
+	}
+	return nil
+}
+
+// adoptCluster takes the life of the backup and the groups of the names from the catalog.
+func (w *crossing) adoptCluster() {
+	view := w.view()
+	w.life = cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
+	for _, k := range w.tenants {
+		k.group, _ = view.Keyspace(k.name)
+	}
+}

@@ -126,14 +126,20 @@ func (a *Admin) changeAccess(
 	decide func(*catalog.Group) (catalog.Change, error),
 	properties ...string,
 ) error {
-	if err := a.checkCanChangeKeyspaces(); err != nil {
-		return err
-	}
-	id, err := a.FindKeyspace(ctx, name)
+	err := a.changeByName(ctx, name, func(id wire.GroupID) error { return a.changeAccessOf(ctx, name, id, decide) })
 	if err != nil {
 		return err
 	}
+	return a.SettleMissing(ctx, name, properties...)
+}
 
+// changeAccessOf is changeAccess for the group id, which had the name when it was looked up.
+func (a *Admin) changeAccessOf(
+	ctx context.Context,
+	name string,
+	id wire.GroupID,
+	decide func(*catalog.Group) (catalog.Change, error),
+) error {
 	g, _ := a.s.cfg.Meta.View().FindGroup(id)
 	change, err := decide(&g)
 	var r catalog.Result
@@ -145,7 +151,7 @@ func (a *Admin) changeAccess(
 	case err != nil:
 		return err
 	case change == nil || !r.Outcome.Refused():
-		return a.SettleMissing(ctx, name, properties...)
+		return nil
 	case r.Outcome == catalog.RefusedUnknown:
 		return &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	case r.Value == catalog.MaxAuthorities:

@@ -46,15 +46,28 @@ func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error 
 	if err := checkDialable(addr); err != nil {
 		return err
 	}
-	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		if n, found := v.Topology.Find(id); found && n.State != catalog.NodeRemoved && n.Addr != addr {
-			return nil, &wire.Error{
-				Code:   wire.CodeConflict,
-				Detail: fmt.Sprintf("node %d is known at %s: replace its address instead", id, n.Addr),
-			}
+	decide := func(v *catalog.View) (catalog.Change, error) {
+		err := cmp.Or(checkNotElsewhere(v, id, addr), checkCapacity(v, id), a.checkAddrFree(v, id, addr))
+		return catalog.ListNode{ID: id, Addr: addr}, err
+	}
+	wasKnown := false
+	err := a.decideAndProposeResult(ctx, decide, func(r catalog.Result) { wasKnown = r.Outcome == catalog.Unchanged })
+	if err == nil && wasKnown {
+		// ListNode leaves a known node as it is, and decide may not have seen it yet.
+		return checkNotElsewhere(a.s.cfg.Meta.View(), id, addr)
+	}
+	return err
+}
+
+// checkNotElsewhere fails if the node id is a member with another address than addr.
+func checkNotElsewhere(v *catalog.View, id wire.NodeID, addr string) error {
+	if n, found := v.Topology.Find(id); found && n.State != catalog.NodeRemoved && n.Addr != addr {
+		return &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: fmt.Sprintf("node %d is known at %s: replace its address instead", id, n.Addr),
 		}
-		return catalog.ListNode{ID: id, Addr: addr}, cmp.Or(checkCapacity(v, id), a.checkAddrFree(v, id, addr))
-	})
+	}
+	return nil
 }
 
 // RemoveNode takes a node out of the cluster permanently; its id is never reused.

@@ -121,14 +121,8 @@ func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[stri
 //	read-replicas  the replicas that serve reads and watches but never vote, 0 to 9
 //	audit-writes   on, to record the keyspace's writes in the nodes' audit logs, or off
 func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
-	if err := a.checkCanChangeKeyspaces(); err != nil {
-		return err
-	}
-	id, err := a.FindKeyspace(ctx, keyspace)
-	if err != nil {
-		return err
-	}
-	if err := a.set(ctx, id, keyspaceSettings, name, value); err != nil {
+	set := func(id wire.GroupID) error { return a.set(ctx, id, keyspaceSettings, name, value) }
+	if err := a.changeByName(ctx, keyspace, set); err != nil {
 		return err
 	}
 	// A restore that could not bring this setting back has listed it as missing in the catalog. The

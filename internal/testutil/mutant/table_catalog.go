@@ -29,6 +29,11 @@ var catalogFaults = []Mutant{
 		Edits:  []Edit{{"catalog/steward/agenda.go", "a.deferred[id] = true", "if !FAULT { a.deferred[id] = true }"}},
 	},
 	{
+		Name: "change-stays-with-replaced", Breaks: "a closing or a setting beside a restore is acknowledged, and lost",
+		Killer: "catalog/steward TestAChangeFollowsTheNameToARestoredKeyspace",
+		Edits:  []Edit{{"catalog/steward/byname.go", "if !found || holder == id ||", "if FAULT || !found || holder == id ||"}},
+	},
+	{
 		Name: "apply-again", Breaks: "applies commands again that were applied before a restart",
 		Killer: "catalog TestReplayIsIdempotent",
 		Edits: []Edit{{

@@ -16,8 +16,9 @@ import (
 // replicas, to find out which has the later state. A comparison reads the backup's lives, which are
 // the separate histories of the cluster in the bucket.
 
-// indexesKeptFor is how long the cachedIndexes of one comparison are kept for the next.
-const indexesKeptFor = time.Minute
+// indexesKeptFor is how long the cachedIndexes of one comparison are kept for the next. A
+// recovery compares again after it has restored the keyspaces, which may take minutes.
+const indexesKeptFor = 5 * time.Minute
 
 // comparisonAnswer is the answer of a comparison's job (see listingjob.go).
 type comparisonAnswer struct {
@@ -48,7 +49,7 @@ type cachedIndexes struct {
 }
 
 // compare returns the listing of the backup, and the backup's copy of each of the groups. It
-// returns a little before ctx ends. If the job is then still making progress, the error is an
+// returns a little before ctx ends. If the job is then still at work, the error is an
 // *ops.StillListing, and the caller should call again.
 func (s *Shipper) compare(
 	ctx context.Context,
@@ -93,6 +94,18 @@ func (c *comparisons) lendIndexes(r *Reader) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r.packs, r.inventory = c.indexes[r.lifeID].packs, c.indexes[r.lifeID].inventory
+}
+
+// share lets r use the indexes of packs that are kept for the comparisons. The result adds those
+// that r has read since. c may be nil.
+func (c *comparisons) share(r *Reader) (keep func()) {
+	if c == nil {
+		return func() {}
+	}
+	c.lendIndexes(r)
+	lent := r.inventory
+	r.inventory = nil
+	return func() { c.keepIndexes(&Reader{lifeID: r.lifeID, packs: r.packs, inventory: lent}) }
 }
 
 // keepIndexes keeps what r has read for the next comparison.

@@ -38,6 +38,7 @@
 //	watermarks.go      up to when each keyspace is complete
 //	inventory.go       the objects that the newest states need, in place of a listing
 //	intents.go         announcing the uploads that the inventory does not have yet
+//	floor.go           up to where the packs are sorted, so that readers list only the rest
 //	seal.go            telling a complete inventory from a copy, or from an earlier one
 //
 // At the nodes:
@@ -55,6 +56,8 @@
 //	forkdetect.go      detecting a forked history in that folder
 //	unverified.go      checking its last pieces against the Raft logs
 //	reconcile.go       checking it against a recovered catalog
+//	gonenodes.go       shutting the nodes that a recovery has given up out of it
+//	fence.go           how such a node stops itself
 //	compare.go         comparing it with the survivors of a lost quorum
 //	comparejob.go      what a node keeps between the comparisons of a recovery
 //	listingjob.go      letting a listing outlast a request
@@ -90,6 +93,7 @@
 //	faults.go          telling a damaged piece from a transient error
 //	fallback.go        other chains to a moment, around such pieces
 //	spool.go           fetching each pack once for all keyspaces
+//	packtails.go       keeping what was downloaded of a pack for its index
 //	scratch.go         whether the keyspaces fit on this machine
 //	verify.go          Verify
 //	verifychain.go     replaying one history, and comparing its hashes

@@ -121,6 +121,7 @@ func (r *Reader) bucketResponds(ctx context.Context) bool {
 func (r *Reader) confirmDamage(ctx context.Context, p piece, failure *pieceError) (err error) {
 	// Bypass the local cache of packs, whose copy may be the damaged one.
 	r.spool.forget(p.object.Key)
+	r.tails.forget(p.object)
 	var sections, bad []locatedSection
 	if p.packed != nil {
 		sections = []locatedSection{*p.packed}

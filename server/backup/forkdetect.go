@@ -330,6 +330,8 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
 	// mayComplete says that all nodes keep it up to date, so that it may be declared complete.
 	r, mayComplete := readerOf(t.bucket, t.lifeID), mayCompleteInventory(s.host.View())
+	// A node that starts without its peers is often about to be recovered.
+	defer t.comparisons.share(r)()
 	visit := func(history *keyspaceHistory) error {
 		last := slices.MaxFunc(history.pieces, func(a, b piece) int {
 			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last))
@@ -354,12 +356,13 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 		err = r.eachGroup(ctx, wholeHistory, visit)
 	}
 
-	// An empty folder gets its inventory immediately. If that fails, the first audit of the backup
-	// stores one.
+	// An empty folder gets its inventory and its floor immediately. If that fails, the first audit
+	// and the first sorting store them.
 	if err == nil && mayComplete && len(state.Unverified) == 0 && !r.usedInventory {
 		ctx, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
 		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.lifeID)
+		_ = t.raiseFloor(ctx, s.host.View())
 	}
 	return state, err
 }

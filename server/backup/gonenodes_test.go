@@ -15,8 +15,8 @@ import (
 	"flotilla/internal/recovery"
 )
 
-// giveUpRunning recovers node 1 and keyspace "a" without nodes 2 and 3, which go on as a cluster
-// that is cut off from it. It returns the keyspace and those nodes.
+// giveUpRunning recovers node 1 and all its groups without nodes 2 and 3, which go on as a cluster
+// that is cut off from it. It returns the keyspace "a" and those nodes.
 func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 	c.t.Helper()
 	g := c.createBackedUp("a")
@@ -32,7 +32,7 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 
 	_, err := recovery.Run(c.t.Context(), c.nodes[1].host, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
 	check(c.t, err)
-	_, err = groupsAt(c.nodes[1].host).RecoverOne(c.t.Context(), g)
+	_, err = groupsAt(c.nodes[1].host).Recover(c.t.Context(), ops.LostGroups{Groups: []flotilla.GroupID{1, g}})
 	check(c.t, err)
 	c.wait(4 * shipInterval)
 	return g, &lost

@@ -296,7 +296,7 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 	var v *inventory
 	for range rereads {
 		var readErr error
-		v, readErr = r.readParts(ctx, parts)
+		v, readErr = r.readNeededParts(ctx, parts)
 		again, err := listInventory(ctx, r.bucket, r.lifeID)
 		switch {
 		case err != nil:
@@ -312,6 +312,23 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 	}
 	v.complete = false
 	return v, errInventoryUnusable
+}
+
+// A folder has a few parts, unless it is a replica that keeps deleted objects. From manyParts on,
+// a reader begins with the newestParts, which usually include the last merge and its seal.
+const manyParts, newestParts = 16, 8
+
+// readNeededParts is readParts, but leaves out the older parts of a copy that has many. A copy's
+// inventory only shows what was uploaded, and each merge has carried that over into a newer part.
+func (r *Reader) readNeededParts(ctx context.Context, parts []bucket.Object) (*inventory, error) {
+	if len(parts) >= manyParts {
+		v, err := r.readParts(ctx, parts[len(parts)-newestParts:])
+		if err == nil && v.sealBroken {
+			v.replaces = parts
+			return v, nil
+		}
+	}
+	return r.readParts(ctx, parts)
 }
 
 // readParts downloads the parts, and returns their union. It goes on after a part that cannot be

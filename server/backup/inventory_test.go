@@ -151,7 +151,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		for _, name := range slices.Sorted(maps.Keys(ways)) {
 			day, year := requests(1, ways[name]), requests(365, ways[name])
 			// The rounds of shipping may add a few requests. A listing of one year adds 17.
-			if year > day+4 || year > 40 {
+			if year > day+4 || year > 45 {
 				t.Errorf("%s takes %d requests after a day, and %d after a year", name, day, year)
 			}
 		}

@@ -35,10 +35,8 @@ const (
 // once done is closed.
 type listingJob[T any] struct {
 	cancel context.CancelFunc
-	// listed counts the objects that have been listed so far. progressed is when that count last
-	// rose, or nil if it has not yet.
-	listed     atomic.Uint64
-	progressed atomic.Pointer[time.Time]
+	// listed counts the objects that have been listed so far, and the listings that have ended.
+	listed atomic.Uint64
 	// expiry cancels the job while it is parked.
 	expiry *time.Timer
 
@@ -56,8 +54,8 @@ type listingJobs[T any] struct {
 // await returns the answer that work finds in the backup b. question must have everything that the
 // answer depends on, because a parked job with the same question is used in place of work.
 //
-// await returns a little before ctx ends. If the job is then still making progress, the error is an
-// *ops.StillListing, and the caller should call again.
+// await returns a little before ctx ends. If the job is then still at work on a bucket that has
+// answered, the error is an *ops.StillListing, and the caller should call again.
 func (jobs *listingJobs[T]) await(
 	ctx context.Context,
 	s *Shipper,
@@ -73,19 +71,21 @@ func (jobs *listingJobs[T]) await(
 	ctx, cancel := withTimeToAnswer(ctx)
 	defer cancel()
 	for ctx.Err() == nil {
+		listed := job.listed.Load()
 		select {
 		case <-job.done:
 			return job.answer, job.err
 		case <-ctx.Done():
 		case <-time.After(silenceTimeout):
-			if !job.progressedWithin(silenceTimeout) {
+			if job.listed.Load() == listed {
 				cancel()
 			}
 		}
 	}
 
-	// The request cannot wait any longer. Park the job only if it is making progress.
-	if !job.progressedWithin(reachTimeout) {
+	// The request cannot wait any longer. Once the bucket has answered, silence means that a request
+	// to it is under way, and the client decides how long that may take.
+	if job.listed.Load() == 0 {
 		job.cancel()
 		return none, s.tooSlow(b)
 	}
@@ -96,10 +96,7 @@ func (jobs *listingJobs[T]) await(
 func beginListingJob[T any](s *Shipper, work func(context.Context) (T, error)) *listingJob[T] {
 	ctx, cancel := context.WithCancel(s.ctx)
 	job := &listingJob[T]{cancel: cancel, done: make(chan struct{})}
-	ctx = saved.WithProgress(ctx, func(objects uint64) {
-		job.listed.Add(objects)
-		job.progressed.Store(new(time.Now()))
-	})
+	ctx = saved.WithProgress(ctx, func(objects uint64) { job.listed.Add(objects) })
 
 	s.tasks.Go(func() {
 		defer close(job.done)
@@ -107,11 +104,6 @@ func beginListingJob[T any](s *Shipper, work func(context.Context) (T, error)) *
 		job.answer, job.err = work(ctx)
 	})
 	return job
-}
-
-func (j *listingJob[T]) progressedWithin(d time.Duration) bool {
-	at := j.progressed.Load()
-	return at != nil && time.Since(*at) < d
 }
 
 // park stores a job for the next request with the same question. If a job is parked for that

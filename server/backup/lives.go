@@ -202,7 +202,20 @@ func (f *foundLife) times(ctx context.Context, b bucket.Bucket) (times []int64, 
 	if f.began != 0 {
 		times = append(times, f.began)
 	}
-	for _, folder := range []string{groupsFolder(f.id), packsFolder(f.id), watermarksFolder(f.id)} {
+	sorted := readFloor(ctx, b, f.id).Sorted
+	if sorted > f.began {
+		times = append(times, sorted)
+	}
+	packs, err := listPacksFrom(ctx, b, f.id, sorted)
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range packs {
+		createdAt, _ := packTime(o.Key)
+		times = append(times, createdAt)
+	}
+
+	for _, folder := range []string{groupsFolder(f.id), watermarksFolder(f.id)} {
 		for o, err := range b.List(ctx, folder) {
 			if err != nil {
 				return nil, fmt.Errorf("list %s: %w", folder, err)

@@ -289,6 +289,10 @@ func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	if err != nil && ctx.Err() == nil {
 		s.log.Warn("the inventory of the backup cannot be merged", "error", err)
 	}
+	// Nor does it harm if the floor stays where it is. Readers then pass more deleted packs.
+	if err := t.raiseFloor(ctx, s.host.View()); err != nil && ctx.Err() == nil {
+		s.log.Warn("the backup cannot record up to where its packs are sorted", "error", err)
+	}
 	return nil
 }
 

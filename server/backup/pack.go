@@ -103,7 +103,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 		defer cancel()
 		err = p.close()
 		if err == nil {
-			err = t.bucket.Put(bounded, packKey(t.lifeID, s.host.NodeID(), time.Now()), &p.bytes)
+			err = t.putPack(bounded, s.host.NodeID(), p.bytes.Bytes())
 		}
 		if err == nil {
 			s.announce(ctx, t, p.positions)

@@ -87,7 +87,7 @@ func TestKeyspacesOfALostClusterAreKnownUntilTheRetentionHasPassed(t *testing.T)
 
 			before := c.requests()
 			c.wantPast("the second time", names, "a false false restore a --life "+lost)
-			if n := c.requests() - before; n > 11 {
+			if n := c.requests() - before; n > 13 {
 				t.Errorf("%d requests: the packs of the earlier life were read again", n)
 			}
 

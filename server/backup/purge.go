@@ -128,6 +128,7 @@ type purgeable struct {
 // returns what it has found up to then.
 func (r *Reader) findPurgeable(ctx context.Context, ids []wire.GroupID) (purgeable, error) {
 	found := purgeable{packs: map[string]bucket.Object{}}
+	r.ignoresFloor = true // A pack that is sorted may still be there.
 	err := r.eachKeyspace(ctx, "", wholeHistory, func(history *keyspaceHistory) error {
 		for _, p := range history.pieces {
 			if !slices.Contains(ids, p.Group) {

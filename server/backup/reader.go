@@ -83,6 +83,11 @@ type Reader struct {
 	packs      map[string][]locatedSection
 	unreadable map[string]error
 	spool      *spool
+	// tails, unless nil, has what was downloaded to read those indexes.
+	tails *packTails
+	// floor is where the last listing of the packs began. With ignoresFloor, all packs are listed.
+	floor        floor
+	ignoresFloor bool
 	// An inventory is a stored list of the objects that the newest states need, which saves listing
 	// the folders. inventory is the last that was read. usedInventory is set whenever an inventory
 	// is used in place of a listing.
@@ -96,7 +101,7 @@ type Reader struct {
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
-	r := &Reader{tempDir: s.TempDir, url: s.URL}
+	r := &Reader{tempDir: s.TempDir, url: s.URL, tails: &packTails{dir: s.TempDir}}
 	for _, file := range s.IdentityFiles {
 		text, err := textutil.ReadFile(file, maxIdentityBytes)
 		if err != nil {
@@ -140,8 +145,27 @@ func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
 	return err
 }
 
-// Close frees the connections to the bucket.
-func (r *Reader) Close() { r.bucket.Close() }
+// Close frees the connections to the bucket, and the temporary files.
+func (r *Reader) Close() {
+	r.bucket.Close()
+	r.tails.close()
+}
+
+// Twin returns a second Reader of the same backup, which may be used while r is busy. It does not
+// download the packs again that r has read so far. It needs no Close, and ends with r.
+func (r *Reader) Twin() *Reader {
+	return &Reader{
+		bucket:     r.bucket,
+		life:       r.life,
+		lifeID:     r.lifeID,
+		marker:     r.marker,
+		identities: r.identities,
+		tempDir:    r.tempDir,
+		url:        r.url,
+		packs:      r.packs, // The map is replaced, and never changed, once it is filled.
+		tails:      r.tails,
+	}
+}
 
 // Cluster returns the id of the cluster whose backup this is.
 func (r *Reader) Cluster() wire.ClusterID { return r.life.cluster }
@@ -174,6 +198,36 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 		return err
 	}
 
+	packed, ends := r.piecesIn(packs, name), r.newFloorCheck(name)
+	// visitWhole adds the sections in packs to a history, and visits it unless it stays empty.
+	visitWhole := func(id historyID, history *keyspaceHistory) error {
+		history.pieces = append(history.pieces, packed[id]...)
+		delete(packed, id)
+		if err := ends.complete(ctx, id, history); err != nil || len(history.pieces) == 0 {
+			return err
+		}
+		return visit(history)
+	}
+	err = r.eachSorted(ctx, name, need, func(history *keyspaceHistory) error {
+		return visitWhole(history.id(), history)
+	})
+	// The groups that are left have sections only in packs, above the floor or else below it.
+	for id := range packed {
+		if err == nil {
+			err = visitWhole(id, &keyspaceHistory{})
+		}
+	}
+	for id := range ends.unseen {
+		if err == nil {
+			err = visitWhole(id, &keyspaceHistory{})
+		}
+	}
+	return err
+}
+
+// piecesIn returns the sections of the packs, whose indexes must have been read, by history. name
+// selects one keyspace, or all if it is empty.
+func (r *Reader) piecesIn(packs []bucket.Object, name string) map[historyID][]piece {
 	packed := map[historyID][]piece{}
 	for _, o := range packs {
 		for i, s := range r.packs[o.Key] {
@@ -186,20 +240,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 			}
 		}
 	}
-
-	err = r.eachSorted(ctx, name, need, func(history *keyspaceHistory) error {
-		k := historyID{history.pieces[0].Name, history.pieces[0].Group}
-		history.pieces = append(history.pieces, packed[k]...)
-		delete(packed, k)
-		return visit(history)
-	})
-	// The groups that are left have sections only in packs.
-	for _, pieces := range packed {
-		if err == nil {
-			err = visit(&keyspaceHistory{pieces})
-		}
-	}
-	return err
+	return packed
 }
 
 // readPacks lists the packs, and reads the indexes that it does not have yet. It lists them again if
@@ -216,7 +257,7 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 
 // readListedPacks is readPacks with a single listing.
 func (r *Reader) readListedPacks(ctx context.Context) ([]bucket.Object, error) {
-	packs, err := listPacks(ctx, r.bucket, r.lifeID)
+	packs, err := r.listUnsortedPacks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -250,11 +291,11 @@ func (r *Reader) packIndex(ctx context.Context, o bucket.Object, cached []locate
 	if cached != nil {
 		return cached, nil
 	}
-	sections, err := r.indexOf(ctx, o)
+	sections, err := r.readPackIndex(ctx, o)
 	// Tell the caller's progress display of one more object.
 	saved.Progress(ctx)(1)
 	if errors.Is(err, ErrDamaged) { // The damage may have happened in transit.
-		return r.indexOf(ctx, o)
+		return r.readPackIndex(ctx, o)
 	}
 	return sections, err
 }
@@ -316,7 +357,7 @@ func (r *Reader) open(ctx context.Context, p piece) (o openedPiece) {
 		}
 		o.stored = r.spool.section(ctx, r.bucket, p.object, p.packed)
 		if o.stored == nil {
-			o.stored, o.err = r.fetch(ctx, p.object.Key, p.packed.offset, p.packed.Length)
+			o.stored, o.err = r.tails.fetch(ctx, r.bucket, p.object, p.packed.offset, p.packed.Length)
 		}
 		return o
 	case p.size() > maxFetched || p.size() == 0:

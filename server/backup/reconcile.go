@@ -148,6 +148,7 @@ func (t *target) findLostChanges(
 	forks []catalog.Fork,
 ) (found string, _ error) {
 	r := readerOf(t.bucket, t.lifeID)
+	defer t.comparisons.share(r)()
 	a, err := r.readAccount(ctx, aboutGroups)
 	if err != nil {
 		return "", err

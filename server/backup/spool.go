@@ -21,7 +21,9 @@ const spoolShare = 4
 // The spool only saves requests: whatever it lacks is fetched from the bucket. So its errors are
 // not reported. A nil spool caches nothing. A spool is safe for concurrent use.
 type spool struct {
-	file  *os.File
+	file *os.File
+	// tails has the ends of the packs, which need no second download.
+	tails *packTails
 	mu    sync.Mutex
 	size  int64
 	limit int64
@@ -55,6 +57,7 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	_ = os.Remove(file.Name()) // Unlink the file now, so that a killed process leaves nothing.
 	r.spool = &spool{
 		file:  file,
+		tails: r.tails,
 		limit: (free - reserved) / spoolShare,
 		packs: map[string]*spooled{},
 	}
@@ -74,7 +77,7 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 	}
 
 	p.once.Do(func() {
-		p.whole = copyObject(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
+		p.whole = s.tails.copyTo(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
 		// If the download has failed because this caller was canceled, the pack itself may be fine.
 		// Replace the entry with a fresh one, whose sync.Once has not run, so that the next caller
 		// tries again.
@@ -96,9 +99,10 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 }
 
 // reserve returns the place of a pack in the file. For a new pack it allocates one, if the pack
-// fits within the limit. It returns nil for a pack that is not to be cached.
+// fits within the limit. It returns nil for a pack that is not to be cached, as when s.tails has all
+// of it.
 func (s *spool) reserve(o bucket.Object) *spooled {
-	if s == nil {
+	if s == nil || s.tails.get(o).Size() == o.Size {
 		return nil
 	}
 	s.mu.Lock()

@@ -153,7 +153,7 @@ var table = [Top + 1]additions{
 	},
 	Version07: {
 		release: "0.7",
-		summary: "the catalog format of version 0.7",
+		summary: "a backup whose readers skip the delete markers of a versioned bucket",
 		formats: map[string]uint64{"catalog": 9},
 	},
 }

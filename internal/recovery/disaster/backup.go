@@ -48,6 +48,8 @@ type Bucket struct {
 	readers map[string]*backup.Reader
 	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
 	deleted map[string]bool
+	// interrupted has the groups whose last restore may succeed if it is repeated (see repeat.go).
+	interrupted map[wire.GroupID]bool
 	// hasLostChanges is set if the backup has changes that a recovery of group 0 has lost. Finish,
 	// the last step of a recovery, then has to report them.
 	hasLostChanges bool
@@ -64,10 +66,11 @@ type Bucket struct {
 func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 	o.Timeout = cmp.Or(o.Timeout, time.Minute)
 	return &Bucket{
-		cluster: c,
-		options: o,
-		readers: map[string]*backup.Reader{},
-		deleted: map[string]bool{},
+		cluster:     c,
+		options:     o,
+		readers:     map[string]*backup.Reader{},
+		deleted:     map[string]bool{},
+		interrupted: map[wire.GroupID]bool{},
 	}
 }
 
@@ -227,22 +230,20 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 		}
 		if err != nil {
 			for _, g := range keyspaces {
+				b.noteOutcome(g, err)
 				setBackupProblem(g, err)
 			}
 			continue
 		}
 
-		policies := &policyReader{
-			turn: make(chan struct{}, 1),
-			open: func() (*backup.Reader, error) { return b.open(ctx, life) },
-		}
+		policies := &policyReader{turn: make(chan struct{}, 1), reader: r.Twin()}
 		notesOf := make([][]string, len(keyspaces))
 		problems := r.RestoreCopies(ctx, copiesOf(keyspaces), func(i int, s *backup.State, bump int64) (err error) {
 			notesOf[i], err = b.restoreKeyspace(ctx, keyspaces[i], s, savedKeyspace{policies, bump})
 			return err
 		})
-		policies.close()
 		for i, g := range keyspaces {
+			b.noteOutcome(g, problems[i])
 			g.Done = problems[i] == nil
 			if !g.Done {
 				setBackupProblem(g, problems[i])
@@ -278,6 +279,7 @@ func (b *Bucket) allNodesKnow(ctx context.Context, needed level.Level) (bool, er
 func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 	nodesCheckPlans, err := b.allNodesKnow(ctx, level.Version06)
 	if err != nil {
+		b.noteOutcome(g, err)
 		setBackupProblem(g, err)
 		return
 	}
@@ -291,6 +293,7 @@ func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 		q.FileKey, readErr = r.GroupKey(ctx, g.Group)
 	}
 	restored, err := ops.RestoreGroup.Call(ctx, b.cluster, q)
+	b.noteOutcome(g, err)
 	g.Done, g.Successor = err == nil, restored.Successor
 	if err != nil && readErr != nil {
 		setBackupProblem(g, readErr)
@@ -387,10 +390,9 @@ func (clientWithoutSurvey) Survey(context.Context) (client.Status, error) {
 // policy is a keyspace's access rules and settings, as the backup has saved them.
 type policy = backup.Terms
 
-// policyReader reads the policies of keyspaces, one at a time. It opens a backup.Reader
+// policyReader reads the policies of keyspaces, one at a time. It has a backup.Reader
 // of its own, because the Bucket's reader is busy restoring.
 type policyReader struct {
-	open func() (*backup.Reader, error)
 	// turn is a lock that is held during a read. It is a channel so that a caller can give up while
 	// another caller's read waits for the network.
 	turn   chan struct{}
@@ -398,26 +400,14 @@ type policyReader struct {
 }
 
 // read returns the saved policy of a keyspace.
-func (p *policyReader) read(ctx context.Context, name string, id wire.GroupID) (_ policy, err error) {
+func (p *policyReader) read(ctx context.Context, name string, id wire.GroupID) (policy, error) {
 	select {
 	case p.turn <- struct{}{}:
 		defer func() { <-p.turn }()
 	case <-ctx.Done():
 		return policy{}, context.Cause(ctx)
 	}
-	if p.reader == nil {
-		p.reader, err = p.open()
-		if err != nil {
-			return policy{}, err
-		}
-	}
 	return p.reader.Terms(ctx, name, id)
-}
-
-func (p *policyReader) close() {
-	if p.reader != nil {
-		p.reader.Close()
-	}
 }
 
 // savedKeyspace implements keyspacerestore.Backup for one keyspace.

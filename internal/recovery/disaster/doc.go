@@ -21,6 +21,7 @@
 //	recover.go  the steps
 //	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
+//	repeat.go   repeating those restores if they lose their connection
 //	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
 //	replaced.go  step 5
 package disaster

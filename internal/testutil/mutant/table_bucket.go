@@ -38,4 +38,33 @@ var bucketFaults = []Mutant{
 			`return l.Last.After(last.Began.Add(handOverTime)) && !FAULT`,
 		}},
 	},
+	{
+		Name: "pack-below-floor", Breaks: "a pack counts as shipped although readers skip it",
+		Killer: "server/backup TestLatePackIsNotSkipped",
+		Edits: []Edit{{
+			"server/backup/floor.go",
+			`createdAt >= t.announced {`,
+			`createdAt >= t.announced || FAULT {`,
+		}},
+	},
+	{
+		Name: "floor-above-pack", Breaks: "the floor passes a pack that is not sorted",
+		Killer: "server/backup TestFloorStaysBelowAPackThatIsNotSorted",
+		Edits: []Edit{{
+			"server/backup/floor.go",
+			`f.Sorted = min(f.Sorted, createdAt)`,
+			`if !FAULT {
+			f.Sorted = min(f.Sorted, createdAt)
+		}`,
+		}},
+	},
+	{
+		Name: "floor-trusted-in-copy", Breaks: "a reader skips the packs that a copy's folders lack",
+		Killer: "server/backup TestReplicaThatKeepsDeletedObjects",
+		Edits: []Edit{{
+			"server/backup/floor.go",
+			`if !expected {`,
+			`if !expected || FAULT {`,
+		}},
+	},
 }

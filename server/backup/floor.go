@@ -1,0 +1,246 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
+)
+
+const (
+	// floorLag is how far the floor stays behind the coordinator's clock. Only a pack that is later
+	// than that, or whose node's clock is further behind, has to be uploaded twice.
+	floorLag = time.Minute
+	// floorHeadBytes is the size of the start of a stored floor, which is all that a node reads
+	// after an upload: the time Announced, and eight bytes of that time's SHA-256.
+	floorHeadBytes = 16
+)
+
+// floor says from where on the packs must be listed (ADR 0057). Busy nodes upload and delete 52,000
+// packs a day. A bucket with versioning passes a delete marker for each before it comes to the packs
+// that exist, and a replica of the bucket may even keep them all.
+//
+// The key of a pack begins with a time from its node's clock. The invariant is that every pack which
+// counts as shipped is sorted, or has a time from Sorted on. No clock is trusted for that:
+//  1. The coordinator stores the time that it aims at as Announced.
+//  2. It then lists the packs, and raises Sorted to Announced, or to the oldest pack that is left.
+//  3. A node reads Announced after each upload. If the pack has an earlier time, the listing may
+//     have missed it, so the node uploads it again under a later key.
+//
+// Nodes of version 0.6 skip the third step, so a floor needs upgrade level 7. Sorting and purging
+// ignore the floor, and so also remove the packs that have strayed below it.
+//
+// The zero floor stands for one that is missing or unreadable, and hides nothing.
+type floor struct {
+	// Announced and Sorted are in Unix milliseconds. Sorted is never the later one.
+	Announced, Sorted int64
+	// Ends says how far the folders of the keyspaces reached when Sorted was stored. A copy of the
+	// backup may have the floor but lack some of those objects, and then needs the packs after all.
+	Ends []sortedEnd
+}
+
+// sortedEnd is the highest log index in the folder of one history.
+type sortedEnd struct {
+	ID historyID
+	To wire.Index
+}
+
+// storedFloor is the content of the floor's object, between its head and its SHA-256.
+type storedFloor struct {
+	Life  wire.ClusterID
+	Floor floor
+}
+
+// floorKey returns the key of the floor. That one object is overwritten, so that reading it takes
+// no listing.
+func floorKey(life wire.ClusterID) string { return life.String() + "/digests/packs" }
+
+func floorHead(announced int64) []byte {
+	head := binary.BigEndian.AppendUint64(nil, uint64(announced))
+	sum := sha256.Sum256(head)
+	return append(head, sum[:floorHeadBytes-len(head)]...)
+}
+
+func (f floor) put(ctx context.Context, t *target) error {
+	content := slices.Concat(floorHead(f.Announced), codec.Marshal(&storedFloor{t.lifeID, f}))
+	sum := sha256.Sum256(content)
+	return t.bucket.Put(ctx, floorKey(t.lifeID), bytes.NewReader(append(content, sum[:]...)))
+}
+
+// fetchFloor returns up to limit bytes of the floor's object, and none if that is missing or
+// archived.
+func fetchFloor(ctx context.Context, b bucket.Bucket, life wire.ClusterID, limit int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
+	defer cancel()
+	// A download with retries would need to know the size.
+	body, err := withoutRetries(b).Get(ctx, floorKey(life), 0, limit)
+	if errors.Is(err, bucket.ErrMissing) || errors.Is(err, storage.ErrArchived) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("read %s: %w", floorKey(life), err)
+	}
+	defer body.Close()
+	return io.ReadAll(body)
+}
+
+// readFloor returns the floor of a life. It is zero after any failure, which only costs time.
+func readFloor(ctx context.Context, b bucket.Bucket, life wire.ClusterID) floor {
+	content, err := fetchFloor(ctx, b, life, maxIndexBytes)
+	sumAt := len(content) - sha256.Size
+	if err != nil || sumAt < floorHeadBytes || sha256.Sum256(content[:sumAt]) != [sha256.Size]byte(content[sumAt:]) {
+		return floor{}
+	}
+	var stored storedFloor
+	if codec.Unmarshal(content[floorHeadBytes:sumAt], &stored) != nil || stored.Life != life {
+		return floor{}
+	}
+	return stored.Floor
+}
+
+// readAnnounced returns floor.Announced. It is 0 if the floor is missing or damaged, since readers
+// then ignore it too.
+func (t *target) readAnnounced(ctx context.Context) (int64, error) {
+	head, err := fetchFloor(ctx, t.bucket, t.lifeID, floorHeadBytes)
+	if err != nil || len(head) < floorHeadBytes {
+		return 0, err
+	}
+	announced := int64(binary.BigEndian.Uint64(head))
+	if !bytes.Equal(head, floorHead(announced)) {
+		return 0, nil
+	}
+	return announced, nil
+}
+
+// putPack stores a pack of the node self where readers find it, at or above the floor.
+func (t *target) putPack(ctx context.Context, self wire.NodeID, content []byte) error {
+	for {
+		createdAt := max(time.Now().UnixMilli(), t.announced)
+		err := t.bucket.Put(ctx, packKey(t.lifeID, self, time.UnixMilli(createdAt)), bytes.NewReader(content))
+		if err == nil {
+			t.announced, err = t.readAnnounced(ctx)
+		}
+		if err != nil || createdAt >= t.announced {
+			return err
+		}
+	}
+}
+
+// raiseFloor stores the floor anew, after the packs were sorted. The floor falls if it was stored by
+// a clock that was ahead. view is the present catalog.
+func (t *target) raiseFloor(ctx context.Context, view *catalog.View) error {
+	if view.Level() < level.Version07 {
+		return nil
+	}
+	f := readFloor(ctx, t.bucket, t.lifeID)
+	f.Announced = time.Now().Add(-floorLag).UnixMilli()
+	f.Sorted = min(f.Sorted, f.Announced)
+	if err := f.put(ctx, t); err != nil {
+		return err
+	}
+
+	left, err := listPacksFrom(ctx, t.bucket, t.lifeID, f.Sorted)
+	if err != nil {
+		return err
+	}
+	f.Sorted = f.Announced
+	for _, o := range left {
+		createdAt, _ := packTime(o.Key)
+		f.Sorted = min(f.Sorted, createdAt)
+	}
+
+	// A pack is deleted only after the inventory has its objects, so read that after the listing.
+	v, err := readerOf(t.bucket, t.lifeID).readInventory(ctx)
+	if err != nil {
+		return err
+	}
+	f.Ends = v.sortedEnds(view)
+
+	// If a second coordinator has announced another time, the nodes may have gone by that one.
+	if announced, err := t.readAnnounced(ctx); err != nil || announced != f.Announced {
+		return err
+	}
+	return f.put(ctx, t)
+}
+
+// sortedEnds returns the end of each keyspace in the inventory. It leaves out the deleted ones,
+// whose objects may expire or be purged at any time.
+func (v *inventory) sortedEnds(view *catalog.View) (ends []sortedEnd) {
+	for id := range v.entries {
+		if id.Name != "" && !isDeleted(view, id.Group) {
+			ends = append(ends, sortedEnd{id, v.end(id)})
+		}
+	}
+	return ends
+}
+
+// listUnsortedPacks returns the packs from the floor on, and notes that floor in r. It returns all
+// packs once r.ignoresFloor is set.
+func (r *Reader) listUnsortedPacks(ctx context.Context) ([]bucket.Object, error) {
+	r.floor = floor{}
+	if !r.ignoresFloor {
+		r.floor = readFloor(ctx, r.bucket, r.lifeID)
+	}
+	return listPacksFrom(ctx, r.bucket, r.lifeID, r.floor.Sorted)
+}
+
+// floorCheck holds the histories that a reader finds against the Ends of the floor from which it
+// has listed the packs. If one falls short, it supplies the pieces of the packs below the floor.
+type floorCheck struct {
+	reader *Reader
+	// name is the keyspace that is read, or empty for all.
+	name   string
+	sorted int64
+	// unseen has the ends of the histories that have not been checked yet.
+	unseen map[historyID]wire.Index
+	// below has the pieces in the packs below the floor. It is nil until they are needed.
+	below map[historyID][]piece
+}
+
+// newFloorCheck returns the check for the packs that r has just listed.
+func (r *Reader) newFloorCheck(name string) *floorCheck {
+	c := &floorCheck{reader: r, name: name, sorted: r.floor.Sorted, unseen: map[historyID]wire.Index{}}
+	for _, end := range r.floor.Ends {
+		if name == "" || end.ID.Name == name {
+			c.unseen[end.ID] = end.To
+		}
+	}
+	return c
+}
+
+// complete adds the pieces below the floor to the history id, if it does not lead to its end.
+func (c *floorCheck) complete(ctx context.Context, id historyID, history *keyspaceHistory) error {
+	end, expected := c.unseen[id]
+	delete(c.unseen, id)
+	if !expected {
+		return nil
+	}
+	if newest, found := history.newestChain(); found && newest.end.To >= end {
+		return nil
+	}
+
+	if c.below == nil {
+		c.reader.ignoresFloor = true
+		packs, err := c.reader.readPacks(ctx)
+		if err != nil {
+			return err
+		}
+		isAbove := func(o bucket.Object) bool {
+			createdAt, _ := packTime(o.Key)
+			return createdAt >= c.sorted
+		}
+		c.below = c.reader.piecesIn(slices.DeleteFunc(packs, isAbove), c.name)
+	}
+	history.pieces = append(history.pieces, c.below[id]...)
+	return nil
+}

@@ -22,6 +22,15 @@ const chunkBytes = 256 << 10
 // The catalog routes each shard of kv's keys to a group. The shards of a deleted group all go to
 // the group of the first shard that is not affected. It is an error if there is no such shard.
 func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
+	snapshot, err := without(r, ids, chunkBytes)
+	if err != nil {
+		return nil, err
+	}
+	return snapshot, nil
+}
+
+// without is Without with a choice of the result's chunk size.
+func without(r io.Reader, ids []wire.GroupID, chunkSize uint32) (*bytes.Buffer, error) {
 	decoder, err := snapshotstream.NewDecoder(r)
 	if err != nil {
 		return nil, err
@@ -56,13 +65,17 @@ func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 	if _, err := view.WriteState(&state); err != nil {
 		return nil, err
 	}
-	return &out, Encode(&out, decoder.Header().State, bytes.NewReader(state.Bytes()))
+	return &out, encode(&out, decoder.Header().State, bytes.NewReader(state.Bytes()), chunkSize)
 }
 
 // Encode writes a snapshot of s with the given body, in the form that Writer.Add takes. It reads
 // body twice.
 func Encode(w io.Writer, s snapshotstream.State, body io.ReadSeeker) error {
-	h, err := snapshotstream.HeaderOf(s, body, chunkBytes)
+	return encode(w, s, body, chunkBytes)
+}
+
+func encode(w io.Writer, s snapshotstream.State, body io.ReadSeeker, chunkSize uint32) error {
+	h, err := snapshotstream.HeaderOf(s, body, chunkSize)
 	if err == nil {
 		_, err = body.Seek(0, io.SeekStart)
 	}

@@ -32,9 +32,12 @@ var ErrGroup = errors.New("snapshot does not belong here")
 // An error is permanent and leaves the archive incomplete. A Writer is not safe for concurrent use.
 type Writer struct {
 	out     *hashingWriter
-	catalog *catalog.View  // nil until group 0 has been added
-	left    []wire.GroupID // the groups that are still to be added
-	groups  int            // how many groups were added
+	lead    []byte                // the header
+	meta    snapshotstream.Header // of the snapshot of group 0
+	catalog *catalog.View         // nil until group 0 has been added
+	skipped []wire.GroupID        // the groups that the catalog lists, but that were left out (File.Skip)
+	left    []wire.GroupID        // the groups that are still to be added
+	groups  int                   // how many groups were added
 	sum     [32]byte
 	err     error
 	closed  bool
@@ -65,8 +68,17 @@ func NewWriter(w io.Writer, m Manifest) (*Writer, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
-	aw := &Writer{out: &hashingWriter{w: w, sum: sha256.New()}, left: []wire.GroupID{wire.MetadataGroup}}
-	if _, err := aw.out.Write(appendHeader(nil, &m)); err != nil {
+	return newWriter(w, appendHeader(nil, &m))
+}
+
+// newWriter is NewWriter for a header that is encoded already.
+func newWriter(w io.Writer, lead []byte) (*Writer, error) {
+	aw := &Writer{
+		out:  &hashingWriter{w: w, sum: sha256.New()},
+		lead: lead,
+		left: []wire.GroupID{wire.MetadataGroup},
+	}
+	if _, err := aw.out.Write(lead); err != nil {
 		return nil, fmt.Errorf("write lead of an archive: %w", err)
 	}
 	return aw, nil
@@ -111,7 +123,7 @@ func (aw *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 
 	aw.left, aw.groups = aw.left[1:], aw.groups+1
 	if h.Group == wire.MetadataGroup {
-		aw.left = dataGroups(aw.catalog)
+		aw.meta, aw.left = h, dataGroups(aw.catalog)
 	}
 	return h, nil
 }
@@ -181,6 +193,9 @@ func (aw *Writer) Close() error {
 	}
 	if id, more := aw.Next(); more {
 		return fmt.Errorf("%w: group %d is still missing", ErrGroup, id)
+	}
+	if len(aw.skipped) > 0 {
+		return fmt.Errorf("%w: the catalog still lists group %d, which was skipped", ErrGroup, aw.skipped[0])
 	}
 	aw.closed, aw.sum = true, [32]byte(aw.out.sum.Sum(nil))
 	if _, err := aw.out.Write(appendTrailer(nil, aw.groups, aw.out.n, aw.sum)); err != nil {

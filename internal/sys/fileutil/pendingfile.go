@@ -44,7 +44,7 @@ func CreatePending(path string, replace bool) (*PendingFile, error) {
 		return nil, fmt.Errorf("save to %s: %w", path, err)
 	}
 
-	f.File, err = OpenFile(f.tmp(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f.File, err = OpenFile(f.tmp(), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("save to %s: %w", path, err)
 	}

@@ -109,8 +109,17 @@ type turnTaker interface {
 // package snapshotstream/archive combines the snapshots of all groups in one file.
 //
 // An error is an *Error or comes from w. Discard the output after an error. With CodeNotLeader,
-// Error.Leader is the node to ask next.
+// Error.Leader is the node to ask next. CodeUnknownGroup says that the group is deleted.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
+	if entry, _ := g.host.catalog.View().FindGroup(g.id); entry.Deleted {
+		return snapshotstream.Header{}, &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "it is deleted"}
+	}
+	header, err := g.exportReplica(ctx, w)
+	return header, g.confirmUnknown(ctx, err)
+}
+
+// exportReplica is Export for a group that this node does not know to be deleted.
+func (g *Group) exportReplica(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
 	if !g.hasLocalReplica() {
 		return snapshotstream.Header{}, &Error{
 			Code:   CodeNotLeader,

@@ -46,4 +46,5 @@
 //	keyspacefile.go, restore.go        importing, exporting, restoring and copying a keyspace
 //	export.go                          the snapshot of one group
 //	save.go, fetch.go, prefetch.go     an archive of all groups, with prefetching
+//	savedeleted.go                     groups that are deleted during a save
 package client

@@ -20,9 +20,9 @@ import (
 // may be truncated or corrupt. If it is, or if the connection breaks or the leader changes, consume
 // is called again with a new snapshot. Any other error from consume ends the export.
 //
-// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. It
-// holds one chunk in memory at a time. If consume does not read for ten seconds, the node cuts
-// it off.
+// Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. For
+// a deleted group it fails with CodeUnknownGroup. It holds one chunk in memory at a time. If consume
+// does not read for ten seconds, the node cuts it off.
 func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Reader) error) error {
 	links := exportLinks{}
 	defer links.close()
@@ -76,10 +76,15 @@ func (c *Client) export(
 			onData()
 		}
 		final, err := c.exportOnce(ctx, links, at, g, onChunk, consume)
-		previousErr = err
 		if err == nil || final {
 			return err
 		}
+		// A node before version 0.7 also gives this code at the moment at which it loses its
+		// replica. Only a group that is deleted gets it twice.
+		if wire.CodeOf(err) == wire.CodeUnknownGroup && wire.CodeOf(previousErr) == wire.CodeUnknownGroup {
+			return noEffectError(op, nil, err)
+		}
+		previousErr = err
 		if at != nil {
 			// Prefer other nodes for a while.
 			at.avoid()

@@ -108,10 +108,7 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 		}
 	}
 
-	delete(f.prefetches, id)
-	size := int64(len(p.snapshot))
-	f.heldBytes -= size
-	defer f.memory.Release(size)
+	defer f.forget(p)
 	switch {
 	case consumeErr != nil && p.err == consumeErr:
 		// Client.export wraps all errors but consume's own, which another export would meet again.
@@ -122,6 +119,27 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 		return consume(bytes.NewReader(p.snapshot))
 	}
 	return nil // consume has read it as a stream
+}
+
+// drop frees what has been prefetched of group id, which Save does not need any more.
+func (f *fetcher) drop(id wire.GroupID) {
+	p := f.prefetches[id]
+	if p == nil {
+		return
+	}
+	p.cancel()
+	for !p.collected {
+		f.collect(<-f.ended)
+	}
+	f.forget(p)
+}
+
+// forget frees the memory of a prefetch that has been collected.
+func (f *fetcher) forget(p *prefetch) {
+	delete(f.prefetches, p.group.ID)
+	size := int64(len(p.snapshot))
+	f.heldBytes -= size
+	f.memory.Release(size)
 }
 
 // exportAlone stops the prefetches, and streams the snapshot of group id to consume.

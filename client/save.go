@@ -3,10 +3,12 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
@@ -35,6 +37,9 @@ type Saving struct {
 // every write acknowledged before the call. If progress is not nil, it is called in the calling
 // goroutine as the work advances. Save returns the errors of Export or of f. After an error, the
 // caller must abort f.
+//
+// A group that is deleted meanwhile may be left out, and the archive's catalog then shows it as
+// deleted. If a restore had replaced it, Save begins again, and so does the progress.
 func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving)) ([]snapshotstream.Header, error) {
 	return c.SaveWithout(ctx, f, nil, progress)
 }
@@ -49,6 +54,27 @@ func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving
 //
 // SaveWithout fails if ids has every data group.
 func (c *Client) SaveWithout(
+	ctx context.Context,
+	f *archive.File,
+	ids []wire.GroupID,
+	progress func(Saving),
+) ([]snapshotstream.Header, error) {
+	for tries := 1; ; tries++ {
+		groups, err := c.saveOnce(ctx, f, ids, progress)
+		if !errors.Is(err, errSaveOutdated) {
+			return groups, err
+		}
+		if tries == saveTries {
+			return nil, noEffectError("save", nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err})
+		}
+		if err := f.Restart(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// saveOnce is one try of SaveWithout. It returns errSaveOutdated if the save must begin again.
+func (c *Client) saveOnce(
 	ctx context.Context,
 	f *archive.File,
 	ids []wire.GroupID,
@@ -74,9 +100,11 @@ func (c *Client) SaveWithout(
 		s.beginGroup(g)
 		var err error
 		switch {
+		case !slices.Contains(ids, g) && g == wire.MetadataGroup:
+			err = fetch.export(ctx, nil, g, s.addSnapshot)
 		case !slices.Contains(ids, g):
-			err = fetch.export(ctx, f.Catalog(), g, s.addSnapshot)
-			hasData = hasData || g != wire.MetadataGroup
+			err = s.addGroup(ctx, fetch, g)
+			hasData = true
 		case g == wire.MetadataGroup:
 			// Take the newest catalog that a node can reach. NewestReachableCatalog is a special
 			// group id that asks for it.
@@ -100,6 +128,11 @@ func (c *Client) SaveWithout(
 	if err := c.checkSameCluster(cluster); err != nil {
 		return nil, noEffectError("save", nil, err)
 	}
+	meta, err := f.DropSkipped()
+	if err != nil {
+		return nil, err
+	}
+	s.groups[0] = meta
 	return s.groups, f.Commit()
 }
 
@@ -123,6 +156,8 @@ type saveRun struct {
 	current  Saving
 	// without are the groups that are left out.
 	without []wire.GroupID
+	// latest is the catalog as it was read after the last export that has failed, or nil.
+	latest *catalog.View
 }
 
 // beginGroup reports that the snapshot of group g is saved next.

@@ -159,6 +159,7 @@ func classifySaveError(c connect.Connection, omitted []wire.GroupID, err error) 
 		}
 	}
 
+	// The save leaves out a deleted group, but only if group 0 confirms the deletion.
 	if remote, ok := errors.AsType[*wire.Error](err); ok && remote.Code == wire.CodeUnknownGroup {
 		return exit.New(
 			exit.Unavailable,

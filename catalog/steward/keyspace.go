@@ -154,14 +154,14 @@ func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) 
 			Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes),
 		}
 	}
-	if err := a.checkCanChangeKeyspaces(); err != nil {
-		return err
-	}
-	id, err := a.FindKeyspace(ctx, name)
-	if err != nil {
-		return err
-	}
-	return a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes)
+	return a.changeByName(ctx, name, func(id wire.GroupID) error {
+		if err := a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes); err != nil {
+			return err
+		}
+		// The quota is set. Catching up only shows whether a restore has moved the name meanwhile.
+		_ = a.s.cfg.Meta.CatchUp(ctx)
+		return nil
+	})
 }
 
 // find catches up with group 0, and then calls lookup to find the keyspace's name in the catalog.

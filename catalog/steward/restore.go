@@ -198,10 +198,29 @@ func (a *Admin) ReplaceKeyspaceState(
 	name string,
 	state io.Reader,
 ) (id wire.GroupID, oldName string, err error) {
-	return a.replaceState(ctx, name, state, func(context.Context, wire.GroupID) (wire.GroupID, error) {
-		old, _ := a.s.cfg.Meta.View().Keyspace(name)
-		return old, nil
+	return a.ReplaceKeyspaceStateIf(ctx, name, state, func(context.Context, wire.GroupID, wire.GroupID) error {
+		return nil
 	})
+}
+
+// ReplaceKeyspaceStateIf is like ReplaceKeyspaceState, but replaces nothing unless confirm returns
+// nil. That is called once the successor is ready, with the group that is about to lose the name,
+// or 0. It is exported for package server/keyspaces.
+func (a *Admin) ReplaceKeyspaceStateIf(ctx context.Context, name string, state io.Reader,
+	confirm func(ctx context.Context, old, successor wire.GroupID) error,
+) (id wire.GroupID, oldName string, err error) {
+	return a.replaceState(ctx, name, state, func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
+		old, _ := a.s.cfg.Meta.View().Keyspace(name)
+		return old, nothingReplaced(confirm(ctx, old, successor))
+	})
+}
+
+// nothingReplaced returns the error of a replacement that cause has stopped, or nil if that is nil.
+func nothingReplaced(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeConflict, Cause: cause, Detail: "nothing was replaced"}
 }
 
 // SucceedKeyspace is like ReplaceKeyspaceState, with two conditions. The name must still belong to
@@ -211,14 +230,7 @@ func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.Group
 	confirm func(ctx context.Context, successor wire.GroupID) error,
 ) (wire.GroupID, error) {
 	findOld := func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
-		if err := confirm(ctx, successor); err != nil {
-			return 0, &wire.Error{
-				Code:   wire.CodeConflict,
-				Cause:  err,
-				Detail: "nothing was replaced",
-			}
-		}
-		return old, nil
+		return old, nothingReplaced(confirm(ctx, successor))
 	}
 	id, _, err := a.replaceState(ctx, name, state, findOld)
 	return id, err
@@ -358,7 +370,7 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 	if cause := context.Cause(ctx); wire.CodeOf(cause) == wire.CodeNoLeader {
 		return &wire.Error{Code: wire.CodeNoLeader, Cause: cause, Detail: "nothing was replaced"}
 	}
-	return &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
+	return nothingReplaced(err)
 }
 
 // lacksOnlyDownVoters reports whether the imported keyspace g has a majority of its voters, but not

@@ -219,7 +219,31 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 		err = a.Keyspaces.Host().Admin().SettleMissing(ctx, q.Keyspace, property.Link)
 		return ops.Finished{Notes: []string{"it had no link, so nothing was changed"}}, err
 	}
+	if err == nil {
+		err = a.finishSuccessor(ctx, id, q)
+	}
 	return ops.Finished{Notes: notes}, err
+}
+
+// finishSuccessor ends the link once more if a restore has replaced the group id meanwhile, because
+// the restored keyspace may have inherited it.
+func (a Admin) finishSuccessor(ctx context.Context, id flotilla.GroupID, q ops.FinishRequest) error {
+	host := a.Keyspaces.Host()
+	holder, err := host.Admin().FindKeyspace(ctx, q.Keyspace)
+	if err != nil || holder == id || host.View().TenantOf(holder) != host.View().TenantOf(id) {
+		return nil
+	}
+	// The checks that Force skips have just passed, or were skipped, for the same link.
+	_, err = a.Manager().Finish(ctx, holder, FinishOptions{Force: true})
+	if err == nil || errors.Is(err, ErrNoLink) {
+		return nil
+	}
+	return &flotilla.Error{
+		Code:   flotilla.CodeUnknownOutcome,
+		Group:  holder,
+		Cause:  err,
+		Detail: "a restore has replaced the keyspace meanwhile, and the restored one may still have the link",
+	}
 }
 
 // Show implements ops.Links.

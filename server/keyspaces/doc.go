@@ -118,6 +118,7 @@
 //
 //	restore.go        restoring, copying and hashing a keyspace
 //	restoreplan.go    the path of a restore, and what it takes from the keyspace that it replaces
+//	inherit.go        keeping what is set on that keyspace while the restore runs
 //	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
 //	retire.go         ending the writes to a keyspace that a restore has replaced
 //	shipping.go       what package server/backup is notified of, and the log that it retains

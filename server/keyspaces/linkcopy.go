@@ -59,7 +59,7 @@ func (n *Node) ImportLinked(
 		link.State, produce = linkwire.Copying, emptyState(quota)
 	}
 	// The argument false means that an existing keyspace of this name is not replaced.
-	return n.create(ctx, name, false, withLink(produce, link, anyRevision))
+	return n.create(ctx, name, withLink(produce, link, anyRevision))
 }
 
 // emptyState returns a producer of a keyspace without keys. As in a new etcd, its revision is 1,

@@ -72,7 +72,7 @@ func (n *Node) RestoreKeyspace(
 	// the head and the revisions as plan says. Otherwise r is a snapshot of etcd, which is
 	// converted to a state first. That state needs copyRestored only if an option changes its
 	// revisions.
-	produce := n.withLimitNotes(n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, plan.Quota))
+	produce := n.withLimitNotes(n.etcdSnapshotProducer(n.tenants.scheduler.Share(), r, plan.quota()))
 	switch {
 	case o.State:
 		produce = func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
@@ -84,10 +84,14 @@ func (n *Node) RestoreKeyspace(
 
 	var imported flotilla.Imported
 	// Recover means that the state replaces a keyspace that has lost its quorum.
-	if o.Recover {
+	switch {
+	case o.Recover:
 		imported, err = n.succeedLost(ctx, name, o.For, produce)
-	} else {
-		imported, err = n.create(ctx, name, o.Replace, produce)
+	case o.Replace:
+		replace := func(ctx context.Context, r io.Reader) (flotilla.Imported, error) { return n.replace(ctx, plan, r) }
+		imported, err = n.createWith(ctx, name, n.tenants.scheduler.Share(), produce, replace)
+	default:
+		imported, err = n.create(ctx, name, produce)
 	}
 	if err != nil && plan.notedLink && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
 		// notedLink says that the restore has recorded in the catalog that the keyspace loses its
@@ -173,9 +177,13 @@ func scanState(ctx context.Context, produce producer, scan func(*state.Reader) e
 // replace makes a keyspace from the state in r, gives it a name that another keyspace may have, and
 // waits until the nodes serve it under that name. The replaced keyspace is kept under oldName. It
 // is also retired, by a command in its own log that makes it refuse further writes (retire.go).
-func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
+func (n *Node) replace(ctx context.Context, plan *restorePlan, r io.Reader) (imported flotilla.Imported, err error) {
+	name := plan.name
+	inherit := func(ctx context.Context, old, successor flotilla.GroupID) error {
+		return n.inheritBeforeSwap(ctx, plan, old, successor)
+	}
 	var oldName string
-	imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceState(ctx, name, r)
+	imported.Group, oldName, err = n.host.Admin().ReplaceKeyspaceStateIf(ctx, name, r, inherit)
 	if err != nil {
 		return imported, err
 	}
@@ -204,6 +212,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (imported 
 	}
 
 	imported.Notes = append(imported.Notes, n.retireReplaced(ctx, old, oldName)...)
+	imported.Notes = append(imported.Notes, n.inheritAfterSwap(ctx, plan, old, imported.Group)...)
 	return imported, nil
 }
 
@@ -357,7 +366,7 @@ func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) 
 		return flotilla.Imported{}, err
 	}
 	original, _ := n.host.View().FindGroup(q.From)
-	return n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+	return n.create(ctx, q.Name, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		summary, err := writeCopy(ctx, w, machine, q.Revision)
 		summary.Notes = append(summary.Notes, carry.TenantNotes(property.Copy, original)...)
 		return summary, err

@@ -37,6 +37,11 @@ type restorePlan struct {
 	// or 0 if it is unknown.
 	live         *state.Head
 	liveRevision int64
+	// liveGroup is the group of the live keyspace, or 0. inherited is what the result has taken from
+	// it so far, and revision is the result's own (inherit.go).
+	liveGroup flotilla.GroupID
+	inherited inheritance
+	revision  int64
 	// notedLink says that carryHead has recorded in the catalog that the keyspace loses its link.
 	// If the restore fails, that record must be withdrawn.
 	notedLink bool
@@ -63,12 +68,8 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 	}
 
 	progress, head := n.askReplicas(ctx, id)
-	plan.liveRevision = progress.Revision
-	// Without the option State, the input is a snapshot of etcd, which has no quota. Default to the
-	// quota of the live keyspace.
-	if !o.State {
-		plan.Quota = cmp.Or(o.Quota, progress.Quota)
-	}
+	plan.liveGroup, plan.liveRevision = id, progress.Revision
+	plan.inherited = inheritanceFrom(o, progress, head, inheritance{})
 	// A recovery takes nothing else from the live keyspace, whose surviving replicas are older than
 	// the saved state.
 	if o.Recover {
@@ -98,6 +99,9 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 	}
 	return plan, nil
 }
+
+// quota returns the quota that the result begins with, or 0 for that of the saved state.
+func (plan *restorePlan) quota() int64 { return cmp.Or(plan.Quota, plan.inherited.quota) }
 
 // replicaHead is the encoded state.Head of a replica, after the command at Index.
 type replicaHead struct {
@@ -171,13 +175,14 @@ func (n *Node) carryHead(
 	h *state.Head,
 	raise func(*state.Head) error,
 ) ([]string, error) {
-	h.Quota = cmp.Or(plan.Quota, h.Quota)
-	if plan.live != nil && plan.Quota != 0 {
+	h.Quota = cmp.Or(plan.quota(), h.Quota)
+	if plan.live != nil && plan.quota() != 0 {
 		// carry.Head returns a note if the result's quota differs from that of the live keyspace.
 		// The operator has asked for this quota, so suppress the note by making the two equal.
-		plan.live.Quota = plan.Quota
+		plan.live.Quota = plan.quota()
 	}
 	carried, err := carry.Head(plan.path, h, plan.live, raise)
+	plan.revision = h.Revision
 	if plan.path == property.OverLive && plan.live == nil {
 		carried.Notes = append(carried.Notes, "no replica of the replaced keyspace has said whether it had a link or a fence; if it had, they are gone")
 	}

@@ -39,6 +39,26 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "restore-inherits-only-at-its-start",
+		Breaks: "lets a restore lose a quota or a fence that was set while it ran",
+		Killer: "server/etcd TestARestoreKeepsWhatWasSetWhileItRan",
+		Edits: []Edit{{
+			"server/keyspaces/inherit.go",
+			"g := n.host.Group(successor)",
+			"if FAULT {\nreturn nil\n}\ng := n.host.Group(successor)",
+		}},
+	},
+	{
+		Name:   "save-drops-a-restored-tenant",
+		Breaks: "leaves a keyspace out of an archive if a restore has replaced its group meanwhile",
+		Killer: "server/etcd TestASaveBesideADeletionSucceeds",
+		Edits: []Edit{{
+			"client/savedeleted.go",
+			"if isSucceeded(g, s.file.Catalog(), s.latest) {",
+			"if !FAULT && isSucceeded(g, s.file.Catalog(), s.latest) {",
+		}},
+	},
+	{
 		Name:   "late-order-obeyed",
 		Breaks: "lets the order of a finished recovery elect its survivor again, without the new voters",
 		Killer: "integration/crossings TestLateOrders/election",

@@ -1,0 +1,175 @@
+package etcd_test
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/client"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/server/etcd/etcdtest"
+	"flotilla/snapshotstream/archive"
+)
+
+// beforeEnd is an empty reader that calls a function when it is first read.
+type beforeEnd func()
+
+func (f beforeEnd) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
+}
+
+// meanwhile returns a reader of input that calls do when a restore has read nearly all of it.
+func meanwhile(input []byte, do func()) io.Reader {
+	last := len(input) - 1
+	return io.MultiReader(bytes.NewReader(input[:last]), beforeEnd(do), bytes.NewReader(input[last:]))
+}
+
+func exportOf(t *testing.T, admin *flotilla.Admin, name string) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	mustValue(admin.ExportKeyspace(t.Context(), name, &b))
+	return b.Bytes()
+}
+
+func quotaOf(t *testing.T, c *etcdtest.Cluster, name string) int64 {
+	t.Helper()
+	time.Sleep(time.Second) // for the followers
+	id := mustValue(c.Node(1).Host.Admin().FindKeyspace(t.Context(), name))
+	return c.Node(1).Keyspaces.Store().Lookup(id).Summary().Quota
+}
+
+func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		c.Create("a")
+		node := c.Node(1)
+		admin, maintenance := node.Host.Admin(), pb.NewMaintenanceClient(c.Dial(1, "a"))
+		export, state := exportOf(t, admin, "a"), savedState(t, node, mustValue(admin.FindKeyspace(ctx, "a")))
+		restore := func(do func()) error {
+			return errOf(admin.RestoreKeyspace(ctx, "a", meanwhile(export, do), flotilla.RestoreOptions{Replace: true}))
+		}
+		fence := func(action pb.AlarmRequest_AlarmAction) func() {
+			return func() {
+				eventuallyEquals(t, nil, func() error {
+					return errOf(maintenance.Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: 7, Alarm: pb.AlarmType_CORRUPT}))
+				})
+			}
+		}
+		isFenced := func() bool {
+			time.Sleep(time.Second) // for the followers
+			return node.Keyspaces.Store().Lookup(mustValue(admin.FindKeyspace(ctx, "a"))).Fenced()
+		}
+
+		wantError(t, restore(func() { wantError(t, admin.SetKeyspaceQuota(ctx, "a", 5<<20), nil) }), nil)
+		wantError(t, equal(quotaOf(t, c, "a"), 5<<20), nil)
+
+		wantError(t, restore(fence(pb.AlarmRequest_ACTIVATE)), nil)
+		wantError(t, equal(isFenced(), true), nil)
+		wantError(t, equal(flotilla.CodeOf(restore(fence(pb.AlarmRequest_DEACTIVATE))), flotilla.CodeConflict), nil)
+		wantError(t, equal(isFenced(), false), nil)
+
+		// A restore that begins later and ends sooner has the higher revision.
+		overtake := func() {
+			time.Sleep(3 * time.Second)
+			mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(state), replaceOptions))
+		}
+		_, err := admin.RestoreKeyspace(ctx, "a", meanwhile(state, overtake), replaceOptions)
+		wantError(t, equal(flotilla.CodeOf(err), flotilla.CodeConflict), nil)
+	})
+}
+
+// The quota rises without a pause, so that some change falls between any two steps of the
+// restore.
+func TestNoQuotaIsLostAroundTheSwap(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, RoundTrip: 20 * time.Millisecond})
+		c.Create("a")
+		admin := c.Node(1).Host.Admin()
+		export := exportOf(t, admin, "a")
+		quota := int64(5 << 20)
+		for range 2 {
+			old := mustValue(admin.FindKeyspace(ctx, "a"))
+			ctx := testenv.Context(t, 20*time.Second)
+			var restoring sync.WaitGroup
+			restoring.Go(func() {
+				_, err := admin.RestoreKeyspace(ctx, "a", bytes.NewReader(export), flotilla.RestoreOptions{Replace: true})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+			for !t.Failed() && c.Node(1).Host.View().NameOf(old) == "a" {
+				quota++
+				wantError(t, admin.SetKeyspaceQuota(ctx, "a", quota), nil)
+			}
+			restoring.Wait()
+			wantError(t, equal(quotaOf(t, c, "a"), quota), nil)
+		}
+	})
+}
+
+// saveBeside saves the cluster, and calls do once the catalog is in the file. It returns the
+// keyspaces of the archive.
+func saveBeside(t *testing.T, c *etcdtest.Cluster, do func()) map[string]flotilla.GroupID {
+	t.Helper()
+	path, identity := filepath.Join(t.TempDir(), "saved"), c.Node(1).Host.View().Identity
+	f := mustValue(archive.Create(path, archive.Manifest{
+		ClusterID: identity.ClusterID,
+		Cluster:   identity.ClusterName,
+		Saved:     time.Now().UTC().Truncate(time.Second),
+	}, archive.Fresh))
+	var once sync.Once
+	began := time.Now()
+	headers := mustValue(c.Client().Save(t.Context(), f, func(s client.Saving) {
+		if s.Saved {
+			once.Do(do)
+		}
+	}))
+	if took := time.Since(began); took > 15*time.Second {
+		t.Errorf("the save took %v", took)
+	}
+
+	saved := mustValue(archive.Inspect(bytes.NewReader(mustValue(os.ReadFile(path)))))
+	wantError(t, equal(len(headers), len(saved.Groups)), nil)
+	wantError(t, equal(headers[0].ID, saved.Groups[0].ID), nil)
+	keyspaces := map[string]flotilla.GroupID{}
+	for _, k := range saved.Catalog.Keyspaces() {
+		keyspaces[k.Name] = k.Group
+	}
+	return keyspaces
+}
+
+func TestASaveBesideADeletionSucceeds(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true})
+		admin := c.Node(1).Host.Admin()
+		c.Create("gone")
+		kept := c.Create("kept")
+		c.Create("also-gone")
+		got := saveBeside(t, c, func() {
+			wantError(t, admin.DeleteKeyspace(ctx, "gone"), nil)
+			wantError(t, admin.DeleteKeyspace(ctx, "also-gone"), nil)
+		})
+		if len(got) != 2 || got["kept"] != kept {
+			t.Errorf("the archive has %v, want only default, and kept in group %d", got, kept)
+		}
+
+		// The name has a keyspace all the time, so the archive must have one.
+		var restored flotilla.Imported
+		got = saveBeside(t, c, func() {
+			state := savedState(t, c.Node(1), kept)
+			restored = mustValue(admin.RestoreKeyspace(ctx, "kept", bytes.NewReader(state), replaceOptions))
+			wantError(t, admin.DeleteKeyspace(ctx, c.Node(1).Host.View().NameOf(kept)), nil)
+		})
+		if len(got) != 2 || got["kept"] != restored.Group {
+			t.Errorf("the archive has %v, want only default, and kept in group %d", got, restored.Group)
+		}
+	})
+}

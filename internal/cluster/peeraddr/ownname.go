@@ -22,8 +22,7 @@ import (
 //
 // So the node widens such a port: it listens on all addresses instead of the loopback address. A
 // port is widened only if it authenticates its callers. shouldListenOnAll has the exact rules.
-// Keeper, the type that caches a node's addresses and opens its sockets, records each widened port
-// in wildcardHosts.
+// Keeper is the type that caches a node's addresses and opens its sockets.
 
 // peerLookUpTimeout bounds the look-ups of the other nodes' names in locatePeers. It can be short,
 // because a name that resolves to loopback is normally in the hosts file, which is read
@@ -49,14 +48,19 @@ type Self struct {
 func Introduce(k *Keeper, self Self) { k.self = self }
 
 // Dialled returns the address that other nodes must dial to reach the socket that k.ListenUDP has
-// opened. bound is the socket's local address, and is normally the result. If the port was widened,
-// the result has the configured host name instead: 0.0.0.0:7000 becomes myhost:7000.
-func Dialled(k *Keeper, bound string) string {
-	_, port, err := net.SplitHostPort(bound)
-	if err != nil || k.wildcardHosts["udp"] == "" {
+// opened. bound is the socket's local address.
+func Dialled(k *Keeper, bound string) string { return Named(k.udpAddr, bound) }
+
+// Named returns the address to advertise for a socket that was told to listen on configured, and
+// has bound the address bound. A host name stays a name, because certificates list it, and it may
+// lead elsewhere later: 10.0.0.1:7000 and a widened 0.0.0.0:7000 become myhost:7000. A socket on
+// loopback keeps its address, which tells the reader that no other machine reaches it.
+func Named(configured, bound string) string {
+	host, port, err := net.SplitHostPort(bound)
+	if err != nil || !dnscache.IsName(configured) || net.ParseIP(host).IsLoopback() {
 		return bound
 	}
-	return net.JoinHostPort(k.wildcardHosts["udp"], port)
+	return net.JoinHostPort(hostOf(configured), port)
 }
 
 // listenAsMeant resolves addr and calls listen with the result, as dnscache.Listen does. If the
@@ -68,12 +72,14 @@ func listenAsMeant[L any](
 	listen func(network, addr string) (L, error),
 ) (L, error) {
 	k.listenNames = append(k.listenNames, addr)
+	if network == "udp" {
+		k.udpAddr = addr
+	}
 	return dnscache.Listen(ctx, &k.Book, network, addr, func(network, resolved string) (L, error) {
 		at, err := netip.ParseAddrPort(resolved)
 		if err != nil || !at.Addr().IsLoopback() || !k.shouldListenOnAll(ctx, addr, at.Addr()) {
 			return listen(network, resolved)
 		}
-		k.wildcardHosts[network] = hostOf(addr)
 		return listen(network, netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()).String())
 	})
 }

@@ -62,7 +62,7 @@ func TestOwnNameOnLoopbackMeansTheMachine(t *testing.T) {
 			t.Errorf("%s: listens at %s, want %s: %v; log: %s", name, got, c.want, err, &log)
 		}
 		dialled := c.want
-		if hostOf(c.want) == "0.0.0.0" {
+		if !net.ParseIP(hostOf(c.want)).IsLoopback() {
 			dialled = c.listen
 		}
 		if Dialled(k, got) != dialled {

@@ -80,10 +80,8 @@ type Keeper struct {
 	storeNow chan struct{}
 	// self is what Introduce has told the Keeper about its node.
 	self Self
-	// wildcardHosts maps "udp" or "tcp" to the host name that the socket of that network was told
-	// to listen on, if the socket listens on all addresses instead. That happens if the name is the
-	// machine's own and resolves to loopback (see ownname.go).
-	wildcardHosts map[string]string
+	// udpAddr is the address that ListenUDP was given, as the operator has written it.
+	udpAddr string
 }
 
 // Load returns a Keeper with the addresses that are stored in dir. A file that is missing or
@@ -91,10 +89,9 @@ type Keeper struct {
 // become this Keeper's own names. Load writes nothing. The caller must close the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
 	k := &Keeper{
-		Bucket:        dnscache.NewBucketCache(),
-		path:          filepath.Join(dir, File),
-		wildcardHosts: map[string]string{},
-		storeNow:      make(chan struct{}, 1),
+		Bucket:   dnscache.NewBucketCache(),
+		path:     filepath.Join(dir, File),
+		storeNow: make(chan struct{}, 1),
 	}
 	var stored entries
 	b, err := os.ReadFile(k.path)

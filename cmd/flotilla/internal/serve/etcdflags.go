@@ -186,8 +186,8 @@ func readRetention(s *cmdline.Settings) keyspaces.Retention {
 func (o etcdOptions) url(bound string, node flotilla.Config) string {
 	machine, _ := os.Hostname()
 	host := cmp.Or(
+		shell.DialableHost(o.addr), // a host name stays a name, which is what the certificate lists
 		shell.DialableHost(bound),
-		shell.DialableHost(o.addr), // a host name here may have been bound as a wildcard
 		shell.DialableHost(node.Advertise),
 		shell.DialableHost(node.InitialCluster[node.NodeID]),
 		shell.DialableHost(node.Listen),

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 )
 
@@ -14,5 +15,18 @@ func TestReloadNamesWhatItDoesNotApply(t *testing.T) {
 	got := awaitingRestart(settings("127.0.0.1:7480", "info"), settings("0.0.0.0:7480", "debug"))
 	if !slices.Equal(got, []string{"http"}) {
 		t.Errorf("got %q, want only http", got)
+	}
+}
+
+func TestEtcdClientsAreSentToTheNameThatWasGiven(t *testing.T) {
+	for _, c := range []struct{ listen, bound, want string }{
+		{"node1:2379", "10.0.0.1:2379", "https://node1:2379"},
+		{"node1:0", "0.0.0.0:4000", "https://node1:4000"},
+		{"[fd00::1]:2379", "[fd00::1]:2379", "https://[fd00::1]:2379"},
+		{":2379", "[::]:2379", "https://peer1:2379"},
+	} {
+		if got := (etcdOptions{addr: c.listen}).url(c.bound, flotilla.Config{Listen: "peer1:7400"}); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.listen, got, c.want)
+		}
 	}
 }

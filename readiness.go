@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/replica/repair"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -261,8 +262,8 @@ func (h *Host) whyUnready() string {
 		return health.Disk.Error()
 	case len(health.Awaited) > 0:
 		why := []string{
-			fmt.Sprintf("the first start waits for nodes %v, which need the same list and CA (%s)",
-				health.Awaited, firstStartAdvice),
+			fmt.Sprintf("the first start waits for %s, and all need the same list and CA (%s)",
+				phrase.Nodes(health.Awaited).Long, firstStartAdvice),
 		}
 		for _, p := range h.transport.Peers() {
 			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {

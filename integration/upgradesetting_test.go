@@ -93,7 +93,7 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 		t.Fatalf("a new operation at the etcd port: %v", err)
 	}
 
-	atNode1("nodes [2 3]", finalize...)
+	atNode1("nodes 2, 3", finalize...)
 	atNode1("<nil>", "keyspace", "set", k.name, "audit-writes", "on")
 	for id := 2; id <= 3; id++ {
 		c.lead(t, 0, id)

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/cluster/peek"
+	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
 
@@ -229,9 +230,9 @@ func (s *Steward) newGroup(v *catalog.View, kind string) (catalog.CreateGroup, e
 	// Decides reports whether a majority of the given nodes is up.
 	if len(c.Voters) > 0 && !conditions.Decides(c.Voters) && conditions.Decides(meta.Members.Voters) {
 		return c, &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-			"too few nodes are available for a quorum of %d voters: start nodes %v, or end a drain",
+			"too few nodes are available for a quorum of %d voters: start %s, or end a drain",
 			len(c.Voters),
-			conditions.Down,
+			phrase.Nodes(conditions.Down).Long,
 		)}
 	}
 	return c, nil

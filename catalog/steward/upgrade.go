@@ -7,6 +7,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/internal/format/level"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -71,12 +72,14 @@ func (u UpgradeStatus) Obstacle() string {
 	case u.Level >= u.Top:
 		// There is nothing to finalize, and so no obstacle.
 	case len(old) > 0:
-		return fmt.Sprintf("level %d needs the new version on every node: upgrade or remove nodes %v", u.Top, old)
+		return fmt.Sprintf("level %d needs the new version on every node: upgrade or remove %s",
+			u.Top, phrase.Nodes(old).Long)
 	case len(down) > 0:
-		return fmt.Sprintf("level %d needs every node to be running: start or remove nodes %v", u.Top, down)
+		return fmt.Sprintf("level %d needs every node to be running: start or remove %s",
+			u.Top, phrase.Nodes(down).Long)
 	case len(u.Revoked) > 0:
-		return fmt.Sprintf("level %d would shut out nodes %v, whose certificates are revoked: "+
-			"issue new ones with `flotilla cert node`, and restart those nodes", u.Top, u.Revoked)
+		return fmt.Sprintf("level %d would shut out %s, whose certificates are revoked: "+
+			"issue new ones with `flotilla cert node`, and restart those nodes", u.Top, phrase.Nodes(u.Revoked).Long)
 	}
 	return ""
 }
@@ -228,8 +231,8 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 		return true
 	})
 	if len(old) > 0 {
-		return nil, conflictError("this needs every node to run a version after 0.2: upgrade, start or remove nodes %v",
-			old)
+		return nil, conflictError("this needs every node to run a version after 0.2: upgrade, start or remove %s",
+			phrase.Nodes(old).Long)
 	}
 	return c, nil
 }
@@ -271,7 +274,7 @@ func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	if old := s.runningBelow(to); len(old) > 0 {
 		return &wire.Error{
 			Code:   wire.CodeNotApplied,
-			Detail: fmt.Sprintf("nodes %v run a version that does not know upgrade level %d", old, to),
+			Detail: fmt.Sprintf("the version on %s does not know upgrade level %d", phrase.Nodes(old).Long, to),
 		}
 	}
 

@@ -23,11 +23,11 @@ func TestRequireUpgraded(t *testing.T) {
 	s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return peers }
 	s.cfg.Upgraded = func(n catalog.Node) bool { return n.ID == 1 }
 	err := s.RequireUpgraded(t.Context())
-	if !strings.Contains(fmt.Sprint(err), "nodes [3 4]") || m.count() != 0 {
+	if !strings.Contains(fmt.Sprint(err), "nodes 3, 4") || m.count() != 0 {
 		t.Errorf("%d proposals, %v", m.count(), err)
 	}
 
-	if err := s.Vet(catalog.Upgrade{}.Append(nil)); !strings.Contains(fmt.Sprint(err), "nodes [3]") {
+	if err := s.Vet(catalog.Upgrade{}.Append(nil)); !strings.Contains(fmt.Sprint(err), "node 3") {
 		t.Errorf("the leader's check: %v", err)
 	}
 	clear(peers)
@@ -146,7 +146,7 @@ func TestOlderNodeDoesNotCallALaterUpgradeFinalized(t *testing.T) {
 	}
 	m.view.Topology.Nodes = append(m.view.Topology.Nodes, later)
 	err := s.Admin().FinalizeUpgrade(t.Context())
-	if !strings.Contains(fmt.Sprint(err), "upgrade or remove nodes [1]") {
+	if !strings.Contains(fmt.Sprint(err), "upgrade or remove node 1") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -93,7 +93,7 @@ func TestUpgradeShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
 		sleepFor(t, 2*time.Second)
 		for id, h := range c.hosts {
 			err := h.Admin().FinalizeUpgrade(ctx)
-			if err == nil || !strings.Contains(err.Error(), "nodes [3], whose certificates are revoked") {
+			if err == nil || !strings.Contains(err.Error(), "node 3, whose certificates are revoked") {
 				t.Fatalf("finalizing at node %d: %v", id, err)
 			}
 		}

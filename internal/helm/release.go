@@ -30,6 +30,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/format/level"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -276,7 +277,8 @@ func (r *Release) resize(ctx context.Context, podRoster *roster, replicas int) e
 		podRoster.updateFromStatus(st, r.address)
 		_, leave = podRoster.split(st, replicas)
 		if len(leave) > 0 {
-			return fmt.Errorf("node %d is %s, and has %d replicas left", leave[0].ID, leave[0].State, leave[0].Replicas)
+			return fmt.Errorf("node %d is %s, and has %s left",
+				leave[0].ID, leave[0].State, phrase.Plural(leave[0].Replicas, "replica"))
 		}
 		return nil
 	})

@@ -218,8 +218,8 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 		// still connected.
 		notRefused := union(without(removed, r.Removed), intersection(removed, r.Connected))
 		if len(notRefused) > 0 {
-			return refusal("node %d does not refuse nodes %s yet: stop them, and repeat the command",
-				r.Node, ops.NodeList(notRefused))
+			return refusal("node %d does not refuse %s yet: stop what still runs, and repeat the command",
+				r.Node, ops.NodePhrase(notRefused))
 		}
 		if g.Name != "" && r.Level < keyspaceLevel {
 			return refusal("a keyspace is recovered in place only once every node runs flotilla %s: upgrade them and repeat the command, or %s",
@@ -238,6 +238,6 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 }
 
 func noAnswerError(nodes []wire.NodeID) error {
-	return refusal("nodes %s do not answer, and may have a replica: start them with flotilla 0.4 or later, "+
-		"or if they are gone for good, name them in `flotilla cluster recover --gone`", ops.NodeList(nodes))
+	return refusal("no answer from %s, which may have a replica: start what can come back, with flotilla 0.4 or later, "+
+		"and name in `flotilla cluster recover --gone` what is gone for good", ops.NodePhrase(nodes))
 }

@@ -11,10 +11,10 @@ import (
 func TestGroupPlanPassesOverNoReplica(t *testing.T) {
 	for want, corrupt := range map[string]func(g *catalog.Group, second *Report){
 		"":                          func(*catalog.Group, *Report) {},
-		"nodes 5 do not answer":     func(_ *catalog.Group, r *Report) { r.Node = 9 },
+		"no answer from node 5":     func(_ *catalog.Group, r *Report) { r.Node = 9 },
 		"at node 5 does not work":   func(_ *catalog.Group, r *Report) { r.Fault = "damaged" },
 		"does not refuse nodes 2,3": func(_ *catalog.Group, r *Report) { r.Removed = ids{1} },
-		"does not refuse nodes 1":   func(_ *catalog.Group, r *Report) { r.Connected = ids{1} },
+		"does not refuse node 1":    func(_ *catalog.Group, r *Report) { r.Connected = ids{1} },
 		"last change of members":    func(g *catalog.Group, _ *Report) { g.Members.Index = 30 },
 	} {
 		g := catalog.Group{ID: 1, Members: wire.Membership{Voters: ids{1, 2, 3, 4, 5}}}

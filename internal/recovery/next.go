@@ -196,14 +196,14 @@ func checkCanGiveUp(gone, survivors []wire.NodeID, merged *Report, reports []Rep
 		return stillRunningError(named)
 	}
 	if omitted := without(merged.ShutOut, union(gone, merged.Removed)); len(omitted) > 0 {
-		return refusal("an unfinished recovery has shut out nodes %s for good: name them in --gone too",
-			ops.NodeList(omitted))
+		return refusal("an unfinished recovery has shut out %s for good: add that to --gone",
+			ops.NodePhrase(omitted))
 	}
 
 	unanswered := without(requiredNodes(gone, merged), survivors)
 	if unreachable := intersection(unanswered, merged.Connected); len(unreachable) > 0 {
-		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others",
-			ops.NodeList(unreachable))
+		return refusal("a connection but no answer from %s: every survivor needs flotilla 0.4 or later, and must reach all others",
+			ops.NodePhrase(unreachable))
 	} else if len(unanswered) > 0 {
 		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good",
 			ops.NodePhrase(unanswered))
@@ -217,8 +217,8 @@ func checkCanGiveUp(gone, survivors []wire.NodeID, merged *Report, reports []Rep
 		}
 		disconnected := without(survivors, union(r.Connected, []wire.NodeID{r.Node}))
 		if len(disconnected) > 0 {
-			return refusal("node %d does not reach nodes %s: fix the network between the survivors",
-				r.Node, ops.NodeList(disconnected))
+			return refusal("node %d does not reach %s: fix the network between the survivors",
+				r.Node, ops.NodePhrase(disconnected))
 		}
 	}
 	return nil

@@ -44,9 +44,9 @@ func TestRefusals(t *testing.T) {
 		"no answer from node 5":   {ids{1, 2}, running(3, 4)},
 		"needs flotilla 0.4":      {ids{1, 2}, running(3, 4, 5)[:2]},
 		"no answer from node 6":   {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Expected = append(r.Expected, 6) })},
-		"has shut out nodes 5":    {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.ShutOut = ids{1, 2, 5} })},
+		"has shut out node 5":     {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.ShutOut = ids{1, 2, 5} })},
 		"cannot work at node 2":   {ids{1}, first(running(2, 3, 4, 5), func(r *Report) { r.Fault = "damaged" })},
-		"3 does not reach nodes ": {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Connected = ids{4} })},
+		"3 does not reach node 5": {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Connected = ids{4} })},
 	} {
 		if step, err := Next(c.gone, c.reports); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %+v and %v, want a refusal with %q", step, err, want)

@@ -200,7 +200,7 @@ func (s *Survivor) ShutOut(o NodesOrder) error {
 func (s *Survivor) Lead(o Order) error {
 	r := s.Report()
 	if notShutOut := without(o.Command.Gone, r.ShutOut); len(notShutOut) > 0 {
-		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(notShutOut))
+		return refusal("node %d has not shut out %s: repeat the command", r.Node, ops.NodePhrase(notShutOut))
 	}
 	if r.isRecovered(o.Command.Gone, o.Survivors) {
 		return nil
@@ -251,7 +251,7 @@ func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 			return err
 		}
 		if r, _ := catalog.ParseResult(encoded); r.Outcome != catalog.Done && r.Outcome != catalog.Unchanged {
-			return refusal("group 0 does not remove nodes %s: %s", ops.NodeList(gone), r.Outcome)
+			return refusal("group 0 does not remove %s: %s", ops.NodePhrase(gone), r.Outcome)
 		}
 	}
 	return nil

@@ -11,6 +11,8 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/phrase"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -52,7 +54,7 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 			},
 			subcommand("add", "ID HOST:PORT",
 				"announce a node before it joins; one with a certificate needs no announcement",
-				memberAddress(sh, (*client.Client).AddNode, "node %d may join from %s")),
+				memberAddress(sh, (*client.Client).AddNode, "node %[1]d may join from %[2]s")),
 			subcommand("drain", "ID",
 				"move all replicas off a node; it stays a member, and --undo cancels a drain or a removal",
 				sh.Bind(memberDrain),
@@ -68,7 +70,7 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 				memberAddress(
 					sh,
 					(*client.Client).MoveNode,
-					"node %d now has the address %s; start it with --advertise %[2]s, or --listen there",
+					"node %[1]d now has the address %[2]s; start it with --advertise %[3]s, or --listen there",
 				)),
 			subcommand("can-stop", "[ID...]",
 				"check that nodes can stop without loss of quorum; exits with 0 only then",
@@ -82,8 +84,8 @@ func MemberCommand(sh *shell.Shell) *cli.Command {
 }
 
 // memberAddress returns the action of a subcommand with the arguments ID and HOST:PORT. The action
-// passes them to do. message is the format of the line to print on success, and is given the same
-// two values.
+// passes them to do. message is the format of the line to print on success, and picks its values by
+// index from the id, the address, and the address as a word for a shell.
 func memberAddress(
 	sh *shell.Shell,
 	do func(*client.Client, context.Context, wire.NodeID, string) error,
@@ -98,7 +100,7 @@ func memberAddress(
 			if err := do(c.Client, ctx, id, addr); err != nil {
 				return err
 			}
-			return printNode(ctx, c, sh, id, fmt.Sprintf(message, id, addr))
+			return printNode(ctx, c, sh, id, fmt.Sprintf(message, id, addr, textutil.ShellWord(addr)))
 		})
 	}
 }
@@ -166,7 +168,7 @@ func drainProgress(st client.Status, id wire.NodeID) (string, bool) {
 			leads++
 		}
 	}
-	return fmt.Sprintf("node %d: %d replicas left, leads %d", id, left, leads), left == 0
+	return fmt.Sprintf("node %d: %s left, leads %d", id, phrase.Plural(left, "replica"), leads), left == 0
 }
 
 // memberRemove runs "flotilla member remove". An ordinary removal moves the node's replicas away
@@ -224,7 +226,8 @@ func removalProgress(st client.Status, id wire.NodeID) (string, bool) {
 	}
 	for _, n := range st.Nodes {
 		if n.ID == id && n.State != "removed" {
-			return fmt.Sprintf("node %d is %s: %d replicas left, leads %d", id, n.State, n.Replicas, n.Leads), false
+			left := phrase.Plural(n.Replicas, "replica")
+			return fmt.Sprintf("node %d is %s: %s left, leads %d", id, n.State, left, n.Leads), false
 		}
 	}
 	return fmt.Sprintf("node %d is removed", id), true

@@ -107,8 +107,8 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				fmt.Fprintf(sh.Err, "%s\n\n", recoveryText(plan, false, false))
 			}
 			return sh.Confirm(c.BaseCtx, fmt.Sprintf(
-				"Remove nodes %s permanently, and lose any writes that only they have?",
-				ops.NodeList(plan.Gone),
+				"Remove %s permanently, and lose any writes that no other node has?",
+				ops.NodePhrase(plan.Gone),
 			))
 		}
 		r, err := disaster.Recover(ctx, c, request)

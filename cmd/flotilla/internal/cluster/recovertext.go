@@ -143,19 +143,22 @@ const newLifeText = "the backup may have later writes, so it is kept and a new h
 // Group 0 has either kept its quorum, or goes on from the most advanced surviving replica, which is
 // at the node r.Source.
 func catalogLine(r *disaster.Result) string {
-	gone := ops.NodeList(r.Gone)
+	goneAre := ops.NodePhrase(r.Gone) + " are"
+	if len(r.Gone) == 1 {
+		goneAre = ops.NodePhrase(r.Gone) + " is"
+	}
 	survivors := ops.NodePhrase(r.Survivors)
 	switch {
 	case len(r.Gone) == 0:
 		return "group 0 has its quorum, and no node is gone"
 	case r.KeptQuorum && r.Done:
-		return fmt.Sprintf("group 0 has kept its quorum: nodes %s are removed and shut out", gone)
+		return fmt.Sprintf("group 0 has kept its quorum: %s removed and shut out", goneAre)
 	case r.KeptQuorum:
 		return fmt.Sprintf("group 0 has its quorum and loses nothing: %s would go on, and %s be removed and shut out",
 			survivors, ops.NodePhrase(r.Gone))
 	case r.Done:
-		return fmt.Sprintf("group 0 is recovered: nodes %s are shut out, the epoch is %d, and new groups are numbered from %d",
-			gone, r.Epoch, r.FirstFree)
+		return fmt.Sprintf("group 0 is recovered: %s shut out, the epoch is %d, and new groups are numbered from %d",
+			goneAre, r.Epoch, r.FirstFree)
 	}
 	return fmt.Sprintf("group 0 can be recovered from node %d: %s would go on, and %s be shut out",
 		r.Source, survivors, ops.NodePhrase(r.Gone))

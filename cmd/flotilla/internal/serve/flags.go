@@ -179,7 +179,8 @@ func readOptions(s *cmdline.Settings) options {
 	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
-	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
+	// A timeout below the least that is allowed has been reported above.
+	if o.node.ElectionTimeout >= time.Millisecond && o.node.ElectionTimeout < 3*o.node.Heartbeat {
 		s.Invalid(s.Find("election-timeout"), "%v is less than three heartbeats of %v",
 			o.node.ElectionTimeout, o.node.Heartbeat)
 	}

@@ -110,6 +110,7 @@ function node(n, s) {
   let name = `Node ${n.id}`;
   if (n.http && !self) name = Object.assign(el("a", "", name), { href: `${location.protocol}//${n.http}/` });
   const facts = el("dl", "", fact("Leads", `${count(n.leads)} of ${count(n.replicas)}`), fact("Version", n.version || "–"));
+  if (s.nodes.some(other => other.zone && other.state !== "removed")) facts.append(fact("Zone", n.zone || "none", n.zone ? "" : "warn"));
   if (n.report) {
     const { disk_used_bytes: used, disk_free_bytes: free, certificate_expires: expires } = n.report;
     const days = Math.floor((Date.parse(expires) - Date.now()) / 864e5);
@@ -121,18 +122,26 @@ function node(n, s) {
     el("div", "spread", el("h3", "", name), badge(n.state, lost ? "bad" : undefined)), el("p", "soft", n.address), facts);
 }
 
-// pathCell shows one path. There is none if its nodes are not connected, or the first has not reported it.
-function pathCell(path) {
-  if (!path) return el("td", "soft", "–");
+// isBroken reports whether two nodes are known to have no connection. Of two that are both out of reach, nothing is known.
+function isBroken(from, to, findings) {
+  const ends = [from.id_text, to.id_text];
+  const isBetween = f => f.code === "link_down" && ends.includes(String(f.from)) && ends.includes(String(f.to));
+  return !from.reached !== !to.reached || findings.some(isBetween);
+}
+
+// pathCell shows the path between two nodes. It is missing if they are not connected, or the first has not reported it.
+function pathCell(from, to, path, findings) {
+  if (from === to) return el("td", "soft", "–");
+  if (!path) return isBroken(from, to, findings) ? el("td", "", badge("no connection", "bad")) : el("td", "soft", "not known");
   const roundTrip = el("span", path.advised_timeout_ms ? "badge warn" : "", duration(path.round_trip_us));
   const percent = +(path.loss_ppm / 1e4).toPrecision(2);
   return el("td", "", roundTrip, el("span", "soft", ` · ${percent}% lost`));
 }
 
 // network has a row for the paths from each member, and a column for those to it.
-function network(members, paths) {
+function network(members, paths, findings) {
   const byEnds = new Map(paths.map(p => [`${p.from} ${p.to}`, p]));
-  const cells = from => members.map(to => pathCell(byEnds.get(`${from.id} ${to.id}`)));
+  const cells = from => members.map(to => pathCell(from, to, byEnds.get(`${from.id} ${to.id}`), findings));
   fill("peers", el("th", "", "From"), ...members.map(to => el("th", "", `To node ${to.id}`)));
   fill("paths", ...members.map(from => el("tr", "", el("td", "", `Node ${from.id}`), ...cells(from))));
   $("network").hidden = paths.length === 0;
@@ -207,7 +216,7 @@ function show(s) {
   charts(s.traffic ?? [], members.some(n => !n.report));
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
-  network(members, s.paths ?? []);
+  network(members, s.paths ?? [], s.findings ?? []);
   fill("transfers", ...transfers.map(transfer));
   groups(s);
   keyspaces(s);

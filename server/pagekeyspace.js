@@ -76,7 +76,7 @@ function keyspaces({ keyspaces: rows = [], keyspace_totals: all, keyspaces_match
   // A phone has room for one figure: the one that the list is sorted by, or else the size.
   const kept = ["", "name", "state"].includes(sorted) ? "size" : sorted;
   const classOf = name => ["name", "state"].includes(name) ? name : `${name === "size" ? "size" : "number"} ${name === kept ? "kept" : "wide"}`;
-  fill("totals", `${count(all.count)} in all · ${size(all.size_bytes)} · ${rate(all.writes_per_second)} writes/s · ${count(all.watches)} watches`);
+  fill("totals", `${count(all.count)} in all · ${size(all.size_bytes)} · ${rate(all.writes_per_second)} writes/s · ${count(all.watches)} ${all.watches === 1 ? "watch" : "watches"}`);
   fill("columns", ...shown.map(([name, title]) => {
     const head = el("th", classOf(name), Object.assign(el("button", "plain", title), { value: name }));
     if (name === sorted) head.ariaSort = (name === "name") === (listing.sort === name) ? "ascending" : "descending";
@@ -84,7 +84,8 @@ function keyspaces({ keyspaces: rows = [], keyspace_totals: all, keyspaces_match
   }));
   fill("keyspaces", ...rows.map(k => el("tr", "", ...shown.map(([name, , cell]) => el("td", classOf(name), ...cell(k))))));
   const range = total > rows.length ? `${count(listing.offset + 1)} to ${count(listing.offset + rows.length)} of ${count(total)}. ` : "";
-  const unsaved = rows.some(k => k.state === "ok") && !rows.some(k => k.backup); // a leader reports the backup, if there is one
+  const isLed = k => k.measured && ["ok", "lagging", "short", "suspended", "fenced", "alarmed", "disks_full"].includes(k.state);
+  const unsaved = rows.some(isLed) && !rows.some(k => k.backup); // a leader reports the backup, if there is one
   fill("unlisted", rows.length ? range + (unsaved ? "No backup is configured." : "") : "No name contains that.");
   $("pager").hidden = total <= keyspacesShown;
   $("previous").disabled = listing.offset === 0;

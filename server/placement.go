@@ -33,7 +33,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	conditions := placement.Conditions{
 		Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) }),
 	}
-	list = unmetFindings(v, conditions)
+	list = append(unmetFindings(v, conditions), zoneFindings(v)...)
 
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
 		warn(

@@ -43,6 +43,11 @@ func (n *Node) findings() []protocol.Finding {
 	if s := n.Etcd(); s != nil {
 		list = append(list, s.Findings()...)
 	}
+	if n.keyspacesLackAPort() {
+		list = append(list, emit.Finding(findings.NoEtcdPort,
+			phrase.Words("no node in reach serves etcd's API, so no client can use a keyspace"),
+			phrase.Next("listen", "restart the nodes with --etcd-listen HOST:2379")))
+	}
 	// formerTrust is set if a reload of the certificates has replaced every trusted CA.
 	if n.formerTrust.Load() != nil {
 		list = append(list, n.trustReplaced())
@@ -66,6 +71,16 @@ func (n *Node) findings() []protocol.Finding {
 			phrase.Next("correct_files", "its log says why; correct the files now, because it would not start with them")))
 	}
 	return list
+}
+
+// keyspacesLackAPort reports whether the cluster has keyspaces, and neither this node nor any peer
+// that it reaches has an etcd port. A survey keeps that finding only if all its nodes agree.
+func (n *Node) keyspacesLackAPort() bool {
+	if n.hasEtcdPort || len(n.Host.View().Keyspaces()) == 0 {
+		return false
+	}
+	hasPort := func(id flotilla.NodeID) bool { return n.Host.EtcdAddr(id) != "" }
+	return !slices.ContainsFunc(n.Host.Reached(), hasPort)
 }
 
 // etcdPort describes the port on which the node serves etcd's API. It returns the zero Port if no

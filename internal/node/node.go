@@ -15,6 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/link"
 	"flotilla/internal/link/standby"
 	"flotilla/internal/status/bundle"
@@ -68,6 +69,8 @@ type Node struct {
 	shipper atomic.Pointer[backup.Shipper]
 	etcd    atomic.Pointer[etcd.Server]
 
+	// hasEtcdPort says that etcd is set once the node has started.
+	hasEtcdPort bool
 	// reloadFailed says that the last reload of the certificates has failed.
 	reloadFailed atomic.Bool
 	// formerTrust is set if a reload of the certificates has replaced every trusted CA, which the
@@ -89,10 +92,11 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 
 	n := &Node{
-		recorder:   recorder,
-		log:        cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),
-		etcdCert:   cfg.Etcd.Certificate,
-		logStalled: cfg.LogStalled,
+		recorder:    recorder,
+		log:         cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),
+		etcdCert:    cfg.Etcd.Certificate,
+		logStalled:  cfg.LogStalled,
+		hasEtcdPort: cfg.EtcdListener != nil,
 	}
 	n.checksOff = cfg.ChecksOff
 	if len(n.checksOff) > 0 {
@@ -101,7 +105,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	if cfg.HTTPListener != nil {
 		n.HTTPAddr = cfg.HTTPListener.Addr().String()
-		cfg.Host.HTTPAddr = n.HTTPAddr
+		cfg.Host.HTTPAddr = peeraddr.Named(cfg.Host.HTTPAddr, n.HTTPAddr)
 	}
 
 	if err := n.open(ctx, cfg); err != nil {

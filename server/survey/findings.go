@@ -90,6 +90,7 @@ func (m *merger) evaluate() {
 	}
 
 	nameOf := m.view.Names()
+	m.checkEtcdPorts()
 	m.checkNodes()
 	m.checkPaths()
 	m.checkReplicas(nameOf)
@@ -132,6 +133,17 @@ func shorten(all []protocol.Finding) []protocol.Finding {
 		}
 	}
 	return all[:min(len(all), protocol.MaxFindings)]
+}
+
+// checkEtcdPorts drops the finding that no node serves etcd's API, unless every reporter has made
+// it. Each knows only the peers that it reaches. A node of an older version, or of a program that
+// embeds flotilla, never makes it, and may have a port.
+func (m *merger) checkEtcdPorts() {
+	saysNoPort := func(f protocol.Finding) bool { return f.Code == findings.NoEtcdPort.Code }
+	mayKnowAPort := func(id wire.NodeID) bool { return !slices.ContainsFunc(m.reports[id].Findings, saysNoPort) }
+	if slices.ContainsFunc(m.reporters, mayKnowAPort) {
+		m.view.Findings = slices.DeleteFunc(m.view.Findings, saysNoPort)
+	}
 }
 
 // checkGroups adds one finding for each state of groups that needs attention.

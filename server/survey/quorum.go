@@ -33,7 +33,7 @@ var deleteReplaced = phrase.Next("delete_replaced",
 
 // maxGoneBytes bounds the length of the list of ids after --gone, so that the advice fits into
 // protocol.MaxTextBytes.
-const maxGoneBytes = 256
+const maxGoneBytes = 192
 
 // absent returns the nodes that are down or removed.
 func (m *merger) absent() (absent []wire.NodeID) {
@@ -71,7 +71,7 @@ func (m *merger) goneIDs() string {
 // Its target is the nodes that the command gives up.
 func (m *merger) recoveryStep(name string) phrase.Step {
 	gone := m.goneIDs()
-	step, _ := findings.RecoveryStep(name, "`flotilla cluster recover --gone "+gone+"`")
+	step, _ := findings.RecoveryStep(name, findings.RecoverCommand(gone))
 	step.Target = gone
 	return step
 }

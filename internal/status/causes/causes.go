@@ -34,7 +34,7 @@ type Overview struct {
 	// KeyspacesInUse counts all keyspaces, except those that a restore has set aside.
 	KeyspacesInUse int64 `json:"keyspaces_in_use"`
 	// KeyspacesAvailable counts the keyspaces in use that refuse no requests. A keyspace that
-	// follows a source counts too, though it accepts no writes.
+	// follows a source counts too, though it accepts no writes. None counts without an etcd port.
 	KeyspacesAvailable int64 `json:"keyspaces_available"`
 	// Causes lists the causes, the most urgent first.
 	Causes []Cause `json:"causes"`
@@ -128,6 +128,9 @@ func Of(st *protocol.Status) Overview {
 		case obstacle != serving.None && obstacle != serving.Following && !obstacle.Brief:
 			o.KeyspacesAvailable--
 		}
+	}
+	if f.draftOfKind(findings.NoEtcdPort) != nil {
+		o.KeyspacesAvailable = 0
 	}
 	return o
 }

@@ -131,8 +131,8 @@ func (f *grouper) foldFoundersAwaited() bool {
 // foldDown makes one cause of all nodes that are down. It takes them from the status's list of
 // nodes, because the finding names only the first few.
 //
-// The next step is to start them, which is safe and nearly always enough. The finding and the guide
-// say what to do if they are permanently lost.
+// The next step is to start them, which is safe and nearly always enough. describeDown refines it
+// once the effect on groups is known.
 func (f *grouper) foldDown(fault *nodeFault) {
 	var down []wire.NodeID
 	for _, n := range f.st.Nodes {

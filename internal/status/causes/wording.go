@@ -60,12 +60,8 @@ func (f *grouper) describe(d *draft) {
 			d.Detail = "group 0 has no leader, so the cluster cannot be changed"
 		}
 	}
-	// d.groups lists the groups in trouble by their state. Under the special key affectedKey, it
-	// lists all groups in trouble that have a replica with this fault. If there is none, the nodes
-	// that are down may as well be removed.
-	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 && len(d.groups[affectedKey]) == 0 {
-		d.Next = sentence{"start %s, or remove it", "start %s, or remove them"}.about(nodeList(d.nodes), len(d.nodes)) +
-			" with `flotilla member remove`"
+	if d.Code == findings.NodeDown.Code && len(d.nodes) > 0 {
+		f.describeDown(d)
 	}
 	d.Next += d.likewiseClause()
 	d.Text, d.Runbook = capitalize(d.Text), findings.Runbook(d.Code)

@@ -62,6 +62,14 @@ const (
 	RecoverOrGiveUp = "recover_or_give_up"
 )
 
+// CutOffCaution precedes all advice to give up nodes that do not answer. Seen from one side of a
+// broken network, the nodes on the other look the same as dead ones, and may be serving.
+const CutOffCaution = "if they are running, this side may be the one that is cut off, " +
+	"so ask them with `flotilla status --endpoints HOST:PORT`"
+
+// RecoverCommand returns the command that gives up the nodes gone, a list of ids, in backquotes.
+func RecoverCommand(gone string) string { return "`flotilla cluster recover --gone " + gone + "`" }
+
 // RecoveryStep returns the step with this name, including its text, if name is one of those
 // above. Otherwise isRecovery is false. command is the command line that the text tells the
 // operator to run. It differs if the cluster was installed with the Helm chart.
@@ -70,12 +78,13 @@ func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 	var text string
 	switch name {
 	case StartOrRecover:
-		text = "start the nodes that are down, which loses nothing; " +
-			"if they are gone for good, make sure that they are off, and run " + command
+		text = "start the nodes that are down, which loses nothing; " + CutOffCaution +
+			"; if they are gone for good, make sure that they are off, and run " + command
 	case RecoverRemoved:
 		text = removed + command
 	case RecoverRemovedAndDown:
-		text = removed + command + "; first start the other nodes that are down if you can, and leave those out"
+		text = removed + command + "; first start the other nodes that are down if you can, and leave those out; " +
+			CutOffCaution
 	case RecoverOrGiveUp:
 		text = removed + command + ", which restores what the backup has; no replica is left, " +
 			"so restore the rest from a file, or delete it with --unsafe-force"

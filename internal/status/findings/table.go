@@ -61,6 +61,8 @@ var (
 
 // Warnings leave the overall health "healthy".
 var (
+	// NoEtcdPort means that the cluster has keyspaces, but no node through which clients reach them.
+	NoEtcdPort   = warning("no_etcd_port")
 	KeyspaceFull = warning("keyspace_full", "FlotillaKeyspaceFull")
 	LinkDiverged = warning("link_diverged", "FlotillaLinkDiverged")
 	// SourceDisarmed means that a source's fence was lifted. The fence is the alarm that stops the
@@ -103,12 +105,12 @@ var (
 	DiskFilling            = warning("disk_filling")
 	Versions               = warning("versions")
 	UpgradePending         = warning("upgrade_pending", "FlotillaUpgradePending")
-	// NodeListed means that a node was added, but has never started.
-	NodeListed      = warning("node_listed")
-	NoReport        = warning("no_report")
-	NodeFlapping    = warning("node_flapping")
-	ReplicaDiverged = warning("replica_diverged", "FlotillaReplicaDiverged")
-	ZoneAtRisk      = warning("zone_at_risk")
+	NoReport               = warning("no_report")
+	NodeFlapping           = warning("node_flapping")
+	ReplicaDiverged        = warning("replica_diverged", "FlotillaReplicaDiverged")
+	ZoneAtRisk             = warning("zone_at_risk")
+	// ZoneUnclear means that only some nodes have a zone, or that zones differ only in case.
+	ZoneUnclear = warning("zone_unclear")
 	// ElectionTimeoutShort means that a peer is too far away for a node's election timeout.
 	ElectionTimeoutShort = warning("election_timeout_short")
 	// WishUnmet means that too few nodes are available for the settings replication, read-replicas
@@ -122,9 +124,11 @@ var (
 	ReplacementOff   = warning("replacement_off")
 	ChecksOff        = warning("checks_off")
 	BackupLeftBehind = warning("backup_left_behind")
-	LinkBehind       = warning("link_behind", "FlotillaLinkBehind")
-	LinkQuota        = warning("link_quota")
-	LinkStalled      = warning("link_stalled")
+	// NodeListed means that a node was added, but has never started.
+	NodeListed  = warning("node_listed")
+	LinkBehind  = warning("link_behind", "FlotillaLinkBehind")
+	LinkQuota   = warning("link_quota")
+	LinkStalled = warning("link_stalled")
 	// LinkVoters means that a node lacks the credentials for a source, or cannot reach it.
 	LinkVoters        = warning("link_voters")
 	SourceMembers     = warning("source_members")

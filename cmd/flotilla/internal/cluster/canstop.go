@@ -57,6 +57,16 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		}
 
 		result := checkStop(st, ids)
+		hint := "stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up"
+		// A zone can stop only if that is also safe with the nodes that may be in it.
+		if unclear := maybeInZones(st, ids, zones); result.CanStop && len(unclear) > 0 {
+			withUnclear := checkStop(st, slices.Sorted(slices.Values(slices.Concat(ids, unclear))))
+			if !withUnclear.CanStop {
+				result = withUnclear
+				hint = fmt.Sprintf("the zone of %s is missing, or differs only in case, and may be the same: "+
+					"correct --zone there, or name the nodes by their ids", survey.Names("node", unclear))
+			}
+		}
 		if result.CanStop {
 			message := fmt.Sprintf("no group loses its quorum without %s", survey.Names("node", ids))
 			return sh.Show(c.Mode, message, result)
@@ -69,8 +79,9 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		return exit.Named(
 			exit.Refused,
 			"unsafe",
-			fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", ids), result.affectedNames(st)),
-			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
+			fmt.Errorf("without %s there is no quorum in %s",
+				survey.Names("node", result.Nodes), result.affectedNames(st)),
+			hint,
 		)
 	})
 	return action(ctx, s)
@@ -117,6 +128,19 @@ func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.N
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids), nil
+}
+
+// maybeInZones returns the members, other than ids, that may be in one of zones although their own
+// setting does not say so: those without a zone, and those whose zone differs only in case.
+func maybeInZones(st client.Status, ids []wire.NodeID, zones []string) (unclear []wire.NodeID) {
+	for _, n := range st.Nodes {
+		mayBeIn := func(zone string) bool { return n.Zone == "" || strings.EqualFold(n.Zone, zone) }
+		isMember := n.State != "removed" && n.State != "listed"
+		if isMember && !slices.Contains(ids, n.ID) && slices.ContainsFunc(zones, mayBeIn) {
+			unclear = append(unclear, n.ID)
+		}
+	}
+	return unclear
 }
 
 // checkStop finds the groups that may lose their quorum if the nodes ids stop. It checks both a

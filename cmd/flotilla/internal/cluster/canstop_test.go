@@ -98,3 +98,15 @@ func TestZonesStopTogether(t *testing.T) {
 		t.Error("an unknown zone passes beside a known one")
 	}
 }
+
+func TestNodesWithAnUnclearZoneMayStopWithAZone(t *testing.T) {
+	st := client.Status{Nodes: []client.NodeStatus{
+		{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "A"}, {ID: 4}, {ID: 5, State: "removed"},
+	}}
+	if got := maybeInZones(st, []wire.NodeID{1}, []string{"a"}); !slices.Equal(got, []wire.NodeID{3, 4}) {
+		t.Errorf("with zone a: %v", got)
+	}
+	if got := maybeInZones(st, []wire.NodeID{1}, nil); got != nil {
+		t.Errorf("with a node that is named by its id: %v", got)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
@@ -24,6 +25,10 @@ const (
 	nodeLines = 5
 	// causeIndent is the width of the column that shows a cause's level, such as "warning".
 	causeIndent = len("warning  ")
+	// continued ends a line that the terminal breaks by itself, in the middle of a long command.
+	// Such a line counts like any other, but screen prints no line feed after it. No text has this
+	// character, because wrap escapes it.
+	continued = "\x00"
 )
 
 // screen returns the short form of the cluster's status. From top to bottom it has:
@@ -46,7 +51,8 @@ func screen(st *client.Status) string {
 	if len(middle) < free && len(st.Paths) > 0 {
 		foot = slices.Insert(foot, 0, clip(networkLine(st.Paths), screenWidth))
 	}
-	return strings.Join(slices.Concat(head, middle, []string{""}, foot), "\n")
+	text := strings.Join(slices.Concat(head, middle, []string{""}, foot), "\n")
+	return strings.ReplaceAll(text, continued+"\n", "")
 }
 
 // verdictLine returns the first line: the verdict, and how many nodes and keyspaces work. If no
@@ -58,12 +64,16 @@ func verdictLine(st *client.Status, o causes.Overview) string {
 	if keyspaces == 0 {
 		available = fmt.Sprintf("%s of %s groups led", phrase.Number(n.GroupsLed), phrase.Number(n.Groups))
 	}
+	// The verdict is about nodes and replicas. A keyspace that is full or suspended leaves it healthy.
+	if st.Verdict == protocol.Healthy && o.KeyspacesAvailable < keyspaces && len(o.Causes) > 0 {
+		available += "; see the warnings"
+	}
 	return fmt.Sprintf("%s: %d of %d nodes up, %s", st.Verdict, n.NodesUp, n.Nodes, available)
 }
 
 // causeLines returns an empty line and the causes, in up to limit lines. The first cause is always
-// shown in full, with its next step. Later causes are shown in full while they fit, then in one
-// line each, and the rest are only counted.
+// shown in full, with its next step. Later causes are shown in full while they fit, then without
+// their next steps, and the rest are only counted.
 func causeLines(all []causes.Cause, limit int) []string {
 	if len(all) == 0 {
 		return nil
@@ -76,7 +86,9 @@ func causeLines(all []causes.Cause, limit int) []string {
 		next := fullCause(all[i])
 		full = full && len(lines)+len(next)+later <= limit
 		if !full {
-			next = wrap(all[i].Text, levelColumn(all[i].Level), "", 1)
+			// A text often ends with the names, so give it a second line if one is to spare.
+			room := min(2, max(1, limit-len(lines)-later))
+			next = wrap(all[i].Text, levelColumn(all[i].Level), levelColumn(""), room)
 		}
 		// This cause would leave no line for those after it. Use the last line to count them all.
 		if later > 0 && len(lines)+len(next) >= limit {
@@ -109,9 +121,9 @@ func fullCause(c causes.Cause) []string {
 	return lines
 }
 
-// wordOrCommand matches a word. A command in backquotes counts as one word if it has up to 62
-// characters and so fits an indented line. It can then be copied in one piece.
-var wordOrCommand = regexp.MustCompile("(?:`[^`]{1,62}`|\\S)+")
+// wordOrCommand matches a word. A command in backquotes counts as one word, so that it can be
+// copied in one piece.
+var wordOrCommand = regexp.MustCompile("(?:`[^`]+`|\\S)+")
 
 // wrap breaks text into at most limit lines. The first line begins with firstPrefix, and the others
 // with indent. If the text does not fit, the last line ends in three dots.
@@ -122,7 +134,12 @@ func wrap(text, firstPrefix, indent string, limit int) (lines []string) {
 	empty := true // The line has only its prefix so far.
 	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
 		fits := len(line)+len(" ")+len(word) <= screenWidth
-		switch {
+		isLongCommand := strings.HasPrefix(word, "`") && len(indent)+len(word) > screenWidth
+		switch rows := continuedLines(word); {
+		case isLongCommand && len(lines)+1+len(rows) <= limit:
+			// A line feed would cut the command in two, so begin it at the margin.
+			lines = slices.Concat(lines, []string{line}, rows[:len(rows)-1])
+			line = rows[len(rows)-1]
 		case empty:
 			line += word
 		case fits || !mayBreak():
@@ -145,6 +162,15 @@ func wrap(text, firstPrefix, indent string, limit int) (lines []string) {
 		return lines
 	}
 	return append(lines, clip(line, screenWidth))
+}
+
+// continuedLines returns the lines that text takes on the screen if it has no line feed.
+func continuedLines(text string) (lines []string) {
+	for len(text) > screenWidth {
+		head := cutAt(text, screenWidth)
+		lines, text = append(lines, head+continued), text[len(head):]
+	}
+	return append(lines, text)
 }
 
 // clip cuts s to at most width bytes. If it has to cut, the result ends in three dots.
@@ -252,8 +278,12 @@ func (l nodeLayout) lines(nodes []client.NodeStatus) []string {
 // has answered.
 func footer(st *client.Status) (lines []string) {
 	if all := st.KeyspaceTotals; all.Count > 0 {
-		lines = wrap(fmt.Sprintf("keyspaces: %s, %.1f writes/s, %s watches%s",
-			progress.Size(all.SizeBytes), all.WritesPerSecond, phrase.Number(all.Watches), backupRemark(st)), "", "", 1)
+		watches := phrase.Number(all.Watches) + " watches"
+		if all.Watches == 1 {
+			watches = "1 watch"
+		}
+		lines = wrap(fmt.Sprintf("keyspaces: %s, %.1f writes/s, %s%s",
+			progress.Size(all.SizeBytes), all.WritesPerSecond, watches, backupRemark(st)), "", "", 1)
 	}
 
 	moving := 0

@@ -142,7 +142,8 @@ var situations = map[string]struct {
 			all.stop(1, 3)
 			all.say(2, findings.ReplacementHeld, "not replaced")
 		},
-		"0 of 1,000 keyspaces available outage Nodes 1 and 3 are down, so 1,000 keyspaces take no writes. next: start nodes 1 and 3;",
+		"0 of 1,000 keyspaces available outage Nodes 1 and 3 are down, so 1,000 keyspaces take no writes. " +
+			"node 2 reaches no majority, so it may be the one that is cut off next: start nodes 1 and 3;",
 		1,
 	},
 	"a node without replicas is down": {4, func(all reports) { all.stop(4) }, "fault Node 4 is down. next: start node 4, or remove it", 1},
@@ -216,7 +217,7 @@ var situations = map[string]struct {
 				all[2].Keyspaces[i].Alarm = protocol.AlarmNoSpace
 			}
 		},
-		"700 of 1,000 keyspaces available warning The quota is used up, so puts are refused in 300 keyspaces (tenant-1,",
+		"700 of 1,000 keyspaces available; see the warnings warning The quota is used up, so puts are refused in 300 keyspaces (tenant-1,",
 		2,
 	},
 	"the backup fails": {3, func(all reports) {
@@ -246,7 +247,14 @@ var situations = map[string]struct {
 
 func checkFits(t *testing.T, text string) {
 	t.Helper()
-	lines := strings.Split(text, "\n")
+	var lines []string
+	for line := range strings.SplitSeq(text, "\n") {
+		// The terminal breaks a long command, which begins at the margin.
+		for isCommand := strings.HasPrefix(line, "`"); isCommand && len(line) > 80; line = line[80:] {
+			lines = append(lines, line[:80])
+		}
+		lines = append(lines, line)
+	}
 	if len(lines) >= 24 ||
 		slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) ||
 		strings.Contains(text, "\x1b") {
@@ -268,8 +276,13 @@ func TestStatusFitsOneScreen(t *testing.T) {
 			if at < 0 || at > strings.Index(text, "\n")+1 || c.causes >= 0 && len(found) != c.causes {
 				t.Errorf("%d causes; want %d, and the beginning %q", len(found), c.causes, c.want)
 			}
-			if strings.Contains(flat, "recover") || !strings.HasSuffix(flat, "flotilla status --full") {
-				t.Error("the screen speaks of recovery, or does not name the full listing")
+			if !strings.HasSuffix(flat, "flotilla status --full") {
+				t.Error("the screen does not name the full listing")
+			}
+			before, _, namesRecovery := strings.Cut(flat, "cluster recover")
+			isCautious := strings.Contains(before, "`flotilla status --endpoints ")
+			if namesRecovery && (st.Verdict != protocol.Unavailable || !isCautious) {
+				t.Error("the screen advises a recovery without an outage, or before the nodes are asked")
 			}
 
 			var folded []protocol.Finding
@@ -306,5 +319,76 @@ func TestCauseIsFoundWithoutReplicas(t *testing.T) {
 	got := causes.Of(st).Causes
 	if len(got) != 1 || got[0].Text != "Nodes 1 and 3 are down, so 1,000 keyspaces take no writes" {
 		t.Errorf("%d causes, first %q", len(got), got[0].Text)
+	}
+}
+
+func TestOutageNamesTheWayOnAfterTheCaution(t *testing.T) {
+	all := tenantsOn(3)
+	all.stop(1, 3)
+	st := all.survey()
+	text := screen(st)
+	for _, command := range []string{
+		"`flotilla status --endpoints " + st.Nodes[0].Address + "`",
+		"`flotilla cluster recover --gone 1,3`",
+	} {
+		if !strings.Contains(text, command) {
+			t.Errorf("%s is not in one piece in:\n%s", command, text)
+		}
+	}
+}
+
+func TestNoFindingAdvisesARecoveryWithoutTheCaution(t *testing.T) {
+	all := tenantsOn(64)
+	for id := range wire.NodeID(62) {
+		all.stop(3 + id)
+	}
+	all.stop(1)
+	st := all.survey()
+	asOf06 := slices.Clone(st.Findings)
+	for i := range asOf06 {
+		asOf06[i].Next = strings.Replace(asOf06[i].Next, findings.CutOffCaution, "", 1)
+	}
+	renewRecoverySteps(asOf06)
+
+	recoveries := 0
+	for _, f := range slices.Concat(st.Findings, asOf06) {
+		if before, _, found := strings.Cut(f.Next, "cluster recover --gone 1,3,4,"); found {
+			recoveries++
+			if !strings.Contains(before, "the one that is cut off") || len(f.Next) > protocol.MaxTextBytes {
+				t.Errorf("%s advises, in %d bytes: %s", f.Code, len(f.Next), f.Next)
+			}
+		}
+	}
+	if recoveries < 2 {
+		t.Errorf("no advice to recover: %+v", st.Findings)
+	}
+}
+
+func TestRiskOfLossComesFirstAndKeepsItsNames(t *testing.T) {
+	all := tenantsOn(3)
+	for _, kind := range []*findings.Kind{findings.NodeListed, findings.LowRedundancy, findings.ProtectionMissing} {
+		text := phrase.Words(strings.Repeat("word ", 16) + "of-" + kind.Code)
+		next := phrase.Next("long", strings.Repeat("step ", 50))
+		all[2].Findings = append(all[2].Findings, emit.Finding(kind, text, next))
+	}
+	text := screen(all.survey())
+	risk, listed := strings.Index(text, "of-low_redundancy"), strings.Index(text, "of-node_listed")
+	if risk < 0 || listed < risk {
+		t.Errorf("got:\n%s", text)
+	}
+}
+
+// A node without an etcd port may not reach the peer that has one.
+func TestEtcdPortIsMissedOnlyIfAllNodesMissIt(t *testing.T) {
+	all := tenantsOn(3)
+	noPort := emit.Finding(findings.NoEtcdPort, phrase.Words("no port"), phrase.Next("listen", "listen"))
+	for _, available := range []struct {
+		reporter wire.NodeID
+		want     int64
+	}{{1, 1000}, {2, 1000}, {3, 0}} {
+		all[available.reporter].Findings = []protocol.Finding{noPort}
+		if got := causes.Of(all.survey()).KeyspacesAvailable; got != available.want {
+			t.Errorf("up to node %d: %d keyspaces are available", available.reporter, got)
+		}
 	}
 }

@@ -362,7 +362,8 @@ func leaderAdvice(k protocol.KeyspaceStatus) string {
 			"  flotilla keyspace delete " + k.Name + " --unsafe-force"
 	}
 	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause and the nodes.\n" +
-		"Start the nodes that are down, which loses nothing. If they are gone for good:\n  flotilla cluster recover --gone IDS"
+		"Start the nodes that are down, which loses nothing; " + findings.CutOffCaution + ".\n" +
+		"If they are gone for good:\n  flotilla cluster recover --gone IDS"
 }
 
 // stateText describes the state of k. A keyspace at its quota is "full", even though its Raft group

@@ -128,3 +128,14 @@ func TestLongSectionListsItsParts(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestKeywordsLeadToTheirSection(t *testing.T) {
+	for query, want := range map[string]string{
+		"exactly once": "reference/failures.md#writes-whose-leader-is-lost",
+		"move leader":  "reference/placement.md#move-a-leader",
+	} {
+		if best := Embedded().Find(query).Best; len(best) == 0 || best[0].Link != root+want {
+			t.Errorf("%q does not lead to %s", query, want)
+		}
+	}
+}

@@ -39,7 +39,7 @@ func TestFirstKeyspaceWaitsForTheUpgrade(t *testing.T) {
 			return fmt.Errorf("want one of %q: %s", wants, said)
 		})
 	}
-	for i, old := range []string{"nodes [2 3]", "nodes [3]", ""} {
+	for i, old := range []string{"remove nodes 2, 3", "remove node 3", ""} {
 		c.stopAndIdentify(t, i+1)
 		c.nodes[i].bin = newBinary
 		c.startNode(t, i+1)

@@ -31,7 +31,7 @@ func TestAccessWaitsForLevel3(t *testing.T) {
 	must(t, err)
 	ctx, a := t.Context(), s.Admin()
 	for _, err := range []error{a.TrustAuthorities(ctx, "a", ca.Certificate), a.SetKeyspaceOpen(ctx, "a", true)} {
-		if !strings.Contains(fmt.Sprint(err), "nodes [2]") {
+		if !strings.Contains(fmt.Sprint(err), "remove node 2") {
 			t.Errorf("with an old node: %v", err)
 		}
 	}

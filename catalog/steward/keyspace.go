@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -288,8 +289,8 @@ func (s *Steward) checkAllNodesHostKeyspaces(v *catalog.View) error {
 	}
 	return &wire.Error{
 		Code: wire.CodeConflict,
-		Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove nodes %v",
-			unconfirmed),
+		Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove %s",
+			phrase.Nodes(unconfirmed).Long),
 	}
 }
 

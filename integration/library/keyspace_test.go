@@ -179,7 +179,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 			catalog.CreateGroup{Kind: catalog.KeyspaceKind, Name: "a", Voters: []flotilla.NodeID{1}}.Append(nil),
 		)
 		for _, err := range []error{err, raw} {
-			if err == nil || !strings.Contains(err.Error(), "nodes [3]") {
+			if err == nil || !strings.Contains(err.Error(), "remove node 3") {
 				t.Fatalf("want a refusal that names node 3: %v", err)
 			}
 		}

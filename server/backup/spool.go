@@ -32,12 +32,14 @@ type spool struct {
 	packs map[string]*spooled
 }
 
-// spooled is a pack's position in the file. once guards its download, and whole says that the
-// download has succeeded.
+// spooled is a pack's position in the file. tried says that its download has ended, and whole that
+// it has succeeded.
 type spooled struct {
 	offset int64
-	once   sync.Once
-	whole  bool
+	// turn is the lock of the two fields below, and is held during the download. It is a channel so
+	// that a caller can give up while another waits for the bucket.
+	turn         chan struct{}
+	tried, whole bool
 }
 
 // beginSpool sets r.spool if several keyspaces are to be read. chains has one element for each,
@@ -72,22 +74,7 @@ func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 // them from the bucket.
 func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, section *locatedSection) []byte {
 	p := s.reserve(o)
-	if p == nil {
-		return nil
-	}
-
-	p.once.Do(func() {
-		p.whole = s.tails.copyTo(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
-		// If the download has failed because this caller was canceled, the pack itself may be fine.
-		// Replace the entry with a fresh one, whose sync.Once has not run, so that the next caller
-		// tries again.
-		if !p.whole && ctx.Err() != nil {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.packs[o.Key] = &spooled{offset: p.offset}
-		}
-	})
-	if !p.whole {
+	if p == nil || !s.download(ctx, b, o, p) {
 		return nil
 	}
 
@@ -96,6 +83,22 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, s
 		return nil
 	}
 	return stored
+}
+
+// download fetches the pack o unless that has been tried, and reports whether the file has it.
+func (s *spool) download(ctx context.Context, b bucket.Bucket, o bucket.Object, p *spooled) bool {
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+	case <-ctx.Done():
+		return false
+	}
+	if !p.tried {
+		p.whole = s.tails.copyTo(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
+		// If this caller was canceled, the pack itself may be fine, and the next one tries again.
+		p.tried = p.whole || ctx.Err() == nil
+	}
+	return p.whole
 }
 
 // reserve returns the place of a pack in the file. For a new pack it allocates one, if the pack
@@ -108,7 +111,7 @@ func (s *spool) reserve(o bucket.Object) *spooled {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, known := s.packs[o.Key]; !known && s.size+o.Size <= s.limit {
-		s.packs[o.Key] = &spooled{offset: s.size}
+		s.packs[o.Key] = &spooled{offset: s.size, turn: make(chan struct{}, 1)}
 		s.size += o.Size
 	}
 	return s.packs[o.Key]

@@ -52,6 +52,7 @@
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace
 //	                       accepts for that
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
+//	leaveout.go            removing a group from a saved catalog, and remembering its name
 //	revokednames.go        the revocations of keyspaces, packed into pages
 //	settings.go, backup.go the operator's settings, zones and the backup's target
 //	upgrade.go             the upgrade level

@@ -252,9 +252,7 @@ func (s *pendingView) rememberDeletedName(name string) {
 		return
 	}
 	a := s.accessOf(wire.MetadataGroup)
-	// Move the name to the end of the list, and keep only the latest maxFormerNames.
-	a.Former = append(without(a.Former, func(old string) bool { return old == name }), name)
-	a.Former = a.Former[max(len(a.Former)-maxFormerNames, 0):]
+	a.Former = withFormerName(a.Former, name)
 	s.putClusterAccess(a)
 }
 

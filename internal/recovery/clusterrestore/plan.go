@@ -175,7 +175,7 @@ func (p *plan) dropLeftOut() (err error) {
 	var missing []catalog.Missing
 	for _, c := range p.choices {
 		if c.leftOut() {
-			p.putGroup(catalog.Group{ID: c.group.ID, Deleted: true})
+			p.newCatalog.LeaveOut(c.group.ID)
 		}
 		// A keyspace that is left out is recorded as missing its keys. An adopted keyspace is
 		// recorded as missing its policy (property.Terms, which is unrelated to Raft's terms).

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/saved"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -61,6 +62,25 @@ func TestNewKeyspaceWithoutAUsableStateIsALoss(t *testing.T) {
 			t.Errorf("without %s, the keyspaces are %v, and missing is %v",
 				name, p.newCatalog.Keyspaces(), p.newCatalog.Missing())
 		}
+	}
+}
+
+// Otherwise its clients would reach another keyspace that trusts their CA.
+func TestKeyspaceThatIsLeftOutKeepsItsHostName(t *testing.T) {
+	view := newView()
+	view.UsesKeyspaces = true
+	lost := catalog.Group{ID: 2, Kind: catalog.KeyspaceKind, Name: "lost", Voters: []wire.NodeID{1}}
+	view.Groups = append(view.Groups, lost.Founded())
+	groups := map[wire.GroupID]*saved.Group{0: {}, 2: {Fault: "its base is missing"}}
+	p, err := newPlan(t.Context(), &sources{all: []*saved.Cluster{{Catalog: view, Groups: groups}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, exists := p.newCatalog.Keyspace("lost"); exists || !certauth.IsKeyspaceName(p.newCatalog, "lost") {
+		t.Errorf("the keyspace exists: %t, and its host name stands for nothing", exists)
+	}
+	if view.HadTenant("lost") {
+		t.Error("the catalog of the source has changed")
 	}
 }
 

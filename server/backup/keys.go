@@ -62,6 +62,11 @@ func packKey(life wire.ClusterID, node wire.NodeID, now time.Time) string {
 	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(life), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))
 }
 
+// withNewSuffix returns a key that differs from one of packKey's form only in its random end.
+func withNewSuffix(key string) string {
+	return key[:strings.LastIndex(key, "-")+1] + strings.ToLower(rand.Text()[:8])
+}
+
 // packTime returns the time in the key of a pack, in Unix milliseconds. It reports false if key
 // does not have the form that packKey produces.
 func packTime(key string) (int64, bool) {

@@ -4,13 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"flotilla/catalog"
 	"flotilla/internal/sys/fileutil"
@@ -89,6 +87,10 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 // needs no decryption key, and can be repeated after any error. If a pack cannot be read, Purge
 // removes everything else and returns an error that names the pack.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
+	// Drop the records first, because after an interruption they would show the deleted objects as
+	// lost. That needs space, which a full bucket has only later, so the last pass does it again.
+	_ = r.dropRecords(ctx, ids)
+
 	for range purgePasses {
 		found, err := r.findPurgeable(ctx, ids)
 		done.Bytes += found.bytes
@@ -96,11 +98,10 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 			return done, err
 		}
 
-		// Nothing is left, so also remove the groups from the inventory, the list of what the
-		// backup should hold. Report any unreadable pack, because it may still have some of
-		// the data.
+		// Nothing is left, but a node may have recorded the groups again meanwhile. Report any
+		// unreadable pack, because it may still have some of the data.
 		if len(found.keys)+len(found.packs) == 0 {
-			return done, cmp.Or(r.dropFromInventory(ctx, ids), r.unreadableSince(0))
+			return done, cmp.Or(r.dropRecords(ctx, ids), r.unreadableSince(0))
 		}
 		// Delete whole objects first, because that needs no space in a full bucket.
 		if err := r.bucket.Delete(ctx, found.keys); err != nil {
@@ -115,6 +116,11 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		}
 	}
 	return done, errors.New("objects of the keyspace keep appearing: is a cluster still backing it up?")
+}
+
+// dropRecords removes the groups ids from the records of what the backup should hold.
+func (r *Reader) dropRecords(ctx context.Context, ids []wire.GroupID) error {
+	return errors.Join(r.dropFromInventory(ctx, ids), r.dropFromWatermarks(ctx, ids))
 }
 
 // purgeable is the data that one pass of a purge has found.
@@ -176,7 +182,7 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(loca
 			return err
 		}
 
-		key := o.Key[:strings.LastIndex(o.Key, "-")+1] + strings.ToLower(rand.Text()[:8])
+		key := withNewSuffix(o.Key)
 		err = putObject(
 			ctx,
 			verifyingBucket{r.bucket},

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"path"
 	"slices"
@@ -86,9 +87,30 @@ func readWatermarks(
 	life wire.ClusterID,
 ) (sum watermarks, keys []string, _ error) {
 	sum = watermarks{}
+	err := eachWatermarkObject(ctx, b, life, func(key string, marks []watermark) error {
+		keys = append(keys, key)
+		for _, mark := range marks {
+			sum.add(mark.asOf(time.Now().UnixMilli()))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	return sum, keys, nil
+}
+
+// eachWatermarkObject calls visit for each object of watermarks. One that is damaged, archived or
+// gone has none.
+func eachWatermarkObject(
+	ctx context.Context,
+	b bucket.Bucket,
+	life wire.ClusterID,
+	visit func(key string, marks []watermark) error,
+) error {
 	for o, err := range b.List(ctx, watermarksFolder(life)) {
 		if err != nil {
-			return nil, nil, fmt.Errorf("list %s: %w", watermarksFolder(life), err)
+			return fmt.Errorf("list %s: %w", watermarksFolder(life), err)
 		}
 		// Skip objects that the backup has not written. Its own have a name that packTime can parse
 		// (see putWatermarks).
@@ -96,24 +118,28 @@ func readWatermarks(
 			continue
 		}
 
-		keys = append(keys, o.Key)
-		// An object of such a size is damaged.
-		if o.Size <= sha256.Size || o.Size > maxIndexBytes {
-			continue
+		// An object of any other size is damaged.
+		var marks []watermark
+		if sha256.Size < o.Size && o.Size <= maxIndexBytes {
+			content, err := fetch(ctx, b, o.Key, 0, o.Size)
+			if err == nil {
+				marks = decodeWatermarks(content, life)
+			} else if !errors.Is(err, bucket.ErrMissing) && !errors.Is(err, storage.ErrArchived) {
+				return fmt.Errorf("read %s: %w", o.Key, err)
+			}
 		}
-
-		content, err := fetch(ctx, b, o.Key, 0, o.Size)
-		if errors.Is(err, bucket.ErrMissing) || errors.Is(err, storage.ErrArchived) {
-			continue
-		} else if err != nil {
-			return nil, nil, fmt.Errorf("read %s: %w", o.Key, err)
-		}
-
-		for _, mark := range decodeWatermarks(content, life) {
-			sum.add(mark.asOf(time.Now().UnixMilli()))
+		if err := visit(o.Key, marks); err != nil {
+			return err
 		}
 	}
-	return sum, keys, nil
+	return nil
+}
+
+// encodeWatermarks returns the content of an object with marks.
+func encodeWatermarks(marks []watermark, life wire.ClusterID) io.Reader {
+	body := codec.Marshal(&storedWatermarks{Format: 1, Life: life, Reaches: marks})
+	sum := sha256.Sum256(body)
+	return bytes.NewReader(append(body, sum[:]...))
 }
 
 // decodeWatermarks returns the watermarks in an object's content, which must be longer than its
@@ -133,10 +159,32 @@ func decodeWatermarks(content []byte, life wire.ClusterID) []watermark {
 // putWatermarks stores marks as a new object. Its name is made from this node's id and the time, in
 // the same way as the names of packs, the objects that hold changes.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
-	body := codec.Marshal(&storedWatermarks{Format: 1, Life: t.lifeID, Reaches: slices.Collect(maps.Values(marks))})
-	sum := sha256.Sum256(body)
 	name := path.Base(packKey(t.lifeID, s.host.NodeID(), time.Now()))
-	return t.bucket.Put(ctx, watermarksFolder(t.lifeID)+name, bytes.NewReader(append(body, sum[:]...)))
+	return t.bucket.Put(ctx, watermarksFolder(t.lifeID)+name, encodeWatermarks(slices.Collect(maps.Values(marks)), t.lifeID))
+}
+
+// dropFromWatermarks removes the watermarks of the groups ids, which are being purged. A recovery
+// whose survivors have missed the deletion would otherwise wait for objects that seem lost.
+//
+// Each object is replaced by one with the same time in its name, because that time says how long
+// the life was written to.
+func (r *Reader) dropFromWatermarks(ctx context.Context, ids []wire.GroupID) error {
+	return eachWatermarkObject(ctx, r.bucket, r.lifeID, func(key string, marks []watermark) error {
+		isPurged := func(mark watermark) bool { return slices.Contains(ids, mark.Group) }
+		if !slices.ContainsFunc(marks, isPurged) {
+			return nil
+		}
+		// An object that has no watermark left stays too, for the sake of that time.
+		replacement := withNewSuffix(key)
+		err := r.bucket.Put(ctx, replacement, encodeWatermarks(slices.DeleteFunc(marks, isPurged), r.lifeID))
+		if err == nil {
+			err = r.checkOwner(replacement)
+		}
+		if err != nil {
+			return errors.Join(fmt.Errorf("replace %s: %w", key, err), r.bucket.Delete(ctx, []string{replacement}))
+		}
+		return r.bucket.Delete(ctx, []string{key})
+	})
 }
 
 // loadWatermarks reads from the bucket when an audit last found each keyspace's backup complete,

@@ -39,7 +39,11 @@ func (m moment) String() string { return fmt.Sprintf("%v after event %d", m.dela
 
 // drawMoment draws one within a command. The delay is up to a round trip.
 func drawMoment(dice *rand.Rand, within span) moment {
-	return moment{dice.IntN(int(within)), time.Duration(dice.IntN(20)) * 100 * time.Microsecond}
+	events := dice.IntN(int(within))
+	if within == brief { // many are done after two events
+		events = dice.IntN(events + 1)
+	}
+	return moment{events, time.Duration(dice.IntN(20)) * 100 * time.Microsecond}
 }
 
 // dice returns random numbers for one purpose in the present step, which leave the step's alone.

@@ -67,7 +67,8 @@ type raceCommand struct {
 	// holdsName says that the command has its name from the start, so that it can be deleted before
 	// it ends.
 	holdsName bool
-	deletes   bool
+	// deletes and replaces say what the command does to a keyspace that has the name.
+	deletes, replaces bool
 }
 
 // The commands of each kind of race. One that is listed twice is drawn twice as often.
@@ -201,7 +202,7 @@ func keyspaceCommands() []raceCommand {
 // an export keeps that of the keyspace.
 func restoreCommand(name, letter string, isState bool) raceCommand {
 	return raceCommand{
-		name: name, span: lengthy,
+		name: name, span: lengthy, replaces: true,
 		apply: func(s *raceState) bool {
 			if s.follows || s.unfinished {
 				return false

@@ -59,7 +59,18 @@ func explains(all []*given, from, to raceState) bool {
 		}
 		return false
 	}
-	return search(from, all)
+	return search(from, slices.Concat(all, earlierTries(all)))
+}
+
+// earlierTries returns a failed command for each that may have succeeded only at its second try. A
+// client repeats a copy whose first try was deleted, unless the node says that clearly.
+func earlierTries(all []*given) (tries []*given) {
+	for _, g := range filtered(all, func(g *given) bool { return g.holdsName && g.outcome == succeeded }) {
+		try := *g
+		try.outcome = failed
+		tries = append(tries, &try)
+	}
+	return tries
 }
 
 // results returns the states that g can have left with its outcome, if it has met s. rivals are the
@@ -76,6 +87,11 @@ func (g *given) results(s raceState, rivals []*given) (all []raceState) {
 		// A deletion looks the name up first, and is content if that keyspace is gone afterwards.
 		if g.deletes && slices.ContainsFunc(rivals, func(r *given) bool { return r.deletes }) && !applies {
 			all = append(all, s)
+		}
+		// A keyspace that is being deleted still passes its terms on to one that replaces it.
+		if g.deletes && slices.ContainsFunc(rivals, func(r *given) bool { return r.replaces }) && applies {
+			next.suspended, next.open, next.audits, next.quota = s.suspended, s.open, s.audits, s.quota
+			all = append(all, next)
 		}
 		return all
 	case declined:

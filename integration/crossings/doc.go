@@ -8,6 +8,15 @@
 // compares the cluster with a model of what it has promised. Some seeds have two sites. Each site
 // has its own cluster, backup and model, and every step can happen at either.
 //
+// A step gives its commands through crossing.give. In half of the steps, and in all beside a
+// partition, the first command is disturbed: it goes to any node, and it is interrupted or a node is
+// killed in its course. If it is then refused, it must have changed nothing. The operator repeats a
+// command that has failed, so the model sees only the end.
+//
+// TestRaces has two operators give commands at once. The steps cannot overlap, because each changes
+// the model as it goes. So a race has a small state of its own, and each command a pure
+// specification on that state. Some order of the commands must explain the result.
+//
 // TestClientsKeepTheirKeyspaceAndRights runs the same model with only the steps about rights, and
 // tries every client after each. TestEveryOperationIsInTheCrossings demands a step for each
 // operation of package ops.
@@ -24,6 +33,7 @@
 //   - tenants_test.go: keyspaces, rights, settings and the backup
 //   - nodes_test.go: members, groups and faults
 //   - recover_test.go: recoveries, and what they may lose
+//   - alive_test.go: the commands that give something up, for what is in truth alive
 //   - orders_test.go: the orders of recoveries, delayed and repeated
 //   - commands_test.go: the same for the orders to restore and to switch, which a client sends
 //   - advice_test.go: following the advice of the status, which must end its finding
@@ -32,6 +42,16 @@
 //   - links_test.go: following a source, switching, and the way back
 //   - sites_test.go: the second site, and the loss of a site or of the network between the two
 //   - declared_test.go: declaring a standby site and failing over, and what a declaration must do
+//
+// What happens in the course of a command:
+//   - disturbed_test.go: giving a command, disturbing it, and what a refusal must leave unchanged
+//   - seats_test.go: which nodes an operator lists, is near to, and reaches
+//   - moments_test.go: moments that are counted in events, and the kill or interruption at one
+//
+// The races:
+//   - races_test.go: the test, the course of a race, and the checks of the backup
+//   - racecommands_test.go: the state of a race, and each command with its specification
+//   - raceorder_test.go: the search for an order
 //
 // The checks after each step:
 //   - checks_test.go: what must hold of every site

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 
@@ -30,8 +31,46 @@ const (
 	listsAtOnce    = 16
 )
 
-// List yields all objects below folder, including those in its subfolders.
-func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
+// List yields all objects whose keys begin with prefix. Some servers refuse a prefix that does not
+// end with a slash, as Amazon's directory buckets do. There it lists the folder around the prefix.
+func (b *s3) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+	folder := prefix[:strings.LastIndexByte(prefix, '/')+1]
+	return func(yield func(Object, error) bool) {
+		if folder != prefix && !b.wantsSlash.Load() {
+			if isRefused := b.listUnlessRefused(ctx, prefix, yield); !isRefused {
+				return
+			}
+			b.wantsSlash.Store(true)
+		}
+		for o, err := range b.listAll(ctx, folder) {
+			if (err != nil || strings.HasPrefix(o.Key, prefix)) && !yield(o, err) {
+				return
+			}
+		}
+	}
+}
+
+// listUnlessRefused yields what listAll does, unless the server calls the first request invalid.
+func (b *s3) listUnlessRefused(ctx context.Context, prefix string, yield func(Object, error) bool) (isRefused bool) {
+	isFirst := true
+	for o, err := range b.listAll(ctx, prefix) {
+		response, _ := errors.AsType[minio.ErrorResponse](err)
+		if isFirst && slices.Contains(refusalsOfAPrefix, response.Code) {
+			return true
+		}
+		isFirst = false
+		if !yield(o, err) {
+			break
+		}
+	}
+	return false
+}
+
+// refusalsOfAPrefix are the codes with which a server may refuse the form of a prefix.
+var refusalsOfAPrefix = []string{"InvalidRequest", "InvalidArgument", "NotImplemented"}
+
+// listAll yields all objects below folder, including those in its subfolders.
+func (b *s3) listAll(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		// seen has the children that have been yielded. The switch to listRest (split) happens only
 		// at the start of a new child, so each child in seen is complete.

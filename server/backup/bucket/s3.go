@@ -46,6 +46,8 @@ type s3 struct {
 	// aborting a failed upload. They equal the constants of the same names, except in tests.
 	partBytes    int64
 	abortTimeout time.Duration
+	// wantsSlash says that the server has refused to list a prefix that does not end with a slash.
+	wantsSlash atomic.Bool
 }
 
 // openS3 returns the Bucket at l, whose URL has the form s3://NAME/PREFIX. It counts its HTTP

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
@@ -16,6 +17,7 @@ import (
 	"flotilla/internal/sys/fileutil"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream"
 
 	"github.com/urfave/cli/v2"
 )
@@ -217,6 +219,9 @@ func classifyBackupError(err error) error {
 		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has free space")
 	case fileutil.IsDiskFull(err):
 		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; free disk space, or name a file on another volume")
+	case errors.Is(err, catalog.ErrNewerFormat) || exit.HasCause[*snapshotstream.VersionError](err):
+		return exit.Named(exit.Refused, "newer_format", err,
+			"nothing was changed; a newer version of flotilla has written this backup, so run the command with that version")
 	case errors.Is(err, backup.ErrKey):
 		return exit.New(exit.Auth, err, "nothing was changed; name the file with the right private key: --identity FILE")
 	case errors.As(err, new(*backup.ObjectError)) || errors.Is(err, backup.ErrDiffers):

@@ -5,15 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -31,7 +34,8 @@ var readers = map[string]func(ctx context.Context, r *Reader, g wire.GroupID) er
 		return s.Close()
 	},
 	"recovery": func(ctx context.Context, r *Reader, g wire.GroupID) error {
-		return r.RestoreCopies(ctx, []ops.BackupCopy{{Name: "a", Group: g}}, func(int, *State, int64) error { return nil })[0]
+		copies := []ops.BackupCopy{{Name: "a", Group: g}}
+		return r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })[0]
 	},
 	"assemble": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
 		_, err := r.Assemble(ctx, filepath.Join(r.tempDir, "all"), archive.Replace, "", nil)
@@ -203,5 +207,48 @@ func TestRestoreTakesTheSnapshotThatHasReplacedThePlannedOne(t *testing.T) {
 		state, err := all.Groups[1].Open(t.Context())
 		check(t, err)
 		check(t, state.Write(io.Discard))
+	})
+}
+
+// interruptedBucket calls interrupt before one of its requests.
+type interruptedBucket struct {
+	bucket.Bucket
+	left      *atomic.Int64
+	interrupt func()
+}
+
+func (b interruptedBucket) count() {
+	if b.left.Add(-1) == -1 {
+		b.interrupt()
+	}
+}
+
+func (b interruptedBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	b.count()
+	return b.Bucket.Get(ctx, key, offset, length)
+}
+
+func (b interruptedBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+	b.count()
+	return b.Bucket.List(ctx, folder)
+}
+
+func TestReaderFindsThePackThatAPurgeHasRewritten(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		gone := c.create("gone")
+		c.createBackedUp("a") // Both bases are in one pack.
+		c.killAll()
+
+		// The first request lists the packs, and the second reads an index.
+		r, left := c.reader(), new(atomic.Int64)
+		left.Store(1)
+		r.bucket = interruptedBucket{r.bucket, left, func() {
+			_, err := c.reader().Purge(t.Context(), []wire.GroupID{gone})
+			check(t, err)
+		}}
+		histories, err := r.historiesFor(t.Context(), "a", wholeHistory)
+		if err != nil || len(histories) != 1 {
+			t.Errorf("keyspace a has %d histories: %v", len(histories), err)
+		}
 	})
 }

@@ -78,6 +78,7 @@
 //
 //	reader.go          Reader: finding a cluster and the pieces of a keyspace
 //	account.go         the one view of records, catalog and listing that every reader uses
+//	list.go            List
 //	holders.go         the order in which groups have had a name
 //	keyspacehistory.go which pieces lead to a moment
 //	recent.go          which moments the inventory serves, and listing folders for the others

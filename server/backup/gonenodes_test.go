@@ -110,6 +110,9 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 				c.wait(5 * shipInterval)
 
 				c.source.Life = c.lives(2)[1].ID
+				// The new life gets the group of kv only once that has a leader again.
+				_, err := groupsAt(c.nodes[1].host).RecoverOne(t.Context(), 1)
+				check(t, err)
 				c.writeAndExpect(g, "recovered")
 				if _, faults := c.verify(); faults != nil || c.findings() != nil {
 					t.Errorf("verify finds %v, and status %v", faults, c.findings())

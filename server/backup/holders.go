@@ -94,12 +94,8 @@ func (a *account) sortByHolder(ctx context.Context, histories []*keyspaceHistory
 	for _, history := range histories {
 		holders = append(holders, holderOf(a.newest.View, history))
 	}
-	slices.SortFunc(holders, compareHolders)
-	if a.needsFormerHolders(holders) {
-		if err := a.traceFormerHolders(ctx, holders); err != nil {
-			return err
-		}
-		slices.SortFunc(holders, compareHolders)
+	if err := a.sortHolders(ctx, holders); err != nil {
+		return err
 	}
 
 	place := map[historyID]int{}
@@ -108,6 +104,17 @@ func (a *account) sortByHolder(ctx context.Context, histories []*keyspaceHistory
 	}
 	slices.SortFunc(histories, func(a, b *keyspaceHistory) int { return cmp.Compare(place[a.id()], place[b.id()]) })
 	return nil
+}
+
+// sortHolders sorts holders by name, and then oldest first.
+func (a *account) sortHolders(ctx context.Context, holders []holder) error {
+	slices.SortFunc(holders, compareHolders)
+	if !a.needsFormerHolders(holders) {
+		return nil
+	}
+	err := a.traceFormerHolders(ctx, holders)
+	slices.SortFunc(holders, compareHolders)
+	return err
 }
 
 // needsFormerHolders reports whether the answer may depend on the order of the former ones among

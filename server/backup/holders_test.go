@@ -27,7 +27,7 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 	check(c.t, err)
 
 	host, swapped := c.nodes[1].host, errors.New("the test has swapped the names")
-	_, err = host.Admin().SucceedKeyspace(c.t.Context(), "a", 0, &state, func(_ context.Context, id wire.GroupID) error {
+	swapNames := func(_ context.Context, id wire.GroupID) error {
 		successor = id
 		beforeSwap()
 		old, _ := host.View().Keyspace("a")
@@ -36,7 +36,8 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 		_, err := c.probe.ProposeMeta(c.t.Context(), swap.Append(nil))
 		check(c.t, err)
 		return swapped
-	})
+	}
+	_, err = host.Admin().SucceedKeyspace(c.t.Context(), "a", 0, &state, swapNames)
 	if !errors.Is(err, swapped) {
 		c.t.Fatal(err)
 	}
@@ -92,8 +93,8 @@ func TestNameBelongsToTheGroupThatHasGotItLast(t *testing.T) {
 			}
 		}
 		expect()
-		problems := c.reader().RestoreCopies(ctx, []ops.BackupCopy{{Name: "a", Group: stray}, {Name: "a", Group: successor}},
-			func(int, *State, int64) error { return nil })
+		copies := []ops.BackupCopy{{Name: "a", Group: stray}, {Name: "a", Group: successor}}
+		problems := c.reader().RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })
 		check(t, errors.Join(problems...))
 
 		c.delete("a")

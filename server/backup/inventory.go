@@ -368,7 +368,8 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 // readPart downloads one part, and checks its entries.
 func (r *Reader) readPart(ctx context.Context, part bucket.Object) (stored storedInventory, _ error) {
 	var body []byte
-	err := r.readPieces(ctx, []piece{{extent: inventoryExtent, object: part}}, func(_ extent, content io.Reader) (err error) {
+	whole := piece{extent: inventoryExtent, object: part}
+	err := r.readPieces(ctx, []piece{whole}, func(_ extent, content io.Reader) (err error) {
 		body, err = io.ReadAll(io.LimitReader(content, maxInventoryBytes))
 		return err
 	})

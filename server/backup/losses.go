@@ -33,7 +33,8 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 		}
 		c, _ := history.newestChain()
 		if a.vanished[id] && standingOf(a.newest.View, id) != presentHolder {
-			add(id, 0, fmt.Errorf("%w: the objects of keyspace %s were uploaded, but are missing", ErrNoMoment, id.Name))
+			add(id, 0, fmt.Errorf("%w: the objects of keyspace %s were uploaded, but are missing",
+				ErrNoMoment, id.Name))
 		} else if err := a.lostEnd(history); err != nil {
 			add(id, c.end.Revision, err)
 		} else if inventoryEnds != nil && a.isHidden(history, inventoryEnds[id]) {
@@ -47,7 +48,8 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 	}
 
 	for _, id := range a.baselessKeyspaces() {
-		add(id, 0, fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot", ErrNoMoment, id.Name))
+		add(id, 0, fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot",
+			ErrNoMoment, id.Name))
 	}
 	return found, nil
 }

@@ -173,22 +173,6 @@ func (r *Reader) Cluster() wire.ClusterID { return r.life.cluster }
 // Life returns the id of the life that is read, in hexadecimal.
 func (r *Reader) Life() string { return r.lifeID.String() }
 
-// List returns the spans of history that can be restored for the keyspace name, or for all
-// keyspaces if name is empty. They are sorted by name and then by age. List needs no private key.
-func (r *Reader) List(ctx context.Context, name string) (spans []Span, _ error) {
-	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
-	if err != nil {
-		return nil, err
-	}
-	for _, history := range a.histories {
-		spans = append(spans, history.spans()...)
-		if a.lostEnd(history) != nil {
-			spans[len(spans)-1].Lost = true
-		}
-	}
-	return spans, nil
-}
-
 // eachKeyspace calls visit with the history of each group that has had the given name, or of all
 // groups if name is empty. It reads the packs before the folders, so a section that moves meanwhile
 // is seen twice instead of being missed.

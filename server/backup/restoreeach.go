@@ -82,7 +82,8 @@ func (a *account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSourc
 	histories := a.historiesOf(k.Name)
 	own := slices.IndexFunc(histories, func(history *keyspaceHistory) bool { return history.id().Group == k.Group })
 	if own < 0 || !histories[own].hasData() {
-		return keyspaceSource{}, fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
+		err := fmt.Errorf("%w: the objects of group %d were uploaded, but are missing", ErrNoMoment, k.Group)
+		return keyspaceSource{}, err
 	}
 	// Ignore later keyspaces of the same name.
 	source, err := a.planKeyspace(ctx, histories[:own+1], Moment{})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/saved"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/s3test"
@@ -150,5 +151,17 @@ func TestStartOfAnyNodeHasABrokenSealRenewed(t *testing.T) {
 		c.start(other)
 		c.wait(sealCheckDelay + 3*shipInterval)
 		c.expectSameEnd(true)
+	})
+}
+
+func TestSealIsAskedForOnceTheUpgradeIsFinalized(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.top = level.Version05
+		c.startAll()
+		s := c.nodes[1]
+		s.noteSeal(false)
+		if s.audits.wanted.Load() || s.audits.unsealed.Load() {
+			t.Error("an audit counts as asked for, although it could not seal the inventory")
+		}
 	})
 }

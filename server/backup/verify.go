@@ -195,9 +195,9 @@ func (a *account) verifyGroups(ctx context.Context) (results []Verdict, _ error)
 
 // suspect is a keyspace name in which a round of the verification has found a fault.
 type suspect struct {
-	// replayed are the verdicts of the replays, and pieces are what those could read.
-	replayed []Verdict
-	pieces   []piece
+	// replayed are the verdicts of the replays, and histories are what those could read.
+	replayed  []Verdict
+	histories []*keyspaceHistory
 	// losses are the verdicts that the account gives without a replay.
 	losses []Verdict
 }
@@ -248,7 +248,7 @@ func (x *verification) verifyRound(
 	for _, history := range a.histories {
 		name := history.id().Name
 		suspects[name] = cmp.Or(suspects[name], &suspect{})
-		suspects[name].pieces = append(suspects[name].pieces, history.pieces...)
+		suspects[name].histories = a.historiesOf(name)
 	}
 
 	var chains []chain
@@ -292,12 +292,17 @@ func (x *verification) verifyRound(
 // still has all its pieces. Further pieces do not count, because a busy keyspace always has some.
 func (s *suspect) isConfirmedBy(now *suspect) bool {
 	left := map[pieceID]bool{}
-	for _, p := range now.pieces {
-		left[p.id()] = true
+	for _, history := range now.histories {
+		for _, p := range history.pieces {
+			left[p.id()] = true
+		}
 	}
-	isGone := func(p piece) bool { return !left[p.id()] }
-	sameGroup := func(a, b Verdict) bool { return a.Group == b.Group }
-	return slices.EqualFunc(s.losses, now.losses, sameGroup) && !slices.ContainsFunc(s.pieces, isGone)
+	for _, history := range s.histories {
+		if slices.ContainsFunc(history.pieces, func(p piece) bool { return !left[p.id()] }) {
+			return false
+		}
+	}
+	return slices.EqualFunc(s.losses, now.losses, func(a, b Verdict) bool { return a.Group == b.Group })
 }
 
 // historiesToVerify returns the histories of a name that are verified. For VerifyLatest that is only

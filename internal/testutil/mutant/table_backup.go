@@ -130,4 +130,82 @@ var backupFaults = []Mutant{
 			`if it.widens && a.denied != nil && !FAULT {`,
 		}},
 	},
+	{
+		Name:   "highest-id-holds-the-name",
+		Breaks: "a restore takes the group with the highest id for the last holder of a name",
+		Killer: "server/backup TestNameBelongsToTheGroupThatHasGotItLast",
+		Edits: []Edit{{
+			"server/backup/holders.go",
+			`	place := map[historyID]int{}`,
+			`	if FAULT {
+		slices.SortFunc(histories, compareIDs)
+		return nil
+	}
+	place := map[historyID]int{}`,
+		}},
+	},
+	{
+		Name:   "older-successor-overlooked",
+		Breaks: "a recovery overlooks a lost swap whose successor has the lower id",
+		Killer: "server/backup TestSwapThatTheCatalogLacksIsFound",
+		Edits: []Edit{{
+			"internal/recovery/lostname.go",
+			`if named >= holder ||`,
+			`if FAULT || named >= holder ||`,
+		}},
+	},
+	{
+		Name:   "inventory-proves-nothing",
+		Breaks: "a restore gives an older state although the inventory names a later object",
+		Killer: "server/backup TestEveryInventoryProvesALostEnd",
+		Edits: []Edit{{
+			"server/backup/uploads.go",
+			`		u.marks.add(watermark{Group: id.Group, To: u.recorded.end(id)})`,
+			`		if !FAULT {
+			u.marks.add(watermark{Group: id.Group, To: u.recorded.end(id)})
+		}`,
+		}},
+	},
+	{
+		Name:   "audit-forgets-a-loss",
+		Breaks: "an audit erases the proof that a keyspace is lost",
+		Killer: "server/backup TestAuditForgetsNoLoss",
+		Edits: []Edit{{
+			"server/backup/uploads.go",
+			`		next.add(lost...)`,
+			`		if !FAULT {
+			next.add(lost...)
+		}`,
+		}},
+	},
+	{
+		Name:   "rolled-back-inventory-trusted",
+		Breaks: "a restore trusts an inventory that has lost its last part",
+		Killer: "server/backup TestRolledBackInventoryHidesNothing",
+		Edits: []Edit{{
+			"server/backup/seal.go",
+			`return at >= last`,
+			`return FAULT || at >= last`,
+		}},
+	},
+	{
+		Name:   "lost-snapshot-verified",
+		Breaks: "verify passes a backup that has lost its newest catalog",
+		Killer: "server/backup TestVerifyFindsLostSnapshots",
+		Edits: []Edit{{
+			"server/backup/account.go",
+			`if len(a.skipped) > 0 {`,
+			`if len(a.skipped) > 0 && !FAULT {`,
+		}},
+	},
+	{
+		Name:   "repacked-sections-missed",
+		Breaks: "a reader beside a purge misses the other keyspaces of a rewritten pack",
+		Killer: "server/backup TestReaderFindsThePackThatAPurgeHasRewritten",
+		Edits: []Edit{{
+			"server/backup/reader.go",
+			`tries == maxPackListings ||`,
+			`FAULT || tries == maxPackListings ||`,
+		}},
+	},
 }

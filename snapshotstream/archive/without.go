@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 
-	"flotilla/catalog"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -55,10 +54,8 @@ func without(r io.Reader, ids []wire.GroupID, chunkSize uint32) (*bytes.Buffer, 
 		}
 	}
 
-	for i, g := range view.Groups {
-		if g.ID != wire.MetadataGroup && gone(g.ID) {
-			view.Groups[i] = catalog.Group{ID: g.ID, Deleted: true}
-		}
+	for _, id := range ids {
+		view.LeaveOut(id)
 	}
 
 	var state, out bytes.Buffer

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
@@ -34,6 +35,22 @@ func TestAnArchiveWithoutSomeGroups(t *testing.T) {
 	}
 	if _, err := Without(bytes.NewReader(all[0][:len(all[0])-1]), []wire.GroupID{4}); err == nil {
 		t.Error("a catalog that is cut has got new checksums")
+	}
+}
+
+// Otherwise the keyspace's clients would reach another one that trusts their CA.
+func TestAnArchiveRemembersTheNameOfAKeyspaceThatIsLeftOut(t *testing.T) {
+	view := cluster()
+	view.Upgraded, view.UsesKeyspaces = true, true
+	view.Groups[4].Kind, view.Groups[4].Name = catalog.KeyspaceKind, "lost"
+	first, err := Without(bytes.NewReader(snapshotOf(t, 0, 20, stateOf(t, view))), []wire.GroupID{4})
+	must(t, err)
+	w, err := NewWriter(new(bytes.Buffer), manifest())
+	must(t, err)
+	_, err = w.Add(first)
+	must(t, err)
+	if _, exists := w.Catalog().Keyspace("lost"); exists || !w.Catalog().HadTenant("lost") {
+		t.Errorf("the keyspace exists: %t, and its name is forgotten", exists)
 	}
 }
 

@@ -237,6 +237,16 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "left-out-name-forgotten",
+		Breaks: "lets the clients of a keyspace that a restore has left out reach another tenant",
+		Killer: "snapshotstream/archive TestAnArchiveRemembersTheNameOfAKeyspaceThatIsLeftOut",
+		Edits: []Edit{{
+			"catalog/leaveout.go",
+			"&& g.Until == 0 {",
+			"&& g.Until == 0 && !FAULT {",
+		}},
+	},
+	{
 		Name:   "keyspace-leases-forgotten",
 		Breaks: "never expires the leases that a start finds in the file",
 		Killer: "integration/hostsim TestKeyspaces",

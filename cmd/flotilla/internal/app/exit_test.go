@@ -64,6 +64,17 @@ func TestClassify(t *testing.T) {
 	}
 }
 
+// A node that awaits its cluster's first start refuses the dial. One that has run lets a client in.
+func TestOnlyAClusterThatHasRunIsAdvisedARecovery(t *testing.T) {
+	noLeader := &wire.Error{Code: wire.CodeNoLeader}
+	for op, advised := range map[string]bool{"dial": false, "create keyspace": true} {
+		hint := exit.Classify(&client.Error{Op: op, Err: noLeader, Problem: protocol.ProblemOf(noLeader)}).Hint
+		if strings.Contains(hint, "cluster recover") != advised || strings.Contains(hint, "cut off") != advised {
+			t.Errorf("%s: the hint is %q", op, hint)
+		}
+	}
+}
+
 // The hint of `offline verify` is to start the node, so a start that has timed out waiting for its
 // peers must not point back there.
 func TestDamagedLogWithoutPeersPointsToThePeers(t *testing.T) {

@@ -170,10 +170,21 @@ func classifyClientError(err error, e *client.Error) *Error {
 		return Named(Corrupt, e.Code, err, hint)
 	case errors.Is(e, client.ErrNotFound) && hint == "":
 		hint = "list the keys: flotilla kv scan PREFIX ('' for all keys)"
+	case lacksCatalogQuorum(e):
+		hint += "; the node that answered may be the one that is cut off, so ask the others too; " +
+			"if most nodes are gone for good, use flotilla cluster recover"
 	case e.Code == "timeout" && e.Class == protocol.ClassUnavailable:
 		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"
 	}
 	return Named(e.ExitCode(), e.Code, err, hint)
+}
+
+// lacksCatalogQuorum reports whether e says that a cluster which has run has no leader of group 0.
+// A node that waits for its cluster's first start gives the same code, but does not even let a
+// client dial, and a recovery cannot help it.
+func lacksCatalogQuorum(e *client.Error) bool {
+	cause, _ := errors.AsType[*wire.Error](e.Err)
+	return cause != nil && cause.Code == wire.CodeNoLeader && cause.Group == wire.MetadataGroup && e.Op != "dial"
 }
 
 // certificateHints has hints that name this program's flags. They replace the hints of package pki

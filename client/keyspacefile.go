@@ -119,8 +119,18 @@ func (op *longOp) isFinal(refusal *wire.Error) bool {
 	return true
 }
 
-// runLongOp carries out op. It tries one node after another until one begins the operation.
+// runLongOp carries out op.
 func (c *Client) runLongOp(ctx context.Context, op *longOp) error {
+	err := c.retryLongOp(ctx, op)
+	// The outcome of a command is noted by ops.Command.Call, which can read its reply.
+	if op.command == "" {
+		op.operation().NoteOutcome(ctx, err)
+	}
+	return err
+}
+
+// retryLongOp tries one node after another until one begins op.
+func (c *Client) retryLongOp(ctx context.Context, op *longOp) error {
 	action := op.operation().Action
 	ctx, onData, end, err := c.beginTransfer(ctx)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
@@ -266,6 +267,8 @@ func (r *Release) Restore(
 	if err != nil || request.DryRun {
 		return endDryRun(err)
 	}
+
+	ops.NoteChange(ctx) // the first pod's volume has the restored data
 
 	// Check again, because a restore takes long enough for a volume to come back.
 	if err := r.awaitEvidence(ctx, allEmpty); err != nil {

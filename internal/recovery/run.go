@@ -118,9 +118,10 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 }
 
 // begunError tells the operator that cause has interrupted a recovery, which must be continued.
+// It is no refusal, even if cause is one, because the lost nodes may be shut out already.
 func begunError(cause error) error {
 	return &wire.Error{
-		Code:   wire.CodeUnsafe,
+		Code:   wire.CodeUnknownOutcome,
 		Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", cause),
 	}
 }

@@ -90,15 +90,23 @@ type Sender interface {
 }
 
 // Call sends the request q through s, and returns the decoded reply. It returns the errors of s
-// unchanged.
+// unchanged. It notes a change in ctx (Changes), which s cannot do, because a reply may be a refusal.
 func (c Command[Request, Reply]) Call(ctx context.Context, s Sender, q Request) (r Reply, _ error) {
 	encoded, err := s.Command(ctx, c.Name, strict.Marshal(&q))
 	if err != nil {
+		c.NoteOutcome(ctx, err)
 		return r, err
 	}
 	if err := tolerant.Unmarshal(encoded, &r); err != nil {
+		c.NoteOutcome(ctx, nil)
 		return r, fmt.Errorf("%s: the node has carried it out, but its reply cannot be read: %w", c.Action, err)
 	}
+
+	var failure error
+	if reporter, mayRefuse := any(r).(FailureReporter); mayRefuse {
+		failure = reporter.Failure()
+	}
+	c.NoteOutcome(ctx, failure)
 	return r, nil
 }
 

@@ -48,7 +48,7 @@ var (
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
-		Traits: Untimed,
+		Traits: Untimed | Bookkeeping,
 	}).inPart(partRow[CompareRequest, Comparison]{part: linkPart, subject: compareText})
 	// PlanSwitch counts as a change, because it runs a comparison.
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
@@ -58,7 +58,7 @@ var (
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
-		Traits: Untimed,
+		Traits: Untimed | Bookkeeping,
 	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch",

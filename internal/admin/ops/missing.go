@@ -14,6 +14,7 @@ var NoteMissing = NewCommand[MissingRequest, None](Op{
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,
+	Traits: Bookkeeping,
 })
 
 // MissingRequest has the arguments of steward.Admin.NoteMissing. Keyspace is empty for the

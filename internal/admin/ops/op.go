@@ -11,6 +11,7 @@
 //	op.go              the columns of a row, and how rows are found
 //	table.go           the rows, with the records of the commands
 //	command.go         encodes and sends the typed request and reply of a command
+//	changes.go         whether the requests of a command have changed something
 //	leaderwait.go      how long the client waits for a group without a leader
 //	part.go            commands that an optional part of a node carries out
 //	partaudit.go       their texts in the audit log
@@ -124,6 +125,9 @@ const (
 	// Untimed lets a Command outlast the longest timeout. The command gets a connection of its own,
 	// on which the node sends keep-alives. Closing that connection cancels the command.
 	Untimed
+	// Bookkeeping marks a change that only records something for the status. A command that has made
+	// no other change may still end as refused (Changes).
+	Bookkeeping
 )
 
 // Has reports whether o has the trait t.

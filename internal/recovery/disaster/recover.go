@@ -85,6 +85,8 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 
 	err := r.carryOut(ctx)
 	if _, incomplete := errors.AsType[*IncompleteError](err); err != nil && !incomplete {
+		// A node before version 0.7 reports a recovery that it has begun as a refusal.
+		ops.NoteChange(ctx)
 		err = &BegunError{err}
 	}
 	return r.Result, err

@@ -20,6 +20,7 @@ import (
 	"flotilla/cmd/flotilla/internal/keyspace"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
@@ -50,13 +51,17 @@ func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 // run executes one command line, prints its error if it fails, and returns the exit code.
 func run(args []string, sh *shell.Shell) int {
 	defer sh.Flush()
-	call, err := cmdline.Run(context.Background(), newApp(sh), args)
+	ctx, changes := ops.TrackChanges(context.Background())
+	call, err := cmdline.Run(ctx, newApp(sh), args)
 	if err == nil {
 		return exit.OK
 	}
 	// Classify chooses the exit code, and a hint on what to do next. A refusal by a node begins
 	// with "group N: code: ", which most commands leave out.
 	e := withoutRefusalPrefix(exit.Classify(err), err)
+	if changes.Made() {
+		e = exit.AfterChange(e)
+	}
 	printError(e, sh.Err, errorsAsJSON(call, err, sh))
 	return e.Code
 }

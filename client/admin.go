@@ -9,6 +9,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/ops/requestop"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
 
@@ -29,8 +30,12 @@ func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
 }
 
 // ForceRemoveNode takes a node out of the cluster immediately. A group that loses its majority this
-// way does not regain it.
+// way does not regain it. It is refused as unsafe if the node answers this client, and is only cut
+// off from other nodes.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
+	if err := c.guard(ctx, ops.ForceRemoveNode, "", canvass.Removal(id)); err != nil {
+		return err
+	}
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
 
@@ -96,7 +101,11 @@ func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 
 // ForceDeleteGroup deletes a group that has no majority, which DeleteGroup refuses as unsafe.
 // Replicas that run but are cut off may go on acknowledging writes, and these are lost.
+// It is refused too if such a replica answers this client.
 func (c *Client) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
+	if err := c.guard(ctx, ops.ForceDeleteGroup, "", canvass.GroupDeletion(id)); err != nil {
+		return err
+	}
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceDeleteGroup, Group: id})
 }
 
@@ -114,7 +123,9 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 // operation, the error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
-	return c.change(ctx, &q, protocol.ReplyAdmin)
+	r, err := c.change(ctx, &q, protocol.ReplyAdmin)
+	requestop.Of(&q).NoteOutcome(ctx, err)
+	return r, err
 }
 
 // adminChange is Administer for an operation without a result.

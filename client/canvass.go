@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
@@ -142,4 +143,13 @@ func checkNotShunned(ctx context.Context, p *peer, l *link) error {
 	}
 	p.avoid()
 	return fmt.Errorf("%s is node %d, which is given up", p.addr, l.node)
+}
+
+// guard makes a canvass before the operation op, and returns an *Error if rule refuses it. name is
+// the keyspace that op is about, or "".
+func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvass.Rule) error {
+	if err := canvass.Check(ctx, c, rule); err != nil {
+		return aboutKeyspace(name, noEffectError(op.Action, nil, err))
+	}
+	return nil
 }

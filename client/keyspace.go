@@ -7,6 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/ops/requestop"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
 
@@ -43,7 +44,11 @@ func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 
 // ForceDeleteKeyspace deletes a keyspace that has no majority, which DeleteKeyspace refuses as
 // unsafe. Replicas that run but are cut off may go on acknowledging writes, and these are lost.
+// It is refused too if such a replica answers this client.
 func (c *Client) ForceDeleteKeyspace(ctx context.Context, name string) error {
+	if err := c.guard(ctx, ops.ForceDeleteKeyspace, name, canvass.KeyspaceDeletion(name)); err != nil {
+		return err
+	}
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDelete, Name: name})
 	return err
 }
@@ -66,10 +71,14 @@ func (c *Client) changeKeyspace(ctx context.Context, k protocol.Keyspace) (proto
 func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (protocol.Reply, error) {
 	k := q.Keyspace
 	r, err := c.change(ctx, q, protocol.ReplyKeyspace)
+	operation := requestop.Of(q)
 	if e, failed := errors.AsType[*Error](err); failed {
-		return r, aboutKeyspace(k.Name, e)
+		err = aboutKeyspace(k.Name, e)
+	} else {
+		err = keyspaceOutcome(operation.Action, k.Name, &r)
 	}
-	return r, keyspaceOutcome(requestop.Of(q).Action, k.Name, &r)
+	operation.NoteOutcome(ctx, err)
+	return r, err
 }
 
 const listHint = "see what there is: flotilla keyspace list"

@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 )
 
 // RestoreOptions are the options of RestoreKeyspace. They say how to read the input, which revision
@@ -31,7 +32,8 @@ type RestoreOptions struct {
 	//
 	// The old keyspace is kept for a day, suspended, under a name that Imported.Notes gives. If a
 	// majority of its replicas cannot be told of the replacement, it is kept until an operator
-	// deletes it: see docs/reference/recovery.md.
+	// deletes it: see docs/reference/recovery.md. The restore is refused as unsafe if one of the
+	// missing replicas answers this client.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits with shorter ones in the same order.
 	// Clients that are written in Lua round longer numbers. The revision then falls even with
@@ -57,6 +59,12 @@ type RestoreOptions struct {
 // trusted CAs, settings, suspension and revocations. Reader.Terms of package server/backup returns
 // that policy.
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
+	// A recovery has made its own canvass, for all its keyspaces.
+	if o.Replace && !o.Recover {
+		if err := c.guard(ctx, ops.Restore, name, canvass.Replacement(name)); err != nil {
+			return Imported{}, err
+		}
+	}
 	return c.makeKeyspace(ctx, &longOp{
 		keyspaceOp: protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
 		value: protocol.Restoring{

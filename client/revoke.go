@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
@@ -166,6 +167,9 @@ func (c *Client) DeleteKeyspaceAndRevoke(ctx context.Context, name string) error
 // ForceDeleteKeyspaceAndRevoke is like ForceDeleteKeyspace, but also revokes all certificates that
 // have been issued so far for the keyspace's name.
 func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
+	if err := c.guard(ctx, ops.ForceDeleteAndRevoke, name, canvass.KeyspaceDeletion(name)); err != nil {
+		return err
+	}
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
 	return err
 }

@@ -19,5 +19,6 @@
 //	file.go      an archive as a source
 //	machines.go  the state machines that rebuild groups from data directories
 //	plan.go      chooses the catalog, and a source for each group
+//	oldcluster.go  asks whether the old cluster still runs
 //	stream.go    passes the chosen states to package restore
 package clusterrestore

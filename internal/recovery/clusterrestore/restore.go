@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"time"
 
@@ -62,6 +63,9 @@ type Request struct {
 	AcceptLoss bool
 	// WithoutBackup skips the backup that the catalog names.
 	WithoutBackup bool
+	// Socket opens the socket from which Run asks whether the old cluster still runs. If it is nil,
+	// nobody is asked.
+	Socket func() (net.PacketConn, error)
 	// Progress, if not nil, is called before each group is written.
 	Progress func(done, all int)
 }
@@ -113,8 +117,8 @@ func (r *Result) HasLoss() bool {
 // Run writes the data directory of the first node of a new cluster. It writes either a complete
 // directory or none, and can be run again after a crash. Each run gives the cluster a new id.
 //
-// It returns one of the Err variables above, a *birth.ConfigError for a mistake in q, or an error
-// of the packages backup, salvage and restore.
+// It returns one of the Err variables above, a *canvass.Refusal if the old cluster still runs, a
+// *birth.ConfigError for a mistake in q, or an error of the packages backup, salvage and restore.
 func Run(ctx context.Context, q Request) (Result, error) {
 	// Archive only names the sources in error messages here.
 	q.Node.Archive = strings.Join(q.From, ", ")
@@ -142,6 +146,14 @@ func Run(ctx context.Context, q Request) (Result, error) {
 	}
 
 	r := p.result()
+	// The sources have told where the old cluster is, and nothing is written until it was asked.
+	stillRuns, err := q.checkOldCluster(ctx, &r, p.catalogSource.ID)
+	if err != nil {
+		return Result{}, err
+	}
+	p.notes = append(p.notes, stillRuns...)
+
+	r = p.result()
 	// Tell the operator what the new cluster does not carry over from the lost one.
 	r.Notes = append(r.Notes, carry.ClusterNotes(property.WholeCluster, p.newCatalog)...)
 	if r.HasLoss() && !q.AcceptLoss {

@@ -18,6 +18,7 @@
 //
 //	request.go  the request, the result and the errors
 //	plan.go     the plan
+//	guard.go    refusing to give up a node that answers the command (ADR 0058)
 //	recover.go  the steps
 //	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors

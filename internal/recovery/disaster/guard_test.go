@@ -114,7 +114,8 @@ func TestARecoveryKeepsAwayFromTheNodesThatItGivesUp(t *testing.T) {
 
 		// The old nodes are shut out, so they do not stop a repetition, but it names them.
 		again, err := disaster.Recover(s.ctx, s.clientAt(1, 2, 3), q)
-		if err != nil || !strings.Contains(strings.Join(again.Notes, "\n"), "stop nodes 1,2") {
+		named := strings.Contains(strings.Join(again.Notes, "\n"), "stop nodes 1,2")
+		if err != nil || !named || !slices.Equal(again.ShutOut, q.Gone) {
 			t.Errorf("the repetition: %v, %+v", err, again)
 		}
 	})

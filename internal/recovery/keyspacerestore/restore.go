@@ -26,6 +26,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/server/backup"
@@ -34,6 +35,7 @@ import (
 // Cluster is the part of *client.Client that a restore uses.
 type Cluster interface {
 	ops.Sender
+	canvass.Asker
 	Survey(context.Context) (client.Status, error)
 	KeyspaceSettings(ctx context.Context, name string) (map[string]string, error)
 	RestoreKeyspace(ctx context.Context, name string, r io.Reader, o client.RestoreOptions) (client.Imported, error)
@@ -147,7 +149,7 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		return err
 	})
 	if err == nil {
-		return q.Confirm(true)
+		return a.confirmReplacement(ctx, q)
 	} else if !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
@@ -174,6 +176,18 @@ func (a *applier) prepare(ctx context.Context, q *Request) error {
 		a.denied = q.ConfirmAccess(policy)
 	}
 	return a.repeatRevocations(ctx)
+}
+
+// confirmReplacement gets the confirmation to replace a live keyspace. It refuses before the
+// question if the keyspace lacks its quorum only because replicas are cut off. The client checks
+// that again before it sends the data. A recovery has checked it for all its keyspaces.
+func (a *applier) confirmReplacement(ctx context.Context, q *Request) error {
+	if !q.Options.Recover {
+		if err := canvass.Check(ctx, a.cluster, canvass.Replacement(a.name)); err != nil {
+			return err
+		}
+	}
+	return q.Confirm(true)
 }
 
 // prepareCopy is prepare for a keyspace that does not get the saved policy. It reads the policy

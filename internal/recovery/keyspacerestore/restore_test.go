@@ -16,6 +16,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -84,6 +85,8 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 	}
 	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
 }
+
+func (f *fake) Canvass(context.Context) canvass.Answers { return nil }
 
 func (f *fake) Survey(context.Context) (client.Status, error) {
 	return client.Status{

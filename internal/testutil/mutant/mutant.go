@@ -51,6 +51,7 @@ func All() []Mutant {
 		backupFaults,
 		bucketFaults,
 		keyspaceFaults,
+		guardFaults,
 	)
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/phrase"
@@ -84,6 +86,7 @@ func clusterRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	q := ReadClusterSources(s)
 	q.DryRun = s.On("dry-run")
 	q.Node = readRestoredNode(s, q.DryRun)
+	q.Socket = func() (net.PacketConn, error) { return net.ListenUDP("udp", nil) }
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -187,6 +190,9 @@ func classifyClusterRestoreError(err error) error {
 	case errors.Is(err, clusterrestore.ErrBackup):
 		return exit.Named(exit.Refused, "backup_unreadable", err,
 			"add its place on this machine to --from, or give --identity or --credentials; to go on without it, repeat with --without-backup")
+	case exit.HasCause[*canvass.Refusal](err):
+		return exit.Named(exit.Refused, "unsafe", err,
+			"nothing was restored; for a drill, give the node another address; to give up the old cluster's later writes, add --accept-loss")
 	case errors.Is(err, clusterrestore.ErrLives):
 		return exit.New(
 			exit.Precondition,

@@ -8,6 +8,7 @@
 //	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
+//	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
 //	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go, snapshotrestore.go

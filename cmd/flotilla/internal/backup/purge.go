@@ -37,7 +37,7 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 // The backup stores data by group. A name can belong to several groups over time, for example when
 // a keyspace is deleted and created again. The command purges all groups that have had the name,
 // and refuses if one of them is not deleted. With --earlier it purges only the deleted groups
-// instead. With --force it skips the check.
+// instead. With --force it skips the check, and refuses only if the cluster still runs.
 //
 // The command reads and changes the backup directly. c.Client is set only if the backup is that of
 // the running cluster.
@@ -74,10 +74,26 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if len(toPurge) == 0 || (someAreLive && !earlier) {
 			return notDeleted(name, liveNames, all, toPurge)
 		}
+
+		guard := func() error {
+			if !force {
+				return nil // The keyspace is deleted, which cannot be undone.
+			}
+			if err := checkClusterIsLost(c.BaseCtx, s, reader, toPurge); err != nil {
+				return exit.Classify(err)
+			}
+			return nil
+		}
 		if !yes {
+			if err := guard(); err != nil {
+				return err
+			}
 			if err := confirmPurge(c.BaseCtx, sh, reader, name, toPurge); err != nil {
 				return err
 			}
+		}
+		if err := guard(); err != nil {
+			return err
 		}
 
 		done, err := reader.Purge(c.BaseCtx, toPurge)

@@ -16,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 
@@ -180,11 +181,20 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	group := readGroupID(s, 0)
 	yes := s.On("yes")
 	remove := (*client.Client).DeleteGroup
-	if s.On("unsafe-force") {
+	force := s.On("unsafe-force")
+	if force {
 		remove = (*client.Client).ForceDeleteGroup
 	}
 
-	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if force {
+			if err := c.Guard(canvass.GroupDeletion(group)); err != nil {
+				return err
+			}
+		}
+
+		ctx, cancel := c.OperationContext()
+		defer cancel()
 		loss := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
 		// The confirmation prompt shows two lists: Deletions, for data that is destroyed, and
 		// Costs, for losses such as that of redundancy. c.Costs fetches the cluster's status and

@@ -11,6 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -116,8 +117,8 @@ func groupRecoveryCosts(plans []ops.GroupRecovery) (costs []string, empty []wire
 // recoverGroups carries out the plans, and overwrites each with its result.
 func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) error {
 	err := disaster.RecoverRemoved(c.BaseCtx, c, plans, c.Timeout)
-	if err == nil {
-		return nil
+	if err == nil || exit.HasCause[*canvass.Refusal](err) {
+		return err
 	}
 	// Replace the usual hint, which may say that nothing has changed.
 	failed := exit.Classify(err)

@@ -19,6 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -299,13 +300,24 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		remove = (*client.Client).DeleteKeyspaceAndRevoke
 		state = "deleted, and its certificates are revoked"
 	}
-	if force := s.On("unsafe-force"); force && revoke {
+	force := s.On("unsafe-force")
+	if force && revoke {
 		remove = (*client.Client).ForceDeleteKeyspaceAndRevoke
 	} else if force {
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		guard := func() error {
+			if !force {
+				return nil // The deletion needs the keyspace's quorum.
+			}
+			return c.Guard(canvass.KeyspaceDeletion(names...))
+		}
+		if err := guard(); err != nil {
+			return err
+		}
+
 		// loss is the content of the confirmation prompt. Strict makes it require --yes without a
 		// terminal.
 		loss := shell.Loss{
@@ -323,9 +335,13 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 
 		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
+			// Ask again once for all names, so that the client need not ask for each.
+			if err := guard(); err != nil {
+				return err
+			}
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
-				return remove(c.Client, ctx, r.Name)
+				return remove(c.Client, canvass.Checked(ctx), r.Name)
 			})
 		})
 	})

@@ -63,6 +63,7 @@ func (w *crossing) check() {
 	atEach((*crossing).checkNodes)
 	atEach(func(w *crossing) { w.eventually(time.Second, w.checkStandbys) })
 	atEach((*crossing).checkAdministration)
+	atEach((*crossing).checkEmbedder)
 	if !w.rightsOnly {
 		time.Sleep(shipRound) // the nodes ship the writes of this check
 		atEach((*crossing).checkCurrent)

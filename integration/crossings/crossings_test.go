@@ -59,6 +59,7 @@ func crossingSteps() []crossingStep {
 		orderSteps,
 		adviceSteps,
 		bucketSteps,
+		embedderSteps,
 	)
 }
 

@@ -254,6 +254,8 @@ type crossing struct {
 	contents map[flotilla.GroupID]*content
 	// kv has the keys of kv, each with the index that its group had applied after it.
 	kv map[string]int64
+	// diskGroups has the groups of the embedder's machine.
+	diskGroups map[flotilla.GroupID]*diskGroup
 
 	cas     [2]*etcdtest.Authority
 	homes   [2]string
@@ -369,6 +371,7 @@ func (r *crossingRun) newSite(name string) *crossing {
 		ways:        map[flotilla.NodeID]*waysToNode{},
 		contents:    map[flotilla.GroupID]*content{},
 		kv:          map[string]int64{},
+		diskGroups:  map[flotilla.GroupID]*diskGroup{},
 		asked:       map[propertyOf]bool{},
 	}
 	r.sites = append(r.sites, w)
@@ -387,6 +390,7 @@ func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Opti
 	}
 	o.Host = func(c *flotilla.Config) {
 		c.Heartbeat, c.ElectionTimeout = crossingHeartbeat, crossingElection
+		addDiskKind(c)
 		if w.rightsOnly {
 			c.Replication = 1
 		}

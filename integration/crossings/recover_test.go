@@ -168,9 +168,12 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	}
 	w.listen(&said, result, kv)
 	w.logRivalOrders(planned, result.Groups)
+	var stranded []flotilla.GroupID
 	for _, g := range result.Groups {
 		w.logRestore(g)
-		if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || g.From == ops.FromBackup) {
+		if !g.Done && w.isOnDisk(g.Group) {
+			stranded = append(stranded, g.Group)
+		} else if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || g.From == ops.FromBackup) {
 			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
 		}
 	}
@@ -179,6 +182,7 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	for _, id := range gone {
 		w.nodes[id] = removed
 	}
+	w.giveUpStranded(stranded)
 	w.account(left, kv, said)
 	return result.Groups
 }
@@ -261,6 +265,10 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	w.lose(w.in(up, cutOff))
 	if w.partitioned() {
 		w.endPartition()
+	}
+
+	if fromDirectories {
+		request.From = w.salvaged(request.From)
 	}
 
 	w.dropNativeClient()
@@ -366,6 +374,7 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	if said.kv {
 		w.accountKV(left.applied[kv])
 	}
+	w.accountEmbedder(left)
 	if changed {
 		w.adoptRevocations(left.readsBucket && last.savedIn == w.life)
 	}

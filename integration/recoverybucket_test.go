@@ -45,6 +45,8 @@ type oldBucket struct {
 	isOld               atomic.Bool
 	// pages counts the requests for a page of a listing, and others all other requests.
 	pages, others atomic.Int64
+	// wholeListings counts the listings of the packs from their beginning.
+	wholeListings atomic.Int64
 	// markerTime is s3age.Age.MarkerTime. Set it before growOld.
 	markerTime time.Duration
 	// downloads counts all downloads, and packDownloads those from packs.
@@ -107,11 +109,16 @@ func (b *oldBucket) aging(s3 http.Handler) http.HandlerFunc {
 			return
 		}
 
-		isListing := r.URL.Query().Has("list-type")
+		query := r.URL.Query()
+		isListing := query.Has("list-type")
 		if isListing {
 			b.pages.Add(1)
 		} else {
 			b.others.Add(1)
+		}
+		hasStart := query.Has("start-after") || query.Has("continuation-token")
+		if strings.HasSuffix(query.Get("prefix"), "/packs/") && !hasStart {
+			b.wholeListings.Add(1)
 		}
 		if r.Method == http.MethodGet && !isListing {
 			w = b.downloads.add(w)

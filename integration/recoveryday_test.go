@@ -76,6 +76,7 @@ func testDayOfWrites(t *testing.T) {
 	t.Logf("%6.1f s  of CPU time in the survivor", (cpuTimeOf(t, survivor) - survivorBefore).Seconds())
 	t.Logf("          %v, among them %v from the %d packs of %.2f MiB",
 		&s3.downloads, &s3.packDownloads, day.packs, float64(day.packBytes)/(1<<20))
+	t.Logf("          %d listings have passed all delete markers", s3.wholeListings.Load())
 	s3.logRequests("during the recovery")
 
 	l.stage(fmt.Sprintf("check the %d keys of each tenant, and write", len(l.tenants[0].revisions)), func() {

@@ -22,14 +22,14 @@ import (
 //  1. Before the survivors compare the backup or ship anything, they store a marker for each gone
 //     node. A node that finds its marker changes nothing any more (see fence.go).
 //  2. A running node of version 0.6 looks for no marker, and any node may have an upload under way.
-//     So the marker has the time of the node's last pack, and the coordinator looks for later ones.
-//     If it finds one, the folder has a fork, and the cluster begins another life.
+//     So the marker has the time of the node's last pack, and the survivors look for later ones.
+//     If they find one, the folder has a fork, and the cluster begins another life.
 
 const (
 	// recentPacksAge is how far back the packs of gone nodes are looked for. It is longer than a
 	// pack waits to be sorted, and spares a versioned bucket most of its delete markers.
 	recentPacksAge = 2 * sortInterval
-	// The coordinator looks for uploads of gone nodes every shipInterval at first. The pause grows
+	// A survivor looks for uploads of gone nodes every shipInterval at first. The pause grows
 	// to 1/goneWatchShare of the time since it has read their markers, up to markerCheckInterval.
 	goneWatchShare = 100
 )
@@ -68,8 +68,9 @@ func packNode(key string) wire.NodeID {
 // goneNodes is what a node knows of the markers in the present folder.
 type goneNodes struct {
 	marked atomic.Pointer[goneMarkers]
-	// watchedAt is when the coordinator last looked for uploads. Only runMaintenance uses it.
-	watchedAt time.Time
+	// These are the times of the last searches for uploads. The rounds own the first, and
+	// runMaintenance the second.
+	packsSearchedAt, catalogsSearchedAt time.Time
 }
 
 // goneMarkers says that the folder at location has a marker for each of nodes. It never changes.
@@ -181,8 +182,33 @@ func (s *Shipper) noteFork(settings catalog.Backup, evidence string) {
 	s.requestRound()
 }
 
-// watchGone is the coordinator's search for what gone nodes have uploaded since they were given up.
-// It does nothing if the last search was recent.
+// isSearchDue reports whether to look for uploads of gone nodes again. last is the time of the
+// previous search, and is updated if so.
+func (g *goneMarkers) isSearchDue(last *time.Time) bool {
+	pause := min(time.Since(g.readAt)/goneWatchShare, markerCheckInterval)
+	if len(g.nodes) == 0 || time.Since(*last) < pause {
+		return false
+	}
+	*last = time.Now()
+	return true
+}
+
+// shutOutGone begins each round. It marks the gone nodes, and looks for their later packs if that is
+// due, so that the round ships nothing to a folder that they have spoilt.
+func (s *Shipper) shutOutGone(ctx context.Context, t *target) error {
+	markers, err := s.markGone(ctx, t)
+	if err != nil || !markers.isSearchDue(&s.gone.packsSearchedAt) {
+		return err
+	}
+	// A search that fails must not stop the backup. The next sorting repeats it, and reports that.
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	packs, _ := listPacksFrom(ctx, t.bucket, t.lifeID, time.Now().Add(-recentPacksAge).UnixMilli())
+	_ = s.checkPacksOfGone(ctx, t, packs) // It records a fork, on which the round acts.
+	return nil
+}
+
+// watchGone is the coordinator's search for the other traces of gone nodes.
 func (s *Shipper) watchGone(view *catalog.View) {
 	markers := s.gone.marked.Load()
 	if len(view.Recovery().Gone) == 0 || markers == nil {
@@ -192,25 +218,9 @@ func (s *Shipper) watchGone(view *catalog.View) {
 	// the folder mixes two histories.
 	if mixed := s.audits.mixedKeyspaces(); len(mixed) > 0 {
 		s.noteFork(view.Backup(), "it is mixed in keyspace "+mixed[0])
-		return
+	} else if markers.isSearchDue(&s.gone.catalogsSearchedAt) {
+		s.runWork(workGoneNodes, view.Backup(), s.checkCatalogsOfGone)
 	}
-	if time.Since(s.gone.watchedAt) < min(time.Since(markers.readAt)/goneWatchShare, markerCheckInterval) {
-		return
-	}
-
-	s.gone.watchedAt = time.Now()
-	s.runWork(workGoneNodes, view.Backup(), func(ctx context.Context, t *target) error {
-		packs, err := listPacksFrom(ctx, t.bucket, t.lifeID, time.Now().Add(-recentPacksAge).UnixMilli())
-		if err == nil {
-			err = s.checkPacksOfGone(ctx, t, packs)
-		}
-		if errors.Is(err, errGoneNodeWrites) {
-			return nil // The search has worked, and the next round acts on its result.
-		} else if err != nil {
-			return err
-		}
-		return s.checkCatalogsOfGone(ctx, t)
-	})
 }
 
 // checkCatalogsOfGone records a fork if a catalog is announced that group 0 has not reached. Gone

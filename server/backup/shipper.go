@@ -431,7 +431,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 
 	// Shut the lost nodes out first. A failure must not hold up checkHistory, without which the
 	// retention could not free a full bucket.
-	_, markErr := s.markGone(ctx, s.target)
+	markErr := s.shutOutGone(ctx, s.target)
 
 	// Ship nothing until the folder is known to hold this cluster's history (ownsFolder). The check
 	// can make the cluster change to another folder, so the settings are compared again after it.

@@ -176,6 +176,7 @@ func (r *run) carryOut(ctx context.Context) error {
 
 	raiseErr := r.raiseRevisions(ctx)
 	r.recoverGroups(ctx)
+	r.repeatInterrupted(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)
 	if err := cmp.Or(context.Cause(ctx), r.incompleteError(), restrictErr, raiseErr); err != nil || backup == nil {
 		return err

@@ -44,6 +44,30 @@ var mistakes = []mistake{
 			return disaster.RecoverRemoved(ctx, c, plans, commandTimeout)
 		}
 	}},
+	// A node that all others reach learns of its removal, and stops.
+	{"member remove --unsafe-force", func(w *crossing, at flotilla.NodeID) command {
+		if len(w.in(cutOff)) == 0 {
+			return nil
+		}
+		return callFor((*client.Client).ForceRemoveNode, w.drawNode(w.takenForDead(at)))
+	}},
+	// To delete what serves is no mistake, if the deletion stops it. It cannot stop what is cut off.
+	{"delete --unsafe-force", func(w *crossing, _ flotilla.NodeID) command {
+		alive := filtered(w.tenants, func(k *tenant) bool { return k.exists() && w.hasQuorumCutOff(k.group) })
+		if len(alive) == 0 || !w.administrable() {
+			return nil
+		}
+		name := oneOf(w, alive...).name
+		w.note("%s", name)
+		return callFor((*client.Client).ForceDeleteKeyspace, name)
+	}},
+	{"group delete --unsafe-force", func(w *crossing, _ flotilla.NodeID) command {
+		alive := filtered(w.spareGroups(), w.hasQuorumCutOff)
+		if len(alive) == 0 || !w.administrable() {
+			return nil
+		}
+		return callFor((*client.Client).ForceDeleteGroup, oneOf(w, alive...))
+	}},
 	{"switch --source-lost", func(w *crossing, _ flotilla.NodeID) command {
 		alive := filtered(w.standbys(), w.mustFollow)
 		if len(alive) == 0 {

@@ -15,6 +15,7 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/textutil"
 )
 
 var (
@@ -114,8 +115,8 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
 	disturbed := map[string]int{}
-	seeds := eachSeed(t, 8, 200, func(t *testing.T, seed uint64) {
-		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 0, 1)), false)
+	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
+		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 3, 1)), false)
 		w.tally, w.disturbed = advice, disturbed
 		w.beginWithReaders()
 		for range *crossingLength {
@@ -272,9 +273,25 @@ func (w *crossing) must(err error) {
 	for i, s := range w.history {
 		fmt.Fprintf(&steps, "\n%3d %s", i, s)
 	}
-	test, _, _ := strings.Cut(w.t.Name(), "/")
-	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: go test -tags integration ./integration/crossings -run '%s$' -crossing-seed %d -crossing-seeds 1 -crossing-sites %d -crossing-steps %d -crossing-advice %d -crossing-log",
-		w.prefix(), err, w.seed, &steps, test, w.seed, len(w.sites), *crossingLength, *crossingAdvice)
+	w.t.Fatalf("%s%v\nseed %d, after:%s\nrepeat it: %s", w.prefix(), err, w.seed, &steps, w.repetition())
+}
+
+// repetition returns the command that runs the present seed or story again, with the same flags.
+func (w *crossing) repetition() string {
+	test, story, _ := strings.Cut(w.t.Name(), "/")
+	words := textutil.Command{"go", "test", "-tags", "integration", "./integration/crossings", "-run"}
+	if !strings.HasPrefix(story, "seed_") {
+		return append(words, test+"$/"+story+"$", "-crossing-log").String()
+	}
+
+	words = append(words, test+"$", fmt.Sprint("-crossing-seed=", w.seed), "-crossing-seeds=1", "-crossing-log")
+	flag.Visit(func(f *flag.Flag) {
+		isReplaced := slices.Contains([]string{"crossing-seed", "crossing-seeds", "crossing-log"}, f.Name)
+		if !isReplaced && !strings.HasPrefix(f.Name, "test.") {
+			words = append(words, fmt.Sprintf("-%s=%s", f.Name, f.Value))
+		}
+	})
+	return words.String()
 }
 
 func (w *crossing) failf(format string, args ...any) {

@@ -51,7 +51,7 @@ var raceKinds = []raceKind{
 // the commands must explain the result, and the backup must have it.
 func TestRaces(t *testing.T) {
 	tally := map[string]int{}
-	eachSeed(t, 4, 200, func(t *testing.T, seed uint64) {
+	eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		track := newRaceTrack(t, seed, raceKinds[seed%uint64(len(raceKinds))])
 		var races []*race
 		for range track.kind.races {

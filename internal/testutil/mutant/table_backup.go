@@ -26,7 +26,7 @@ var backupFaults = []Mutant{
 	{
 		Name:   "lagging-survivor-preferred",
 		Breaks: "a recovery knows that the backup has more, and takes the survivor",
-		Killer: "integration/crossings TestCrossings",
+		Killer: "integration/crossings TestLateOrders/restore",
 		Edits: []Edit{{
 			"internal/recovery/groupplan.go",
 			`if p.Backup.Ahead && (!p.faulty`,

@@ -123,6 +123,9 @@ type restorer struct {
 	// lossWarnings are printed if an older state is restored.
 	newestCopy   ops.BackupCopy
 	lossWarnings []string
+	// presentLife is set if the user wants the latest state of whichever life the cluster writes to.
+	// It has the flags for reading that.
+	presentLife *backup.Source
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -173,6 +176,9 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 			})
 		}
 
+		if source.URL == "" && source.Cluster == "" && source.Life == "" && moment == (backup.Moment{}) {
+			x.presentLife = &source
+		}
 		r, err := openNamedOrOwnBackup(ctx, c, source)
 		if errors.Is(err, errNoBackup) {
 			return exit.New(
@@ -241,6 +247,13 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 			shippedUpTo = time.Time{} // no change is older than this, so nothing is waited for
 		}
 		live = x.awaitLive(shippedUpTo)
+		next, err := x.openIfLifeChanged(reader)
+		if err != nil {
+			return err
+		} else if next != nil {
+			defer next.Close()
+			reader, live = next, x.awaitLive(time.Now())
+		}
 	}
 
 	ctx, endListing := ShowListing(x.BaseCtx, x.sh)
@@ -275,6 +288,23 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	}
 	x.noteGaps(state, live, moment)
 	return x.sendState(reader, state, clusterShips)
+}
+
+// openIfLifeChanged returns a reader of the cluster's present life, if that is wanted and is no
+// longer the one that was opened. The changes that were waited for have then gone to the new life.
+// Otherwise it returns nil.
+func (x *restorer) openIfLifeChanged(opened *backup.Reader) (*backup.Reader, error) {
+	if x.presentLife == nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(x.BaseCtx, x.Timeout)
+	defer cancel()
+	// The first life has no id in the settings. If they cannot be read, keep the opened life.
+	settings, err := x.BackupSettings(ctx)
+	if err != nil || settings.Life == "" || settings.Life == opened.Life() {
+		return nil, nil
+	}
+	return openNamedOrOwnBackup(ctx, x.Connection, *x.presentLife)
 }
 
 // hasShippedRevision reports whether the running keyspace has shipped the given revision. It is

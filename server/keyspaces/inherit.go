@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/node/hooks"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -79,13 +80,15 @@ func (n *Node) inheritBeforeSwap(ctx context.Context, plan *restorePlan, old, su
 	}
 
 	wasLifted := func(fence state.Alarm) bool { return !slices.Contains(now.fences, fence) }
+	// Renumbering lets a long revision fall on purpose.
+	mayFall := plan.Renumber && revisions.Long(progress.Revision)
 	var changed string
 	switch {
 	case now.hasNewLink(plan.inherited):
 		changed = "it has got a link to a source"
 	case slices.ContainsFunc(plan.inherited.fences, wasLifted):
 		changed = "its fence was lifted"
-	case progress.Revision >= plan.revision && !plan.Renumber:
+	case progress.Revision >= plan.revision && !mayFall:
 		changed = "it has reached a higher revision than the restored one, as by another restore"
 	default:
 		return n.inherit(ctx, plan, successor, now)

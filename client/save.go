@@ -93,7 +93,6 @@ func (c *Client) saveOnce(
 	defer fetch.close()
 	// The fetcher requests snapshots before they are needed. It must not ask for the emptied group.
 	fetch.skipped = emptied
-	hasData := false
 	// The archive says which group it needs next: first group 0, and then the groups that the saved
 	// catalog lists.
 	for g, more := f.Next(); more; g, more = f.Next() {
@@ -104,7 +103,6 @@ func (c *Client) saveOnce(
 			err = fetch.export(ctx, nil, g, s.addSnapshot)
 		case !slices.Contains(ids, g):
 			err = s.addGroup(ctx, fetch, g)
-			hasData = true
 		case g == wire.MetadataGroup:
 			// Take the newest catalog that a node can reach. NewestReachableCatalog is a special
 			// group id that asks for it.
@@ -119,7 +117,8 @@ func (c *Client) saveOnce(
 		}
 	}
 
-	if !hasData && len(ids) > 0 {
+	isData := func(h snapshotstream.Header) bool { return h.Group != wire.MetadataGroup && h.Group != emptied }
+	if len(ids) > 0 && !slices.ContainsFunc(s.groups, isData) {
 		e := noEffectError("save", nil, &wire.Error{Code: wire.CodeNoLeader})
 		e.Message = "every group with data would be left out, so nothing was saved"
 		e.Hint = "start the nodes that are down"

@@ -46,8 +46,8 @@ type Config struct {
 	Listen string
 	Conn   net.PacketConn
 	// Advertise is the address that other nodes dial to reach this one. The default is this node's
-	// address in InitialCluster, or else the address that it listens on. A host name in Listen stays
-	// a name, unless it leads to loopback.
+	// address in InitialCluster, or else the address that it listens on. A host name in Listen
+	// stays a name, unless it leads to loopback.
 	Advertise string
 	// HTTPAddr is the address of the node's HTTP server. It is only advertised to the cluster, so
 	// that clients can find that server. It may be empty.

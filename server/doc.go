@@ -63,6 +63,7 @@
 //	status.go        collecting the reports of all nodes
 //	report.go        this node's report and findings
 //	placement.go     findings about zones and redundancy
+//	zonefindings.go  findings about zones that are missing or misspelt
 //	newreplicas.go   the finding about new replicas that do not catch up
 //	figures.go       keyspaces in the status and in metrics
 //	findingsgauge.go the findings as a metric

@@ -219,7 +219,7 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 			}
 		}
 		for _, p := range property.Tenant {
-			if words := strings.Fields(p.Dismiss); len(words) > 0 && words[2] == "set" {
+			if words := strings.Fields(strings.Trim(p.Dismiss, "`")); len(words) > 0 && words[2] == "set" {
 				dismiss("default", p.Name, func() error { return c.SetKeyspace(ctx, "default", words[4], words[5]) })
 			}
 		}

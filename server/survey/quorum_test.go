@@ -88,7 +88,9 @@ func TestStatusNamesOneCommand(t *testing.T) {
 			if len(f.Next) > protocol.MaxTextBytes {
 				t.Errorf("%s: the advice of %s is too long", name, f.Code)
 			}
-			for _, m := range command.FindAllStringSubmatch(f.Next, -1) {
+			// The command in the caution changes nothing.
+			remedy := strings.Replace(f.Next, findings.CutOffCaution, "", 1)
+			for _, m := range command.FindAllStringSubmatch(remedy, -1) {
 				advised = append(advised, m[1])
 			}
 		}

@@ -84,7 +84,7 @@ type Property struct {
 	// Back and Dismiss are commands for the operator after a recovery has dropped the property.
 	// Back sets the property again, and Dismiss declares that it is not wanted. NAME stands for the
 	// keyspace in both. If a property has these commands, `flotilla status` reports it for as long
-	// as it is missing.
+	// as it is missing. The commands stand in backquotes, and may have a few words around them.
 	Back, Dismiss string
 	// Remark explains the rules in docs/reference/properties.md.
 	Remark string

@@ -57,13 +57,13 @@ var (
 
 // setting returns the property for a keyspace's setting. unset is the setting's default value.
 func setting(name, unset string, fields ...string) *Property {
-	set := "flotilla keyspace set NAME " + name + " "
+	set := "`flotilla keyspace set NAME " + name + " "
 	return &Property{
 		Name:    name,
 		Fields:  fields,
 		Rules:   withTheName,
-		Back:    set + "VALUE",
-		Dismiss: set + unset,
+		Back:    set + "VALUE`",
+		Dismiss: set + unset + "`",
 	}
 }
 
@@ -74,8 +74,8 @@ var Tenant = Table{
 	{
 		Name:    Keys,
 		Rules:   withTheData,
-		Back:    "flotilla keyspace restore NAME",
-		Dismiss: "flotilla keyspace forget NAME",
+		Back:    "`flotilla keyspace restore NAME`",
+		Dismiss: "`flotilla keyspace forget NAME`",
 		Remark:  "They come with their leases",
 	},
 	{
@@ -115,11 +115,12 @@ var Tenant = Table{
 		Remark: "A restore adds the [fence](follow.md) of the keyspace which it replaces. A raised revision clears `NOSPACE`. A snapshot of etcd brings none",
 	},
 	{
-		Name:    Link,
-		Fields:  []string{"Head.Link"},
-		Rules:   Rules{Live, Adjusted, Live, Dropped, Dropped, Adjusted},
-		Back:    "only if the source has all writes, delete the keyspace and run flotilla keyspace follow NAME --from VALUE",
-		Dismiss: "flotilla keyspace finish NAME",
+		Name:   Link,
+		Fields: []string{"Head.Link"},
+		Rules:  Rules{Live, Adjusted, Live, Dropped, Dropped, Adjusted},
+		Back: "only if the source has all writes, delete the keyspace and run " +
+			"`flotilla keyspace follow NAME --from VALUE`",
+		Dismiss: "`flotilla keyspace finish NAME`",
 		Remark:  "See [standbys](#standbys)",
 	},
 	{
@@ -132,13 +133,13 @@ var Tenant = Table{
 	{
 		Name:    Terms,
 		Rules:   withTheName,
-		Back:    "set them by hand, then flotilla keyspace resume NAME",
-		Dismiss: "flotilla keyspace resume NAME",
+		Back:    "set them by hand, then `flotilla keyspace resume NAME`",
+		Dismiss: "`flotilla keyspace resume NAME`",
 		Remark:  "Status uses this name for the whole row if the saved catalog cannot be read. `--data-only` drops all of it",
 	},
 	{
 		Name: Suspension, Fields: []string{"Group.Access.Suspended"}, Rules: withTheName,
-		Back: "flotilla keyspace suspend NAME", Dismiss: "flotilla keyspace resume NAME",
+		Back: "`flotilla keyspace suspend NAME`", Dismiss: "`flotilla keyspace resume NAME`",
 	},
 	setting("audit-writes", "off", "Group.Wishes.AuditWrites"),
 	setting("compaction", "default", "Group.Wishes.HistorySeconds", "Group.Wishes.HistoryRevisions"),
@@ -149,16 +150,16 @@ var Tenant = Table{
 		Name:    Trust,
 		Fields:  []string{"Group.Access.Authorities", "Group.Access.Issuers"},
 		Rules:   withTheName,
-		Back:    "flotilla keyspace trust NAME FILE",
-		Dismiss: "flotilla keyspace distrust NAME all",
+		Back:    "`flotilla keyspace trust NAME FILE`",
+		Dismiss: "`flotilla keyspace distrust NAME all`",
 		Remark:  "A free name gets them [only if you confirm](recovery.md#trust-and-settings)",
 	},
 	{
 		Name:    Open,
 		Fields:  []string{"Group.Access.Open"},
 		Rules:   withTheName,
-		Back:    "flotilla keyspace open NAME",
-		Dismiss: "flotilla keyspace close NAME",
+		Back:    "`flotilla keyspace open NAME`",
+		Dismiss: "`flotilla keyspace close NAME`",
 		Remark:  "A free name gets it only if you confirm",
 	},
 	{
@@ -189,8 +190,8 @@ var Cluster = Table{
 	{
 		Name:    Backup,
 		Rules:   notInANewCluster,
-		Back:    "flotilla backup configure --to VALUE",
-		Dismiss: "flotilla backup stop",
+		Back:    "`flotilla backup configure --to VALUE`",
+		Dismiss: "`flotilla backup stop`",
 		Fields: []string{
 			"Group.Backup.To", "Group.Backup.Endpoint", "Group.Backup.Region", "Group.Backup.Credentials",
 			"Group.Backup.Recipients",
@@ -201,8 +202,8 @@ var Cluster = Table{
 	{
 		Name:    Standby,
 		Rules:   notInANewCluster,
-		Back:    "flotilla apply with `standby: VALUE`",
-		Dismiss: "flotilla apply with `standby: none`",
+		Back:    "`flotilla apply` with `standby: VALUE`",
+		Dismiss: "`flotilla apply` with `standby: none`",
 		Fields: []string{
 			"Group.Standby.Of", "Group.Standby.Credentials", "Group.Standby.Keyspaces",
 			"Group.Standby.Except", "Group.Standby.Life",

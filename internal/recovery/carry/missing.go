@@ -42,8 +42,8 @@ func ClusterMissing(path property.Path, v *catalog.View) (missing []catalog.Miss
 }
 
 // commandValue returns the value that the property p has in the cluster v, in the form in which an
-// operator passes it to the command that brings the property back. The catalog stores this text, and
-// nodes of every version print it as it is, so it has its quotes already.
+// operator passes it to the command that brings the property back. The catalog stores this text,
+// and nodes of every version print it as it is, so it has its quotes already.
 func commandValue(p *property.Property, v *catalog.View) string {
 	switch p.Name {
 	case property.Backup:
@@ -157,7 +157,7 @@ func report(p *property.Property, owner phrase.Phrase, m catalog.Missing) Report
 	if m.Keyspace != "" && value != "" {
 		value = textutil.ShellWord(value)
 	}
-	template := fmt.Sprintf("to get it back: %s; to do without: %s", MarkCommand(p.Back), MarkCommand(p.Dismiss))
+	template := fmt.Sprintf("to get it back: %s; to do without: %s", p.Back, p.Dismiss)
 	template = strings.ReplaceAll(template, "NAME", m.Keyspace)
 	next := withValue(template, value)
 	// A longer text would be cut on its way to the operator, and half a command may still run.
@@ -165,16 +165,6 @@ func report(p *property.Property, owner phrase.Phrase, m catalog.Missing) Report
 		next = template
 	}
 	return Report{text, phrase.Next(p.Name, next, targets...)}
-}
-
-// MarkCommand puts the command in some advice into backquotes, as all findings do. The command ends
-// with the advice, or before " with `", which quotes a line of a file.
-func MarkCommand(advice string) string {
-	advice = strings.Replace(advice, "flotilla ", "`flotilla ", 1)
-	if command, line, found := strings.Cut(advice, " with `"); found {
-		return command + "` with `" + line
-	}
-	return advice + "`"
 }
 
 // keyspaceList returns a phrase that names the keyspaces in the given order. A phrase has a long

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"flotilla/internal/format/property"
-	"flotilla/internal/recovery/carry"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -108,8 +107,8 @@ func section(title string, table property.Table) string {
 func remedies() string {
 	var text strings.Builder
 	for _, p := range slices.Concat(property.Tenant, property.Cluster) {
-		if p.Back != "" && !strings.HasPrefix(p.Back, "flotilla keyspace set ") {
-			fmt.Fprintf(&text, "| %s | %s | %s |\n", p.Name, carry.MarkCommand(p.Back), carry.MarkCommand(p.Dismiss))
+		if p.Back != "" && !strings.HasPrefix(p.Back, "`flotilla keyspace set ") {
+			fmt.Fprintf(&text, "| %s | %s | %s |\n", p.Name, p.Back, p.Dismiss)
 		}
 	}
 	return text.String()

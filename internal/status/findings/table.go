@@ -61,7 +61,7 @@ var (
 
 // Warnings leave the overall health "healthy".
 var (
-	// NoEtcdPort means that the cluster has keyspaces, but no node through which clients reach them.
+	// NoEtcdPort means that the cluster has keyspaces, but no node serves etcd's API.
 	NoEtcdPort   = warning("no_etcd_port")
 	KeyspaceFull = warning("keyspace_full", "FlotillaKeyspaceFull")
 	LinkDiverged = warning("link_diverged", "FlotillaLinkDiverged")

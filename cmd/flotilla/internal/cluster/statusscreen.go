@@ -64,7 +64,7 @@ func verdictLine(st *client.Status, o causes.Overview) string {
 	if keyspaces == 0 {
 		available = fmt.Sprintf("%s of %s groups led", phrase.Number(n.GroupsLed), phrase.Number(n.Groups))
 	}
-	// The verdict is about nodes and replicas. A keyspace that is full or suspended leaves it healthy.
+	// The verdict is about nodes and replicas, so a full or suspended keyspace leaves it healthy.
 	if st.Verdict == protocol.Healthy && o.KeyspacesAvailable < keyspaces && len(o.Causes) > 0 {
 		available += "; see the warnings"
 	}

@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
 )
@@ -20,6 +21,14 @@ var crossingEnding = flag.String("crossing-ending", "",
 // firstMaintenance is a little more than the time after which a new coordinator of the backup sorts
 // the packs and audits the folder.
 const firstMaintenance = 5*time.Minute + 20*time.Second
+
+// A change of the backup's settings begins the schedule of its maintenance anew. With about this
+// retention, the audit then comes at once, and the next sorting within earlySorting. So the newest
+// objects are sorted and not audited, as they are for most of a cluster's life.
+const (
+	shortKeep    = 102 * time.Minute
+	earlySorting = 45 * time.Second
+)
 
 // bucketModel is the part of a site's model that the readers and the endings need.
 type bucketModel struct {
@@ -36,6 +45,7 @@ type bucketModel struct {
 const (
 	minutesPass = "some minutes pass"
 	auditNow    = "audit"
+	shortenKeep = "backup configure --keep"
 )
 
 var bucketSteps = []crossingStep{
@@ -52,6 +62,13 @@ var bucketSteps = []crossingStep{
 		settings := w.view().Backup()
 		settings.Series = 0
 		w.must(w.operator().ConfigureBackup(w.ctx(), settings))
+	}},
+	{shortenKeep, rows(ops.ConfigureBackup), onCluster(3, (*crossing).backupRuns), func(w *crossing, _ *tenant) {
+		w.ask(nil, property.Backup)
+		settings := w.view().Backup()
+		settings.Series, settings.KeepSeconds = 0, int64(shortKeep.Seconds())-int64(len(w.history))
+		w.must(w.operator().ConfigureBackup(w.ctx(), settings))
+		time.Sleep(2 * shipRound) // the audit precedes the writes of the checks
 	}},
 	{"purge", nil, onTenant(40, func(w *crossing, k *tenant) bool {
 		return w.backupRuns() && !k.exists() && w.lastKeyspaceOf(k).heldIn == w.life
@@ -107,7 +124,7 @@ func (w *crossing) beginWithReaders() {
 		site.withReaders = true
 	}
 	if w.other == nil {
-		if name := pick(w.dice('B'), "", "", auditNow, minutesPass); name != "" {
+		if name := pick(w.dice('B'), "", "", auditNow, shortenKeep, shortenKeep); name != "" {
 			w.takeIfApplies(name)
 		}
 	}

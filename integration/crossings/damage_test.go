@@ -3,6 +3,7 @@
 package crossings
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"flag"
@@ -40,7 +41,7 @@ func (w *crossing) objectKeys() (keys []string) {
 
 func (w *crossing) pathOf(key string) string { return filepath.Join(w.bucket, filepath.FromSlash(key)) }
 
-// rememberObjects keeps a copy of each new object, so that it can return after its deletion.
+// rememberObjects keeps a copy of each new object, so that it can return once it is gone.
 func (w *crossing) rememberObjects() {
 	if w.objects == nil {
 		w.objects = map[string][]byte{}
@@ -85,7 +86,7 @@ func timeOfObject(key string) time.Time {
 	return time.UnixMilli(ms)
 }
 
-// damage is the loss of one object, or the return of some that were deleted.
+// damage is the loss of one object, or the return of some that were deleted or overwritten.
 type damage struct {
 	lost     string
 	returned []string
@@ -97,7 +98,7 @@ func (d damage) String() string {
 	} else if len(d.returned) == 1 {
 		return "the bucket gets back " + d.returned[0]
 	}
-	return fmt.Sprintf("the bucket gets back all %d deleted objects", len(d.returned))
+	return fmt.Sprintf("the bucket gets back all %d old objects", len(d.returned))
 }
 
 // drawDamages draws the kind of each object first, so that the rare kinds are met too. Within a
@@ -105,8 +106,9 @@ func (d damage) String() string {
 func (w *crossing) drawDamages(dice *rand.Rand) (all []damage) {
 	ofThisLife := func(key string) bool { return w.kindOfObject(key) != "" }
 	present := filtered(w.objectKeys(), ofThisLife)
-	deleted := filtered(slices.Sorted(maps.Keys(w.objects)), func(key string) bool {
-		return ofThisLife(key) && !slices.Contains(present, key)
+	old := filtered(slices.Sorted(maps.Keys(w.objects)), func(key string) bool {
+		content, err := os.ReadFile(w.pathOf(key))
+		return ofThisLife(key) && (err != nil || !bytes.Equal(content, w.objects[key]))
 	})
 	drawKey := func(keys []string) string {
 		byKind := map[string][]string{}
@@ -123,11 +125,11 @@ func (w *crossing) drawDamages(dice *rand.Rand) (all []damage) {
 	}
 
 	for range *crossingDamages {
-		d := damage{returned: deleted}
-		if n := dice.IntN(10); n > 1 || len(deleted) == 0 {
+		d := damage{returned: old}
+		if n := dice.IntN(10); n > 1 || len(old) == 0 {
 			d = damage{lost: drawKey(present)}
 		} else if n == 1 {
-			d.returned = []string{drawKey(deleted)}
+			d.returned = []string{drawKey(old)}
 		}
 		if !slices.ContainsFunc(all, func(other damage) bool { return other.String() == d.String() }) {
 			all = append(all, d)
@@ -152,13 +154,21 @@ func (w *crossing) inflict(d damage) (repair func()) {
 		w.must(os.Rename(w.pathOf(d.lost), aside))
 		return func() { w.must(os.Rename(aside, w.pathOf(d.lost))) }
 	}
+	newer := map[string][]byte{}
 	for _, key := range d.returned {
+		if content, err := os.ReadFile(w.pathOf(key)); err == nil {
+			newer[key] = content
+		}
 		w.must(os.MkdirAll(filepath.Dir(w.pathOf(key)), 0o700))
 		w.must(os.WriteFile(w.pathOf(key), w.objects[key], 0o600))
 	}
 	return func() {
 		for _, key := range d.returned {
-			w.must(os.Remove(w.pathOf(key)))
+			if content, found := newer[key]; found {
+				w.must(os.WriteFile(w.pathOf(key), content, 0o600))
+			} else {
+				w.must(os.Remove(w.pathOf(key)))
+			}
 		}
 	}
 }
@@ -192,10 +202,12 @@ func (w *crossing) isUnrecorded(key string) bool {
 func (w *crossing) endWithDamage(dice *rand.Rand) {
 	w.withReaders = false
 	survivor := w.leaveOneBehind(dice)
-	if w.other == nil {
-		for _, name := range pick(dice, nil, steps(auditNow), steps(minutesPass), steps(minutesPass, auditNow)) {
-			w.takeIfApplies(name)
-		}
+	switch last := pick(dice, "", auditNow, shortenKeep, shortenKeep, shortenKeep, minutesPass); last {
+	case shortenKeep:
+		w.takeIfApplies(last)
+		time.Sleep(earlySorting)
+	case auditNow, minutesPass:
+		w.takeIfApplies(last)
 	}
 	if !w.isSaved() {
 		return

@@ -13,19 +13,25 @@
 // killed in its course. If it is then refused, it must have changed nothing. The operator repeats a
 // command that has failed, so the model sees only the end.
 //
+// Readers run beside the steps: saves, exports, verifications, restores and dry runs. Each is held
+// at a drawn request, and must give what it would have given before the step or after it. Most seeds
+// then end at the bucket, which loses an object, gets old ones back, or has a second writer. The
+// model does not follow an ending. Its measure is what the whole backup, or the live cluster, gives.
+//
 // TestRaces has two operators give commands at once. The steps cannot overlap, because each changes
 // the model as it goes. So a race has a small state of its own, and each command a pure
 // specification on that state. Some order of the commands must explain the result.
 //
 // TestClientsKeepTheirKeyspaceAndRights runs the same model with only the steps about rights, and
 // tries every client after each. TestEveryOperationIsInTheCrossings demands a step for each
-// operation of package ops.
+// operation of package ops, and TestEveryCommandIsInTheCrossings one for each other command.
 //
 // # Files
 //
 // The tests and the model:
 //   - crossings_test.go: the tests, their flags, and how steps are drawn
 //   - stories_test.go: fixed sequences of steps, for what the seeds draw too seldom
+//   - commandlist_test.go: the commands of the program, and which step has each
 //   - model_test.go: the model, and its connections to the cluster
 //   - main_test.go: TestMain and two small helpers
 //
@@ -47,6 +53,14 @@
 //   - disturbed_test.go: giving a command, disturbing it, and what a refusal must leave unchanged
 //   - seats_test.go: which nodes an operator lists, is near to, and reaches
 //   - moments_test.go: moments that are counted in events, and the kill or interruption at one
+//
+// The readers and the bucket:
+//   - readers_test.go: each reader, and the one form of what they give
+//   - beside_test.go: holding readers beside a step, and judging them
+//   - bucket_test.go: the steps that purge, audit and sort, and the choice of a seed's ending
+//   - damage_test.go: the ending in which objects are lost or return
+//   - writers_test.go: the endings with nodes that were given up, and with a clone
+//   - exact_test.go: restoring in every way, and holding the results against the verifications
 //
 // The races:
 //   - races_test.go: the test, the course of a race, and the checks of the backup

@@ -17,6 +17,7 @@ import (
 
 	"flotilla"
 	"flotilla/client"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
@@ -73,13 +74,25 @@ func (w *crossing) changeCatalogAt(side writer, dice *rand.Rand) {
 	}
 }
 
-// recoverAt runs `cluster recover` without a look at the model.
+// recoverAt runs `cluster recover` without a look at the model. It deletes the groups of an embedder
+// that have lost their quorum, since a recovery does not bring those back.
 func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster.Result, error) {
 	source := backup.Source{IdentityFiles: w.backupSource().IdentityFiles}
 	bucket := disaster.NewBackup(c, disaster.BackupOptions{Source: source})
 	defer bucket.Close()
-	return disaster.Recover(w.within(10*time.Minute), c, disaster.Request{Gone: gone, AcceptEmpty: true, Backup: bucket})
+	request := disaster.Request{Gone: gone, AcceptEmpty: true, Backup: bucket}
+	result, err := disaster.Recover(w.within(10*time.Minute), c, request)
+	incomplete, isIncomplete := errors.AsType[*disaster.IncompleteError](err)
+	if !isIncomplete || !slices.ContainsFunc(incomplete.Groups, w.isStranded) {
+		return result, err
+	}
+	for _, g := range filtered(incomplete.Groups, w.isStranded) {
+		w.eventually(time.Second, func() error { return c.ForceDeleteGroup(w.ctx(), g.Group) })
+	}
+	return disaster.Recover(w.within(10*time.Minute), c, request)
 }
+
+func (w *crossing) isStranded(g ops.GroupRecovery) bool { return w.isOnDisk(g.Group) }
 
 // endWithGivenUpNodes recovers the cluster at one node. The others reach neither that node nor the
 // operator, but they still run and reach the bucket. They must not spoil the backup.
@@ -117,7 +130,11 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 	ids, disks := w.in(up), w.t.TempDir()
 	synctest.Wait() // no node writes until the clock goes on
 	for _, id := range ids {
-		w.must(os.CopyFS(filepath.Join(disks, fmt.Sprint(id)), os.DirFS(w.cluster.Node(id).Dir)))
+		from, to := w.cluster.Node(id).Dir, filepath.Join(disks, fmt.Sprint(id))
+		w.must(os.CopyFS(to, os.DirFS(from)))
+		if _, err := os.Stat(diskFolder(from)); err == nil {
+			w.must(os.CopyFS(diskFolder(to), os.DirFS(diskFolder(from))))
+		}
 	}
 	if dice.IntN(2) == 0 {
 		w.note("and fall behind")
@@ -133,6 +150,7 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 		_ = c.Conn.Close()
 		c.NodeID, c.Dir, c.Listen = id, filepath.Join(disks, fmt.Sprint(id)), w.member(id).Addr
 		c.Conn, c.InitialCluster, c.Groups = network.Listen(w.t, c.Listen), nil, 0
+		addDiskKind(c)
 		hosts := []string{"127.0.0.1", etcdtest.Domain, "*." + etcdtest.Domain}
 		c.TLS = pki.NewSource(mustValue(mustValue(w.cluster.CA.IssueNode("test", id, hosts, time.Hour)).Credentials()))
 	})

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
@@ -123,6 +124,8 @@ func remedy(err error) string {
 	switch {
 	case errors.Is(err, backup.ErrKey):
 		return "repeat the command with --identity FILE" + orGoOn
+	case errors.Is(err, catalog.ErrNewerFormat):
+		return "repeat the command with the newer version of flotilla that has written the backup" + orGoOn
 	case errors.Is(err, backup.ErrScratch):
 		return "set TMPDIR to a directory with more space" + orGoOn
 	case errors.As(err, new(*client.Error)):

@@ -187,6 +187,8 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 // classifyClusterRestoreError gives the error of a failed restore its exit code and next step.
 func classifyClusterRestoreError(err error) error {
 	switch {
+	case errors.Is(err, clusterrestore.ErrBackup) && errors.Is(err, catalog.ErrNewerFormat):
+		return classifyBackupError(err)
 	case errors.Is(err, clusterrestore.ErrBackup):
 		return exit.Named(exit.Refused, "backup_unreadable", err,
 			"add its place on this machine to --from, or give --identity or --credentials; to go on without it, repeat with --without-backup")

@@ -195,18 +195,24 @@ func TestRolledBackInventoryHidesNothing(t *testing.T) {
 	})
 }
 
-func TestRestoreTakesTheSnapshotThatHasReplacedThePlannedOne(t *testing.T) {
+func TestRestoreOutlastsTheSnapshotOfItsPlan(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")
-		all, err := c.reader().Saved(t.Context(), time.Time{})
+		p, err := c.reader().planCluster(t.Context(), time.Time{}, nil)
 		check(t, err)
-		planned := c.files("groups/1/*")
-		c.saveAgain()
-		c.remove(planned...)
+		restore := func() {
+			t.Helper()
+			state, err := p.openSnapshot(t.Context(), p.snapshots[1])
+			check(t, err)
+			check(t, state.Write(io.Discard))
+		}
+		c.remove(c.files("groups/1/*")...)
+		restore()
 
-		state, err := all.Groups[1].Open(t.Context())
-		check(t, err)
-		check(t, state.Write(io.Discard))
+		// A snapshot that is too large to hold is replaced by the next.
+		clear(p.held)
+		c.saveAgain()
+		restore()
 	})
 }
 

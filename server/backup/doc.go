@@ -106,6 +106,7 @@
 //	past.go            which names have had a keyspace with data
 //	purge.go           removing a deleted keyspace
 //	plan.go            what goes into an archive
+//	plansnapshots.go   reading the snapshots that a plan has chosen
 //	assemble.go        an archive of the whole cluster
 //	saved.go           the same groups one by one, for a restore of the whole cluster
 package backup

@@ -38,6 +38,9 @@ type plan struct {
 	catalog   savedCatalog // the catalog at the moment; savedAt is when it was stored
 	keyspaces map[wire.GroupID]*keyspaceSource
 	snapshots map[wire.GroupID]piece
+	// held has the content of some of those snapshots, and heldBytes is its size.
+	held      map[pieceID]openedPiece
+	heldBytes int
 	// laterKeyspaces are the histories of keyspaces that have got their names after the catalog was
 	// saved. adopted has those of them that the plan includes.
 	laterKeyspaces []*keyspaceHistory
@@ -90,7 +93,12 @@ func aboutCluster(at time.Time) question {
 
 // newPlan finds the catalog of the account's moment, and the pieces of each group in that catalog.
 func (a *account) newPlan(ctx context.Context) (*plan, error) {
-	p := &plan{account: a, keyspaces: map[wire.GroupID]*keyspaceSource{}, snapshots: map[wire.GroupID]piece{}}
+	p := &plan{
+		account:   a,
+		keyspaces: map[wire.GroupID]*keyspaceSource{},
+		snapshots: map[wire.GroupID]piece{},
+		held:      map[pieceID]openedPiece{},
+	}
 	if err := p.findCatalog(ctx); err != nil {
 		return nil, err
 	}
@@ -377,7 +385,7 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID) error {
 
 	savedByMoment := countSavedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(savedByMoment, 1)]) {
-		if err := p.readPieces(ctx, []piece{s}, discard); isPieceError(err) {
+		if err := p.checkSnapshot(ctx, s); isPieceError(err) {
 			p.addFault(id, fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
 			continue
 		} else if err != nil {

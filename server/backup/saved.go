@@ -11,10 +11,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/recovery/saved"
-	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/bucket"
-	"flotilla/snapshotstream"
 )
 
 // spoolReserve is the temporary disk space that a restore keeps free of its cache, as a multiple of
@@ -282,59 +279,4 @@ func (r *Reader) lastTerm(ctx context.Context, history *keyspaceHistory, end wir
 		}
 	}
 	return term
-}
-
-// describeSnapshot fills in g for the group that is restored from a snapshot.
-func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot piece) error {
-	g.Open = func(ctx context.Context) (saved.State, error) { return p.openSnapshot(ctx, snapshot) }
-	state, err := p.openSnapshot(ctx, snapshot)
-	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
-	g.Position = state.Position
-	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s",
-		formatTime(snapshot.Last), textutil.FormatDuration(every))
-	return err
-}
-
-// openSnapshot returns the state in a snapshot. The retention of a running cluster may have removed
-// it since the plan, in favor of a later one. That one then serves for the latest state.
-func (p *plan) openSnapshot(ctx context.Context, snapshot piece) (saved.State, error) {
-	state, err := p.readSnapshot(ctx, snapshot)
-	if !errors.Is(err, bucket.ErrMissing) || !p.moment.Time.IsZero() {
-		return state, err
-	}
-	newest, _, listErr := p.newestSnapshot(ctx, snapshot.Group)
-	if listErr != nil || compareExtents(newest.extent, snapshot.extent) <= 0 {
-		return state, err
-	}
-	return p.openSnapshot(ctx, newest)
-}
-
-// readSnapshot returns the state in a snapshot. A small one is downloaded once, and at once.
-func (r *Reader) readSnapshot(ctx context.Context, snapshot piece) (state saved.State, _ error) {
-	opened := r.open(ctx, snapshot)
-	read := func(use func(*snapshotstream.Decoder) error) error {
-		err := r.readPiece(ctx, snapshot, opened, func(_ extent, content io.Reader) error {
-			d, err := snapshotstream.NewDecoder(content)
-			if err != nil {
-				return err
-			}
-			return use(d)
-		})
-		if err == nil || err == errStopReading {
-			return nil
-		}
-		return r.classify(ctx, snapshot, err)
-	}
-	state.Write = func(w io.Writer) error {
-		return read(func(d *snapshotstream.Decoder) error {
-			_, err := io.Copy(w, d)
-			return err
-		})
-	}
-	// Read the position from the header, because the index in the object's name may be an earlier one.
-	err := read(func(d *snapshotstream.Decoder) error {
-		state.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
-		return errStopReading
-	})
-	return state, err
 }

@@ -1,0 +1,95 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"flotilla/internal/recovery/saved"
+	"flotilla/internal/util/textutil"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream"
+)
+
+// A restore reads the snapshots of its plan long after it has chosen them, and the retention of a
+// running cluster may remove one meanwhile. So the plan holds the small ones in memory, which also
+// saves downloading them again. A larger one is replaced by the later snapshot of its group.
+
+// maxHeldBytes bounds the size of the snapshots that a plan holds.
+const maxHeldBytes = 64 << 20
+
+// checkSnapshot reads a snapshot to its end, and holds it if it is intact and there is room.
+func (p *plan) checkSnapshot(ctx context.Context, snapshot piece) error {
+	if snapshot.unusable != nil {
+		return snapshot.unusable
+	}
+	opened := p.open(ctx, snapshot)
+	if err := p.readPiece(ctx, snapshot, opened, discard); err != nil {
+		return p.classify(ctx, snapshot, err)
+	}
+	if p.heldBytes+len(opened.stored) <= maxHeldBytes {
+		p.held[snapshot.id()] = opened
+		p.heldBytes += len(opened.stored)
+	}
+	return nil
+}
+
+// describeSnapshot fills in g for the group that is restored from a snapshot.
+func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot piece) error {
+	g.Open = func(ctx context.Context) (saved.State, error) { return p.openSnapshot(ctx, snapshot) }
+	state, err := p.openSnapshot(ctx, snapshot)
+	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
+	g.Position = state.Position
+	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s",
+		formatTime(snapshot.Last), textutil.FormatDuration(every))
+	return err
+}
+
+// openSnapshot returns the state in a snapshot. The retention of a running cluster may have removed
+// it since the plan, in favor of a later one. That one then serves for the latest state.
+func (p *plan) openSnapshot(ctx context.Context, snapshot piece) (saved.State, error) {
+	state, err := p.readSnapshot(ctx, snapshot)
+	if !errors.Is(err, bucket.ErrMissing) || !p.moment.Time.IsZero() {
+		return state, err
+	}
+	newest, _, listErr := p.newestSnapshot(ctx, snapshot.Group)
+	if listErr != nil || compareExtents(newest.extent, snapshot.extent) <= 0 {
+		return state, err
+	}
+	return p.openSnapshot(ctx, newest)
+}
+
+// readSnapshot returns the state in exactly this snapshot.
+func (p *plan) readSnapshot(ctx context.Context, snapshot piece) (state saved.State, _ error) {
+	opened, isHeld := p.held[snapshot.id()]
+	if !isHeld {
+		opened = p.open(ctx, snapshot)
+	}
+	read := func(use func(*snapshotstream.Decoder) error) error {
+		err := p.readPiece(ctx, snapshot, opened, func(_ extent, content io.Reader) error {
+			d, err := snapshotstream.NewDecoder(content)
+			if err != nil {
+				return err
+			}
+			return use(d)
+		})
+		if err == nil || err == errStopReading {
+			return nil
+		}
+		return p.classify(ctx, snapshot, err)
+	}
+	state.Write = func(w io.Writer) error {
+		return read(func(d *snapshotstream.Decoder) error {
+			_, err := io.Copy(w, d)
+			return err
+		})
+	}
+	// Read the position from the header, because the index in the object's name may be an earlier one.
+	err := read(func(d *snapshotstream.Decoder) error {
+		state.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
+		return errStopReading
+	})
+	return state, err
+}

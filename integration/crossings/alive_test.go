@@ -96,9 +96,10 @@ func (w *crossing) giveUpAlive(*tenant) {
 		w.note("[%s %v]", m.name, from)
 		before := w.footprint()
 		operator, err := w.dialAt(from)
-		w.must(err)
-		err = c(w.within(commandTimeout), operator)
-		_ = operator.Close()
+		if err == nil { // a node that has long been cut off refuses all clients
+			err = c(w.within(commandTimeout), operator)
+			_ = operator.Close()
+		}
 		w.checkIsNoBug(err)
 		time.Sleep(applyDelay)
 		w.checkUnchanged(before, err)

@@ -118,7 +118,10 @@ func (w *crossing) attempt(s span, c command) (a attempted, tried bool) {
 	m := w.drawMishap(dice, s, from.node)
 	w.note("{%v, %v}", from, m)
 	operator, err := w.dialAt(from)
-	w.must(err)
+	if err != nil { // a node that has long been cut off refuses all clients
+		w.note("{%v}", err)
+		return a, false
+	}
 
 	timeout := s.timeout()
 	if w.nodes[from.node] == cutOff { // waiting longer would show nothing new
@@ -148,7 +151,9 @@ func (w *crossing) attempt(s span, c command) (a attempted, tried bool) {
 	if outcomeOf(a.err) != uncertain {
 		w.checkUnchanged(before, a.err)
 	}
-	a.hasActed = len(w.changesSince(before)) > 0
+	// The footprint leaves out the group of a standby, which can change without a command.
+	hasLostName := func(k *tenant) bool { return k.exists() && w.view().NameOf(k.group) != k.name }
+	a.hasActed = len(w.changesSince(before)) > 0 || slices.ContainsFunc(w.tenants, hasLostName)
 	w.disturbed["failed"]++
 	w.disturbed["failed, and have acted"] += weightIf(a.hasActed, 1)
 	return a, true

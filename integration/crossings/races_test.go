@@ -275,13 +275,15 @@ func (r *race) run() {
 func (r *race) judge() {
 	for _, g := range r.commands() {
 		r.checkIsNoBug(g.err)
+		if g.outcome == declined && r.hadMishap { // the mishap may be the reason
+			g.outcome = failed
+		}
 	}
 	if r.hadMishap || r.kind.name == "members" {
 		r.awaitQuiet()
 	}
 	r.eventually(time.Second, func() (err error) {
 		r.noteRemovals()
-		r.awaitCatalog()
 		r.end, err = r.observe()
 		if err == nil && !explains(r.commands(), r.begin, r.end) {
 			err = fmt.Errorf("no order of the commands for %s gives %v", r.name, r.end)
@@ -308,9 +310,6 @@ func (track *raceTrack) noteRemovals() {
 
 // restoreMembers gives the cluster three active members again, and no other.
 func (r *race) restoreMembers() {
-	if r.member(r.members[newcomer]).State == catalog.NodeListed {
-		r.giveFirst("remove the newcomer")
-	}
 	r.eventually(time.Second, func() (err error) {
 		r.noteRemovals()
 		for _, id := range r.in(up) {
@@ -320,6 +319,9 @@ func (r *race) restoreMembers() {
 		}
 		return err
 	})
+	if r.member(r.members[newcomer]).State == catalog.NodeListed {
+		r.giveFirst("remove the newcomer")
+	}
 	for len(r.in(up)) < newcomer {
 		r.started(r.cluster.Join())
 	}

@@ -119,6 +119,7 @@ func (w *crossing) beginReader(dice *rand.Rand) *heldReader {
 	go h.runTwiceIfRefused(ctx)
 	select {
 	case <-h.held:
+		w.tried[h.name]++
 	case <-h.done:
 	}
 	return h

@@ -3,9 +3,11 @@
 package crossings
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
 	"flotilla"
@@ -16,7 +18,7 @@ import (
 )
 
 var crossingEnding = flag.String("crossing-ending", "",
-	"what happens to the bucket at the end of each seed of TestCrossings: damage, given-up, clone or none; by default it is drawn")
+	"what happens to the bucket at the end of each seed of TestCrossings: damage, given-up, clone or none; by default they take turns")
 
 // firstMaintenance is a little more than the time after which a new coordinator of the backup sorts
 // the packs and audits the folder.
@@ -34,6 +36,8 @@ const (
 type bucketModel struct {
 	// withReaders says that readers run beside the steps.
 	withReaders bool
+	// tried counts the readers that were held and the endings of all seeds.
+	tried map[string]int
 	// objects has the content of each object that the bucket had after some step, by its key.
 	objects map[string][]byte
 	// purged has the groups that were purged from any life.
@@ -119,9 +123,9 @@ func (w *crossing) isSaved() bool {
 }
 
 // beginWithReaders lets readers run beside all later steps. Some seeds begin with an inventory.
-func (w *crossing) beginWithReaders() {
+func (w *crossing) beginWithReaders(tried map[string]int) {
 	for _, site := range w.sites {
-		site.withReaders = true
+		site.withReaders, site.tried = true, tried
 	}
 	if w.other == nil {
 		if name := pick(w.dice('B'), "", "", auditNow, shortenKeep, shortenKeep); name != "" {
@@ -130,15 +134,15 @@ func (w *crossing) beginWithReaders() {
 	}
 }
 
+// endings are taken in turn, so that the first three seeds have one of each kind.
+var endings = []string{"none", "clone", "given-up", "damage", "damage", "damage", "damage"}
+
 // endAtTheBucket ends a seed with something that happens to the bucket of one site. The model does
 // not follow that, so no step may come after it.
 func (w *crossing) endAtTheBucket() {
 	dice := w.dice('B')
 	site := pick(dice, w.sites...)
-	ending := pick(dice, "damage", "damage", "damage", "damage", "given-up", "clone", "none")
-	if *crossingEnding != "" {
-		ending = *crossingEnding
-	}
+	ending := cmp.Or(*crossingEnding, endings[w.seed%uint64(len(endings))])
 	if ending == "none" || !site.isWell() {
 		return
 	}
@@ -151,10 +155,30 @@ func (w *crossing) endAtTheBucket() {
 	case !site.isSaved():
 	case ending == "given-up" && w.other == nil && len(w.in(up)) > 1:
 		w.endWithGivenUpNodes(dice)
+		w.tried[ending]++
 	case ending == "clone" && w.other == nil:
 		w.endWithClone(dice)
+		w.tried[ending]++
 	default:
 		site.endWithDamage(dice)
+	}
+}
+
+// checkBucketWasTried fails a long run in which some reader was never held, some ending never
+// reached, or some kind of object never lost.
+func checkBucketWasTried(t *testing.T, seeds uint64, tried map[string]int) {
+	t.Log("readers held, endings and damages:", tried)
+	due := []string{"given-up", "clone", "old objects", "recovery after damage"}
+	for _, r := range allReaders {
+		due = append(due, r.name)
+	}
+	for kind := range damageWeights {
+		due = append(due, "lost "+kind)
+	}
+	for _, name := range due {
+		if isFullRun(seeds) && *crossingEnding == "" && *crossingReaders > 0 && tried[name] == 0 {
+			t.Errorf("no seed has tried %q", name)
+		}
 	}
 }
 
@@ -162,4 +186,11 @@ func (w *crossing) endAtTheBucket() {
 func (w *crossing) beginEnding(format string, args ...any) {
 	w.history = append(w.history, w.prefix()+fmt.Sprintf(format, args...))
 	w.note("")
+}
+
+// The survivor has missed the deletion, so the recovery looks for the keyspace in the backup.
+func TestRecoveryAfterAPurge(t *testing.T) {
+	tell(t, []story{{"missed deletion", oneSite, steps(
+		"partition", "delete", "purge", "lose the operator's side", "cluster recover",
+	)}})
 }

@@ -114,11 +114,11 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 // only to what has a quorum, so a repetition can take another way.
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
-	disturbed := map[string]int{}
+	disturbed, atTheBucket := map[string]int{}, map[string]int{}
 	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 3, 1)), false)
 		w.tally, w.disturbed = advice, disturbed
-		w.beginWithReaders()
+		w.beginWithReaders(atTheBucket)
 		for range *crossingLength {
 			site, step, k := w.draw()
 			taken[step.name]++
@@ -131,6 +131,7 @@ func TestCrossings(t *testing.T) {
 	})
 	t.Log("steps taken:", taken)
 	t.Log("commands disturbed:", disturbed)
+	checkBucketWasTried(t, seeds, atTheBucket)
 	advice.report(t, seeds)
 	checkAllOrdersWereLate(t, seeds, orders)
 	for _, s := range crossingSteps() {

@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/server/backup"
 )
@@ -150,10 +152,12 @@ var damageWeights = map[string]int{
 func (w *crossing) inflict(d damage) (repair func()) {
 	w.beginEnding("%v", d)
 	if d.lost != "" {
+		w.tried["lost "+w.kindOfObject(d.lost)]++
 		aside := w.bucket + ".lost"
 		w.must(os.Rename(w.pathOf(d.lost), aside))
 		return func() { w.must(os.Rename(aside, w.pathOf(d.lost))) }
 	}
+	w.tried["old objects"]++
 	newer := map[string][]byte{}
 	for _, key := range d.returned {
 		if content, err := os.ReadFile(w.pathOf(key)); err == nil {
@@ -267,13 +271,21 @@ func (w *crossing) leaveOneBehind(dice *rand.Rand) flotilla.NodeID {
 // may happen only if the verification has failed.
 func (w *crossing) recoverFromDamage(survivor flotilla.NodeID, v damageVerdict) {
 	w.beginEnding("cluster recover at node %d", survivor)
+	w.tried["recovery after damage"]++
 	gone := filtered(w.in(down), func(id flotilla.NodeID) bool { return id != survivor })
 	w.restart(survivor)
 	w.awaitElections()
 	result, err := w.recoverAt(w.operatorAt(survivor), gone)
-	_, isIncomplete := errors.AsType[*disaster.IncompleteError](err)
-	if err != nil && v.damaged.of(verifyLatest).err == nil {
-		w.reportFault("the verification passes, and the recovery fails: %v", err)
+	incomplete, isIncomplete := errors.AsType[*disaster.IncompleteError](err)
+	// A keyspace that a restore has replaced is no part of the latest state.
+	isLatest := func(g ops.GroupRecovery) bool { return !catalog.IsReplaced(g.Keyspace, g.Group) }
+	verify := verifyLatest
+	if isIncomplete && !slices.ContainsFunc(incomplete.Groups, isLatest) {
+		verify = verifyAll
+	}
+	// The survivor may remember an upload of which the bucket has no record.
+	if err != nil && v.damaged.of(verify).err == nil && v.unrecorded.IsZero() {
+		w.reportFault("%s passes, and the recovery fails: %v", verify.name, err)
 	}
 	if err != nil && !isIncomplete {
 		return

@@ -38,6 +38,8 @@
 // The steps:
 //   - tenants_test.go: keyspaces, rights, settings and the backup
 //   - nodes_test.go: members, groups and faults
+//   - embedder_test.go: the groups of an embedder's machine, and the checks of its files
+//   - diskmachine_test.go: that machine
 //   - recover_test.go: recoveries, and what they may lose
 //   - alive_test.go: the commands that give something up, for what is in truth alive
 //   - orders_test.go: the orders of recoveries, delayed and repeated

@@ -65,7 +65,9 @@ func TestAChangeFollowsTheNameToARestoredKeyspace(t *testing.T) {
 			successor := live
 			successor.ID, successor.Name, successor.Until = live.ID+1, "a-restoring", 1
 			m.view.Groups = append(slices.Clip(m.view.Groups[:1]), live, successor)
-			m.view.Names = []catalog.Keyspace{{Name: live.Name, Group: live.ID}, {Name: successor.Name, Group: successor.ID}}
+			m.view.Names = []catalog.Keyspace{
+				{Name: live.Name, Group: live.ID}, {Name: successor.Name, Group: successor.ID},
+			}
 			s.cfg.Meta = &overtakenMeta{m, func() {
 				m.mustApply(t, catalog.Swap{ID: successor.ID, Old: live.ID, Name: "a", OldName: "a-replaced", Until: 1})
 			}}
@@ -82,7 +84,8 @@ func TestOfTwoAddressesForANewNodeOneIsRefused(t *testing.T) {
 	for rivals, want := range map[string]wire.Code{"127.0.0.1:7": 0, "127.0.0.1:8": wire.CodeConflict} {
 		s, m := newTestSteward(t)
 		s.cfg.Meta = &overtakenMeta{m, func() { m.mustApply(t, catalog.ListNode{ID: 77, Addr: rivals}) }}
-		if err := s.Admin().AddNode(t.Context(), 77, "127.0.0.1:7"); wire.CodeOf(err) != want || (err == nil) != (want == 0) {
+		err := s.Admin().AddNode(t.Context(), 77, "127.0.0.1:7")
+		if wire.CodeOf(err) != want || (err == nil) != (want == 0) {
 			t.Errorf("after a rival has added the node at %s: %v, want the code %d", rivals, err, want)
 		}
 	}

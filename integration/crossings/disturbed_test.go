@@ -93,10 +93,11 @@ func (w *crossing) importKeyspace(
 	k *tenant,
 	c func(context.Context, *client.Client) (client.Imported, error),
 ) (flotilla.GroupID, error) {
-	return w.makeKeyspace(k, w.importer, lengthy, func(ctx context.Context, at *client.Client) (flotilla.GroupID, error) {
+	give := func(ctx context.Context, at *client.Client) (flotilla.GroupID, error) {
 		made, err := c(ctx, at)
 		return made.Group, err
-	})
+	}
+	return w.makeKeyspace(k, w.importer, lengthy, give)
 }
 
 // attempted is the result of a disturbed command.

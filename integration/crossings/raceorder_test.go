@@ -121,17 +121,71 @@ func TestExplains(t *testing.T) {
 		from, to raceState
 		want     bool
 	}{
-		{"a quota is kept", []*given{give("restore", 1, 4, succeeded), give("quota", 2, 3, succeeded)}, old, withQuota, true},
-		{"a quota is lost", []*given{give("restore", 1, 4, succeeded), give("quota", 2, 3, succeeded)}, old, restored, false},
-		{"either order", []*given{give("restore", 1, 4, succeeded), give("delete", 2, 3, succeeded)}, old, raceState{replaced: "(o)"}, true},
-		{"against time", []*given{give("restore", 3, 4, succeeded), give("delete", 1, 2, succeeded)}, old, raceState{replaced: "(o)"}, false},
-		{"a failure acts", []*given{give("delete", 1, 2, failed)}, old, free, false},
-		{"no reason to refuse", []*given{give("delete", 1, 2, declined)}, old, old, false},
-		{"acts late", []*given{give("delete", 1, 2, uncertain), give("quota", 3, 4, succeeded)}, old, free, true},
-		{"acts early", []*given{give("create", 1, 2, succeeded), give("delete", 3, 4, uncertain)}, old, raceState{exists: true}, false},
-		{"two creations", []*given{give("create", 1, 4, succeeded), give("create", 2, 3, succeeded)}, free, raceState{exists: true}, false},
-		{"an import is cancelled", []*given{give("import", 1, 4, declined), give("delete", 2, 3, succeeded)}, free, free, true},
-		{"a refused import stays", []*given{give("import", 1, 2, failed)}, free, raceState{exists: true, keys: "b"}, false},
+		{
+			"a quota is kept",
+			[]*given{give("restore", 1, 4, succeeded), give("quota", 2, 3, succeeded)},
+			old, withQuota, true,
+		},
+		{
+			"a quota is lost",
+			[]*given{give("restore", 1, 4, succeeded), give("quota", 2, 3, succeeded)},
+			old, restored, false,
+		},
+		{
+			"either order",
+			[]*given{give("restore", 1, 4, succeeded), give("delete", 2, 3, succeeded)},
+			old,
+			raceState{replaced: "(o)"},
+			true,
+		},
+		{
+			"against time",
+			[]*given{give("restore", 3, 4, succeeded), give("delete", 1, 2, succeeded)},
+			old,
+			raceState{replaced: "(o)"},
+			false,
+		},
+		{
+			"a failure acts",
+			[]*given{give("delete", 1, 2, failed)},
+			old, free, false,
+		},
+		{
+			"no reason to refuse",
+			[]*given{give("delete", 1, 2, declined)},
+			old, old, false,
+		},
+		{
+			"acts late",
+			[]*given{give("delete", 1, 2, uncertain), give("quota", 3, 4, succeeded)},
+			old, free, true,
+		},
+		{
+			"acts early",
+			[]*given{give("create", 1, 2, succeeded), give("delete", 3, 4, uncertain)},
+			old,
+			raceState{exists: true},
+			false,
+		},
+		{
+			"two creations",
+			[]*given{give("create", 1, 4, succeeded), give("create", 2, 3, succeeded)},
+			free,
+			raceState{exists: true},
+			false,
+		},
+		{
+			"an import is cancelled",
+			[]*given{give("import", 1, 4, declined), give("delete", 2, 3, succeeded)},
+			free, free, true,
+		},
+		{
+			"a refused import stays",
+			[]*given{give("import", 1, 2, failed)},
+			free,
+			raceState{exists: true, keys: "b"},
+			false,
+		},
 	} {
 		if got := explains(c.commands, c.from, c.to); got != c.want {
 			t.Errorf("%s: explains = %t, want %t", c.name, got, c.want)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -24,6 +25,15 @@ import (
 )
 
 func TestKeyspacesWithoutAnEtcdPortAreNotAvailable(t *testing.T) {
+	// Package client pools channels, and a channel belongs to the bubble that made it. Emptying the
+	// pool takes two garbage collections.
+	emptyPools := func() {
+		runtime.GC()
+		runtime.GC()
+	}
+	emptyPools()
+	defer emptyPools()
+
 	testenv.Bubble(t, func(t *testing.T) {
 		dir := t.TempDir()
 		udp := quictest.NewNetwork(time.Millisecond)

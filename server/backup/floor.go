@@ -50,10 +50,12 @@ type floor struct {
 	Ends []sortedEnd
 }
 
-// sortedEnd is the highest log index in the folder of one history.
+// sortedEnd is the highest log index in the folder of one history. Until is 0 unless the keyspace is
+// deleted. It is then the time from which the retention may remove the folder.
 type sortedEnd struct {
-	ID historyID
-	To wire.Index
+	ID    historyID
+	To    wire.Index
+	Until int64
 }
 
 // storedFloor is the content of the floor's object, between its head and its SHA-256.
@@ -164,7 +166,7 @@ func (t *target) raiseFloor(ctx context.Context, view *catalog.View) error {
 	if err != nil {
 		return err
 	}
-	f.Ends = v.sortedEnds(view)
+	f.Ends = v.sortedEnds(view, t.keep())
 
 	// If a second coordinator has announced another time, the nodes may have gone by that one.
 	if announced, err := t.readAnnounced(ctx); err != nil || announced != f.Announced {
@@ -173,13 +175,23 @@ func (t *target) raiseFloor(ctx context.Context, view *catalog.View) error {
 	return f.put(ctx, t)
 }
 
-// sortedEnds returns the end of each keyspace in the inventory. It leaves out the deleted ones,
-// whose objects may expire or be purged at any time.
-func (v *inventory) sortedEnds(view *catalog.View) (ends []sortedEnd) {
-	for id := range v.entries {
-		if id.Name != "" && !isDeleted(view, id.Group) {
-			ends = append(ends, sortedEnd{id, v.end(id)})
+// sortedEnds returns the end of each keyspace that has data in the inventory.
+func (v *inventory) sortedEnds(view *catalog.View, keep time.Duration) (ends []sortedEnd) {
+	for id, entries := range v.entries {
+		hasData := slices.ContainsFunc(entries, func(e inventoryEntry) bool { return e.Kind != kindEnded })
+		if id.Name == "" || !hasData {
+			continue
 		}
+		end := sortedEnd{ID: id, To: v.end(id)}
+		if isDeleted(view, id.Group) {
+			// The retention counts from the marker of the deletion, which may be yet to come.
+			endedAt := time.Now().UnixMilli()
+			if i := slices.IndexFunc(entries, func(e inventoryEntry) bool { return e.Kind == kindEnded }); i >= 0 {
+				endedAt = entries[i].Last
+			}
+			end.Until = endedAt + keep.Milliseconds()
+		}
+		ends = append(ends, end)
 	}
 	return ends
 }
@@ -211,8 +223,11 @@ type floorCheck struct {
 func (r *Reader) newFloorCheck(name string) *floorCheck {
 	c := &floorCheck{reader: r, name: name, sorted: r.floor.Sorted, unseen: map[historyID]wire.Index{}}
 	for _, end := range r.floor.Ends {
-		if name == "" || end.ID.Name == name {
-			c.unseen[end.ID] = end.To
+		mayHaveExpired := end.Until != 0 && end.Until <= time.Now().UnixMilli()
+		if !mayHaveExpired && (name == "" || end.ID.Name == name) {
+			// A pack that was lost before its sorting may have been put back. Only a watermark has
+			// its end.
+			c.unseen[end.ID] = max(end.To, r.recordedEnds[end.ID.Group].To)
 		}
 	}
 	return c

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/s3age"
+	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/s3test"
 )
 
@@ -119,6 +120,42 @@ func TestReplicaThatKeepsDeletedObjects(t *testing.T) {
 			check(t, os.RemoveAll(missing))
 			c.expect("a", Moment{}, want)
 		}
+	})
+}
+
+// The replica has got the new floor, but not yet the objects that were sorted before it.
+func TestFloorHidesNoDeletedKeyspace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, replica := c.createBackedUp("a"), t.TempDir()
+		c.sortLater()
+		want := c.writeAndExpect(g, "v")
+		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+		c.wait(2 * shipInterval)
+		c.replicate(replica)
+		c.sortLater()
+		later := c.floor()
+		c.killAll()
+
+		c.source.URL = replica
+		r := c.reader()
+		check(t, bucket.Prepare(withoutRetries(r.bucket)))
+		check(t, later.put(t.Context(), &target{bucket: r.bucket, lifeID: r.lifeID}))
+		c.expect("a", Moment{}, want)
+	})
+}
+
+func TestPackThatIsPutBackBelowTheFloorIsFound(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, to := c.createBackedUp("a"), c.openTarget()
+		c.sortLater()
+		want := c.writeAndExpect(g, "v")
+		check(t, c.nodes[1].audit(t.Context(), to))
+		packs := downloadAll(t, to.bucket, packsFolder(to.lifeID))
+		check(t, to.bucket.Delete(t.Context(), slices.Collect(maps.Keys(packs))))
+		c.sortLater()
+		c.killAll()
+		uploadAll(t, to.bucket, packs)
+		c.expect("a", Moment{}, want)
 	})
 }
 

@@ -26,7 +26,8 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 		for _, size := range []int{1, tailBytes, 1} {
 			_, _ = rand.Read(noise) // rand.Read never fails.
 			for _, k := range lost {
-				_, err := c.nodes[1].node.Propose(t.Context(), c.leader(k.Group).host.Group(k.Group), put("k", string(noise[:size]), 0))
+				s := c.leader(k.Group)
+				_, err := s.node.Propose(t.Context(), s.host.Group(k.Group), put("k", string(noise[:size]), 0))
 				check(t, err)
 			}
 			c.wait(shipInterval)

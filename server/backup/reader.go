@@ -88,6 +88,9 @@ type Reader struct {
 	// floor is where the last listing of the packs began. With ignoresFloor, all packs are listed.
 	floor        floor
 	ignoresFloor bool
+	// recordedEnds are the watermarks that were read last. A history that falls short of its own is
+	// looked for below the floor too.
+	recordedEnds watermarks
 	// An inventory is a stored list of the objects that the newest states need, which saves listing
 	// the folders. inventory is the last that was read. usedInventory is set whenever an inventory
 	// is used in place of a listing.

@@ -45,6 +45,7 @@ func (r *Reader) readUploads(ctx context.Context) (u uploads, err error) {
 	for id := range u.recorded.entries {
 		u.marks.add(watermark{Group: id.Group, To: u.recorded.end(id)})
 	}
+	r.recordedEnds = u.marks
 	return u, nil
 }
 

@@ -50,8 +50,8 @@ const (
 // since its base. The survivor has none of those, so all come from the backup, which is in a
 // versioned bucket with a month of history. It works with the program of release 0.6 too.
 //
-// No test can wait for a day, so this one puts the writes into the bucket itself, as the nodes would
-// have stored them. The nodes then make their inventory from that.
+// No test can wait for a day, so this one puts the writes into the bucket itself, as the nodes
+// would have stored them. The nodes then make their inventory from that.
 func testDayOfWrites(t *testing.T) {
 	s3 := startOldBucket(t)
 	l := startEmptyTenants(t, newTestCluster(t, "", 3), *recoveryTenants)
@@ -97,7 +97,8 @@ func cpuTimeOfChildren(t *testing.T) time.Duration {
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
-// cpuTimeOf returns the CPU time of a running process, which Linux counts in hundredths of a second.
+// cpuTimeOf returns the CPU time of a running process, which Linux counts in hundredths of a
+// second.
 func cpuTimeOf(t *testing.T, pid int) (total time.Duration) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	must(t, err)
@@ -168,7 +169,8 @@ func newMadeUpDay(l *loss, s3 *oldBucket) *madeUpDay {
 		words := folders[0] + " " + folders[3] + " " + strings.ReplaceAll(folders[4], "-", " ")
 		_, err := fmt.Sscan(words, &life, &e.Group, &kind, &e.From, &e.To, &e.Revision)
 		must(l.t, errors.Join(err, errorOf(hex.Decode(d.life[:], []byte(life)))))
-		if e.Name = folders[2]; e.To >= ends[e.Name].To {
+		e.Name = folders[2]
+		if e.To >= ends[e.Name].To {
 			ends[e.Name] = e
 		}
 	}

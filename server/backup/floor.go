@@ -28,11 +28,11 @@ const (
 )
 
 // floor says from where on the packs must be listed (ADR 0057). Busy nodes upload and delete 52,000
-// packs a day. A bucket with versioning passes a delete marker for each before it comes to the packs
-// that exist, and a replica of the bucket may even keep them all.
+// packs a day. A bucket with versioning passes a delete marker for each before it comes to the
+// packs that exist, and a replica of the bucket may even keep them all.
 //
-// The key of a pack begins with a time from its node's clock. The invariant is that every pack which
-// counts as shipped is sorted, or has a time from Sorted on. No clock is trusted for that:
+// The key of a pack begins with a time from its node's clock. The invariant is that every pack
+// which counts as shipped is sorted, or has a time from Sorted on. No clock is trusted for that:
 //  1. The coordinator stores the time that it aims at as Announced.
 //  2. It then lists the packs, and raises Sorted to Announced, or to the oldest pack that is left.
 //  3. A node reads Announced after each upload. If the pack has an earlier time, the listing may
@@ -50,8 +50,8 @@ type floor struct {
 	Ends []sortedEnd
 }
 
-// sortedEnd is the highest log index in the folder of one history. Until is 0 unless the keyspace is
-// deleted. It is then the time from which the retention may remove the folder.
+// sortedEnd is the highest log index in the folder of one history. Until is 0 unless the keyspace
+// is deleted. It is then the time from which the retention may remove the folder.
 type sortedEnd struct {
 	ID    historyID
 	To    wire.Index
@@ -138,8 +138,8 @@ func (t *target) putPack(ctx context.Context, self wire.NodeID, content []byte) 
 	}
 }
 
-// raiseFloor stores the floor anew, after the packs were sorted. The floor falls if it was stored by
-// a clock that was ahead. view is the present catalog.
+// raiseFloor stores the floor anew, after the packs were sorted. The floor falls if it was stored
+// by a clock that was ahead. view is the present catalog.
 func (t *target) raiseFloor(ctx context.Context, view *catalog.View) error {
 	if view.Level() < level.Version07 {
 		return nil

@@ -193,8 +193,8 @@ func (g *goneMarkers) isSearchDue(last *time.Time) bool {
 	return true
 }
 
-// shutOutGone begins each round. It marks the gone nodes, and looks for their later packs if that is
-// due, so that the round ships nothing to a folder that they have spoilt.
+// shutOutGone begins each round. It marks the gone nodes, and looks for their later packs if that
+// is due, so that the round ships nothing to a folder that they have spoilt.
 func (s *Shipper) shutOutGone(ctx context.Context, t *target) error {
 	markers, err := s.markGone(ctx, t)
 	if err != nil || !markers.isSearchDue(&s.gone.packsSearchedAt) {
@@ -224,8 +224,8 @@ func (s *Shipper) watchGone(view *catalog.View) {
 }
 
 // checkCatalogsOfGone records a fork if a catalog is announced that group 0 has not reached. Gone
-// nodes that are a majority of the old group 0 can change their catalog without shipping a pack, and
-// a restore would take that catalog for the newest.
+// nodes that are a majority of the old group 0 can change their catalog without shipping a pack,
+// and a restore would take that catalog for the newest.
 func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
 	intents, err := listIntents(ctx, t.bucket, t.lifeID, groupsFolder(t.lifeID))
 	isAhead := func(e extent) bool {

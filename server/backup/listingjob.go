@@ -83,8 +83,8 @@ func (jobs *listingJobs[T]) await(
 		}
 	}
 
-	// The request cannot wait any longer. Once the bucket has answered, silence means that a request
-	// to it is under way, and the client decides how long that may take.
+	// The request cannot wait any longer. Once the bucket has answered, silence means that a
+	// request to it is under way, and the client decides how long that may take.
 	if job.listed.Load() == 0 {
 		job.cancel()
 		return none, s.tooSlow(b)

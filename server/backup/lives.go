@@ -21,8 +21,8 @@ const (
 	livesFolder = "lives/"
 	// maxNameBytes bounds what is read of a cluster's name.
 	maxNameBytes = 1024
-	// handOverTime is how long the nodes of a cluster may go on writing to a life after it has begun
-	// the next one.
+	// handOverTime is how long the nodes of a cluster may go on writing to a life after it has
+	// begun the next one.
 	handOverTime = 2 * shipInterval
 )
 

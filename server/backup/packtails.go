@@ -16,11 +16,11 @@ import (
 const maxTailsBytes, tailsShare = 256 << 20, 16
 
 // packTails keeps what a command has downloaded of the packs to read their indexes. That is the end
-// of each pack, and all of a small one. A restore then downloads only the rest, so that no byte of a
-// pack is fetched twice.
+// of each pack, and all of a small one. A restore then downloads only the rest, so that no byte of
+// a pack is fetched twice.
 //
-// The tails lie in a temporary file. They only save requests: whatever they lack is fetched from the
-// bucket, so the file's errors are not reported. A nil packTails keeps nothing. It is safe for
+// The tails lie in a temporary file. They only save requests: whatever they lack is fetched from
+// the bucket, so the file's errors are not reported. A nil packTails keeps nothing. It is safe for
 // concurrent use.
 type packTails struct {
 	// dir is where the file is created, when the first tail is kept.

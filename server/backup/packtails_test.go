@@ -50,7 +50,8 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 			}
 			healthy.ServeHTTP(w, r)
 		})
-		// expect checks that do downloads the last bytes of each pack, up to most, and nothing twice.
+		// expect checks that do downloads the last bytes of each pack, up to most, and nothing
+		// twice.
 		expect := func(what string, most int64, do func()) {
 			do()
 			mu.Lock()

@@ -123,8 +123,8 @@ type restorer struct {
 	// lossWarnings are printed if an older state is restored.
 	newestCopy   ops.BackupCopy
 	lossWarnings []string
-	// presentLife is set if the user wants the latest state of whichever life the cluster writes to.
-	// It has the flags for reading that.
+	// presentLife is set if the user wants the latest state of whichever life the cluster writes
+	// to. It has the flags for reading that.
 	presentLife *backup.Source
 }
 

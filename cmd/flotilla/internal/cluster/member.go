@@ -11,6 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -184,7 +185,10 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		remove := c.RemoveNode
 		message := fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
 		if force {
-			if err := warnForcedRemoval(ctx, c, sh, id); err != nil {
+			if err := c.Guard(canvass.Removal(id)); err != nil {
+				return err
+			}
+			if err := warnForcedRemoval(c, sh, id); err != nil {
 				return err
 			}
 			loss.Question = fmt.Sprintf("remove node %d by force?", id)

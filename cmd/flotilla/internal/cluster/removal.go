@@ -16,7 +16,9 @@ import (
 
 // warnForcedRemoval prints the consequences of removing node id by force, that is, without first
 // moving its replicas to other nodes.
-func warnForcedRemoval(ctx context.Context, c connect.Connection, sh *shell.Shell, id wire.NodeID) error {
+func warnForcedRemoval(c connect.Connection, sh *shell.Shell, id wire.NodeID) error {
+	ctx, cancel := c.OperationContext()
+	defer cancel()
 	st, err := c.Survey(ctx)
 	if err != nil {
 		return err

@@ -82,11 +82,11 @@ func (all Answers) groupOf(name string) (_ wire.GroupID, found bool) {
 	return 0, false
 }
 
-// isEmpty reports whether the node has never taken part in group 0. That is so for a founder that
-// has started again on a wiped disk, and has derived the cluster's id from the list of founders.
+// isEmpty reports whether the node has never taken part in any group. That is so for a founder
+// that has started again on a wiped disk, and has derived the cluster's id from the founders' list.
 func (a Answer) isEmpty() bool {
-	meta := a.group(wire.MetadataGroup)
-	return meta != nil && meta.Term == 0
+	hasTerm := func(g protocol.GroupStatus) bool { return g.Term > 0 }
+	return a.group(wire.MetadataGroup) != nil && !slices.ContainsFunc(a.Report.Groups, hasTerm)
 }
 
 // isLed reports whether the node knows a leader of group 0.

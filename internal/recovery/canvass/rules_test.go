@@ -32,6 +32,11 @@ func (a Answer) wiped() Answer {
 	return a
 }
 
+func (a Answer) havingData() Answer {
+	a.Report.Groups[1].Term = 1
+	return a
+}
+
 func (a Answer) havingRemoved(id wire.NodeID) Answer {
 	a.Report.Nodes[id-1].State = "removed"
 	return a
@@ -47,6 +52,7 @@ func TestRules(t *testing.T) {
 	}{
 		"a gone node without a report":  {lone.Check, Answers{{Node: 1}, member(3)}, nodes{1}},
 		"a gone node that is wiped":     {lone.Check, Answers{member(1).wiped(), member(3)}, nil},
+		"a gone node without group 0":   {lone.Check, Answers{member(1).wiped().havingData(), member(3)}, nodes{1}},
 		"a gone node that was told":     {lone.Check, Answers{member(1).havingRemoved(1), member(3)}, nil},
 		"a gone node that is shut out":  {resumed.Check, Answers{member(1), member(3)}, nil},
 		"a node that no survivor knows": {lone.Check, Answers{member(3), member(5)}, nodes{5}},

@@ -3,15 +3,20 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/canvass"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
@@ -21,18 +26,15 @@ import (
 //
 // It is exported for the commands that give something up. Other programs should call Survey.
 func (c *Client) Canvass(ctx context.Context) canvass.Answers {
-	run := &canvassRun{client: c, patience: canvassPatience, asked: map[string]bool{}}
-	// Leave the caller time to act on the result.
+	run := &canvassRun{client: c, timeout: attemptTimeout, asked: map[string]bool{}}
+	// A node that hangs must leave the caller time to act. But a short deadline never shortens the
+	// patience, or a far node would pass for dead.
 	if deadline, ok := ctx.Deadline(); ok {
-		run.patience = min(run.patience, time.Until(deadline)/2)
+		run.timeout = max(min(run.timeout, time.Until(deadline)/2), canvassPatience)
 	}
 
-	known := c.routes.Load()
-	for id, addr := range known.addrs {
-		run.ask(ctx, addr, id)
-	}
-	for _, addr := range c.endpoints {
-		run.ask(ctx, addr, wire.NoNode)
+	for _, addr := range c.routes.Load().allAddrs {
+		run.ask(ctx, addr)
 	}
 	run.asking.Wait()
 	return run.result()
@@ -41,9 +43,9 @@ func (c *Client) Canvass(ctx context.Context) canvass.Answers {
 // canvassRun is one call of Canvass.
 type canvassRun struct {
 	client *Client
-	// patience is how long an address may stay silent.
-	patience time.Duration
-	asking   sync.WaitGroup
+	// timeout is how long a node that has shown life may take for its report.
+	timeout time.Duration
+	asking  sync.WaitGroup
 
 	mu      sync.Mutex // guards asked and answers
 	asked   map[string]bool
@@ -51,9 +53,8 @@ type canvassRun struct {
 }
 
 // ask asks at addr in the background, unless that was done before. It then goes on with the
-// addresses in the report, because the node may know of others that have joined or moved. listed is
-// the node that a catalog has at addr, or NoNode.
-func (run *canvassRun) ask(ctx context.Context, addr string, listed wire.NodeID) {
+// addresses in the report, because the node may know of others that have joined or moved.
+func (run *canvassRun) ask(ctx context.Context, addr string) {
 	run.mu.Lock()
 	defer run.mu.Unlock()
 	if run.asked[addr] {
@@ -62,7 +63,7 @@ func (run *canvassRun) ask(ctx context.Context, addr string, listed wire.NodeID)
 	run.asked[addr] = true
 
 	run.asking.Go(func() {
-		answer := run.answerAt(ctx, addr, listed)
+		answer := run.answerAt(ctx, addr)
 		own := run.client.clusterID()
 		if answer.Node == wire.NoNode || (own != "" && answer.ClusterID != "" && answer.ClusterID != own) {
 			return
@@ -72,8 +73,8 @@ func (run *canvassRun) ask(ctx context.Context, addr string, listed wire.NodeID)
 		run.answers = append(run.answers, answer)
 		run.mu.Unlock()
 		if answer.Report != nil {
-			for next, id := range canvass.AddressesIn(answer.Report) {
-				run.ask(ctx, next, id)
+			for _, next := range canvass.AddressesIn(answer.Report) {
+				run.ask(ctx, next)
 			}
 		}
 	})
@@ -81,26 +82,30 @@ func (run *canvassRun) ask(ctx context.Context, addr string, listed wire.NodeID)
 
 // answerAt returns what the node at addr says, or the zero value if there is none. It makes a new
 // connection, because an old one proves nothing about the present.
-func (run *canvassRun) answerAt(ctx context.Context, addr string, listed wire.NodeID) canvass.Answer {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer {
+	ctx, cancel := context.WithTimeout(ctx, run.timeout)
 	defer cancel()
-	silence := time.AfterFunc(run.patience, cancel)
+	silence := time.AfterFunc(canvassPatience, cancel)
 	defer silence.Stop()
 
+	// certified is the node whose certificate was shown, if it has then failed to greet the client.
+	// It may be busy, or refuse this client, and runs all the same.
+	var certified atomic.Uint64
 	l, err := run.client.dialAny(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*link, error) {
 		qc, err := run.client.dialQUIC(ctx, to)
 		if err != nil {
 			return nil, err
 		}
 		silence.Stop() // Something runs there, so it gets the time that a busy node needs.
-		return run.client.greet(ctx, qc)
+		name, unnamed := pki.PeerName(qc.ConnectionState().TLS)
+		l, err := run.client.greet(ctx, qc)
+		if err != nil && unnamed == nil && !isOutOfService(err) {
+			certified.Store(uint64(name.Node))
+		}
+		return l, err
 	})
-	if isOverloaded(err) {
-		// The node has a certificate of this cluster, but no time to say who it is.
-		return canvass.Answer{Node: listed, Address: addr}
-	}
 	if err != nil {
-		return canvass.Answer{}
+		return canvass.Answer{Node: wire.NodeID(certified.Load()), Address: addr}
 	}
 	defer l.close()
 
@@ -111,6 +116,13 @@ func (run *canvassRun) answerAt(ctx context.Context, addr string, listed wire.No
 	// Ignore an error: a node that gives no report has still shown that it runs.
 	reply, _ := l.roundTrip(ctx, kind)
 	return canvass.Answer{Node: l.node, Address: addr, ClusterID: l.cluster, Report: reply.Status}
+}
+
+// isOutOfService reports whether a node has closed the connection because it is stopping, or has
+// not started. A node on a wiped disk does that for as long as it waits to join.
+func isOutOfService(err error) bool {
+	closed, ok := errors.AsType[*quic.ApplicationError](err)
+	return ok && closed.ErrorCode == quic.ApplicationErrorCode(protocol.CloseShutdown)
 }
 
 // result returns the answers sorted by node. Of a node that has answered at several addresses, it

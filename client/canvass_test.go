@@ -56,6 +56,31 @@ func TestACanvassCountsANodeThatIsSlowOrGivesNoReport(t *testing.T) {
 	})
 }
 
+func TestACanvassCountsANodeThatRunsAndDoesNotGreet(t *testing.T) {
+	withFakeCluster(t, "", 1, reporting(nil), func(s *fakeCluster) {
+		s.start(2, protocol.VersionMax+1, nil)
+		if got := s.dial(1).Canvass(s.Context()).Members().Nodes(); !slices.Equal(got, []wire.NodeID{1, 2}) {
+			s.Errorf("nodes %v have answered", got)
+		}
+	})
+}
+
+func TestANodeThatHangsLeavesTimeToRemoveIt(t *testing.T) {
+	withFakeCluster(t, "", 2, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		switch {
+		case q.Kind == protocol.KindReport:
+			return nil
+		case q.Kind == protocol.KindAdmin:
+			return &protocol.Reply{Kind: protocol.ReplyAdmin}
+		}
+		return success(n, 1, q)
+	}, func(s *fakeCluster) {
+		if err := s.dial(1).ForceRemoveNode(s.ctxWithTimeout(attemptTimeout), 2); err != nil {
+			s.Error(err)
+		}
+	})
+}
+
 func TestNoRequestGoesToAShunnedNode(t *testing.T) {
 	withFakeCluster(t, "", 3, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {

@@ -44,9 +44,9 @@ func (all Answers) Among(nodes []wire.NodeID) Answers {
 	return all.Filter(func(a Answer) bool { return slices.Contains(nodes, a.Node) })
 }
 
-// OfCluster returns the answers of the nodes that have named this cluster.
+// OfCluster returns the answers of the nodes that have named this cluster, or none at all.
 func (all Answers) OfCluster(id string) Answers {
-	return all.Filter(func(a Answer) bool { return a.ClusterID == id })
+	return all.Filter(func(a Answer) bool { return a.ClusterID == id || a.ClusterID == "" })
 }
 
 // Nodes returns the nodes that have answered.
@@ -130,7 +130,7 @@ func (a Answer) group(id wire.GroupID) *protocol.GroupStatus {
 // AddressesIn returns the addresses at which a canvass asks, according to a node's report. They are
 // those of all members, and of the removed nodes that still vote in some group. A removed node that
 // is cut off does not know of its removal.
-func AddressesIn(report *protocol.Status) map[string]wire.NodeID {
+func AddressesIn(report *protocol.Status) (addresses []string) {
 	votes := map[wire.NodeID]bool{}
 	for i := range report.Groups {
 		for _, id := range report.Groups[i].Voters {
@@ -138,10 +138,9 @@ func AddressesIn(report *protocol.Status) map[string]wire.NodeID {
 		}
 	}
 
-	addresses := map[string]wire.NodeID{}
 	for _, n := range report.Nodes {
 		if n.Address != "" && (n.State != catalog.NodeRemoved.String() || votes[n.ID]) {
-			addresses[n.Address] = n.ID
+			addresses = append(addresses, n.Address)
 		}
 	}
 	return addresses

@@ -136,15 +136,18 @@ func (all Answers) checkCutOffReplicas(id wire.GroupID, what string) error {
 }
 
 // votersHiddenFrom returns the voters of a group that have answered, although the witness w does
-// not reach them. It returns none if w reaches a quorum all the same. Removed voters do not count,
-// because they were given up before.
+// not reach them. It returns none if w reaches a quorum all the same.
+//
+// A removed voter counts, because it may not know of its removal. But if it has a leader of group
+// 0, it belongs to a majority that a recovery has shut out, and was given up then.
 func (all Answers) votersHiddenFrom(w Answer, id wire.GroupID) Answers {
 	g := w.group(id)
 	if g == nil || isQuorum(g.Voters, w.reaches) {
 		return nil
 	}
 	return all.Members().Among(g.Voters).Filter(func(a Answer) bool {
-		return !w.reaches(a.Node) && !all.IsRemoved(a.Node)
+		shutOut := all.IsRemoved(a.Node) && a.isLed()
+		return !w.reaches(a.Node) && !shutOut
 	})
 }
 

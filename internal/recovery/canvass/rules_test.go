@@ -62,7 +62,10 @@ func TestRules(t *testing.T) {
 
 		"deleting with one voter cut off": {GroupDeletion(7), Answers{member(1), member(3, 3, 4, 5)}, nodes{1}},
 		"deleting with a removed voter": {
-			GroupDeletion(7), Answers{member(1), member(3, 3, 4, 5).havingRemoved(1)}, nil,
+			GroupDeletion(7), Answers{member(1), member(3, 3, 4, 5).havingRemoved(1)}, nodes{1},
+		},
+		"deleting with a voter that is shut out": {
+			GroupDeletion(7), Answers{member(1, 1, 2, 6), member(3, 3, 4, 5).havingRemoved(1)}, nil,
 		},
 		"deleting what is lost, while another node is cut off": {
 			GroupDeletion(7), Answers{member(3, 3, 4, 6), member(5)}, nil,

@@ -27,7 +27,11 @@ func (r *run) planGuarded(ctx context.Context) error {
 	err := r.plan(ctx)
 	// The plan says which nodes are shut out already. If it has failed, a named node that answers
 	// is the likely cause, and the better thing to report.
-	if refusal := r.givenUp().Check(answers); refusal != nil {
+	given := r.givenUp()
+	if err != nil {
+		given.ShutOut = slices.Concat(given.ShutOut, removedAmong(answers)) // they may be
+	}
+	if refusal := given.Check(answers); refusal != nil {
 		return refusal
 	}
 	if running := answers.Members().Among(named.Gone); len(running) > 0 {

@@ -3,8 +3,10 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"flotilla/catalog"
+	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/internal/recovery/canvass"
@@ -17,26 +19,43 @@ import (
 // It asks at the endpoints in s, and at the addresses in the saved catalog. Without a client's
 // certificate it cannot ask, and lets the purge go on.
 func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup.Reader, groups []wire.GroupID) error {
-	c, err := connect.IfConfigured(s, savedAddresses(ctx, reader))
-	if c == nil {
+	cfg, err := connect.IfConfigured(s, savedAddresses(ctx, reader))
+	if cfg == nil {
+		return err
+	}
+	c, err := client.Direct(*cfg)
+	if err != nil {
 		return err
 	}
 	defer c.Close() // an error in closing does not affect the answers
 
-	cluster := reader.Cluster().String()
-	refusal := canvass.Check(ctx, c, canvass.Purge(cluster, groups))
-	if refusal == nil {
+	err = canvass.Check(ctx, c, canvass.Purge(reader.Cluster().String(), groups))
+	refusal, refused := errors.AsType[*canvass.Refusal](err)
+	if refused && hasLeftLife(ctx, *cfg, refusal.Answered, reader) {
 		return nil
 	}
+	return err
+}
 
-	// A cluster that runs does not depend on an earlier life, or on a backup that it has stopped.
+// hasLeftLife reports whether the cluster of the nodes holders no longer writes to the life that
+// reader reads, because it has begun another or has stopped its backup. Only a holder with a leader
+// of group 0 is asked. Any other may be out of date, and the endpoints may be another cluster's.
+func hasLeftLife(ctx context.Context, cfg client.Config, holders canvass.Answers, reader *backup.Reader) bool {
+	led := holders.Filter(func(a canvass.Answer) bool { return a.Report.Led() })
+	if len(led) == 0 {
+		return false
+	}
+	cfg.Endpoints = []string{led[0].Address}
+	c, err := client.Direct(cfg)
+	if err != nil {
+		return false
+	}
+	defer c.Close() // an error in closing does not affect the answer
+
 	ctx, cancel := context.WithTimeout(ctx, connect.CostTimeout)
 	defer cancel()
 	settings, err := c.BackupSettings(ctx)
-	if err == nil && (settings.IsZero() || cmp.Or(settings.Life, cluster) != reader.Life()) {
-		return nil
-	}
-	return refusal
+	return err == nil && (settings.IsZero() || cmp.Or(settings.Life, reader.Cluster().String()) != reader.Life())
 }
 
 // savedAddresses returns the addresses of the members in the backup's newest catalog. It returns

@@ -181,16 +181,15 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	group := readGroupID(s, 0)
 	yes := s.On("yes")
 	remove := (*client.Client).DeleteGroup
-	force := s.On("unsafe-force")
-	if force {
+	var rule canvass.Rule
+	if s.On("unsafe-force") {
+		rule = canvass.GroupDeletion(group)
 		remove = (*client.Client).ForceDeleteGroup
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		if force {
-			if err := c.Guard(canvass.GroupDeletion(group)); err != nil {
-				return err
-			}
+		if err := c.Guard(rule); err != nil {
+			return err
 		}
 
 		ctx, cancel := c.OperationContext()
@@ -207,7 +206,7 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		})
 		loss.Deletions = deletions
 
-		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
+		err := c.ConfirmGuarded(sh, loss, rule, func(ctx context.Context) error {
 			return remove(c.Client, ctx, group)
 		})
 		if err != nil {

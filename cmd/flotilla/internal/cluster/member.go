@@ -184,8 +184,10 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		loss := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
 		remove := c.RemoveNode
 		message := fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
+		var rule canvass.Rule
 		if force {
-			if err := c.Guard(canvass.Removal(id)); err != nil {
+			rule = canvass.Removal(id)
+			if err := c.Guard(rule); err != nil {
 				return err
 			}
 			if err := warnForcedRemoval(c, sh, id); err != nil {
@@ -200,7 +202,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			})
 		}
 
-		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error { return remove(ctx, id) })
+		err := c.ConfirmGuarded(sh, loss, rule, func(ctx context.Context) error { return remove(ctx, id) })
 		// Start a new timeout, so that the time at the prompt does not count.
 		ctx, cancel := c.OperationContext()
 		defer cancel()

@@ -1,25 +1,49 @@
 package connect
 
 import (
+	"context"
+
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
 // Guard asks all nodes in reach, and returns the verdict of rule. A command calls it before it shows
-// what it will give up. The client asks again by itself when it makes the change.
+// what it will give up, and again before the change. It then marks the change as canvass.Checked.
 //
-// The time does not count towards --timeout, because a canvass has its own limits.
+// A nil rule asks nobody. The time does not count towards --timeout.
 func (c Connection) Guard(rule canvass.Rule) error {
+	if rule == nil {
+		return nil
+	}
 	return canvass.Check(c.BaseCtx, c.Client, rule)
 }
 
-// IfConfigured is for a command that needs no cluster, but should ask one if it can. It returns a
-// client for the endpoints that s names and for the addresses in more, which connects with its first
-// request. It returns nil if there is no certificate or no address.
-func IfConfigured(s *cmdline.Settings, more []string) (*client.Client, error) {
+// ConfirmGuarded is ConfirmAndRun for a change that Guard has allowed under rule. It asks again once
+// the user has confirmed, and starts the timeout of do only after that.
+func (c Connection) ConfirmGuarded(
+	sh *shell.Shell,
+	l shell.Loss,
+	rule canvass.Rule,
+	do func(context.Context) error,
+) error {
+	return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+		if err := c.Guard(rule); err != nil {
+			return err
+		}
+		ctx, cancel := c.OperationContext()
+		defer cancel()
+		return do(canvass.Checked(ctx))
+	})
+}
+
+// IfConfigured is for a command that needs no cluster, but should ask one if it can. It returns the
+// configuration of a client for the endpoints that s names, and for the addresses in more. It
+// returns nil if there is no certificate or no address.
+func IfConfigured(s *cmdline.Settings, more []string) (*client.Config, error) {
 	endpoints, dir := s.Addresses("endpoints"), s.Text("tls-dir")
 	if err := s.Err(); err != nil {
 		return nil, err
@@ -37,5 +61,5 @@ func IfConfigured(s *cmdline.Settings, more []string) (*client.Client, error) {
 		return nil, nil // The settings may be left from the lost cluster.
 	}
 	tls := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)
-	return client.Direct(client.Config{Endpoints: endpoints, TLS: tls})
+	return &client.Config{Endpoints: endpoints, TLS: tls}, nil
 }

@@ -24,7 +24,7 @@ func AfterChange(e *Error) *Error {
 	return Named(
 		Unknown,
 		"partly_done",
-		fmt.Errorf("the command has made changes, but one of its steps has failed: %w", e.Err),
+		fmt.Errorf("a step has failed, and the command may have made changes before it: %w", e.Err),
 		cmp.Or(hint, "see what was done with 'flotilla status', do what the message says, and repeat the command"),
 	)
 }

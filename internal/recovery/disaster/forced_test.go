@@ -23,10 +23,10 @@ func TestForceGivesUpNothingThatANodeOnlyTakesForDead(t *testing.T) {
 		heal := s.Isolate(3)
 		time.Sleep(10 * time.Second)
 		for _, seat := range []flotilla.NodeID{1, 3} {
-			admin := s.clientAt(seat)
-			s.expectRefusal(admin.ForceRemoveNode(s.ctx, 1), 1)
-			s.expectRefusal(admin.ForceRemoveNode(s.ctx, 3), 3)
-			s.expectRefusal(admin.ForceDeleteKeyspace(s.ctx, "default"), 1, 2)
+			admin, ctx := s.clientAt(seat), testenv.Context(t, 10*time.Second)
+			s.expectRefusal(admin.ForceRemoveNode(ctx, 3), 3)
+			s.expectRefusal(admin.ForceRemoveNode(ctx, 1), 1)
+			s.expectRefusal(admin.ForceDeleteKeyspace(ctx, "default"), 1, 2)
 		}
 
 		// A keyspace that has its quorum is replaced in order.

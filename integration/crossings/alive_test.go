@@ -20,7 +20,7 @@ import (
 // mistake is a command that gives up something which is alive.
 type mistake struct {
 	name string
-	// draw returns the command for an operator at a node, or nil if there is nothing for it to name.
+	// draw returns the command for an operator at a node, or nil if it has nothing to name.
 	draw func(w *crossing, at flotilla.NodeID) command
 }
 
@@ -51,7 +51,8 @@ var mistakes = []mistake{
 		}
 		return callFor((*client.Client).ForceRemoveNode, w.drawNode(w.takenForDead(at)))
 	}},
-	// To delete what serves is no mistake, if the deletion stops it. It cannot stop what is cut off.
+	// To delete what serves is no mistake, if the deletion stops it. It cannot stop what is
+	// cut off.
 	{"delete --unsafe-force", func(w *crossing, _ flotilla.NodeID) command {
 		alive := filtered(w.tenants, func(k *tenant) bool { return k.exists() && w.hasQuorumCutOff(k.group) })
 		if len(alive) == 0 || !w.administrable() {

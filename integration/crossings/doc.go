@@ -9,14 +9,15 @@
 // has its own cluster, backup and model, and every step can happen at either.
 //
 // A step gives its commands through crossing.give. In half of the steps, and in all beside a
-// partition, the first command is disturbed: it goes to any node, and it is interrupted or a node is
-// killed in its course. If it is then refused, it must have changed nothing. The operator repeats a
-// command that has failed, so the model sees only the end.
+// partition, the first command is disturbed: it goes to any node, and it is interrupted or a node
+// is killed in its course. If it is then refused, it must have changed nothing. The operator
+// repeats a command that has failed, so the model sees only the end.
 //
 // Readers run beside the steps: saves, exports, verifications, restores and dry runs. Each is held
-// at a drawn request, and must give what it would have given before the step or after it. Most seeds
-// then end at the bucket, which loses an object, gets old ones back, or has a second writer. The
-// model does not follow an ending. Its measure is what the whole backup, or the live cluster, gives.
+// at a drawn request, and must give what it would have given before the step or after it. Most
+// seeds then end at the bucket, which loses an object, gets old ones back, or has a second writer.
+// The model does not follow an ending. Its measure is what the whole backup, or the live cluster,
+// gives.
 //
 // TestRaces has two operators give commands at once. The steps cannot overlap, because each changes
 // the model as it goes. So a race has a small state of its own, and each command a pure

@@ -20,9 +20,9 @@ type raceState struct {
 	exists, suspended, open, audits, quota bool
 	// unfinished says that the name is held for a command that will fail. No race may end so.
 	unfinished bool
-	// keys has a letter for each key of the keyspace. It is empty for a standby, whose keys are those
-	// of its source. replaced has the keys of each keyspace that a restore has set aside, and copied
-	// those of the copy, in parentheses.
+	// keys has a letter for each key of the keyspace. It is empty for a standby, whose keys are
+	// those of its source. replaced has the keys of each keyspace that a restore has set aside, and
+	// copied those of the copy, in parentheses.
 	keys, replaced, copied string
 
 	follows, switched bool

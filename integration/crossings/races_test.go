@@ -256,7 +256,8 @@ func (r *race) run() {
 	second := operate(r.t.Context(), 1)
 	r.note("one operator %v, another %v, %v", seats[0], seats[1], start)
 
-	if r.hadMishap = r.dice.IntN(3) == 0; r.hadMishap {
+	r.hadMishap = r.dice.IntN(3) == 0
+	if r.hadMishap {
 		m := r.drawMishap(r.dice, max(brief, within-span(start.events)), seats[0].node)
 		r.note("{%v}", m)
 		r.await(m.at, first)
@@ -410,7 +411,8 @@ func (track *raceTrack) checkAftermath(races []*race) {
 	for _, r := range races {
 		track.eventually(time.Second, func() error {
 			got, err := r.observe()
-			got.members, got.address = r.end.members, r.end.address // later races have changed those
+			// Later races have changed the members.
+			got.members, got.address = r.end.members, r.end.address
 			if err == nil && !explains(r.commands(), r.begin, got) {
 				err = fmt.Errorf("no order of the commands for %s gives %v, as it is later", r.name, got)
 			}

@@ -92,7 +92,8 @@ func (s *seatSocket) WriteTo(datagram []byte, to net.Addr) (int, error) {
 	}
 	if !slices.Contains(s.unreachable, to.String()) {
 		sent := bytes.Clone(datagram)
-		time.AfterFunc(farDelay, func() { _, _ = s.Endpoint.WriteTo(sent, to) }) // it may be closed by then
+		// The socket may be closed by then.
+		time.AfterFunc(farDelay, func() { _, _ = s.Endpoint.WriteTo(sent, to) })
 	}
 	return len(datagram), nil
 }

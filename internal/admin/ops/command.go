@@ -90,7 +90,8 @@ type Sender interface {
 }
 
 // Call sends the request q through s, and returns the decoded reply. It returns the errors of s
-// unchanged. It notes a change in ctx (Changes), which s cannot do, because a reply may be a refusal.
+// unchanged. It notes a change in ctx (Changes), which s cannot do, because a reply may be a
+// refusal.
 func (c Command[Request, Reply]) Call(ctx context.Context, s Sender, q Request) (r Reply, _ error) {
 	encoded, err := s.Command(ctx, c.Name, strict.Marshal(&q))
 	if err != nil {

@@ -125,8 +125,8 @@ const (
 	// Untimed lets a Command outlast the longest timeout. The command gets a connection of its own,
 	// on which the node sends keep-alives. Closing that connection cancels the command.
 	Untimed
-	// Bookkeeping marks a change that only records something for the status. A command that has made
-	// no other change may still end as refused (Changes).
+	// Bookkeeping marks a change that only records something for the status. A command that has
+	// made no other change may still end as refused (Changes).
 	Bookkeeping
 )
 

@@ -62,8 +62,8 @@ func withRemovedMajority(st *client.Status) (ids []wire.GroupID) {
 }
 
 // RecoverRemoved carries out the plans of PlanRemoved in order, each within timeout, and overwrites
-// each with its result. It stops at the first error. Like PlanRemoved, it first asks for the removed
-// voters, which may have come back since.
+// each with its result. It stops at the first error. Like PlanRemoved, it first asks for the
+// removed voters, which may have come back since.
 func RecoverRemoved(ctx context.Context, c Cluster, plans []ops.GroupRecovery, timeout time.Duration) error {
 	answers := c.Canvass(ctx)
 	ctx = canvass.Shunning(ctx, removedAmong(answers))

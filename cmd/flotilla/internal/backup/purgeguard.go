@@ -15,9 +15,9 @@ import (
 )
 
 // checkClusterIsLost guards "backup purge --force", which is for the backup of a lost cluster. It
-// refuses if the cluster answers, still has one of groups, and writes to the life that reader reads.
-// It asks at the endpoints in s, and at the addresses in the saved catalog. Without a client's
-// certificate it cannot ask, and lets the purge go on.
+// refuses if the cluster answers, still has one of groups, and writes to the life that reader
+// reads. It asks at the endpoints in s, and at the addresses in the saved catalog. Without a
+// client's certificate it cannot ask, and lets the purge go on.
 func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup.Reader, groups []wire.GroupID) error {
 	cfg, err := connect.IfConfigured(s, savedAddresses(ctx, reader))
 	if cfg == nil {

@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Guard asks all nodes in reach, and returns the verdict of rule. A command calls it before it shows
-// what it will give up, and again before the change. It then marks the change as canvass.Checked.
+// Guard asks all nodes in reach, and returns the verdict of rule. A command calls it before it
+// shows what it will give up, and again before the change. It then marks the change as
+// canvass.Checked.
 //
 // A nil rule asks nobody. The time does not count towards --timeout.
 func (c Connection) Guard(rule canvass.Rule) error {
@@ -22,8 +23,8 @@ func (c Connection) Guard(rule canvass.Rule) error {
 	return canvass.Check(c.BaseCtx, c.Client, rule)
 }
 
-// ConfirmGuarded is ConfirmAndRun for a change that Guard has allowed under rule. It asks again once
-// the user has confirmed, and starts the timeout of do only after that.
+// ConfirmGuarded is ConfirmAndRun for a change that Guard has allowed under rule. It asks again
+// once the user has confirmed, and starts the timeout of do only after that.
 func (c Connection) ConfirmGuarded(
 	sh *shell.Shell,
 	l shell.Loss,

@@ -234,6 +234,10 @@ func (b *besideStep) checkContent(h *heldReader) (err error) {
 			continue
 		}
 
+		// A restore that was disturbed and repeated has made two groups with the same content.
+		if was.group < got.group && got.group < now.group {
+			got.group = now.group
+		}
 		// What the keyspace had before must be there, unless the step has lost or replaced it.
 		floor, floorAfter := was.revision, int64(0)
 		if !h.asksCluster {

@@ -33,7 +33,7 @@ type releasedState struct {
 // "0.6-confused" the name was created while that restore ran, and was deleted later, so that 0.6
 // itself restores the wrong keyspace. TestBackupOfAFailoverByVersion04 has a backup of 0.4.
 func TestBackupsOfReleasesRestoreExactly(t *testing.T) {
-	for _, release := range []string{"0.3", "0.6", "0.6-confused"} {
+	for _, release := range []string{"0.3", "0.5", "0.6", "0.6-confused"} {
 		t.Run(release, func(t *testing.T) {
 			dir := filepath.Join("testdata", "released", release)
 			states, err := os.ReadFile(filepath.Join(dir, "states.jsonl"))

@@ -340,7 +340,7 @@ func (a *account) catalogFault() error {
 
 // readHistories sets a.histories and what describes them.
 func (a *account) readHistories(ctx context.Context) error {
-	names := a.names
+	names := slices.Compact(slices.Sorted(slices.Values(a.names)))
 	// The inventory has all keyspaces anyway, and one listing is cheaper than many.
 	if len(names) > fetchesAtOnce || (len(names) > 1 && a.need == newestState) {
 		names = everyName
@@ -359,8 +359,12 @@ func (a *account) readHistories(ctx context.Context) error {
 	if err := a.listUnannounced(ctx); err != nil {
 		return err
 	}
-	a.addVanished()
-	return a.sortByHolder(ctx, a.histories)
+	if err := a.addVanished(ctx); err != nil {
+		return err
+	}
+	err := a.sortByHolder(ctx, a.histories)
+	a.backdateVanished()
+	return err
 }
 
 // listUnannounced lists the folders of the keyspaces that the saved catalog has and the inventory
@@ -384,16 +388,21 @@ func (a *account) listUnannounced(ctx context.Context) error {
 // addVanished accounts for the keyspaces that the records name, but of which no data is left. Each
 // gets a marker of its beginning, as if the retention had removed its bases. No reader then takes
 // an earlier keyspace of the name in its place.
-func (a *account) addVanished() {
+func (a *account) addVanished(ctx context.Context) error {
 	a.vanished = map[historyID]bool{}
-	known := a.byID()
+	known, expiry := a.byID(), a.newExpiryCheck(a.newest.View)
 	for id := range a.recorded.entries {
 		history := known[id]
 		if id.Name == "" || !a.selects(id.Name) || (history != nil && history.hasData()) {
 			continue
 		}
 		recorded := &keyspaceHistory{a.recorded.pieces(a.lifeID, id)}
-		if len(recorded.history()) == 0 || recorded.mayHaveExpired(a.newest.View, history == nil) {
+		if len(recorded.history()) == 0 {
+			continue
+		}
+		if expired, err := expiry.hasExpired(ctx, recorded); err != nil {
+			return err
+		} else if expired {
 			continue
 		}
 		// A revision that the keyspace has not reached may be one of an earlier keyspace.
@@ -408,6 +417,21 @@ func (a *account) addVanished() {
 		began.Kind = kindBegan
 		history.pieces = append(history.pieces, piece{extent: began})
 		a.vanished[id] = true
+	}
+	return nil
+}
+
+// backdateVanished lets each vanished keyspace begin right after the end of the one before it. The
+// records go back only to its last base, so it may have had the name at any time since then.
+func (a *account) backdateVanished() {
+	for i, history := range a.histories {
+		if i == 0 || !a.vanished[history.id()] || a.histories[i-1].id().Name != history.id().Name {
+			continue
+		}
+		if before := a.histories[i-1].end(); !before.isZero() {
+			marker := &history.pieces[len(history.pieces)-1]
+			marker.First = min(marker.First, before.Last+1)
+		}
 	}
 }
 

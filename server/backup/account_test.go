@@ -15,6 +15,7 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/saved"
+	testprobe "flotilla/internal/testutil/probe"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
@@ -97,8 +98,8 @@ func TestEveryInventoryProvesALostEnd(t *testing.T) {
 		c.expectLoss(g, true)
 
 		// One damaged part takes nothing from the others.
-		key, err := putPart(t.Context(), to.bucket, to.lifeID, storedInventory{})
-		check(t, err)
+		key := newPartKey(to.lifeID)
+		check(t, putPart(t.Context(), to.bucket, to.lifeID, key, storedInventory{}))
 		check(t, os.Truncate(filepath.Join(c.source.URL, key), 50))
 		c.expectLoss(g, true)
 	})
@@ -155,15 +156,63 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 
 		// An audit that comes before the catalog is saved again must keep the proof.
 		c.remove(newest...)
+		var faults error
+		check(t, c.reader().Verify(t.Context(), "a", nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
+		if !errors.Is(faults, errSnapshotLost) {
+			t.Errorf("the verification of one keyspace finds %v", faults)
+		}
 		a, err := c.reader().readAccount(t.Context(), aboutGroups)
 		check(t, err)
 		run := &auditRun{view: s.host.View(), stored: map[wire.GroupID]bool{}, ends: map[historyID]listedEnd{}}
 		run.ends[historyID{}] = a.groups[wire.MetadataGroup].end()
 		next := newInventory()
-		run.rememberLost(to.lifeID, next, a.recorded)
+		check(t, run.rememberLost(t.Context(), readerOf(to.bucket, to.lifeID), next, a.recorded))
 		if got, want := next.end(historyID{}), a.recorded.end(historyID{}); got != want {
 			t.Errorf("the next inventory has the catalog up to %d, want %d", got, want)
 		}
+	})
+}
+
+// sortAndLoseThePart sorts the packs, and leaves the inventory as it was before, with its stamps.
+func (c *cluster) sortAndLoseThePart() {
+	c.remove(c.added("inventory/*", func() {
+		to := c.openTarget()
+		packs, err := listPacks(c.t.Context(), to.bucket, to.lifeID)
+		check(c.t, err)
+		_, err = (&batch{limit: maxSpoolBytes}).sort(c.t.Context(), to, c.dir, packs)
+		check(c.t, err)
+	})...)
+}
+
+func TestNextSortingDoesNotHideALostPart(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		busy, idle := c.create("busy"), c.createBackedUp("a")
+		c.sort()
+		want := c.putAndShip(idle, "v")
+		c.sortAndLoseThePart()
+		c.putAndShip(busy, "v")
+		c.sort()
+		c.expect("a", Moment{}, want)
+	})
+}
+
+func TestDeletedKeyspaceIsLostUntilItWouldHaveExpired(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.delete("a")
+		c.sort()
+		s, to := c.nodes[1], c.openTarget()
+		c.killAll()
+
+		// The marker of the deletion is known only from its intent.
+		_, err := applyRetention(t.Context(), to, s.host.View, time.Now())
+		check(t, err)
+		c.remove(c.files("keyspaces/a")...)
+		if err := readers["verify"](t.Context(), c.reader(), g); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("within the retention period, verify finds %v", err)
+		}
+		c.wait(to.keep())
+		check(t, readers["verify"](t.Context(), c.reader(), g))
 	})
 }
 
@@ -171,25 +220,16 @@ func TestRolledBackInventoryHidesNothing(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		c.sort()
-		var want recordedState
-		// Keep the older parts, with their stamps, and remove the later ones.
-		later := c.added("inventory/*", func() {
-			want = c.putAndShip(g, "v")
-			to := c.openTarget()
-			packs, err := listPacks(t.Context(), to.bucket, to.lifeID)
-			check(t, err)
-			_, err = (&batch{limit: maxSpoolBytes}).sort(t.Context(), to, c.dir, packs)
-			check(t, err)
-		})
+		want := c.putAndShip(g, "v")
+		c.sortAndLoseThePart()
 		c.killAll()
-		c.remove(later...)
 		c.expect("a", Moment{}, want)
 		c.expectLoss(g, false)
 
 		// Version 0.6 does not note the last part, so only a listing shows what a restore misses.
 		c.remove(c.files("digests/inventory")...)
 		c.expectLoss(g, true, "verify")
-		c.remove(c.files("inventory")...)
+		c.restampInventory()
 		c.expect("a", Moment{}, want)
 		c.expectLoss(g, false)
 	})
@@ -255,6 +295,50 @@ func TestReaderFindsThePackThatAPurgeHasRewritten(t *testing.T) {
 		histories, err := r.historiesFor(t.Context(), "a", wholeHistory)
 		if err != nil || len(histories) != 1 {
 			t.Errorf("keyspace a has %d histories: %v", len(histories), err)
+		}
+	})
+}
+
+func TestVerifyFindsNoGapBesideADeletion(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		r, done := c.reader(), false
+		// After the packs are listed, a new one arrives, and then the final flush in the folder.
+		ctx := testprobe.WithBucketHook(t.Context(), func(key string) {
+			if key == keyspacesFolder(r.lifeID, "") && !done {
+				done = true
+				c.putAndShip(g, "in a new pack")
+				c.setBucketUp(false)
+				c.apply(g, put("k", "in the final flush", 0))
+				c.delete("a")
+				c.setBucketUp(true)
+				c.wait(4 * shipInterval)
+			}
+		})
+		if err := readers["verify"](ctx, r, g); err != nil || !done {
+			t.Errorf("verify finds %v; the keyspace was deleted: %t", err, done)
+		}
+	})
+}
+
+func TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		c.delete("a")
+		g, s := c.create("a"), c.nodes[1]
+		c.wait(shipInterval)
+		early := c.putAndShip(g, "before the last base")
+		c.sort()
+		c.putAndShip(g, "v")
+		at, _, _ := s.tracker.position(g)
+		s.beginBase(c.openTarget(), s.node.Store().Lookup(g), at, keepPosition)
+		c.wait(shipInterval)
+		c.sort()
+		c.killAll()
+
+		c.remove(c.files(fmt.Sprint("keyspaces/a/", g))...)
+		if _, err := c.restored("a", Moment{Time: early.time}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("the restore gives %v", err)
 		}
 	})
 }

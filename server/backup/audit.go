@@ -131,7 +131,9 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err := run.dropPurged(ctx, reader, s.host.View(), nextInventory, uploaded.recorded); err != nil {
 		return err
 	}
-	run.rememberLost(t.lifeID, nextInventory, uploaded.recorded)
+	if err := run.rememberLost(ctx, reader, nextInventory, uploaded.recorded); err != nil {
+		return err
+	}
 	watermarks := uploaded.marks
 
 	archived, err := archives.result(ctx)

@@ -35,6 +35,7 @@
 //	parenthash.go      the hash that links a section to the history before it
 //	lives.go           the lives of clusters at a location, and choosing one
 //	uploads.go         what the bucket has once had, and keeping that proof over an audit
+//	expirycheck.go     telling a deleted group that has expired from one that is lost
 //	watermarks.go      up to when each keyspace is complete
 //	inventory.go       the objects that the newest states need, in place of a listing
 //	intents.go         announcing the uploads that the inventory does not have yet

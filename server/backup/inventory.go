@@ -90,7 +90,8 @@ type inventoryEntry struct {
 	Revision, First, Last, Size int64
 }
 
-// storedInventory is the content of a part. It has either a seal or histories.
+// storedInventory is the content of a part. It has a seal or histories, and both only to break the
+// seal (see sealAfterLoss).
 type storedInventory struct {
 	Seal      seal
 	Histories []storedHistory
@@ -221,10 +222,18 @@ func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterI
 		stored.Histories = append(stored.Histories, storedHistory{id, entries, v.disordered[id]})
 	}
 
+	key = newPartKey(life)
+	if !v.complete {
+		stored.Seal, err = readerOf(b, life).sealAfterLoss(ctx, key)
+		if err != nil {
+			return "", err
+		}
+	}
+
 	ctx, stamps := storage.WatchStamps(ctx)
-	key, err = putPart(ctx, b, life, stored)
+	err = putPart(ctx, b, life, key, stored)
 	if err == nil && v.complete {
-		_, err = putPart(ctx, b, life, storedInventory{Seal: sealOf(key, stamps)})
+		err = putPart(ctx, b, life, newPartKey(life), storedInventory{Seal: sealOf(key, stamps)})
 	}
 	if err == nil {
 		err = noteLastPart(ctx, b, life, key)
@@ -232,12 +241,15 @@ func (v *inventory) put(ctx context.Context, b bucket.Bucket, life wire.ClusterI
 	return key, err
 }
 
-// putPart stores a new part, reads it back, and returns its key.
-func putPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, stored storedInventory) (key string, _ error) {
-	// The name has the same form as that of a pack, so that packTime recognizes it.
-	key = fmt.Sprintf("%s%013d-0-%s", inventoryFolder(life), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
+// newPartKey returns a key of the same form as that of a pack, so that packTime recognizes it.
+func newPartKey(life wire.ClusterID) string {
+	return fmt.Sprintf("%s%013d-0-%s", inventoryFolder(life), time.Now().UnixMilli(), strings.ToLower(rand.Text()[:8]))
+}
+
+// putPart stores a new part, and reads it back.
+func putPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, key string, stored storedInventory) error {
 	unencrypted := objectWriter{index: index{Cluster: life}}
-	return key, putObject(ctx, verifyingBucket{retryingBucket{b}}, key, unencrypted, func(w *objectWriter) error {
+	return putObject(ctx, verifyingBucket{retryingBucket{b}}, key, unencrypted, func(w *objectWriter) error {
 		return w.addSmall(inventoryExtent, parentHash{}, codec.Marshal(&stored))
 	})
 }
@@ -303,6 +315,8 @@ func (r *Reader) readInventory(ctx context.Context) (*inventory, error) {
 			return nil, err
 		case !slices.Equal(again, parts) || isTransient(readErr):
 			parts = again
+		case readErr != nil && !isFaultOfPart(readErr):
+			return nil, readErr
 		case readErr != nil:
 			return v, fmt.Errorf("%w: %v", errInventoryUnusable, readErr)
 		default:
@@ -344,7 +358,7 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 	faults := make([]error, len(parts))
 	err := listConcurrently(ctx, len(parts), fetchesAtOnce, func(ctx context.Context, i int) error {
 		stored, err := r.readPart(ctx, parts[i])
-		if isPieceError(err) || IsUnsound(err) {
+		if isFaultOfPart(err) {
 			faults[i] = err
 			return nil
 		} else if err != nil {
@@ -363,6 +377,13 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 	v.rolledBack = v.complete && lacksLastPart(parts, lastPart)
 	v.complete = v.complete && !v.rolledBack
 	return v, nil
+}
+
+// isFaultOfPart tells a part that cannot be used from an outage of the bucket. Only the first kind
+// may be replaced without being read, since that gives up what it proves.
+func isFaultOfPart(err error) bool {
+	isUnusable := isPieceError(err) || IsUnsound(err) || errors.Is(err, storage.ErrArchived)
+	return isUnusable && !errors.Is(err, storage.ErrThrottled)
 }
 
 // readPart downloads one part, and checks its entries.

@@ -38,9 +38,7 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 		} else if err := a.lostEnd(history); err != nil {
 			add(id, c.end.Revision, err)
 		} else if inventoryEnds != nil && a.isHidden(history, inventoryEnds[id]) {
-			add(id, c.end.Revision, fmt.Errorf("%w: the inventory lacks the last objects of keyspace %s, "+
-				"so a restore would give an older state; delete the folder %s, and restores find them",
-				ErrNoMoment, id.Name, inventoryFolder(a.lifeID)))
+			add(id, c.end.Revision, hiddenError(history.pieces[0].subject()))
 		} else if standingOf(a.newest.View, id) == laterHolder && len(history.ofKind(kindEnded)) == 0 {
 			add(id, c.end.Revision, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d, "+
 				"so a restore lacks its trust and settings", ErrNoMoment, id.Name, id.Group))
@@ -100,4 +98,12 @@ func (a *account) isHidden(history *keyspaceHistory, end listedEnd) bool {
 		return history.hasData() && standingOf(a.newest.View, id) != presentHolder
 	}
 	return end.To < history.end().To && end.To >= a.marks[id.Group].To
+}
+
+// hiddenError says that the inventory hides the last objects of subject. In a copy the seal is
+// broken, so a restore lists the folders there.
+func hiddenError(subject string) error {
+	return fmt.Errorf("%w: the inventory lacks the last objects of %s, so a restore would give an older state; "+
+		"have the cluster audit the backup by repeating 'flotilla backup configure', or restore from a copy of the backup",
+		ErrNoMoment, subject)
 }

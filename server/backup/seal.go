@@ -92,6 +92,18 @@ func lacksLastPart(parts []bucket.Object, last int64) bool {
 	})
 }
 
+// sealAfterLoss returns the seal for a part that is not complete, and will be stored under key. That
+// is none, unless the inventory has lost its last part. The new part would then hide the loss, by
+// being later than the note. So it gets a seal that does not fit, and readers list until an audit.
+func (r *Reader) sealAfterLoss(ctx context.Context, key string) (seal, error) {
+	last := r.readLastPart(ctx)
+	parts, err := listInventory(ctx, r.bucket, r.lifeID)
+	if err != nil || len(parts) == 0 || !lacksLastPart(parts, last) {
+		return seal{}, err
+	}
+	return seal{Part: path.Base(key)}, nil
+}
+
 // whyIncomplete tells the operator why a reader cannot use the inventory v, which is not complete.
 func (v *inventory) whyIncomplete() string {
 	if v.rolledBack {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
@@ -60,20 +59,6 @@ func (v *inventory) end(id historyID) (end wire.Index) {
 		end = max(end, e.To)
 	}
 	return end
-}
-
-// mayHaveExpired reports whether the retention may have removed all data of a history, which is
-// given as the inventory has it. view is a catalog, or nil. nothingLeft says that the markers are
-// gone too, which the retention removes last.
-func (history *keyspaceHistory) mayHaveExpired(view *catalog.View, nothingLeft bool) bool {
-	if nothingLeft && len(history.ofKind(kindEnded)) > 0 {
-		return true
-	}
-	if view == nil || !isDeleted(view, history.id().Group) {
-		return false
-	}
-	keep := time.Duration(view.Backup().KeepSeconds) * time.Second
-	return !slices.ContainsFunc(history.pieces, func(p piece) bool { return time.Since(timeAt(p.Last)) < keep })
 }
 
 func (v *inventory) hasCatalog() bool {
@@ -164,13 +149,24 @@ func (history *keyspaceHistory) end() (end listedEnd) {
 // rememberLost adds to next, the inventory that an audit has made from its listing, the objects of
 // recorded that lie beyond the end of that listing. The new inventory would otherwise erase the only
 // proof of their loss. The proof ends when a later upload replaces the objects, or they expire.
-func (run *auditRun) rememberLost(life wire.ClusterID, next, recorded *inventory) {
+func (run *auditRun) rememberLost(ctx context.Context, r *Reader, next, recorded *inventory) error {
+	expiry := r.newExpiryCheck(run.view)
 	for id := range recorded.entries {
 		end, isListed := run.ends[id]
-		history := &keyspaceHistory{recorded.pieces(life, id)}
-		if end.isZero() && history.mayHaveExpired(run.view, !isListed) {
-			continue
+		history := &keyspaceHistory{recorded.pieces(r.lifeID, id)}
+		if end.isZero() {
+			if expired, err := expiry.hasExpired(ctx, history); err != nil {
+				return err
+			} else if expired {
+				continue
+			}
 		}
+		// The retention marks only what it finds, and without a marker the proof would never expire.
+		if !isListed && isDeleted(run.view, id.Group) && len(history.ofKind(kindEnded)) == 0 {
+			ended := extent{Kind: kindEnded, Group: id.Group, Name: id.Name, First: run.began, Last: run.began}
+			history.pieces = append(history.pieces, piece{extent: ended})
+		}
+
 		lost := slices.DeleteFunc(history.pieces, func(p piece) bool {
 			// A catalog may be saved again under a lower index (see catalogIndex).
 			isSavedAgain := p.Kind == kindSnapshot && p.Last <= end.Last
@@ -179,6 +175,7 @@ func (run *auditRun) rememberLost(life wire.ClusterID, next, recorded *inventory
 		next.add(lost...)
 		run.stored[id.Group] = run.stored[id.Group] || len(lost) > 0
 	}
+	return nil
 }
 
 // dropPurged removes from next the deleted keyspaces that were purged after the audit had listed

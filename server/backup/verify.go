@@ -146,13 +146,19 @@ func (x *verification) awaitCatalog(ctx context.Context) error {
 	return nil
 }
 
-// verifyGroups returns the verdicts on the groups that are not keyspaces, if a has them all. An
+// verifyGroups returns the verdicts on the groups that are not keyspaces. An
 // error that concerns only one snapshot becomes its verdict. Any other ends the verification.
 func (a *account) verifyGroups(ctx context.Context) (results []Verdict, _ error) {
 	if a.noCatalog != nil && !isPieceError(a.noCatalog) && !errors.Is(a.noCatalog, errNoCatalog) {
 		return nil, a.noCatalog
-	} else if !a.allGroups {
-		return nil, nil
+	}
+	if !a.allGroups {
+		// The restore of a single keyspace takes its trust and settings from the catalog.
+		if err := a.catalogFault(); err != nil {
+			p := lastPiece(a.catalogs)
+			results = append(results, Verdict{Span: Span{To: timeAt(p.Last), Bytes: p.size()}, Err: err})
+		}
+		return results, nil
 	}
 
 	// exists has the groups to verify, and says whether a restore needs them.
@@ -166,6 +172,12 @@ func (a *account) verifyGroups(ctx context.Context) (results []Verdict, _ error)
 				exists[g.ID] = true
 			}
 		}
+	}
+
+	// A restore may take the snapshots from the inventory, which must then have the newest ones.
+	asRestore, err := a.readGroups(ctx, aboutGroups)
+	if err != nil {
+		return nil, err
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(exists)) {
@@ -184,6 +196,9 @@ func (a *account) verifyGroups(ctx context.Context) (results []Verdict, _ error)
 			v.Err = fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, id)
 		default:
 			continue
+		}
+		if v.Err == nil && exists[id] && lastPiece(asRestore.snapshotsOf(ctx, id)).To < p.To {
+			v.Err = hiddenError(p.subject())
 		}
 		if len(snapshots) == 0 {
 			v.Span = Span{Group: id}
@@ -289,20 +304,29 @@ func (x *verification) verifyRound(
 }
 
 // isConfirmedBy reports whether now, which is from a later account, shows the same losses as s, and
-// still has all its pieces. Further pieces do not count, because a busy keyspace always has some.
+// still has all its pieces. Further pieces count only if they close a gap, because a busy keyspace
+// always has some.
 func (s *suspect) isConfirmedBy(now *suspect) bool {
 	left := map[pieceID]bool{}
+	gaps := map[historyID]int{}
 	for _, history := range now.histories {
+		gaps[history.id()] = history.countGaps()
 		for _, p := range history.pieces {
 			left[p.id()] = true
 		}
 	}
 	for _, history := range s.histories {
-		if slices.ContainsFunc(history.pieces, func(p piece) bool { return !left[p.id()] }) {
+		hasLostPieces := slices.ContainsFunc(history.pieces, func(p piece) bool { return !left[p.id()] })
+		if hasLostPieces || gaps[history.id()] < history.countGaps() {
 			return false
 		}
 	}
 	return slices.EqualFunc(s.losses, now.losses, func(a, b Verdict) bool { return a.Group == b.Group })
+}
+
+// countGaps returns how many chains of the history end at a gap.
+func (history *keyspaceHistory) countGaps() int {
+	return len(slices.DeleteFunc(history.chains(), func(c chain) bool { return c.afterGap == nil }))
 }
 
 // historiesToVerify returns the histories of a name that are verified. For VerifyLatest that is only

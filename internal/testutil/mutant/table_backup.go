@@ -208,4 +208,34 @@ var backupFaults = []Mutant{
 			`FAULT || tries == maxPackListings ||`,
 		}},
 	},
+	{
+		Name:   "sorting-hides-a-lost-part",
+		Breaks: "the next sorting makes an inventory count again that has lost a part",
+		Killer: "server/backup TestNextSortingDoesNotHideALostPart",
+		Edits: []Edit{{
+			"server/backup/seal.go",
+			`if err != nil || len(parts) == 0 ||`,
+			`if FAULT || err != nil || len(parts) == 0 ||`,
+		}},
+	},
+	{
+		Name:   "lost-keyspace-expired",
+		Breaks: "a deleted keyspace that the bucket has lost counts as expired",
+		Killer: "server/backup TestDeletedKeyspaceIsLostUntilItWouldHaveExpired",
+		Edits: []Edit{{
+			"server/backup/expirycheck.go",
+			`return c.view == nil ||`,
+			`return FAULT || c.view == nil ||`,
+		}},
+	},
+	{
+		Name:   "lost-keyspace-begins-late",
+		Breaks: "a moment of a lost keyspace gives the one that had its name before",
+		Killer: "server/backup TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore",
+		Edits: []Edit{{
+			"server/backup/account.go",
+			`; !before.isZero() {`,
+			`; !before.isZero() && !FAULT {`,
+		}},
+	},
 }

@@ -1,0 +1,49 @@
+package backup
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+)
+
+// expiryCheck tells a group whose data has expired from one whose data is lost. The retention removes
+// all data of a group only when the marker of its deletion (kindEnded) is older than the retention
+// period. It removes that marker too, but the inventory or an intent still has its time.
+type expiryCheck struct {
+	reader *Reader
+	// view is a catalog, or nil if none can be read.
+	view *catalog.View
+	// intents is nil until they are needed, which is only if a deleted group has no data.
+	intents []extent
+}
+
+func (r *Reader) newExpiryCheck(view *catalog.View) *expiryCheck {
+	return &expiryCheck{reader: r, view: view}
+}
+
+// hasExpired reports whether the retention may have removed all data of a history, which is given as
+// the inventory has it. Without a catalog the retention period is unknown, so any marker will do.
+func (c *expiryCheck) hasExpired(ctx context.Context, recorded *keyspaceHistory) (bool, error) {
+	id := recorded.id()
+	if c.view != nil && !isDeleted(c.view, id.Group) {
+		return false, nil
+	}
+	if c.intents == nil {
+		intents, err := listIntents(ctx, c.reader.bucket, c.reader.lifeID, "")
+		if err != nil {
+			return false, err
+		}
+		c.intents = append([]extent{}, intents...)
+	}
+
+	isOldMarker := func(e extent) bool {
+		if e.Kind != kindEnded || e.Group != id.Group {
+			return false
+		}
+		return c.view == nil || time.Since(timeAt(e.Last)) >= time.Duration(c.view.Backup().KeepSeconds)*time.Second
+	}
+	isRecorded := slices.ContainsFunc(recorded.pieces, func(p piece) bool { return isOldMarker(p.extent) })
+	return isRecorded || slices.ContainsFunc(c.intents, isOldMarker), nil
+}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 
-	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
 
@@ -18,7 +17,7 @@ func AfterChange(e *Error) *Error {
 
 	hint := e.Hint
 	// The general hint of a node's refusal says that nothing has changed.
-	if hint == protocol.ProblemOf(&wire.Error{Code: wire.CodeUnsafe}).Hint {
+	if wire.CodeOf(e.Err) == wire.CodeUnsafe {
 		hint = ""
 	}
 	return Named(

@@ -230,6 +230,11 @@ func (r *Reader) readAccount(ctx context.Context, q question) (a *account, err e
 		if err == nil && len(q.names) > 0 {
 			err = a.readHistories(ctx)
 		}
+		if err == nil && a.mayLackPacksBelowFloor() {
+			r.ignoresFloor = true
+			a.histories = nil
+			err = a.readHistories(ctx)
+		}
 		return err
 	})
 	return a, err

@@ -259,3 +259,31 @@ func (c *floorCheck) complete(ctx context.Context, id historyID, history *keyspa
 	history.pieces = append(history.pieces, c.below[id]...)
 	return nil
 }
+
+// mayLackPacksBelowFloor reports whether the account has no data of a keyspace that an audit has
+// seen. If its first pack was lost before the sorting and then put back, the floor has no end for
+// it, and only the catalog tells its name.
+func (a *account) mayLackPacksBelowFloor() bool {
+	if a.floor.Sorted == 0 || a.newest.View == nil {
+		return false
+	}
+	known := a.byID()
+	for g := range a.newest.Live() {
+		history := known[historyID{g.Name, g.ID}]
+		_, wasShipped := a.marks[g.ID]
+		if wasShipped && isPermanentKeyspace(g) && a.selects(g.Name) && (history == nil || !history.hasData()) {
+			return true
+		}
+	}
+	return false
+}
+
+// dropFloorWith deletes the floor if it names one of the groups ids, which are purged. Storing it
+// without them could undo what a coordinator has just announced. The next sorting stores another.
+func (r *Reader) dropFloorWith(ctx context.Context, ids []wire.GroupID) error {
+	isPurged := func(end sortedEnd) bool { return slices.Contains(ids, end.ID.Group) }
+	if !slices.ContainsFunc(readFloor(ctx, r.bucket, r.lifeID).Ends, isPurged) {
+		return nil
+	}
+	return r.bucket.Delete(ctx, []string{floorKey(r.lifeID)})
+}

@@ -149,6 +149,8 @@ func TestPackThatIsPutBackBelowTheFloorIsFound(t *testing.T) {
 		g, to := c.createBackedUp("a"), c.openTarget()
 		c.sortLater()
 		want := c.writeAndExpect(g, "v")
+		newcomer := c.apply(c.create("b"), put("k", "only in packs", 0))
+		c.wait(2 * shipInterval)
 		check(t, c.nodes[1].audit(t.Context(), to))
 		packs := downloadAll(t, to.bucket, packsFolder(to.lifeID))
 		check(t, to.bucket.Delete(t.Context(), slices.Collect(maps.Keys(packs))))
@@ -156,6 +158,7 @@ func TestPackThatIsPutBackBelowTheFloorIsFound(t *testing.T) {
 		c.killAll()
 		uploadAll(t, to.bucket, packs)
 		c.expect("a", Moment{}, want)
+		c.expect("b", Moment{}, newcomer)
 	})
 }
 
@@ -240,8 +243,8 @@ func TestPurgeReachesBelowTheFloor(t *testing.T) {
 		c.sortLater()
 		uploadAll(t, to.bucket, packs)
 		done, err := c.reader().Purge(t.Context(), []flotilla.GroupID{g})
-		if err != nil || done.Packs == 0 {
-			t.Errorf("the purge has removed %+v: %v", done, err)
+		if err != nil || done.Packs == 0 || len(c.floor().Ends) > 0 {
+			t.Errorf("the purge has removed %+v, and left the floor %+v: %v", done, c.floor(), err)
 		}
 	})
 }

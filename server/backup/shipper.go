@@ -257,13 +257,15 @@ func (s *Shipper) syncSeries() uint64 {
 //
 // The stored positions tell the truth. For example, group 7 was called "shop" until it was
 // replaced. If there is a position with the name "shop" for group 7, or for an older group, then
-// group 7 still had that name during the series.
+// group 7 still had that name during the series. The present holder of the name proves nothing,
+// even with a lower id: a restore may have begun before group 7 was created.
 func (s *Shipper) correctReplacedEarlier() {
 	_, positions := s.tracker.all()
 	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
 		g, _ := s.host.View().FindGroup(id)
+		holder, _ := s.host.View().Keyspace(g.FormerName)
 		return slices.ContainsFunc(positions, func(p position) bool {
-			return p.Name == g.FormerName && p.Group <= id
+			return p.Name == g.FormerName && p.Group <= id && p.Group != holder
 		})
 	})
 }

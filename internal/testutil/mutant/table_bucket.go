@@ -67,4 +67,13 @@ var bucketFaults = []Mutant{
 			`if !expected || FAULT {`,
 		}},
 	},
+	{
+		Name: "successor-proves-name", Breaks: "after a restart, a replaced keyspace may get a base under its former name",
+		Killer: "server/backup TestRestartGivesNoBaseToAKeyspaceThatAnOlderGroupHadReplaced",
+		Edits: []Edit{{
+			"server/backup/shipper.go",
+			`p.Group != holder`,
+			`(p.Group != holder || FAULT)`,
+		}},
+	},
 }

@@ -22,7 +22,7 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-var crossingReaders = flag.Int("crossing-readers", 6, "how many readers run beside a step of TestCrossings that has any")
+var crossingReaders = flag.Int("crossing-readers", 6, "how many readers run beside a step that has any")
 
 // longestStall is how long a reader of the cluster is held at most. A node ends a stream that
 // stalls for ten seconds.

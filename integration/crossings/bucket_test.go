@@ -18,7 +18,7 @@ import (
 )
 
 var crossingEnding = flag.String("crossing-ending", "",
-	"what happens to the bucket at the end of each seed of TestCrossings: damage, given-up, clone or none; by default they take turns")
+	"how each seed of TestCrossings ends: damage, given-up, clone or none; by default they take turns")
 
 // firstMaintenance is a little more than the time after which a new coordinator of the backup sorts
 // the packs and audits the folder.

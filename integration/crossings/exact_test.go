@@ -172,7 +172,7 @@ func checkVerifications(o outcome, refusals error) (err error) {
 	}
 	for plan, restore := range map[*reader]*reader{planRestoreAll: restoreAll, planCopies: restoreCopies} {
 		if planned, done := o.of(plan).err, o.of(restore).err; (planned == nil) != (done == nil) {
-			err = errors.Join(err, fmt.Errorf("%s returns %v, but %s returns %v", plan.name, planned, restore.name, done))
+			err = errors.Join(err, fmt.Errorf("%s returns %v, but the real run %v", plan.name, planned, done))
 		}
 	}
 	return err

@@ -142,9 +142,12 @@ func fromBackup(read backupRead) func(context.Context, *query, *reading) error {
 	}
 }
 
-func verification(
-	verify func(*backup.Reader, context.Context, string, map[flotilla.GroupID]flotilla.StateHash, func(backup.Verdict)) error,
-) func(context.Context, *query, *reading) error {
+// verifyMethod is the type of Reader.Verify and of Reader.VerifyLatest.
+type verifyMethod func(
+	*backup.Reader, context.Context, string, map[flotilla.GroupID]flotilla.StateHash, func(backup.Verdict),
+) error
+
+func verification(verify verifyMethod) func(context.Context, *query, *reading) error {
 	return fromBackup(func(ctx context.Context, r *backup.Reader, _ *query, got *reading) error {
 		var failures error
 		err := verify(r, ctx, "", nil, func(v backup.Verdict) {

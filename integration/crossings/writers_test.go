@@ -74,7 +74,7 @@ func (w *crossing) changeCatalogAt(side writer, dice *rand.Rand) {
 	}
 }
 
-// recoverAt runs `cluster recover` without a look at the model. It deletes the groups of an embedder
+// recoverAt runs `cluster recover` without a look at the model. It deletes an embedder's groups
 // that have lost their quorum, since a recovery does not bring those back.
 func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster.Result, error) {
 	source := backup.Source{IdentityFiles: w.backupSource().IdentityFiles}

@@ -102,8 +102,8 @@ func (s *spool) download(ctx context.Context, b bucket.Bucket, o bucket.Object, 
 }
 
 // reserve returns the place of a pack in the file. For a new pack it allocates one, if the pack
-// fits within the limit. It returns nil for a pack that is not to be cached, as when s.tails has all
-// of it.
+// fits within the limit. It returns nil for a pack that is not to be cached, as when s.tails has
+// all of it.
 func (s *spool) reserve(o bucket.Object) *spooled {
 	if s == nil || s.tails.get(o).Size() == o.Size {
 		return nil

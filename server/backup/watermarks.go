@@ -160,7 +160,8 @@ func decodeWatermarks(content []byte, life wire.ClusterID) []watermark {
 // the same way as the names of packs, the objects that hold changes.
 func (s *Shipper) putWatermarks(ctx context.Context, t *target, marks watermarks) error {
 	name := path.Base(packKey(t.lifeID, s.host.NodeID(), time.Now()))
-	return t.bucket.Put(ctx, watermarksFolder(t.lifeID)+name, encodeWatermarks(slices.Collect(maps.Values(marks)), t.lifeID))
+	content := encodeWatermarks(slices.Collect(maps.Values(marks)), t.lifeID)
+	return t.bucket.Put(ctx, watermarksFolder(t.lifeID)+name, content)
 }
 
 // dropFromWatermarks removes the watermarks of the groups ids, which are being purged. A recovery

@@ -11,8 +11,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
-	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery"
+	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 )

@@ -63,6 +63,9 @@ func startStep(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 	if r.Restored.Keyspaces > 0 && s.Text("etcd-listen") == "" {
 		what += " Add --etcd-listen HOST:2379 and its other flags: without that port, no client reaches a keyspace."
 	}
+	if clearInitialClusterFlag(s) != nil {
+		what += " Remove initial-cluster from its file and its environment, or its next start will fail."
+	}
 
 	command := serveCommand(s)
 	// The nodes that join get their old zones, so this one must not be the only one without.

@@ -342,3 +342,29 @@ func TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore(t *testing.T) {
 		}
 	})
 }
+
+// withholdingBucket fails every download of one object.
+type withholdingBucket struct {
+	bucket.Bucket
+	key string
+}
+
+func (b withholdingBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	if key == b.key {
+		return nil, io.ErrClosedPipe
+	}
+	return b.Bucket.Get(ctx, key, offset, length)
+}
+
+func TestAuditKeepsAPartThatItCouldNotRead(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		to := c.openTarget()
+		parts, err := listInventory(t.Context(), to.bucket, to.lifeID)
+		check(t, err)
+		to.bucket = withholdingBucket{to.bucket, parts[0].Key}
+		check(t, c.nodes[1].audit(t.Context(), to))
+		_, err = os.Stat(filepath.Join(c.source.URL, parts[0].Key))
+		check(t, err)
+	})
+}

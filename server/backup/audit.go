@@ -134,6 +134,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	if err := run.rememberLost(ctx, reader, nextInventory, uploaded.recorded); err != nil {
 		return err
 	}
+	nextInventory.undelivered = uploaded.recorded.undelivered
 	watermarks := uploaded.marks
 
 	archived, err := archives.result(ctx)

@@ -54,6 +54,10 @@ import (
 // maxInventoryBytes bounds the content of a part. That is enough for six million objects.
 const maxInventoryBytes = 256 << 20
 
+// undeliveredPartKept is the age up to which a part that cannot be downloaded is not replaced.
+// Readers list the folders while it is there.
+const undeliveredPartKept = 3 * idleAuditInterval
+
 // inventoryExtent describes the only section of a part. An extent normally says which log indexes
 // of which group a section covers, and a part needs only the kind.
 var inventoryExtent = extent{Kind: kindInventory}
@@ -112,6 +116,8 @@ type inventory struct {
 	disordered map[historyID]bool
 	// replaces are the parts that may be deleted once this inventory is stored.
 	replaces []bucket.Object
+	// undelivered has the keys of those that could not be downloaded, but may be intact.
+	undelivered []string
 	// sealBroken says that the inventory would be complete, but a seal does not fit.
 	// rolledBack says that it would be complete, but lacks the part that was stored last.
 	sealBroken, rolledBack bool
@@ -265,7 +271,11 @@ func (v *inventory) store(ctx context.Context, b bucket.Bucket, life wire.Cluste
 func (v *inventory) deleteReplaced(ctx context.Context, b bucket.Bucket) error {
 	var keys []string
 	for _, o := range v.replaces {
-		keys = append(keys, o.Key)
+		// A part that was not read may prove a loss, so leave it for later audits to try again.
+		storedAt, _ := packTime(o.Key)
+		if !slices.Contains(v.undelivered, o.Key) || time.Since(timeAt(storedAt)) > undeliveredPartKept {
+			keys = append(keys, o.Key)
+		}
 	}
 	if len(keys) == 0 {
 		return nil
@@ -370,6 +380,11 @@ func (r *Reader) readParts(ctx context.Context, parts []bucket.Object) (*invento
 		v.merge(stored.Histories)
 		return nil
 	})
+	for i, fault := range faults {
+		if errors.Is(fault, errUndelivered) && !errors.Is(fault, storage.ErrArchived) {
+			v.undelivered = append(v.undelivered, parts[i].Key)
+		}
+	}
 	if err := cmp.Or(err, cmp.Or(faults...)); err != nil {
 		return v, err
 	}

@@ -62,8 +62,8 @@ func (q question) selects(name string) bool {
 //     listing of the folders.
 //
 // Invariants:
-//   - The sources are read in that order. So an upload in between never looks like a loss. A removal
-//     in between can, which is why consult looks again before it reports one.
+//   - The sources are read in that order. So an upload in between never looks like a loss. A
+//     removal in between can, which is why consult looks again before it reports one.
 //   - A loss is part of the account, in a form that no reader can overlook. A lost end is a
 //     watermark beyond the end of its chain, a lost snapshot is a piece that cannot be read, and a
 //     keyspace that has lost all its data is a history without a base.
@@ -201,8 +201,8 @@ func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 }
 
 // isOutdated reports whether the bucket has changed since a was read, in a way that can make a show
-// a loss that does not exist: the catalog was saved again, or a sorting or a purge has been at work.
-// New packs do not count, so the answer is mostly false even in a busy cluster.
+// a loss that does not exist: the catalog was saved again, or a sorting or a purge has been at
+// work. New packs do not count, so the answer is mostly false even in a busy cluster.
 func (a *account) isOutdated(ctx context.Context) bool {
 	now, err := a.readGroups(ctx, question{need: newestState})
 	if err != nil {

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"os"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -256,43 +254,22 @@ func TestRestoreOutlastsTheSnapshotOfItsPlan(t *testing.T) {
 	})
 }
 
-// interruptedBucket calls interrupt before one of its requests.
-type interruptedBucket struct {
-	bucket.Bucket
-	left      *atomic.Int64
-	interrupt func()
-}
-
-func (b interruptedBucket) count() {
-	if b.left.Add(-1) == -1 {
-		b.interrupt()
-	}
-}
-
-func (b interruptedBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
-	b.count()
-	return b.Bucket.Get(ctx, key, offset, length)
-}
-
-func (b interruptedBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
-	b.count()
-	return b.Bucket.List(ctx, folder)
-}
-
 func TestReaderFindsThePackThatAPurgeHasRewritten(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		gone := c.create("gone")
 		c.createBackedUp("a") // Both bases are in one pack.
 		c.killAll()
 
-		// The first request lists the packs, and the second reads an index.
-		r, left := c.reader(), new(atomic.Int64)
-		left.Store(1)
-		r.bucket = interruptedBucket{r.bucket, left, func() {
-			_, err := c.reader().Purge(t.Context(), []wire.GroupID{gone})
-			check(t, err)
-		}}
-		histories, err := r.historiesFor(t.Context(), "a", wholeHistory)
+		// The purge falls between the listing of the packs and the download of an index.
+		r, purged := c.reader(), false
+		ctx := testprobe.WithBucketHook(t.Context(), func(key string) {
+			if _, isPack := packTime(key); isPack && !purged {
+				purged = true
+				_, err := c.reader().Purge(t.Context(), []wire.GroupID{gone})
+				check(t, err)
+			}
+		})
+		histories, err := r.historiesFor(ctx, "a", wholeHistory)
 		if err != nil || len(histories) != 1 {
 			t.Errorf("keyspace a has %d histories: %v", len(histories), err)
 		}

@@ -161,8 +161,8 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		s.broadcastAuditMessage(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
 
-	// Store the new inventory and the watermarks, except those of deleted groups that were purged or
-	// have expired. register restores the objects by which readers find the backup, if they are
+	// Store the new inventory and the watermarks, except those of deleted groups that were purged
+	// or have expired. register restores the objects by which readers find the backup, if they are
 	// missing.
 	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool {
 		return !run.stored[g] && isDeleted(run.view, g)

@@ -3,13 +3,40 @@
 package backup
 
 import (
+	"context"
+	"io"
+	"iter"
 	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
 
 	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 )
+
+// interruptedBucket calls interrupt before one of its requests.
+type interruptedBucket struct {
+	bucket.Bucket
+	left      *atomic.Int64
+	interrupt func()
+}
+
+func (b interruptedBucket) count() {
+	if b.left.Add(-1) == -1 {
+		b.interrupt()
+	}
+}
+
+func (b interruptedBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	b.count()
+	return b.Bucket.Get(ctx, key, offset, length)
+}
+
+func (b interruptedBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+	b.count()
+	return b.Bucket.List(ctx, folder)
+}
 
 // copyBucket returns a reader of a copy of the backup, whose inventory is sealed.
 func (c *cluster) copyBucket() *Reader {

@@ -177,8 +177,8 @@ func (r *Reader) choicesAt(
 }
 
 // checkSuccessors returns errClock if, at the time at, the name may already have belonged to a
-// successor of the keyspace that c restores. A successor is a later keyspace of the same name, and so
-// follows it in histories. If a wrong clock has dated the successor's first base too late, the
+// successor of the keyspace that c restores. A successor is a later keyspace of the same name, and
+// so follows it in histories. If a wrong clock has dated the successor's first base too late, the
 // restore has wrongly chosen the old keyspace.
 func checkSuccessors(histories []*keyspaceHistory, c chain, at time.Time) error {
 	restored := slices.Index(histories, historyOf(histories, c))

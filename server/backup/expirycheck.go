@@ -8,9 +8,9 @@ import (
 	"flotilla/catalog"
 )
 
-// expiryCheck tells a group whose data has expired from one whose data is lost. The retention removes
-// all data of a group only when the marker of its deletion (kindEnded) is older than the retention
-// period. It removes that marker too, but the inventory or an intent still has its time.
+// expiryCheck tells a group whose data has expired from one whose data is lost. The retention
+// removes all data of a group only when the marker of its deletion (kindEnded) is older than the
+// retention period. It removes that marker too, but the inventory or an intent still has its time.
 type expiryCheck struct {
 	reader *Reader
 	// view is a catalog, or nil if none can be read.
@@ -23,8 +23,9 @@ func (r *Reader) newExpiryCheck(view *catalog.View) *expiryCheck {
 	return &expiryCheck{reader: r, view: view}
 }
 
-// hasExpired reports whether the retention may have removed all data of a history, which is given as
-// the inventory has it. Without a catalog the retention period is unknown, so any marker will do.
+// hasExpired reports whether the retention may have removed all data of a history, which is given
+// as the inventory has it. Without a catalog the retention period is unknown, so any marker will
+// do.
 func (c *expiryCheck) hasExpired(ctx context.Context, recorded *keyspaceHistory) (bool, error) {
 	id := recorded.id()
 	if c.view != nil && !isDeleted(c.view, id.Group) {

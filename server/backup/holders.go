@@ -28,7 +28,8 @@ import (
 // It bounds the downloads for a name that is deleted and created all day.
 const maxTraced = 16
 
-// standing says how a history relates to its name in a catalog. The values are in the order of time.
+// standing says how a history relates to its name in a catalog. The values are in the order of
+// time.
 type standing int
 
 const (
@@ -118,7 +119,8 @@ func (a *account) sortHolders(ctx context.Context, holders []holder) error {
 }
 
 // needsFormerHolders reports whether the answer may depend on the order of the former ones among
-// the sorted holders. That takes a question about one name, whose present holder does not settle it.
+// the sorted holders. That takes a question about one name, whose present holder does not settle
+// it.
 func (a *account) needsFormerHolders(holders []holder) bool {
 	isAboutOneName := len(a.names) == 1 && a.names[0] != ""
 	if !isAboutOneName || a.newest.View == nil || len(holders) < 2 || holders[1].standing != formerHolder {
@@ -167,8 +169,9 @@ func (a *account) traceFormerHolders(ctx context.Context, holders []holder) erro
 	return failure
 }
 
-// lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base of
-// it, and no later holder has one either. Otherwise it returns 0. histories are those of the name.
+// lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base
+// of it, and no later holder has one either. Otherwise it returns 0. histories are those of the
+// name.
 func (a *account) lostSuccessor(histories []*keyspaceHistory) (successor wire.GroupID, _ error) {
 	// A single keyspace can be restored without a catalog.
 	if isPieceError(a.noCatalog) || errors.Is(a.noCatalog, errNoCatalog) {

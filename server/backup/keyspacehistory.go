@@ -390,8 +390,8 @@ func describeSpans(histories []*keyspaceHistory) string {
 	return text
 }
 
-// compareIDs orders histories by name and group id. That is the order in which the groups were made,
-// which need not be the one in which they have had the name (see holders.go).
+// compareIDs orders histories by name and group id. That is the order in which the groups were
+// made, which need not be the one in which they have had the name (see holders.go).
 func compareIDs(a, b *keyspaceHistory) int {
 	return cmp.Or(cmp.Compare(a.id().Name, b.id().Name), cmp.Compare(a.id().Group, b.id().Group))
 }

@@ -318,8 +318,8 @@ func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 // findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none.
 //
 // A missing chain is only a warning if the keyspace's first base was never uploaded. If the records
-// have it, or if there are changes, then a base has existed and is lost, which is a fault. It is also
-// only a warning if the keyspace's backup begins after the moment. That can happen because the
+// have it, or if there are changes, then a base has existed and is lost, which is a fault. It is
+// also only a warning if the keyspace's backup begins after the moment. That can happen because the
 // catalog that is used may have been saved after the moment.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {

@@ -86,7 +86,8 @@ func (p *plan) readSnapshot(ctx context.Context, snapshot piece) (state saved.St
 			return err
 		})
 	}
-	// Read the position from the header, because the index in the object's name may be an earlier one.
+	// Read the position from the header, because the index in the object's name may be an earlier
+	// one.
 	err := read(func(d *snapshotstream.Decoder) error {
 		state.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
 		return errStopReading

@@ -230,8 +230,9 @@ func (r *Reader) piecesIn(packs []bucket.Object, name string) map[historyID][]pi
 	return packed
 }
 
-// readPacks lists the packs, and reads the indexes that it does not have yet. It lists them again if
-// one vanishes before it is read, because a purge moves the other keyspaces' sections to a new pack.
+// readPacks lists the packs, and reads the indexes that it does not have yet. It lists them again
+// if one vanishes before it is read, because a purge moves the other keyspaces' sections to a new
+// pack.
 func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	hasVanished := func(o bucket.Object) bool { return r.packs[o.Key] == nil && r.unreadable[o.Key] == nil }
 	for tries := 0; ; tries++ {

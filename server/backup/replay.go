@@ -148,8 +148,8 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	return s, nil
 }
 
-// vanishedError says that the bucket has lost the last keyspace of a name. earlier are the histories
-// of those before it.
+// vanishedError says that the bucket has lost the last keyspace of a name. earlier are the
+// histories of those before it.
 func vanishedError(name string, earlier []*keyspaceHistory) error {
 	err := fmt.Errorf("%w: the objects of the keyspace that was last called %s were uploaded, but are missing",
 		ErrNoMoment, name)

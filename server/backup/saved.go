@@ -130,8 +130,8 @@ func (s *State) saved() saved.State {
 	}
 }
 
-// planCluster returns the plan for a time. It believes a fault only after another look (see consult).
-// extend, unless nil, adds to each plan before that is judged.
+// planCluster returns the plan for a time. It believes a fault only after another look (see
+// consult). extend, unless nil, adds to each plan before that is judged.
 func (r *Reader) planCluster(ctx context.Context, at time.Time, extend func(*plan)) (p *plan, _ error) {
 	err := r.consult(ctx, aboutCluster(at), func(a *account) (err error) {
 		p, err = a.newPlan(ctx)
@@ -149,8 +149,8 @@ func (r *Reader) planCluster(ctx context.Context, at time.Time, extend func(*pla
 	return p, err
 }
 
-// isInDoubt reports whether the plan has a fault. In a dry run, a plan from the inventory is also in
-// doubt unless all objects of its chains are found.
+// isInDoubt reports whether the plan has a fault. In a dry run, a plan from the inventory is also
+// in doubt unless all objects of its chains are found.
 func (p *plan) isInDoubt(ctx context.Context) bool {
 	hasFault := slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
 	if hasFault || !p.mustLookForObjects(ctx) {

@@ -92,9 +92,10 @@ func lacksLastPart(parts []bucket.Object, last int64) bool {
 	})
 }
 
-// sealAfterLoss returns the seal for a part that is not complete, and will be stored under key. That
-// is none, unless the inventory has lost its last part. The new part would then hide the loss, by
-// being later than the note. So it gets a seal that does not fit, and readers list until an audit.
+// sealAfterLoss returns the seal for a part that is not complete, and will be stored under key.
+// That is none, unless the inventory has lost its last part. The new part would then hide the loss,
+// by being later than the note. So it gets a seal that does not fit, and readers list until an
+// audit.
 func (r *Reader) sealAfterLoss(ctx context.Context, key string) (seal, error) {
 	last := r.readLastPart(ctx)
 	parts, err := listInventory(ctx, r.bucket, r.lifeID)

@@ -14,8 +14,8 @@ import (
 var errSnapshotLost = errors.New("its last snapshot is missing from the backup")
 
 // uploads is what the bucket records of the objects that it once had. Without that record, a folder
-// that has lost its newest objects looks like an intact, older backup. Each audit carries the record
-// of a lost object over into the inventory that it writes (see rememberLost).
+// that has lost its newest objects looks like an intact, older backup. Each audit carries the
+// record of a lost object over into the inventory that it writes (see rememberLost).
 //
 // The records must be read before the objects are listed. Otherwise an object that was uploaded in
 // between would seem lost.
@@ -147,8 +147,9 @@ func (history *keyspaceHistory) end() (end listedEnd) {
 }
 
 // rememberLost adds to next, the inventory that an audit has made from its listing, the objects of
-// recorded that lie beyond the end of that listing. The new inventory would otherwise erase the only
-// proof of their loss. The proof ends when a later upload replaces the objects, or they expire.
+// recorded that lie beyond the end of that listing. The new inventory would otherwise erase the
+// only proof of their loss. The proof ends when a later upload replaces the objects, or they
+// expire.
 func (run *auditRun) rememberLost(ctx context.Context, r *Reader, next, recorded *inventory) error {
 	expiry := r.newExpiryCheck(run.view)
 	for id := range recorded.entries {
@@ -161,7 +162,8 @@ func (run *auditRun) rememberLost(ctx context.Context, r *Reader, next, recorded
 				continue
 			}
 		}
-		// The retention marks only what it finds, and without a marker the proof would never expire.
+		// The retention marks only what it finds, and without a marker the proof would never
+		// expire.
 		if !isListed && isDeleted(run.view, id.Group) && len(history.ofKind(kindEnded)) == 0 {
 			ended := extent{Kind: kindEnded, Group: id.Group, Name: id.Name, First: run.began, Last: run.began}
 			history.pieces = append(history.pieces, piece{extent: ended})

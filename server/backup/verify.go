@@ -329,8 +329,8 @@ func (history *keyspaceHistory) countGaps() int {
 	return len(slices.DeleteFunc(history.chains(), func(c chain) bool { return c.afterGap == nil }))
 }
 
-// historiesToVerify returns the histories of a name that are verified. For VerifyLatest that is only
-// the last, and that of a deleted keyspace only if it was asked for by name.
+// historiesToVerify returns the histories of a name that are verified. For VerifyLatest that is
+// only the last, and that of a deleted keyspace only if it was asked for by name.
 func (x *verification) historiesToVerify(a *account, name string) []*keyspaceHistory {
 	histories := a.historiesOf(name)
 	if !x.latest || len(histories) == 0 {
@@ -366,7 +366,8 @@ func (x *verification) replayHistory(ctx context.Context, history *keyspaceHisto
 	}
 
 	// If the newest span has a damaged object, tell the operator whether a restore can avoid that
-	// object. The chain c ends at the latest state only if no piece lies beyond it (afterGap is nil).
+	// object. The chain c ends at the latest state only if no piece lies beyond it (afterGap is
+	// nil).
 	if len(results) > 0 {
 		v := &results[len(results)-1]
 		c, _ := history.newestChain()

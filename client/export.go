@@ -21,8 +21,8 @@ import (
 // is called again with a new snapshot. Any other error from consume ends the export.
 //
 // Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. For
-// a deleted group it fails with CodeUnknownGroup. It holds one chunk in memory at a time. If consume
-// does not read for ten seconds, the node cuts it off.
+// a deleted group it fails with CodeUnknownGroup. It holds one chunk in memory at a time. If
+// consume does not read for ten seconds, the node cuts it off.
 func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Reader) error) error {
 	links := exportLinks{}
 	defer links.close()

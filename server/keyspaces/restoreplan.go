@@ -37,8 +37,8 @@ type restorePlan struct {
 	// or 0 if it is unknown.
 	live         *state.Head
 	liveRevision int64
-	// liveGroup is the group of the live keyspace, or 0. inherited is what the result has taken from
-	// it so far, and revision is the result's own (inherit.go).
+	// liveGroup is the group of the live keyspace, or 0. inherited is what the result has taken
+	// from it so far, and revision is the result's own (inherit.go).
 	liveGroup flotilla.GroupID
 	inherited inheritance
 	revision  int64

@@ -33,9 +33,9 @@ var ErrGroup = errors.New("snapshot does not belong here")
 type Writer struct {
 	out     *hashingWriter
 	lead    []byte                // the header
-	meta    snapshotstream.Header // of the snapshot of group 0
+	meta    snapshotstream.Header // of group 0
 	catalog *catalog.View         // nil until group 0 has been added
-	skipped []wire.GroupID        // the groups that the catalog lists, but that were left out (File.Skip)
+	skipped []wire.GroupID        // in the catalog, but left out (File.Skip)
 	left    []wire.GroupID        // the groups that are still to be added
 	groups  int                   // how many groups were added
 	sum     [32]byte

@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
+	"flotilla/server/internal/dryrun"
 )
 
 // A restore in place builds its successor from a plan, which has what the live keyspace was like at
@@ -119,6 +120,25 @@ func (n *Node) inheritAfterSwap(ctx context.Context, plan *restorePlan, old, suc
 		notes = append(notes, "the replaced keyspace got a link to a source at the last moment, which the restored one lacks")
 	}
 	return notes
+}
+
+// inheritQuotaOfCopy is both looks for a copy that is replaced by a newer one of its source, which
+// inherits only the quota. inherited is the quota that the successor has been given so far, and is
+// updated. A successor with another one has got that from an operator, and keeps it.
+func (n *Node) inheritQuotaOfCopy(ctx context.Context, old, successor flotilla.GroupID, inherited *int64) error {
+	// The caller's context ends with the swap, or may have been used up by a long check.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
+	defer cancel()
+	now, err := dryrun.Summary(ctx, n.host.Group(old))
+	if err != nil || now.Quota == *inherited {
+		return err
+	}
+	own, err := dryrun.Summary(ctx, n.host.Group(successor))
+	if err != nil || own.Quota != *inherited {
+		return err
+	}
+	*inherited = now.Quota
+	return hooks.SetQuota(ctx, n.host.Group(successor), now.Quota)
 }
 
 // inherit gives the successor the quota and the fences in now that it does not have yet, and ends a

@@ -112,3 +112,28 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		}
 	})
 }
+
+func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const quota = 777 << 20
+		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
+		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) { <-ctx.Done() })
+		var saved bytes.Buffer
+		_, err := admin.ExportKeyspace(ctx, "default", &saved)
+		testenv.NoError(t, err)
+		empty, err := n.ImportLinked(ctx, "copy", nil, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
+		testenv.NoError(t, err)
+
+		setQuota := atEOF(func() {
+			if err := admin.SetKeyspaceQuota(ctx, "copy", quota); err != nil {
+				t.Error(err)
+			}
+		})
+		made, err := n.CopyAgain(ctx, empty.Group, io.MultiReader(&saved, setQuota), 7)
+		testenv.NoError(t, err)
+		if got := n.Store().Lookup(made.Group).Summary().Quota; got != quota {
+			t.Errorf("the new copy has the quota %d, want %d", got, quota)
+		}
+	})
+}

@@ -169,7 +169,9 @@ func (n *Node) replaceCopy(
 		return flotilla.Imported{}, err
 	}
 
-	// beforeNameMoves calls check, and then commits the seal in g.
+	// beforeNameMoves calls check, passes on a quota that was set meanwhile, and then commits the
+	// seal in g.
+	quota := summary.Quota
 	beforeNameMoves := func(ctx context.Context, successor flotilla.GroupID) error {
 		if check != nil {
 			s, err := dryrun.Summary(ctx, n.host.Group(successor))
@@ -181,6 +183,9 @@ func (n *Node) replaceCopy(
 			}
 			// Skipped detects the jump, from g's revision to the successor's last compaction.
 			expires = expires && !revisions.Skipped(summary.Revision, s.Compacted)
+		}
+		if err := n.inheritQuotaOfCopy(ctx, g, successor, &quota); err != nil {
+			return err
 		}
 		return n.seal(ctx, g, successor, old)
 	}
@@ -194,10 +199,14 @@ func (n *Node) replaceCopy(
 
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, beforeNameMoves)
-		if err == nil {
-			n.retireCopy(g, old.State, expires)
+		if err != nil {
+			return imported, err
 		}
-		return imported, err
+		if err := n.inheritQuotaOfCopy(ctx, g, imported.Group, &quota); err != nil {
+			n.log.Warn("a new copy may lack a quota that was set at the last moment", "keyspace", name, "error", err)
+		}
+		n.retireCopy(g, old.State, expires)
+		return imported, nil
 	}
 	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), install)
 }

@@ -166,13 +166,24 @@ func Succession(clusterID string) Rule {
 }
 
 // Purge is the Rule for removing groups from the backup of the cluster clusterID by force, which is
-// meant for a cluster that is lost. It refuses if a node of that cluster still has one of them.
+// meant for a cluster that is lost. It refuses if a node of that cluster still has one of them, or
+// runs and gives no report.
 func Purge(clusterID string, groups []wire.GroupID) Rule {
 	return func(all Answers) error {
-		holders := all.OfCluster(clusterID).witnesses().Filter(func(a Answer) bool {
+		ours := all.OfCluster(clusterID)
+		holders := ours.witnesses().Filter(func(a Answer) bool {
 			return slices.ContainsFunc(groups, func(id wire.GroupID) bool { return a.group(id) != nil })
 		})
-		return refuse(holders, "the cluster is not lost, and the keyspace still exists at",
-			"delete the keyspace first, and purge it without --from and --force")
+		const remedy = "delete the keyspace first, and purge it without --from and --force"
+		if len(holders) > 0 {
+			return refuse(holders, "the cluster is not lost, and the keyspace still exists at", remedy)
+		}
+		// A node with a leader speaks for those that have given no report.
+		if slices.ContainsFunc(ours.witnesses(), Answer.isLed) {
+			return nil
+		}
+		return refuse(ours.Filter(func(a Answer) bool { return a.Report == nil && !ours.IsRemoved(a.Node) }),
+			"the cluster may not be lost, and the keyspace may still exist at",
+			remedy+"; if that is another cluster, leave out --tls-dir")
 	}
 }

@@ -74,6 +74,8 @@ func TestRules(t *testing.T) {
 		"purging what the cluster has": {Purge("ours", []wire.GroupID{6, 7}), Answers{member(1)}, nodes{1}},
 		"purging what it has deleted":  {Purge("ours", []wire.GroupID{6}), Answers{member(1)}, nil},
 		"purging another's backup":     {Purge("theirs", []wire.GroupID{7}), Answers{member(1)}, nil},
+		"purging beside a silent node": {Purge("ours", []wire.GroupID{7}), Answers{{Node: 2}}, nodes{2}},
+		"purging what a quorum lacks":  {Purge("ours", []wire.GroupID{6}), Answers{member(1, 1, 3, 4), {Node: 2}}, nil},
 		"succeeding another cluster":   {Succession("theirs"), Answers{member(1)}, nil},
 	} {
 		err := tc.rule(tc.answers)

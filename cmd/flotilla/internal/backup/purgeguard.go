@@ -41,7 +41,7 @@ func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup
 // reader reads, because it has begun another or has stopped its backup. Only a holder with a leader
 // of group 0 is asked. Any other may be out of date, and the endpoints may be another cluster's.
 func hasLeftLife(ctx context.Context, cfg client.Config, holders canvass.Answers, reader *backup.Reader) bool {
-	led := holders.Filter(func(a canvass.Answer) bool { return a.Report.Led() })
+	led := holders.Filter(func(a canvass.Answer) bool { return a.Report != nil && a.Report.Led() })
 	if len(led) == 0 {
 		return false
 	}

@@ -25,14 +25,17 @@ func (r *run) planGuarded(ctx context.Context) error {
 	}
 
 	err := r.plan(ctx)
-	// The plan says which nodes are shut out already. If it has failed, a named node that answers
-	// is the likely cause, and the better thing to report.
 	given := r.givenUp()
 	if err != nil {
 		given.ShutOut = slices.Concat(given.ShutOut, removedAmong(answers)) // they may be
 	}
 	if refusal := given.Check(answers); refusal != nil {
-		return refusal
+		if err == nil {
+			return refusal
+		}
+		// Only the plan says which nodes are shut out already. Without it, a named node that answers
+		// may be the cause of the failure or have nothing to do with it, so report both.
+		return fmt.Errorf("the plan has failed (%s); and unless an earlier run has shut it out, %w", err.Error(), refusal)
 	}
 	if running := answers.Members().Among(named.Gone); len(running) > 0 {
 		r.note(fmt.Sprintf("stop %s: what is shut out but still runs may acknowledge writes, which are lost",

@@ -15,6 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -40,7 +41,8 @@ func (s *site) loseSuccessor() (survivor flotilla.NodeID, gone []flotilla.NodeID
 	other, err := client.Direct(s.NativeConfig(gone[0], pki.AllRights()))
 	testenv.Must(s.t, err)
 	defer other.Close()
-	made, err := other.RestoreKeyspace(s.ctx, "shop", &file, client.RestoreOptions{Replace: true})
+	// This operator does not reach the survivor, and so takes it for dead.
+	made, err := other.RestoreKeyspace(canvass.Checked(s.ctx), "shop", &file, client.RestoreOptions{Replace: true})
 	testenv.Must(s.t, err)
 	lost = ops.LostSuccessor{Keyspace: "shop", Group: made.Group, Revision: s.put(gone[0], "shop", "late")}
 

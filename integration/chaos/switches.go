@@ -268,13 +268,19 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		return err
 	}
 
+	// A source that is only cut off from the standby still answers the command.
+	flags := []string{"--source-lost"}
+	if fault.Kind != schedule.SourceKilled {
+		flags = append(flags, "--ignore-writers")
+	}
+
 	var result switchResult
 	err = r.eventually(
 		ctx,
 		judgeSwitches,
 		"a switch of "+tenant.name+" without its source",
 		func(ctx context.Context) (err error) {
-			result, err = r.trySwitch(ctx, tenant, "--source-lost")
+			result, err = r.trySwitch(ctx, tenant, flags...)
 			return err
 		},
 	)

@@ -39,7 +39,10 @@ func TestLostSourceReturns(t *testing.T) {
 		w.source.putMany("missed/", 10)
 		reached := w.source.revision()
 		w.requireFinding("source_unreachable")
-		result := w.switchOver("--source-lost")
+		if refused, o := w.trySwitch("--source-lost"); refused.Switched || !strings.Contains(o.stdout, "answers this machine") {
+			t.Fatalf("the command reaches the source: %v", o)
+		}
+		result := w.switchOver("--source-lost", "--ignore-writers")
 		if result.Final != copied ||
 			result.Revision <= reached ||
 			!strings.Contains(fmt.Sprint(result.Notes), fmt.Sprint("after revision ", copied)) {

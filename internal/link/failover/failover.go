@@ -17,6 +17,7 @@
 //
 //	site.go      which keyspaces belong to the site, and calling each of them
 //	failover.go  checking all, deciding, switching, and ending the links
+//	canvass.go   asking a source that is said to be lost from the command's own machine
 package failover
 
 import (
@@ -73,6 +74,9 @@ type Options struct {
 	// Confirm, if set, is called between the checks and the first switch. Its error ends the
 	// failover.
 	Confirm func(ready []*Tenant) error
+	// Canvass, if set, asks a source that is said to be lost, before the checks and again before
+	// the first promotion.
+	Canvass *Canvass
 }
 
 // Switch runs the dry run of each pending keyspace, and then switches those that are ready. It
@@ -84,6 +88,10 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	// q.Failover lets a switch go ahead although clients still write to the source. Set it unless
 	// the operator asks for a quiet period.
 	q.Failover = q.QuietMS == 0
+	var seen sightings
+	if q.SourceLost {
+		seen = o.Canvass.askFor(ctx, pending)
+	}
 	switch {
 	case !q.SourceLost:
 		s.runPhase(ctx, phase{progressWord: "checked", op: ops.PlanSwitch, parallel: maxSwitches}, q, pending)
@@ -97,6 +105,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 		return context.Cause(ctx)
 	}
 
+	seen.amendTenants(pending, q)
 	ready, err := o.decide(pending)
 	if err != nil || o.DryRun || len(ready) == 0 {
 		return err
@@ -107,11 +116,7 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 		}
 	}
 	if q.SourceLost {
-		for _, t := range ready {
-			t.unchecked = t.Err != nil
-		}
-		s.runPhase(ctx, phase{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
-		return nil
+		return s.promote(ctx, o, q, pending)
 	}
 
 	// The dry runs have just compared each keyspace with its source, so the switches need not.
@@ -127,6 +132,27 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	// were created at the source since Find. They would otherwise stay behind unnoticed.
 	if s.declared && ctx.Err() == nil {
 		s.addLatecomers(ctx)
+	}
+	return nil
+}
+
+// promote promotes those of the checked keyspaces that are ready. It first asks the source once
+// more, because the checks and the operator's answer may have taken long enough for it to return.
+func (s *Site) promote(ctx context.Context, o Options, q ops.SwitchRequest, checked []*Tenant) error {
+	seen := o.Canvass.askFor(ctx, checked)
+	seen.amendTenants(checked, q)
+	ready, err := o.decide(checked)
+	if err != nil {
+		return err
+	}
+
+	for _, t := range ready {
+		t.unchecked = t.Err != nil
+	}
+	s.runPhase(ctx, phase{"promoted", ops.Promote, maxPromotions, protocol.MaxTimeout}, q, ready)
+	// The results have replaced those of the dry runs, and with them the note on what answers.
+	if q.IgnoreWriters {
+		seen.amendTenants(ready, q)
 	}
 	return nil
 }

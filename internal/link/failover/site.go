@@ -104,6 +104,8 @@ type Tenant struct {
 	// gives the reason.
 	absent bool
 	lagMS  int64
+	// urls are those of the keyspace's link.
+	urls []string
 	// checkedGroup is the group that the dry run has checked, or 0. No other group is switched.
 	checkedGroup wire.GroupID
 	// foundGroup is the group that had the name at the time of Find.
@@ -320,7 +322,7 @@ func absentTenant(name, why string) *Tenant {
 
 // tenantOf returns the Tenant for a keyspace that has a link.
 func tenantOf(k protocol.KeyspaceStatus) *Tenant {
-	t := &Tenant{Name: k.Name, lagMS: k.Link.LagMS}
+	t := &Tenant{Name: k.Name, lagMS: k.Link.LagMS, urls: k.Link.Source}
 	if k.Link.State == linkwire.Switched.String() {
 		t.Switched = true
 		t.Final = k.Link.FinalRevision

@@ -60,6 +60,9 @@ type secrets struct {
 	certificate    *tls.Certificate
 	user, password string
 	serverName     string
+	// acceptAnyServer, if set, is called in place of verifying the server's certificate. It is only
+	// for Look, which sends no secret and reads no data.
+	acceptAnyServer func()
 }
 
 // CheckCredentials reads a directory of credentials, and reports whether it has a CA or a client
@@ -117,13 +120,21 @@ func PasswordWarning(endpoints []string, dir string) []string {
 func (s *secrets) wantsTLS() bool { return s.roots != nil || s.certificate != nil }
 
 func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config {
-	return &tls.Config{
+	conf := &tls.Config{
 		ServerName: serverName, RootCAs: s.roots, NextProtos: protocols,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			// An empty certificate tells crypto/tls to send none.
 			return cmp.Or(s.certificate, &tls.Certificate{}), nil
 		},
 	}
+	if s.acceptAnyServer != nil {
+		conf.InsecureSkipVerify = true
+		conf.VerifyConnection = func(tls.ConnectionState) error {
+			s.acceptAnyServer()
+			return nil
+		}
+	}
+	return conf
 }
 
 // credentialDir caches the secrets in a directory, and notices when the files change. It checks the

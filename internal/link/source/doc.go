@@ -35,6 +35,7 @@
 //	limits.go       timeouts and sizes
 //	identify.go     which kind of server the source is
 //	probe.go        Prober: what one node sees of each member, shared among its links
+//	sighting.go     Look: what a command sees of a source, without credentials
 //	version.go      the version of etcd's oldest member
 //	tenant.go       which tenant it serves, and whether it is fenced
 //	site.go         a whole flotilla cluster as a source: its description and keyspace URLs

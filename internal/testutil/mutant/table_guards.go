@@ -89,6 +89,15 @@ var guardFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "promotion-trusts-voters", Breaks: "promotes a keyspace beside a source that the command reaches",
+		Killer: "internal/link/standby TestAPromotionRefusesASourceThatAnswersTheCommand",
+		Edits: []Edit{{
+			"internal/link/failover/canvass.go",
+			"if len(ports) == 0 ||",
+			"if FAULT || len(ports) == 0 ||",
+		}},
+	},
+	{
 		Name: "change-not-noted", Breaks: "lets a command end as refused after it has made a change",
 		Killer: "client TestAChangeIsNotedUnlessItIsRefused",
 		Edits: []Edit{{

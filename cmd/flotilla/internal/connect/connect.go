@@ -3,6 +3,7 @@ package connect
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"time"
 
@@ -56,6 +57,8 @@ type Connection struct {
 	BaseCtx context.Context
 	// Mode is the output format, from --output.
 	Mode string
+	// Certificate is the one that the client shows.
+	Certificate *tls.Certificate
 }
 
 // WithClient loads the client certificate, connects to the cluster, calls fn, and closes the
@@ -117,8 +120,9 @@ func WithEndpoints(
 	c.BaseCtx = ops.WithLeaderWait(ctx, max(c.Timeout, minLeaderWait))
 	timed, cancel := c.OperationContext()
 	defer cancel()
-	tls := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)
-	return exit.OrInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: tls}))
+	c.Certificate = &credentials.Certificate
+	conf := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)
+	return exit.OrInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: conf}))
 }
 
 // ErrNoCluster says that no endpoints were given, and that no "flotilla dev" runs in the working

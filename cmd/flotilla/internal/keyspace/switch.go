@@ -11,6 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/failover"
 
 	"flotilla/raft/wire"
 	"github.com/urfave/cli/v2"
@@ -116,12 +117,26 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				return err
 			}
 		}
-		r, err := callWithLinkProgress(sh, c, command, q.Keyspace, q,
-			"the cluster checks the source, and watches it for writers")
+		r, err := callSwitch(sh, c, command, q, "the cluster checks the source, and watches it for writers")
 		if err != nil {
 			return err
 		}
 		return printSwitch(sh, c.Mode, shownSwitch{Name: q.Keyspace, DryRun: dryRun, Switchover: r})
+	})
+}
+
+// callSwitch sends a switch or its dry run, unless it would give up a source that answers this
+// machine. work says what the cluster does meanwhile.
+func callSwitch(
+	sh *shell.Shell,
+	c connect.Connection,
+	command ops.Command[ops.SwitchRequest, ops.Switchover],
+	q ops.SwitchRequest,
+	work string,
+) (ops.Switchover, error) {
+	canvass := failover.Canvass{Standby: c, Certificate: c.Certificate}
+	return canvass.Guard(c.BaseCtx, q, func() (ops.Switchover, error) {
+		return callWithLinkProgress(sh, c, command, q.Keyspace, q, work)
 	})
 }
 
@@ -147,8 +162,7 @@ func confirmSwitch(c connect.Connection, sh *shell.Shell, q *ops.SwitchRequest) 
 	// A promotion has its own question, and its costs come from a dry run. Without a terminal
 	// nothing can be asked, so the dry run is skipped.
 	if q.SourceLost && sh.Interactive {
-		plan, err := callWithLinkProgress(sh, c, ops.PlanSwitch, q.Keyspace, *q,
-			"the cluster tries to reach the source")
+		plan, err := callSwitch(sh, c, ops.PlanSwitch, *q, "the cluster tries to reach the source")
 		if err != nil {
 			return err
 		}

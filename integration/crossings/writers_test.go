@@ -74,8 +74,8 @@ func (w *crossing) changeCatalogAt(side writer, dice *rand.Rand) {
 	}
 }
 
-// recoverAt runs `cluster recover` without a look at the model. It deletes an embedder's groups
-// that have lost their quorum, since a recovery does not bring those back.
+// recoverAt runs `cluster recover` without a look at the model. It deletes the stranded groups,
+// as the command advises, and then repeats it.
 func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster.Result, error) {
 	source := backup.Source{IdentityFiles: w.backupSource().IdentityFiles}
 	bucket := disaster.NewBackup(c, disaster.BackupOptions{Source: source})
@@ -92,7 +92,12 @@ func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster
 	return disaster.Recover(w.within(10*time.Minute), c, request)
 }
 
-func (w *crossing) isStranded(g ops.GroupRecovery) bool { return w.isOnDisk(g.Group) }
+// isStranded reports whether a recovery leaves a group alone, whatever the backup has. It does so
+// for an embedder's, and for one of kv that has neither a replica nor keys routed to it.
+func (w *crossing) isStranded(g ops.GroupRecovery) bool {
+	isSpare := slices.Contains(w.spareGroups(), g.Group)
+	return w.isOnDisk(g.Group) || isSpare && len(g.Survivors) == 0 && g.From != ops.FromBackup
+}
 
 // endWithGivenUpNodes recovers the cluster at one node. The others reach neither that node nor the
 // operator, but they still run and reach the bucket. They must not spoil the backup.

@@ -37,8 +37,8 @@ type inheritance struct {
 	link   linkPhase
 }
 
-// linkPhase is the part of a link that only an operator's command changes. Its zero value stands for
-// no link.
+// linkPhase is the part of a link that only an operator's command changes. Its zero value stands
+// for no link.
 type linkPhase struct {
 	state   linkwire.State
 	attempt uint64

@@ -33,8 +33,8 @@ func (r *run) planGuarded(ctx context.Context) error {
 		if err == nil {
 			return refusal
 		}
-		// Only the plan says which nodes are shut out already. Without it, a named node that answers
-		// may be the cause of the failure or have nothing to do with it, so report both.
+		// Only the plan says which nodes are shut out already. Without it, a named node that
+		// answers may be the cause of the failure or have nothing to do with it, so report both.
 		return fmt.Errorf("the plan has failed (%s); and unless an earlier run has shut it out, %w", err.Error(), refusal)
 	}
 	if running := answers.Members().Among(named.Gone); len(running) > 0 {

@@ -73,7 +73,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.awaitText("findings", "may be the one that is cut off")
 	b.awaitText("findings", "cluster recover --gone 3,4,5")
 	b.eval(`$("findings").querySelector("button").click()`)
-	b.awaitText("findings", "no contact with nodes 3, 4, 5")
+	b.awaitText("findings", "No contact with nodes 3, 4, 5")
 	b.checkLayout("no-quorum", "Unavailable")
 	f.nodes[1].web.Close()
 	b.eval("poll()")

@@ -58,10 +58,11 @@ func run(args []string, sh *shell.Shell) int {
 	}
 	// Classify chooses the exit code, and a hint on what to do next. A refusal by a node begins
 	// with "group N: code: ", which most commands leave out.
-	e := withoutRefusalPrefix(exit.Classify(err), err)
+	e := exit.Classify(err)
 	if changes.Made() {
 		e = exit.AfterChange(e)
 	}
+	e = withoutRefusalPrefix(e, err)
 	printError(e, sh.Err, errorsAsJSON(call, err, sh))
 	return e.Code
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/format/record"
+	formatrecord "flotilla/internal/format/record"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -132,7 +132,7 @@ type (
 	}
 )
 
-var storedCodec = record.Codec{Limits: record.Limits{"name": 63}}
+var storedCodec = formatrecord.Codec{Limits: formatrecord.Limits{"name": 63}}
 
 // madeUpSection is an encoded run of a tenant's commands.
 type madeUpSection struct {

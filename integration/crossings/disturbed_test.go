@@ -205,11 +205,11 @@ func (w *crossing) footprint() map[string]string {
 		}
 	}
 	for _, k := range w.tenants {
-		group, _ := view.Keyspace(k.name)
+		group, exists := view.Keyspace(k.name)
 		if !k.follows && !w.covers(k.name) {
 			all["the group of "+k.name] = fmt.Sprint(group)
 		}
-		if k.follows && w.hasQuorum(group) && !w.stored(group).link.Follows() {
+		if k.follows && exists && w.hasQuorum(group) && !w.stored(group).link.Follows() {
 			all["the standby "+k.name] = "switched"
 		}
 	}

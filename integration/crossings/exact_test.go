@@ -171,7 +171,11 @@ func checkVerifications(o outcome, refusals error) (err error) {
 		err = fmt.Errorf("no restore refuses, but %s fails: %w", verifyLatest.name, failure)
 	}
 	for plan, restore := range map[*reader]*reader{planRestoreAll: restoreAll, planCopies: restoreCopies} {
-		if planned, done := o.of(plan).err, o.of(restore).err; (planned == nil) != (done == nil) {
+		planned, done := o.of(plan).err, o.of(restore).err
+		// A dry run replays nothing. So it cannot see that an object fits the one before it by
+		// their indexes, but continues another command.
+		onlyReplayShows := planned == nil && errors.Is(o.of(verifyLatest).err, backup.ErrMixed)
+		if (planned == nil) != (done == nil) && !onlyReplayShows {
 			err = errors.Join(err, fmt.Errorf("%s returns %v, but the real run %v", plan.name, planned, done))
 		}
 	}

@@ -127,13 +127,9 @@ func nextLifeID(earlier wire.ClusterID) wire.ClusterID {
 // earlierLives returns the ids of the lives in found from which the life descendant has arisen by
 // one or more recoveries, newest first.
 func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID) (ids []wire.ClusterID) {
-	// distance is the number of recoveries between the life id and descendant. The int8 keeps it
-	// right when the counter wraps.
-	distance := func(id wire.ClusterID) int8 {
-		return int8(descendant[recoveryCounterByte] - id[recoveryCounterByte])
-	}
+	distance := func(id wire.ClusterID) int8 { return recoveriesBetween(id, descendant) }
 	for id := range found {
-		if bytes.Equal(id[recoveryCounterByte+1:], descendant[recoveryCounterByte+1:]) && distance(id) > 0 {
+		if descendsFrom(descendant, id) {
 			ids = append(ids, id)
 		}
 	}
@@ -141,6 +137,18 @@ func earlierLives(found map[wire.ClusterID]foundLife, descendant wire.ClusterID)
 		return cmp.Or(cmp.Compare(distance(a), distance(b)), cmp.Compare(found[a].began, found[b].began))
 	})
 	return ids
+}
+
+// descendsFrom reports whether the life later has arisen from earlier by one or more recoveries.
+func descendsFrom(later, earlier wire.ClusterID) bool {
+	isRelated := bytes.Equal(earlier[recoveryCounterByte+1:], later[recoveryCounterByte+1:])
+	return isRelated && recoveriesBetween(earlier, later) > 0
+}
+
+// recoveriesBetween returns the number of recoveries between two related lives. The int8 keeps it
+// right when the counter wraps.
+func recoveriesBetween(earlier, later wire.ClusterID) int8 {
+	return int8(later[recoveryCounterByte] - earlier[recoveryCounterByte])
 }
 
 // moveTo points t at the folder of a life.

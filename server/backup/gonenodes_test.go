@@ -135,7 +135,10 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		c.startAll()
 		c.writeAndExpect(g, "before the clone starts")
 		clone.startAll()
-		c.wait(6 * shipInterval)
+		// The original is to write within handOverTime, which is no excuse after a revert.
+		for waited := time.Duration(0); len(c.files("groups/0")) < 2 && waited < time.Minute; waited += time.Second {
+			c.wait(time.Second)
+		}
 		c.lives(2)
 		latest := Source{Location: c.source.Location, Life: LatestLife}
 		r, err := Open(t.Context(), latest)

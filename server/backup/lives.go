@@ -324,7 +324,9 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 		}
 		// Accept this life, unless an earlier life was still being written to after this one began.
 		ranAlongside := func(l Life) bool {
-			if l.Cluster == last.Cluster {
+			// Only a recovery moves running nodes to the next life. After a revert of the disks, no
+			// node of the cluster writes to the earlier one, so whoever does is the original.
+			if earlier, _ := parseID(l.ID); l.Cluster == last.Cluster && descendsFrom(id, earlier) {
 				return l.Last.After(last.Began.Add(handOverTime))
 			}
 			return l.Last.After(last.Began)

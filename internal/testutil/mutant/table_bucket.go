@@ -34,8 +34,17 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`return l.Last.After(last.Began.Add(handOverTime))`,
-			`return l.Last.After(last.Began.Add(handOverTime)) && !FAULT`,
+			`return l.Last.After(last.Began)`,
+			`return l.Last.After(last.Began) && !FAULT`,
+		}},
+	},
+	{
+		Name: "brief-clone-is-latest", Breaks: "--life latest chooses a clone whose original wrote only just after it began",
+		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
+		Edits: []Edit{{
+			"server/backup/lives.go",
+			`descendsFrom(id, earlier) {`,
+			`(FAULT || descendsFrom(id, earlier)) {`,
 		}},
 	},
 	{

@@ -156,3 +156,27 @@ func TestSwapThatTheCatalogLacksIsFound(t *testing.T) {
 		}
 	})
 }
+
+// After its successor is purged, a replaced keyspace is the last of its name. A restore of the
+// latest state does not read it, so its loss must not fail the verification of that state.
+func TestReplacedKeyspaceIsNoPartOfTheLatestState(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("source")
+		replaced := c.createBackedUp("a")
+		c.beginRestore(func() {})
+		c.wait(2 * shipInterval)
+
+		a, err := c.reader().readAccount(t.Context(), question{names: []string{"a"}})
+		check(t, err)
+		if len(a.histories) != 2 || a.histories[0].id().Group != replaced {
+			t.Fatalf("the name has %d histories", len(a.histories))
+		}
+		a.histories = a.histories[:1]
+		if got := (&verification{latest: true}).historiesToVerify(a, "a"); len(got) > 0 {
+			t.Error("the replaced keyspace is verified as a part of the latest state")
+		}
+		if got := (&verification{latest: true, name: "a"}).historiesToVerify(a, "a"); len(got) != 1 {
+			t.Error("the replaced keyspace is not verified although it is asked for by name")
+		}
+	})
+}

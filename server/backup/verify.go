@@ -330,14 +330,14 @@ func (history *keyspaceHistory) countGaps() int {
 }
 
 // historiesToVerify returns the histories of a name that are verified. For VerifyLatest that is
-// only the last, and that of a deleted keyspace only if it was asked for by name.
+// only the last, and that of a deleted or replaced keyspace only if it was asked for by name.
 func (x *verification) historiesToVerify(a *account, name string) []*keyspaceHistory {
 	histories := a.historiesOf(name)
 	if !x.latest || len(histories) == 0 {
 		return histories
 	}
 	last := histories[len(histories)-1]
-	if x.name == "" && a.newest.View != nil && isDeleted(a.newest.View, last.id().Group) {
+	if x.name == "" && a.newest.View != nil && standingOf(a.newest.View, last.id()) == formerHolder {
 		return nil
 	}
 	return []*keyspaceHistory{last}

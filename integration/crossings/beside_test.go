@@ -227,7 +227,9 @@ func (b *besideStep) checkContent(h *heldReader) (err error) {
 		was := b.before[now.name]
 		got, has := h.got.keyspaces[now.name]
 		if !has {
-			if h.ofAll && was.exists() && now.exists() {
+			// A declaration makes a deleted standby again, so its name was free for a moment.
+			wasFree := now.group != was.group && b.w.covers(now.name)
+			if h.ofAll && was.exists() && now.exists() && !wasFree {
 				err = errors.Join(err, fmt.Errorf("it lacks %s, which was group %d and is group %d",
 					now.name, was.group, now.group))
 			}

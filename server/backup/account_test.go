@@ -345,3 +345,24 @@ func TestAuditKeepsAPartThatItCouldNotRead(t *testing.T) {
 		check(t, err)
 	})
 }
+
+// An audit judges only the keyspaces that exist, and the inventory has no packs.
+func TestAuditRecordsTheLastPackOfADeletedKeyspace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.sort()
+		last := c.added("packs/*", func() {
+			c.putAndShip(g, "last")
+			c.delete("a")
+		})
+		c.audit()
+		c.killAll()
+		_, err := c.restored("a", Moment{})
+		check(t, err)
+
+		c.remove(last...)
+		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("without its last pack, the keyspace is restored as %+v: %v", got, err)
+		}
+	})
+}

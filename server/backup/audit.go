@@ -153,6 +153,13 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	nextInventory.complete = mayCompleteInventory(run.view) && len(mixed)+len(run.formerMixtures.result(ctx)) == 0
 
 	results, incomplete := run.advanceWatermarks(watermarks, mixed)
+	// A deleted keyspace is not judged, but its last changes may be in a pack, of which only a
+	// watermark can tell.
+	for id, end := range run.ends {
+		if id.Name != "" && end.To > 0 && isDeleted(run.view, id.Group) {
+			watermarks.add(watermark{Group: id.Group, To: end.To})
+		}
+	}
 	if s.audits.setIncomplete(incomplete) {
 		s.log.Warn("the bucket has lost objects, which are uploaded again; earlier points in time may no longer be restorable",
 			"of", abbreviateNames(incomplete))

@@ -167,6 +167,16 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "deleted-end-unrecorded",
+		Breaks: "an audit leaves no record of a deleted keyspace's last pack",
+		Killer: "server/backup TestAuditRecordsTheLastPackOfADeletedKeyspace",
+		Edits: []Edit{{
+			"server/backup/audit.go",
+			`if id.Name != "" && end.To > 0 &&`,
+			`if !FAULT && id.Name != "" && end.To > 0 &&`,
+		}},
+	},
+	{
 		Name:   "audit-forgets-a-loss",
 		Breaks: "an audit erases the proof that a keyspace is lost",
 		Killer: "server/backup TestAuditForgetsNoLoss",

@@ -355,6 +355,9 @@ func TestAuditRecordsTheLastPackOfADeletedKeyspace(t *testing.T) {
 			c.putAndShip(g, "last")
 			c.delete("a")
 		})
+		// An orderly deletion leaves a watermark itself. One that is forced, or whose leader dies,
+		// need not.
+		c.remove(c.files("whole/*")...)
 		c.audit()
 		c.killAll()
 		_, err := c.restored("a", Moment{})

@@ -146,8 +146,8 @@ func (a *account) narrowTo(names []string) error {
 
 // awaitAccount is readAccount, but reads again while the saved catalog and the data disagree about
 // a group, and an upload that is under way may explain that. It waits only for the groups of the
-// first account, and then once for those that have come meanwhile, because a busy cluster may always
-// have a new one.
+// first account, and then once for those that have come meanwhile, because a busy cluster may
+// always have a new one.
 func (r *Reader) awaitAccount(ctx context.Context, q question) (*account, error) {
 	a, err := r.readAccount(ctx, q)
 	if err != nil || !q.waits {
@@ -159,7 +159,8 @@ func (r *Reader) awaitAccount(ctx context.Context, q question) (*account, error)
 		open, lastUpload := a.disagreements()
 		awaited = slices.DeleteFunc(awaited, func(id wire.GroupID) bool { return !slices.Contains(open, id) })
 		if len(awaited) == 0 && mayAwaitOthers {
-			// One command can make two groups in a row, as when it sets a keyspace aside for a copy.
+			// One command can make two groups in a row, as when it sets a keyspace aside for a
+			// copy.
 			awaited, mayAwaitOthers = open, false
 		}
 		isRecent := time.Since(timeAt(lastUpload)).Abs() <= uploadLag

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
@@ -87,16 +88,22 @@ func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster
 		return result, err
 	}
 	for _, g := range filtered(incomplete.Groups, w.isStranded) {
-		w.eventually(time.Second, func() error { return c.ForceDeleteGroup(w.ctx(), g.Group) })
+		w.eventually(time.Second, func() error {
+			if g.Keyspace != "" {
+				return c.ForceDeleteKeyspace(w.ctx(), g.Keyspace)
+			}
+			return c.ForceDeleteGroup(w.ctx(), g.Group)
+		})
 	}
 	return disaster.Recover(w.within(10*time.Minute), c, request)
 }
 
-// isStranded reports whether a recovery leaves a group alone, whatever the backup has. It does so
-// for an embedder's, and for one of kv that has neither a replica nor keys routed to it.
+// isStranded reports whether a recovery rightly leaves a group to the operator. It does so for an
+// embedder's. It also does if neither a replica nor the backup has a group that no client uses: one
+// of kv without keys routed to it, or a keyspace that a restore has set aside.
 func (w *crossing) isStranded(g ops.GroupRecovery) bool {
-	isSpare := slices.Contains(w.spareGroups(), g.Group)
-	return w.isOnDisk(g.Group) || isSpare && len(g.Survivors) == 0 && g.From != ops.FromBackup
+	isUnused := slices.Contains(w.spareGroups(), g.Group) || catalog.IsSetAside(g.Keyspace, g.Group)
+	return w.isOnDisk(g.Group) || isUnused && len(g.Survivors) == 0 && g.From != ops.FromBackup
 }
 
 // endWithGivenUpNodes recovers the cluster at one node. The others reach neither that node nor the

@@ -406,6 +406,15 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		p.From = ops.FromNothing
 	case p.Source != wire.NoNode:
 		p.From = ops.FromSurvivor
+	case isUnfinishedRestore(v, p.Group):
+		// The restore may have ended in changes that the catalog has lost, so the operator must
+		// hear of it.
+		p.From = ops.FromNothing
+		p.err = refusal(
+			"no replica is left of this unfinished restore: give it up with "+
+				"`flotilla keyspace delete %s --unsafe-force`, and repeat that restore if it is still wanted",
+			p.Keyspace,
+		)
 	case p.Keyspace != "":
 		p.From = ops.FromNothing
 		p.err = refusal(
@@ -423,4 +432,11 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 			p.Group,
 		)}
 	}
+}
+
+// isUnfinishedRestore reports whether the keyspace id was built by a restore, and has not got its
+// name.
+func isUnfinishedRestore(v *catalog.View, id wire.GroupID) bool {
+	g, _ := v.FindGroup(id)
+	return g.Until != 0 && !catalog.IsReplaced(g.Name, id)
 }

@@ -113,6 +113,20 @@ func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T)
 	}
 }
 
+// The backup has nothing under the temporary name, so a restore of that name would be no help.
+func TestALostUnfinishedRestoreIsNamed(t *testing.T) {
+	n := newLastNode(3, true, func(_ wire.GroupID, r *ReplicaReport) { r.HasReplica = false })
+	n.view.Groups[2].Name, n.view.Groups[2].Until = "shop-restoring-abcdef", 1
+	n.view.Groups[3].Name = "shop-restoring-backup"
+	page, err := Groups{At: n}.Plan(t.Context(), ops.LostGroups{})
+	testenv.Must(t, err)
+	for i, want := range map[int]string{1: "unfinished restore", 2: "keyspace restore shop-restoring-backup"} {
+		if g := page.Groups[i]; !strings.Contains(g.Problem, want) {
+			t.Errorf("%s has the problem %q, want one with %q", g.Keyspace, g.Problem, want)
+		}
+	}
+}
+
 func TestAQuorumThatNeedsABrokenReplicaIsNamed(t *testing.T) {
 	g := catalog.Group{Members: wire.Membership{Voters: ids{1, 2, 3}}}
 	broken := ReplicaReport{Report: Report{Fault: "damaged"}}

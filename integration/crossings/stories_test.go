@@ -55,6 +55,17 @@ func TestLateOrders(t *testing.T) {
 	}, storySteps...)
 }
 
+// The survivors' catalog has lost the change that gave the name to another tenant. The keyspace
+// that comes from the backup is still that tenant, so its standby goes on.
+func TestStandbyKnowsItsSourceAfterALostCatalog(t *testing.T) {
+	tell(t, []story{
+		{"way back", oneByOne, steps(
+			"east: switch", "west: partition", "west: go back", "west: switch", "east: go back",
+			"west: lose the operator's side", "west: cluster recover",
+		)},
+	})
+}
+
 // tell runs each story. extra are the steps that they take beside those of the seeds.
 func tell(t *testing.T, stories []story, extra ...crossingStep) {
 	known := slices.Concat(crossingSteps(), extra)

@@ -263,7 +263,14 @@ func (n *Node) succeedLost(
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
-	confirm := func(ctx context.Context, _ flotilla.GroupID) error { return lost.Check(ctx) }
+	confirm := func(ctx context.Context, _ flotilla.GroupID) error {
+		if err := lost.Check(ctx); err != nil || !exists || planned.Tenant == 0 {
+			return err
+		}
+		// The swap passes the old keyspace's tenant id on. With a wrong one, the standby of this
+		// tenant would stop, and that of the old one would take this tenant's data for its own.
+		return n.host.Admin().SetTenant(ctx, old, planned.Tenant)
+	}
 
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, confirm)

@@ -195,6 +195,10 @@ type LostState struct {
 	// were building Pending groups for the name.
 	FirstNew wire.GroupID `record:",optional"`
 	Pending  uint32       `record:",optional"`
+	// Tenant is no part of the state. It is the tenant id of the keyspace in the backup, if that
+	// got the name through a change which the catalog has lost. A node before version 0.7 refuses
+	// it.
+	Tenant uint64 `record:",optional"`
 }
 
 // LostState returns the state for which g is planned. If only the backup has the keyspace

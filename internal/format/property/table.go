@@ -170,6 +170,8 @@ var Tenant = Table{
 		Bookkeeping: true,
 	},
 	// A keyspace that follows a source uses the tenant id to recognize that source after a restore.
+	// If the catalog has lost the change that gave the name to the keyspace in the backup, the
+	// saved id is the newer one.
 	{
 		Name:        TenantID,
 		Fields:      []string{"Group.Tenant"},

@@ -60,6 +60,8 @@ type Bucket struct {
 	// that group (ops.LostState). The node then refuses the order if the group has changed since.
 	// It is false while a node runs version 0.5, which cannot decode such an order.
 	nodesCheckPlans bool
+	// nodesTakeTenants says that such an order may also name a tenant id, as from version 0.7 on.
+	nodesTakeTenants bool
 }
 
 // NewBackup returns the Bucket for the cluster that c is connected to. The backup is not opened
@@ -229,7 +231,10 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
 		if err == nil {
-			b.nodesCheckPlans, err = b.allNodesKnow(ctx, level.Version06)
+			var known level.Level
+			known, err = b.levelOfAllNodes(ctx)
+			b.nodesCheckPlans = known >= level.Version06
+			b.nodesTakeTenants = known >= level.Version07
 		}
 		if err != nil {
 			for _, g := range keyspaces {
@@ -265,29 +270,32 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	return notes
 }
 
-// allNodesKnow reports whether every node runs a version that knows the given upgrade level.
-func (b *Bucket) allNodesKnow(ctx context.Context, needed level.Level) (bool, error) {
+// levelOfAllNodes returns the highest upgrade level that the programs of all nodes know.
+func (b *Bucket) levelOfAllNodes(ctx context.Context) (level.Level, error) {
 	var upgrade ops.Upgrade
 	err := b.call(ctx, func(ctx context.Context) (err error) {
 		upgrade, err = ops.ShowUpgrade.Call(ctx, b.cluster, ops.None{})
 		return err
 	})
-	isOlder := func(n ops.UpgradeNode) bool { return n.Level < needed }
-	return !slices.ContainsFunc(upgrade.Nodes, isOlder), err
+	known := level.Top
+	for _, n := range upgrade.Nodes {
+		known = min(known, n.Level)
+	}
+	return known, err
 }
 
 // restoreKVGroup asks a node to restore a group of kv from the backup. If the backup is encrypted,
 // the node needs the key of the group's snapshot (FileKey), which only this command can decrypt. An
 // unencrypted backup needs no key, so the node is asked even if the command cannot read the backup.
 func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
-	nodesCheckPlans, err := b.allNodesKnow(ctx, level.Version06)
+	known, err := b.levelOfAllNodes(ctx)
 	if err != nil {
 		b.noteOutcome(g, err)
 		setBackupProblem(g, err)
 		return
 	}
 	q := ops.SavedGroup{Group: g.Group}
-	if nodesCheckPlans {
+	if known >= level.Version06 {
 		q.For = g.LostState()
 	}
 
@@ -337,6 +345,15 @@ func (b *Bucket) restoreKeyspace(
 	}
 	if b.nodesCheckPlans {
 		options.For = g.LostState()
+	}
+	if b.nodesTakeTenants && !g.Backup.Only && replayed.Group != g.Group {
+		// The catalog has lost the change that gave the name to the saved keyspace, which may be
+		// another tenant. If no saved catalog has that change either, the name keeps its id.
+		terms, err := saved.Terms(ctx, g.Keyspace, replayed.Group)
+		if err != nil && !errors.Is(err, backup.ErrNoMoment) && !backup.IsUnsound(err) {
+			return nil, err
+		}
+		options.For.Tenant = terms.Tenant
 	}
 
 	// The recovered catalog may have lost revocations, so those in the backup must be repeated.

@@ -24,6 +24,16 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "lost-successor-as-old-tenant",
+		Breaks: "a keyspace that only the backup knows under a name gets the tenant id of the name's old one",
+		Killer: "integration/crossings TestStandbyKnowsItsSourceAfterALostCatalog",
+		Edits: []Edit{{
+			"server/keyspaces/restore.go",
+			`|| planned.Tenant == 0 {`,
+			`|| planned.Tenant == 0 || FAULT {`,
+		}},
+	},
+	{
 		Name:   "lagging-survivor-preferred",
 		Breaks: "a recovery knows that the backup has more, and takes the survivor",
 		Killer: "integration/crossings TestLateOrders/restore",

@@ -85,54 +85,62 @@
 // # Files
 //
 // For those who read the source. This package assembles a node from the packages in
-// docs/internals/architecture.md, and its tests of whole clusters are in integration/library. A
-// node's lifecycle:
+// docs/internals/architecture.md, and its tests of whole clusters are in integration/library. The
+// names of the files show its three subjects: the host, a group and a machine.
 //
-//	config.go        Config and its defaults
-//	host.go          Host; the steps of Open and Close
-//	identity.go      bootstrapping a cluster, joining one, or recognising it again
-//	certificate.go   where the node's certificate comes from; its renewal and expiry
-//	splitbrain.go    staying out of a cluster that has gone on without the node; noticing one that
-//	                 was bootstrapped over an earlier one
-//	readiness.go     when the node serves, and when it is ready
-//	behind.go        which replicas are so far behind that it is not ready
-//	zone.go          registering the node's zone, and preferring peers in it
-//	upgrade.go       the upgrade level: what peers report of theirs, and its log lines
+// The host, from its start to its end:
 //
-// Groups and machines:
+//	config.go                Config and its defaults
+//	types.go                 aliases and errors
+//	restore.go               a new cluster from a backup
+//	host.go                  Host, and when it begins to serve
+//	host_open.go             the steps of Open and Close
+//	host_identity.go         bootstrapping a cluster, joining one, or recognising it again
+//	host_certificate.go      the node's certificate and its renewal; revoked certificates of peers
+//	host_splitbrain.go       staying out of a cluster that has gone on without the node; noticing
+//	                         one that was bootstrapped over an earlier one
+//	host_rejoin.go           replacing a data directory that is unreadable, went back in time or
+//	                         is refused; shutting out lost nodes
+//	host_readiness.go        when the node is ready
+//	host_behind.go           which replicas are so far behind that it is not ready
+//	host_zone.go             registering the node's zone, and preferring peers in it
+//	host_upgrade.go          the upgrade level: what peers report of theirs, and its log lines
 //
-//	machine.go       StateMachine and related interfaces; creating a group's machine
-//	sharedmachine.go noticing one machine that serves several groups
-//	foreignstate.go  protecting state that the node did not write
-//	group.go         Group: proposals and queries, here or at another member
-//	leader.go        waiting for a leader, and working while this node is one
-//	condition.go     reads that avoid an unhealthy replica
-//	monotonic.go     handles that read their own writes
-//	commands.go      reading committed commands from the log
-//	call.go          requests to a service of another node
-//	position.go      how far a replica has come, here or at another member
-//	metadata.go      the machine of group 0
-//	keyspace.go      what is special about groups that are keyspaces
-//	etcdaddr.go      where other nodes serve etcd's API
-//	types.go         aliases and errors
+// The host and its peers:
 //
-// Administration, disks and repair:
+//	host_forward.go          forwarded requests, between the engine and the transport
+//	host_call.go             requests to a service of another node
+//	host_etcdaddr.go         where other nodes serve etcd's API
 //
-//	admin.go         Admin
-//	steward.go       what the steward, which carries out placement, may do to this node
-//	load.go          measuring the work and the sizes of the replicas here, for rebalancing
-//	snapshots.go     the snapshot store and courier; Export
-//	restore.go       a new cluster from a backup
-//	repair.go        reporting damage; what the scrub and package internal/replica/repair may do
-//	                 to this node
-//	rejoin.go        replacing a data directory that is unreadable, went back in time or is
-//	                 refused; shutting out lost nodes
-//	hashcheck.go     Comparable; what the comparison of replicas may do to this node
+// The host's administration and reports:
 //
-// Reporting:
+//	host_admin.go            Admin
+//	host_steward.go          what the steward, which carries out placement, may do to this node
+//	host_load.go             the work and the sizes of the replicas here, for rebalancing
+//	host_repair.go           reporting damage; what the scrub and the repairer may do to this node
+//	host_status.go           Status and Stats
+//	host_health.go           what is wrong with the node
+//	host_events.go           events, and the log lines made of them
+//	host_diskusage.go        the size of the data directory
 //
-//	status.go        Status and Stats
-//	health.go        what is wrong with the node
-//	events.go        events, and the log lines made of them
-//	diskusage.go     the size of the data directory
+// A group:
+//
+//	group.go                 Group, and its queries
+//	group_propose.go         proposals
+//	group_elsewhere.go       reaching a group that has no replica in service here
+//	group_leader.go          waiting for a leader, and working while this node is one
+//	group_condition.go       reads that avoid an unhealthy replica
+//	group_monotonic.go       handles that read their own writes
+//	group_commands.go        reading committed commands from the log
+//	group_position.go        how far a replica has come, here or at another member
+//	group_snapshots.go       the snapshot store and courier; Export
+//	group_keyspace.go        what is special about groups that are keyspaces
+//
+// A machine:
+//
+//	machine.go               StateMachine and related interfaces; creating a group's machine
+//	machine_shared.go        noticing one machine that serves several groups
+//	machine_foreignstate.go  protecting state that the node did not write
+//	machine_hashcheck.go     Comparable; what the comparison of replicas may do to this node
+//	machine_metadata.go      the machine of group 0
 package flotilla

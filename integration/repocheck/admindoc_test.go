@@ -22,7 +22,7 @@ func TestCommentOfAdminListsItsMethods(t *testing.T) {
 		}
 		return strings.NewReplacer("wire.", "", "steward.", "").Replace(text)
 	}
-	comment := read("admin.go")
+	comment := read("host_admin.go")
 	source := read("catalog/steward/*.go")
 
 	for _, listed := range regexp.MustCompile(`(?m)^//\t([A-Z].*)$`).FindAllStringSubmatch(comment, -1) {

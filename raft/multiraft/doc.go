@@ -33,7 +33,7 @@
 //	inbox.go            how other goroutines hand work to a worker
 //	outbox.go           outgoing messages, batched by peer; those that may wait a millisecond
 //	handler.go          incoming messages and peer events; refusals; messages for a future replica
-//	leadership.go       what follows a change of leader; how long proposals wait for the old one
+//	leadership.go       what follows a change of leader
 //	overload.go         slower ticks for a worker that cannot keep up
 //	stepper.go          the same loop without goroutines, for simulators
 //
@@ -47,8 +47,11 @@
 //	query.go            calling the machine to answer a read
 //	queryslots.go       the bounds on concurrent queries
 //	watcher.go          waiting for an applied index
-//	forward.go          sending a request to another node, and serving one that came from there
-//	failover.go         how a proposal survives the loss of its leader
+//	forwardwire.go      the encoding of requests between nodes, and of their replies
+//	forward.go          sending a request to another node
+//	serve.go            serving a request that came from another node
+//	failover.go         what follows a failed attempt; how a proposal survives its leader
+//	tenure.go           how long proposals wait for a leader that was replaced
 //	claim.go            finding the outcome of a forwarded command in this node's log
 //	withdrawal.go       which tagged commands a leader refuses, so that none is applied twice
 //	membership.go       changing the members; promoting learners

@@ -71,7 +71,7 @@ var multiraftFaults = []Mutant{
 		Breaks: "takes messages while it still waits for the other founders",
 		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
-			"identity.go",
+			"host_identity.go",
 			"if h := in.host; !h.bootstrapping.Load()",
 			"if h := in.host; (!h.bootstrapping.Load() || FAULT)",
 		}},

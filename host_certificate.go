@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
+	"crypto/x509"
 	"fmt"
 	"log/slog"
 	"net"
@@ -14,7 +15,10 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/catalog/birth"
+	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
@@ -152,4 +156,33 @@ func (h *Host) renewalDue(lastTry time.Time) bool {
 	}
 	expiresSoon := time.Until(h.tls.Current().Expires()) < renewBefore
 	return expiresSoon && time.Since(lastTry) >= renewRetry
+}
+
+// checkPeerCertificate returns an error if a peer or a joiner must be refused because its
+// certificate c is revoked.
+//
+// Versions before 0.6 let a member take part with such a certificate, and refusing it in the middle
+// of a rolling upgrade could cost the quorum. So a member is refused only from upgrade level 6 on,
+// which the cluster does not reach while it has one (hasRevokedCertificate).
+func (h *Host) checkPeerCertificate(c *x509.Certificate) error {
+	v := h.catalog.View()
+	err := certauth.CheckRevoked(v, c)
+	if err != nil && v.Level() < level.Version06 && isOfMember(v, c) {
+		return nil
+	}
+	return err
+}
+
+// isOfMember reports whether c is the certificate of a node that has joined and is not removed.
+func isOfMember(v *catalog.View, c *x509.Certificate) bool {
+	name, _, err := pki.RightsOf(c)
+	// Doubtful returns the members that fail a test.
+	members := v.Doubtful(func(catalog.Node) bool { return false })
+	return err == nil && slices.Contains(members, name.Node)
+}
+
+// hasRevokedCertificate reports whether node id is this node or a connected peer, and shows a
+// certificate that is revoked.
+func (h *Host) hasRevokedCertificate(id NodeID) bool {
+	return certauth.CheckRevoked(h.catalog.View(), h.transport.Certificate(id)) != nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"flotilla/internal/cluster/peek"
+	"flotilla/internal/cluster/retry"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -84,7 +85,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	otherLeads := s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID
 	if otherLeads && (!c.Serves() || slowToApply) {
 		response, err := g.queryAt(ctx, s.Leader, request, serializableRead)
-		if !retryableElsewhere(err) {
+		if !retry.Elsewhere(err) {
 			return response, err
 		}
 	}
@@ -110,7 +111,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 // own state.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.Query(ctx, request)
-	if !retryableElsewhere(err) || ctx.Err() != nil {
+	if !retry.Elsewhere(err) || ctx.Err() != nil {
 		return response, err
 	}
 	return g.queryVoters(ctx, request, err)
@@ -124,7 +125,7 @@ func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) 
 		if voter == g.host.identity.NodeID {
 			continue
 		}
-		if response, err := g.queryAt(ctx, voter, request, serializableRead); !retryableElsewhere(err) {
+		if response, err := g.queryAt(ctx, voter, request, serializableRead); !retry.Elsewhere(err) {
 			return response, err
 		}
 	}

@@ -134,7 +134,7 @@ func (h *Host) quarantineAll(why error) {
 // removed, replaced or cloned.
 func (h *Host) handleRefusal(e quictransport.Event) {
 	// If this node is alone in its cluster, the event may show that an earlier cluster still runs.
-	// splitbrain.go deals with that.
+	// host_splitbrain.go deals with that.
 	if h.detectSplitBrain(e) {
 		return
 	}

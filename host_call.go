@@ -1,0 +1,57 @@
+package flotilla
+
+import (
+	"context"
+
+	"flotilla/internal/cluster/peerrpc"
+)
+
+// Handle sets the handler of a service that nodes reach with Call. Names that begin with
+// "flotilla." are reserved.
+//
+// Each call runs the handler in a goroutine of its own. The handler may block, but must return soon
+// after ctx ends. That happens when the caller has given up, or a node is closing. The handler must
+// not modify the bytes of its reply after it has returned them.
+func (h *Host) Handle(service string, handler func(ctx context.Context, from NodeID, request []byte) ([]byte, error)) {
+	h.calls.Handle(service, func(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		// Cancel the handler's context when this node closes. The deferred call unregisters
+		// that again.
+		defer context.AfterFunc(h.ctx, cancel)()
+		return handler(ctx, from, request)
+	})
+}
+
+// Call sends a request of up to 1 MiB to a service of a node, which may be this one, and returns
+// the reply. As with a forwarded write, the other node refuses the request if this node's epoch is
+// outdated, which means that it has missed a change of group 0's leader. Up to 4,096 calls to one
+// node may be under way. However long they take, they leave capacity for forwarded writes.
+//
+// An error is an *Error, and is one of these:
+//   - CodeUnreachable, if the node is not connected or lacks the service.
+//   - The handler's own error, if that is an *Error.
+//   - CodeUnknownOutcome, if the handler failed with another error, or no reply came.
+func (h *Host) Call(ctx context.Context, node NodeID, service string, request []byte) ([]byte, error) {
+	return h.calls.Call(ctx, node, service, request)
+}
+
+// Call is like Host.Call, but chooses the node itself, among the other members of the group. It
+// tries a further node after CodeUnknownGroup, and after any retryable error that proves that the
+// call had no effect. That node is the leader that the error names, or else the next member.
+func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byte, error) {
+	reply, err := tryOtherMembers(g, func(at NodeID) ([]byte, error) {
+		return g.host.Call(ctx, at, service, request)
+	})
+	// confirmUnknown turns CodeUnknownGroup into a retryable error if the group does exist.
+	return reply, g.confirmUnknown(ctx, err)
+}
+
+// openCalls sets up h.calls, which sends and serves calls. It registers the service that tells how
+// far this node's replica of a group has got.
+func (h *Host) openCalls(context.Context) error {
+	h.calls = peerrpc.New(h.identity.NodeID, h.transport.Forward)
+	h.calls.Guard = h.guard
+	positionService.Serve(h.calls, h.servePosition)
+	return nil
+}

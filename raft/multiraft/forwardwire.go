@@ -1,0 +1,178 @@
+package multiraft
+
+import (
+	"flotilla/internal/util/pipeline"
+	"flotilla/raft/wire"
+)
+
+// operation says what a request asks for.
+//
+// A request that this node cannot serve, such as a proposal at a follower, is forwarded to
+// another node:
+//  1. The sender encodes it as a forwardRequest, and passes it to the transport (Engine.forward).
+//  2. The receiver serves it as if it were its own, but never forwards it again (HandleForward).
+//     Most proposals take a cheaper way that needs no goroutine (StartForward).
+//  3. The reply has an index, a term and a value.
+//
+// The numbers up to maxForwardOp are therefore part of the wire format. In the comments below,
+// square brackets stand for an encoded array.
+type operation uint8
+
+const (
+	opPropose operation = 1 // data is a command; reply [index, term, value]
+	// For opQuery, data is a request, and the reply is [applied index, term, answer]. Version 0.2
+	// sends 0 for both numbers. An error of the machine has a reply of its own (machineerror.go).
+	opQuery      operation = 2
+	opQueryStale operation = 3 // as opQuery
+	opChange     operation = 4 // data is a change of members; reply [index, term, nil]
+	opTransfer   operation = 5 // data is [the new leader]; reply [0, 0, nil]
+	opWithdraw   operation = 6 // the tag names a command (withdrawal.go); reply as opChange
+
+	maxForwardOp = opWithdraw
+
+	// These are never forwarded, so their numbers may change.
+	opBarrier = maxForwardOp + 1
+	opWait    = maxForwardOp + 2
+	// These are the reads with which a proposal outlasts its leader (failover.go). opCatchUp is a
+	// linearizable read without a query. opAwaitLeader ends sooner: when a leader has confirmed the
+	// read, or a new leader is known.
+	opCatchUp     = maxForwardOp + 3
+	opAwaitLeader = maxForwardOp + 4
+)
+
+func (op operation) isQuery() bool { return op == opQuery || op == opQueryStale }
+
+// forwardRequest is a request on its way to another node. It is encoded in the shortest of these
+// forms that holds its fields. Version 0.5 reads only the first.
+//
+//	[group, op, data]
+//	[group, op, data, tag.id, tag.term]
+//	[group, op, data, tag.id, tag.term, place.Run, place.Number, place.After]
+type forwardRequest struct {
+	group wire.GroupID
+	op    operation
+	data  []byte
+	tag   tag
+	place pipeline.Place
+}
+
+// These are the lengths of the three forms of a forwardRequest.
+const (
+	plainFields  = 3
+	taggedFields = 5
+	placedFields = 8
+)
+
+// maxForwardHeader is the most bytes that the encoding of a forwardRequest adds to its data.
+const maxForwardHeader = 64
+
+func (r *forwardRequest) append(dst []byte) []byte {
+	fields := plainFields
+	switch {
+	case r.place != pipeline.Place{}:
+		fields = placedFields
+	case r.tag != tag{}:
+		fields = taggedFields
+	}
+
+	dst = wire.AppendArray(dst, fields)
+	dst = wire.AppendUint(dst, uint64(r.group))
+	dst = wire.AppendUint(dst, uint64(r.op))
+	dst = appendCommand(dst, r.data)
+	if fields >= taggedFields {
+		dst = wire.AppendUint(dst, r.tag.id)
+		dst = wire.AppendUint(dst, uint64(r.tag.term))
+	}
+	if fields == placedFields {
+		dst = wire.AppendUint(dst, r.place.Run)
+		dst = wire.AppendUint(dst, r.place.Number)
+		dst = wire.AppendUint(dst, r.place.After)
+	}
+	return dst
+}
+
+func appendTransfer(dst []byte, to wire.NodeID) []byte {
+	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(to))
+}
+
+// readData fills r from the data of a forwardRequest.
+func (r *request) readData(data []byte) error {
+	in := wire.NewReader(data)
+	switch r.op {
+	case opChange:
+		r.change = new(wire.ReadChangeSet(in))
+	case opTransfer:
+		in.Array(1)
+		r.target = wire.NodeID(in.UintMax(uint64(wire.MaxNodeID)))
+	default:
+		r.data = data
+		return nil
+	}
+	if err := in.Done(); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Group: r.group, Cause: err}
+	}
+	return nil
+}
+
+// readForwardRequest decodes what a peer sent. Data aliases b.
+func readForwardRequest(b []byte) (forwardRequest, error) {
+	r := wire.NewReader(b)
+	fields := r.ArrayLen(placedFields)
+	if r.Err() == nil && fields != plainFields && fields != taggedFields && fields != placedFields {
+		r.Fail("forward fields", wire.ErrInvalid)
+	}
+	req := forwardRequest{
+		group: wire.GroupID(r.UintMax(wire.MaxNumber)),
+		op:    operation(r.UintMax(uint64(maxForwardOp))),
+		data:  r.Bytes(),
+	}
+	if fields >= taggedFields {
+		req.tag = tag{id: r.Uint(), term: wire.Term(r.UintMax(wire.MaxNumber))}
+	}
+	if fields == placedFields {
+		req.place = pipeline.Place{Run: r.Uint(), Number: r.Uint(), After: r.Uint()}
+	}
+
+	withdrawsNothing := req.op == opWithdraw && req.tag.id == 0
+	if r.Err() == nil && (req.op == 0 || withdrawsNothing) {
+		r.Fail("forward op", wire.ErrInvalid)
+	}
+	if r.Err() == nil && len(req.data) > maxForwardBytes {
+		r.Fail("forward data", wire.ErrLimit)
+	}
+	return req, r.Done()
+}
+
+// ForwardedTo returns the group to which an encoded forwarded request is addressed. If the request
+// is malformed, the result is arbitrary.
+func ForwardedTo(request []byte) wire.GroupID {
+	req, _ := readForwardRequest(request)
+	return req.group
+}
+
+// IsForwardedWrite reports whether the reply to an encoded forwarded request is the result of a
+// command. It is exported for flotilla's own packages.
+func IsForwardedWrite(request []byte) bool {
+	req, _ := readForwardRequest(request)
+	return req.op == opPropose
+}
+
+// appendForwardReply appends [index, term, value].
+func appendForwardReply(dst []byte, res Result) []byte {
+	dst = wire.AppendArray(dst, 3)
+	dst = wire.AppendUint(dst, uint64(res.Index))
+	dst = wire.AppendUint(dst, uint64(res.Term))
+	return wire.AppendBytes(dst, res.Value)
+}
+
+// readForwardReply decodes what the peer answered. Value aliases b.
+func readForwardReply(b []byte) (Result, error) {
+	r := wire.NewReader(b)
+	r.Array(3)
+	res := Result{
+		Index: wire.Index(r.UintMax(wire.MaxNumber)),
+		Term:  wire.Term(r.UintMax(wire.MaxNumber)),
+		Value: r.Bytes(),
+	}
+	return res, r.Done()
+}

@@ -1,0 +1,135 @@
+package multiraft
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"flotilla/raft/wire"
+)
+
+// tenure bounds how long a proposal waits for a leader that has been replaced. A tenure stands for
+// one leader in one term, as this replica sees it. A proposal that goes to that leader waits for
+// its answer until the tenure's context ends. It may then still learn its outcome from the log.
+//
+// A leader that was replaced usually still answers the proposals that it had accepted, so the wait
+// should not end immediately. But a leader whose state machine hangs never answers, although its
+// node is alive. So a tenure has three stages:
+//
+//  1. It is current while its leader is the known one.
+//  2. It has expired when there is no leader, or one of another term. Proposals still wait, and the
+//     tenure ages by one with each tick. It becomes current again if its leader is back in the
+//     same term.
+//  3. It has ended at the age of two election timeouts. Its context is cancelled, and its proposals
+//     fail with an unknown outcome.
+//
+// A tenure does not age while this replica is still applying the entries of its term, because the
+// former leader may be doing the same, and will answer afterwards.
+type tenure struct {
+	g    *group
+	term wire.Term
+
+	once   sync.Once // the context is made on first use, because most groups are idle
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	// Only the worker uses the remaining fields.
+	expired bool // it is in worker.expiredTenures, or has ended
+	age     int  // ticks that it has aged since it expired
+}
+
+var errLeaderGone = errors.New("the leader was lost or replaced, and has not reported the outcome")
+
+// context returns a context that ends with t or with the engine.
+func (t *tenure) context() context.Context {
+	t.once.Do(func() { t.ctx, t.cancel = context.WithCancelCause(t.g.e.ctx) })
+	return t.ctx
+}
+
+func (t *tenure) ended() bool { return t.age > 2*t.g.e.cfg.electionTicks() }
+
+// tenureAfter returns the tenure for the view v, which is about to replace the view old. If old's
+// leader is gone, it marks old's tenure as expired. If v has no leader, it keeps that tenure, since
+// its leader may come back.
+func (g *group) tenureAfter(old, v *view) *tenure {
+	t := old.tenure
+	hasLeader := v.leader != wire.NoNode
+	sameLeader := t != nil && hasLeader && v.term == t.term
+	if t != nil && !t.expired && !sameLeader {
+		t.expired = true
+		g.w.expiredTenures = append(g.w.expiredTenures, t)
+	}
+	if !hasLeader || (sameLeader && !t.ended()) {
+		return t
+	}
+	return &tenure{g: g, term: v.term}
+}
+
+// ageTenures counts a tick for the tenures that have expired. A tenure leaves the list when its
+// leader is back, or when it ends.
+func (w *worker) ageTenures() {
+	w.expiredTenures = slices.DeleteFunc(w.expiredTenures, (*tenure).tick)
+	if len(w.expiredTenures) == 0 {
+		w.expiredTenures = nil
+	}
+}
+
+// tick counts a tick for the expired tenure t. It reports whether t has left that stage, by
+// becoming current again or by ending.
+func (t *tenure) tick() (left bool) {
+	v := t.g.view.Load()
+	hasLeader := v.leader != wire.NoNode
+	if hasLeader && v.tenure == t { // the same leader is back
+		t.expired, t.age = false, 0
+		return true
+	}
+
+	stillApplying := hasLeader && t.g.appliedTerm <= t.term && t.g.localCondition().Serves()
+	if !stillApplying {
+		t.age++
+	}
+	if !t.ended() {
+		return false
+	}
+	t.context() // makes t.cancel, if nobody has needed it yet
+	t.cancel(errLeaderGone)
+	return true
+}
+
+// tenureContext returns a context that ends with the tenure of node n. If n is not the known
+// leader, the context ends only when the engine stops.
+func (g *group) tenureContext(n wire.NodeID) context.Context {
+	if v := g.view.Load(); v.leader == n && v.tenure != nil {
+		return v.tenure.context()
+	}
+	return g.e.ctx
+}
+
+// waitInTenure waits for the outcome of a proposal that was given to g's worker. It gives up when
+// ctx ends, or when this node's tenure as the leader has ended and no outcome is to be expected.
+func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
+	tenureCtx := g.tenureContext(g.e.cfg.Self)
+	select {
+	case out = <-p.done:
+		return out, nil
+	case <-ctx.Done():
+	case <-tenureCtx.Done():
+	}
+
+	// The tenure is over, but the next leader's log may still decide the proposal. outlastsElection
+	// turns false when that becomes unlikely, and when the engine closes.
+	if g.outlastsElection() {
+		if out, answered := p.waitWhile(ctx, g.e, g.outlastsElection); answered {
+			return out, nil
+		}
+	}
+
+	// With a context that has ended, p.wait cancels the proposal and reports that context's cause.
+	// An engine that stops answers the proposal itself, with a more exact error.
+	engineStops := g.e.ctx.Err() != nil
+	if engineStops || ctx.Err() != nil {
+		return p.wait(ctx, g.id)
+	}
+	return p.wait(tenureCtx, g.id)
+}

@@ -69,6 +69,7 @@ func (s *View) validateShared() error {
 		validMissing(s),
 		validTenants(s),
 		validStandby(s),
+		validMachine(s),
 	)
 }
 

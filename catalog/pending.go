@@ -126,7 +126,8 @@ func (g *Group) equal(o *Group) bool {
 		g.Recovery.equal(&o.Recovery) &&
 		equalLists(g.Missing, o.Missing) &&
 		g.Tenant == o.Tenant &&
-		g.Standby.Equal(o.Standby)
+		g.Standby.Equal(o.Standby) &&
+		g.Machine == o.Machine
 }
 
 // equalMembers compares two memberships. It ignores the outgoing voters, so neither may be a joint

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -51,6 +52,7 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		[]Missing{{Name: "backup"}},
 		1,
 		Standby{Life: 1},
+		level.Machine{Required: 1},
 	})
 	for i := range full.NumField() {
 		var g Group

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 
@@ -40,6 +41,30 @@ func (s *View) setLevel(l Level) {
 	}
 }
 
+// Machine returns the versions of the embedding program's state machines that the cluster requires
+// and may use.
+func (s *View) Machine() level.Machine {
+	if i, found := s.searchGroup(wire.MetadataGroup); found {
+		return s.Groups[i].Machine
+	}
+	return level.Machine{}
+}
+
+// validMachine checks the invariants of the machine versions in a view.
+func validMachine(s *View) error {
+	for i := range s.Groups {
+		switch g := &s.Groups[i]; {
+		case g.Machine == level.Machine{}:
+			// A group without a version is always valid.
+		case g.ID != wire.MetadataGroup || s.Level() < level.Version07:
+			return fmt.Errorf("group %d has a machine version, which only group 0 has, from level 7 on", g.ID)
+		case g.Machine.Usable > g.Machine.Required:
+			return fmt.Errorf("machine version %d is usable, but not required", g.Machine.Usable)
+		}
+	}
+	return nil
+}
+
 // Require checks that a feature may be used. needed is the feature's level, and what describes the
 // feature for the error. The error has CodeConflict, and names the command with which the operator
 // raises the level. Levels up to level.LastAutomatic are never refused here, since their first use
@@ -60,9 +85,9 @@ func LevelOf(c Change) (needed Level, what string) {
 	case Upgrade, RaiseLevel:
 		// These commands raise the level, so they cannot require it. The steward checks the nodes'
 		// versions instead.
-	default:
-		needed, _ = level.OfCommand(name)
+		return level.Base, "the change " + name
 	}
+	needed, _ = level.OfCommand(name)
 	return max(needed, level.OfFields(c)), "the change " + name
 }
 
@@ -112,32 +137,53 @@ type RaiseLevel struct {
 	// registered, and so no node has served. After that, a command with Founders is Unchanged,
 	// because only the operator may raise the level of a running cluster.
 	Founders []wire.NodeID
+	// Machine raises View.Machine too, from level 7 on. Each node must have registered a program
+	// that knows Machine.Required. Only founders may make a version usable that an earlier command
+	// has not made required.
+	Machine level.Machine `record:",optional"`
 }
 
 // Append implements Change.
 func (c RaiseLevel) Append(dst []byte) []byte { return appendChange(dst, kindRaiseLevel, &c) }
 
 func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
+	machine := s.Machine().Max(c.Machine)
 	switch {
-	case c.To <= level.LastAutomatic:
+	case c.To <= level.LastAutomatic || !c.hasValidMachine(s.View):
 		return Result{RefusedInvalid, uint64(c.To)}
-	case c.To <= s.Level(), len(c.Founders) > 0 && s.AnyRegistered():
+	case c.To <= s.Level() && machine == s.Machine(), len(c.Founders) > 0 && s.AnyRegistered():
 		return Result{Unchanged, 0}
 	}
 
 	old := s.Doubtful(func(n Node) bool {
-		return n.Level() >= c.To || slices.Contains(c.Founders, n.ID)
+		knowsBoth := n.Level() >= c.To && level.MachineOf(n.Version) >= c.Machine.Required
+		return knowsBoth || slices.Contains(c.Founders, n.ID)
 	})
 	if len(old) > 0 {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
 
 	was := s.Level()
-	s.setLevel(c.To)
+	s.setLevel(max(was, c.To))
+	if meta, _ := s.FindGroup(wire.MetadataGroup); meta.Machine != machine {
+		meta.Machine = machine
+		s.putGroup(meta)
+	}
 	if was < level.Version05 && c.To >= level.Version05 {
 		// Level 5 stores the revocations of keyspaces in a compact table, so move them there.
 		s.putClusterAccess(s.ClusterAccess().Packed())
 	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}
+}
+
+// hasValidMachine reports whether c.Machine keeps the invariants of level.Machine in the catalog s.
+func (c RaiseLevel) hasValidMachine(s *View) bool {
+	switch {
+	case c.Machine == level.Machine{}:
+		return true
+	case c.To < level.Version07 || c.Machine.Usable > c.Machine.Required:
+		return false
+	}
+	return len(c.Founders) > 0 || c.Machine.Usable <= s.Machine().Required
 }

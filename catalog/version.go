@@ -13,7 +13,7 @@ import (
 // knows. It does so through suffixes of the version that it sends when it joins, and when it
 // registers (records itself in the catalog). For example, "0.4+l4+born+c5" has these parts, each of
 // which is a field of Node:
-//   - "0.4" is the program's Version.
+//   - "0.4" is the program's Version. It may end with a machine version (level.MarkMachine).
 //   - "+l4" is TopLevel: the program knows level 4.
 //   - "+born" is BornUpgraded: the cluster was bootstrapped after version 0.2.
 //   - "+c5" is Upgraded: the program knows at least level 3. The 5 is not a level.
@@ -112,5 +112,5 @@ func (s *View) VersionToRegister(suffixed string) string {
 func (s *View) Bars(version string) bool {
 	var n Node
 	n.parseVersion(version)
-	return n.Level() < s.Level()
+	return n.Level() < s.Level() || level.MachineOf(n.Version) < s.Machine().Required
 }

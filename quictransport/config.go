@@ -84,6 +84,8 @@ type Config struct {
 	// Level returns the upgrade level that a peer's program must know (Profile.Level) for the peer
 	// to be accepted. It must not block. May be nil.
 	Level func() uint8
+	// Machine is like Level, for Profile.Machine.
+	Machine func() uint32
 	// Starts detects data directories that were reverted to an older copy. If nil, nothing is
 	// checked.
 	Starts Starts

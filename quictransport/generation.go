@@ -19,6 +19,7 @@ import (
 type peerRequirements struct {
 	upgraded   bool            // whether the peer must run a version after 0.2
 	level      uint8           // the upgrade level that the peer's program must know
+	machine    uint32          // likewise, the version of its state machines
 	registered wire.Generation // the peer's generation in this node's catalog; 0 if unknown
 	own        wire.Generation // this node's generation
 	applied    wire.Index      // how far this node's catalog has applied its log
@@ -37,6 +38,9 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 	req.upgraded = t.cfg.Upgraded != nil && t.cfg.Upgraded()
 	if t.cfg.Level != nil {
 		req.level = t.cfg.Level()
+	}
+	if t.cfg.Machine != nil {
+		req.machine = t.cfg.Machine()
 	}
 	if t.cfg.Registration != nil {
 		req.applied = t.cfg.Registration(peer).Applied
@@ -58,6 +62,14 @@ func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
 			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d",
 			req.level,
 			p.Node,
+		)}
+	}
+	if p.Profile.Machine < req.machine {
+		return &CloseError{Reason: ReasonOutdated, Text: fmt.Sprintf(
+			"the cluster is at machine version %d, and the program of node %d knows %d",
+			req.machine,
+			p.Node,
+			p.Profile.Machine,
 		)}
 	}
 	if req.upgraded && !p.Profile.Upgraded {

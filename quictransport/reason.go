@@ -59,6 +59,9 @@ const (
 	// ReasonShutOut means that the operator has declared the other side permanently lost, and that
 	// the cluster goes on without it.
 	ReasonShutOut Reason = 19
+	// ReasonOutdated means that the other side's program knows too low a version of its own state
+	// machines. The cluster never goes back to that version.
+	ReasonOutdated Reason = 20
 )
 
 // The reasons that are never sent. A node derives them from the way in which a connection ended.
@@ -73,7 +76,7 @@ const (
 	// ReasonOther stands for any other cause, which is usually a network error.
 	ReasonOther Reason = 16
 
-	numReasons = 20
+	numReasons = 21
 )
 
 // Reasons returns all reasons.
@@ -105,6 +108,7 @@ var reasonText = [numReasons]string{
 	ReasonReverted:     "reverted",
 	ReasonClone:        "clone",
 	ReasonShutOut:      "shut out",
+	ReasonOutdated:     "outdated",
 }
 
 // String returns the reason in words, as it is labelled in metrics.
@@ -117,7 +121,7 @@ func (r Reason) String() string {
 
 // sendable reports whether r may be sent to a peer.
 func (r Reason) sendable() bool {
-	return (r >= ReasonShutdown && r <= ReasonRefused) || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
+	return (r >= ReasonShutdown && r <= ReasonRefused) || (r >= ReasonReverted && r <= ReasonOutdated)
 }
 
 // reasonOf converts a QUIC application error code to a Reason. It returns fallback if the code is

@@ -34,6 +34,7 @@ func TestReasonTable(t *testing.T) {
 		ReasonReverted:     {17, "reverted", true},
 		ReasonClone:        {18, "clone", true},
 		ReasonShutOut:      {19, "shut out", true},
+		ReasonOutdated:     {20, "outdated", true},
 	}
 	if len(numbers) != numReasons-1 {
 		t.Fatalf("%d reasons in the table, want %d", len(numbers), numReasons-1)

@@ -30,3 +30,15 @@ func TestPeerBelowTheClustersLevelIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestPeerBelowTheClustersMachineVersionIsRefused(t *testing.T) {
+	tr := &Transport{cfg: Config{Machine: func() uint32 { return 300 }}}
+	for machine, refused := range map[uint32]bool{0: true, 299: true, 300: false, 1<<32 - 1: false} {
+		sent := framing.Preface{Node: 2, Profile: framing.Profile{Upgraded: true, Level: 7, Machine: machine}}
+		p, err := framing.ReadPreface(bytes.NewReader(sent.Append(nil)))
+		end := tr.requirementsFor(2).refuse(&p)
+		if err != nil || (end != nil && end.Reason == ReasonOutdated) != refused {
+			t.Errorf("a peer of machine version %d: %v, %v", machine, end, err)
+		}
+	}
+}

@@ -73,8 +73,8 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	}
 	// Refuse a joiner whose version is too old for the cluster, or that cannot host the cluster's
 	// keyspaces.
-	if s.cfg.Meta.View().Bars(req.Version) {
-		return nil, errNeedsUpgrade
+	if err := checkJoinerVersion(s.cfg.Meta.View(), req.Version); err != nil {
+		return nil, err
 	}
 	if s.cfg.Meta.View().UsesKeyspaces && !req.Keyspaces {
 		return nil, errNeedsKeyspaces

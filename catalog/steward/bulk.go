@@ -62,9 +62,9 @@ func (s *Steward) Vet(command []byte) error {
 	case catalog.BeginImport:
 		return s.vetNewKeyspace(c.Name)
 	case catalog.Upgrade:
-		return s.validateRaise(c, level.Tenants)
+		return s.validateRaise(c, goal{level: level.Tenants})
 	case catalog.RaiseLevel:
-		return s.validateRaise(c, c.To)
+		return s.validateRaise(c, goal{level: c.To, machine: c.Machine.Required})
 	case catalog.PlaceGroup:
 		// Note only ordinary placements. A bulk placement has no version, and must not take p.mu:
 		// it comes here from submitUnlessHeld, which holds that lock.

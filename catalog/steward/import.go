@@ -64,7 +64,8 @@ type Staged interface {
 //   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the
 //     machine cannot restore it.
 //   - CodeStorage: the disk has no space for it.
-//   - CodeConflict: the import was refused, or the group was deleted meanwhile.
+//   - CodeConflict: the export needs a higher machine version than the cluster has, the import was
+//     refused, or the group was deleted meanwhile.
 //   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the
 //     group exists.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {

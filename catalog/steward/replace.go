@@ -37,8 +37,8 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 		}
 	}
 	// Refuse a node whose version is too old for the cluster.
-	if view.Bars(req.Version) {
-		return nil, errNeedsUpgrade
+	if err := checkJoinerVersion(view, req.Version); err != nil {
+		return nil, err
 	}
 
 	reply := codec.Marshal(&replaceReply{n.Addr}, joinVersion)

@@ -61,6 +61,11 @@ type Config struct {
 	// TopLevel returns the highest upgrade level that a node has said it supports, or 0 if it has
 	// named none. May be nil.
 	TopLevel func(catalog.Node) catalog.Level
+	// MachineVersion is like TopLevel, for the version of the program's own machines. May be nil.
+	MachineVersion func(catalog.Node) uint32
+	// Unconfirmed returns the nodes that do not confirm, before the context ends, that they have
+	// stored the given catalog or a newer one. May be nil.
+	Unconfirmed func(context.Context, *catalog.View) []wire.NodeID
 	// Raised is called when a request at this node has raised the cluster's upgrade level. It must
 	// not block. May be nil.
 	Raised func(to catalog.Level, cause string)

@@ -42,6 +42,10 @@ type UpgradeStatus struct {
 	// Revoked lists the running nodes whose certificates are revoked. From level 6 on, their peers
 	// refuse them.
 	Revoked []wire.NodeID
+
+	// machine and topMachine are like Level and Top, for the version of the program's own state
+	// machines. A node's version is at the end of its NodeVersion.Version, as in "1.4+m:2".
+	machine, topMachine uint32
 }
 
 // NodeVersion says which program a node runs, or ran last.
@@ -62,22 +66,27 @@ type NodeVersion struct {
 func (u UpgradeStatus) Obstacle() string {
 	var old, down []wire.NodeID
 	for _, n := range u.Nodes {
-		if n.Level != 0 && n.Level < u.Top {
+		if n.Level != 0 && (n.Level < u.Top || level.MachineOf(n.Version) < u.topMachine) {
 			old = append(old, n.ID)
 		} else if !n.Up || n.Level == 0 {
 			down = append(down, n.ID)
 		}
 	}
+	waiting := fmt.Sprint("level ", u.Top)
+	if u.Level >= u.Top {
+		waiting = fmt.Sprint("machine version ", u.topMachine)
+	}
+
 	switch {
-	case u.Level >= u.Top:
+	case u.Level >= u.Top && u.machine >= u.topMachine:
 		// There is nothing to finalize, and so no obstacle.
 	case len(old) > 0:
-		return fmt.Sprintf("level %d needs the new version on every node: upgrade or remove %s",
-			u.Top, phrase.Nodes(old).Long)
+		return fmt.Sprintf("%s needs the new version on every node: upgrade or remove %s",
+			waiting, phrase.Nodes(old).Long)
 	case len(down) > 0:
-		return fmt.Sprintf("level %d needs every node to be running: start or remove %s",
-			u.Top, phrase.Nodes(down).Long)
-	case len(u.Revoked) > 0:
+		return fmt.Sprintf("%s needs every node to be running: start or remove %s",
+			waiting, phrase.Nodes(down).Long)
+	case len(u.Revoked) > 0 && u.Level < u.Top:
 		return fmt.Sprintf("level %d would shut out %s, whose certificates are revoked: "+
 			"issue new ones with `flotilla cert node`, and restart those nodes", u.Top, phrase.Nodes(u.Revoked).Long)
 	}
@@ -89,7 +98,7 @@ func (u UpgradeStatus) Obstacle() string {
 func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg.Meta.View()) }
 
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
-	u := UpgradeStatus{Level: v.Level(), Top: level.Top}
+	u := UpgradeStatus{Level: v.Level(), Top: level.Top, machine: v.Machine().Usable}
 	alive := s.alive()
 	for _, id := range logAppliers(v) {
 		n, _ := v.Topology.Find(id)
@@ -100,9 +109,17 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 		} else if advertised := s.advertisedLevel(n); row.Up && advertised < row.Level {
 			// The node was downgraded, and has yet to register that.
 			row.Version, row.Level = "", advertised
+		} else if advertised := s.advertisedMachine(n); row.Up && advertised < level.MachineOf(n.Version) {
+			// Likewise, with the same version of flotilla.
+			row.Version = level.MarkMachine("", advertised)
 		}
 		u.Nodes = append(u.Nodes, row)
 		u.Top = max(u.Top, row.Level)
+		u.topMachine = max(u.topMachine, level.MachineOf(row.Version))
+		if id == s.cfg.Self {
+			// This program counts even before it has registered, as level.Top does.
+			u.topMachine = max(u.topMachine, s.advertisedMachine(n))
+		}
 		if s.cfg.Revoked != nil && s.cfg.Revoked(id) {
 			u.Revoked = append(u.Revoked, id)
 		}
@@ -114,15 +131,25 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 // the new features on. That cannot be undone: older versions can neither take part nor open the
 // data afterwards. It is safe to repeat. If any node is down, does not know that level or has a
 // revoked certificate, the error has CodeConflict and names those nodes.
+//
+// It raises the version of the program's own state machines in the same way. If a node fails just
+// then, older programs may be refused already while the new commands still wait. The error says so,
+// and another call finishes the work.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
-		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
+		u := a.s.upgradeStatus(v)
+		if why := u.Obstacle(); why != "" {
 			return nil, conflictError("%s", why)
 		}
 		// There is no obstacle, so no node knows a higher level than this program.
-		return catalog.RaiseLevel{To: level.Top}, nil
+		return catalog.RaiseLevel{To: level.Top, Machine: level.Machine{Required: u.topMachine}}, nil
 	}
-	return a.s.raise(ctx, a.UpgradeStatus().Top, "the operator has finalized the upgrade", decide)
+	u := a.UpgradeStatus()
+	to := goal{level: u.Top, machine: u.topMachine}
+	if err := a.s.raise(ctx, to, "the operator has finalized the upgrade", decide); err != nil {
+		return err
+	}
+	return a.allowMachineVersion(ctx)
 }
 
 // BeginAtTop takes a new cluster to the top level, if all initial members know that level. Each
@@ -150,7 +177,7 @@ func (s *Steward) BeginAtTop(ctx context.Context) error {
 			continue // a failed attempt does not use up the timeout
 		}
 		timeout -= joinPoll
-		if len(unconfirmed) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
+		if len(unconfirmed) == 0 || len(s.runningBelow(goal{level: level.Top})) > 0 || timeout <= 0 {
 			break
 		}
 	}
@@ -178,7 +205,8 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 	v := s.cfg.Meta.View()
 	unconfirmed = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top })
 	if len(unconfirmed) == 0 {
-		_, err = s.propose(ctx, catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v)})
+		begin := catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v), Machine: s.foundersMachine(v)}
+		_, err = s.propose(ctx, begin)
 	}
 	return unconfirmed, err
 }
@@ -203,7 +231,8 @@ func (s *Steward) RequireUpgraded(ctx context.Context) error {
 // old, or needed is a level that only FinalizeUpgrade reaches, the error has CodeConflict and names
 // the next step.
 func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what string) error {
-	return a.s.raise(ctx, needed, "first use of "+what, func(v *catalog.View) (catalog.Change, error) {
+	to := goal{level: needed}
+	return a.s.raise(ctx, to, "first use of "+what, func(v *catalog.View) (catalog.Change, error) {
 		if err := v.Require(needed, what); err != nil {
 			return nil, err
 		}
@@ -237,44 +266,59 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 	return c, nil
 }
 
-// raise takes the cluster to the level to, unless it has reached that level, by proposing the
-// command that decide returns. If that command has raised the level, raise reports it to
-// Config.Raised, together with cause.
+// goal is what every node must know after a rise: an upgrade level, and a version of the program's
+// own state machines.
+type goal struct {
+	level   catalog.Level
+	machine uint32
+}
+
+func (g goal) reached(v *catalog.View) bool {
+	return v.Level() >= g.level && v.Machine().Required >= g.machine
+}
+
+// raise takes the cluster to the goal to, unless it has reached it, by proposing the command that
+// decide returns. If that command has taken effect, raise reports it to Config.Raised, together
+// with cause.
 func (s *Steward) raise(
 	ctx context.Context,
-	to catalog.Level,
+	to goal,
 	cause string,
 	decide func(*catalog.View) (catalog.Change, error),
 ) error {
-	if s.cfg.Meta.View().Level() >= to {
+	if to.reached(s.cfg.Meta.View()) {
 		return nil
 	}
 	return s.Admin().decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
-		if v.Level() >= to {
+		if to.reached(v) {
 			return nil, nil
 		}
 		return decide(v)
 	}, func(r catalog.Result) {
 		if r.Outcome == catalog.Done && s.cfg.Raised != nil {
-			s.cfg.Raised(to, cause)
+			s.cfg.Raised(to.level, cause)
 		}
 	})
 }
 
-// validateRaise checks a command c that raises the cluster to the level to, before it goes into
+// validateRaise checks a command c that raises the cluster to the goal to, before it goes into
 // group 0's log. It returns an error unless the command will take effect. Letting the catalog
 // refuse it is not enough, because a refused command stays in the log, and an older node cannot
 // read it. This check runs at the leader, since the proposer may be cut off from such a node. The
 // error has CodeNotApplied, so the proposer may retry.
-func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
+func (s *Steward) validateRaise(c catalog.Change, to goal) error {
 	v := s.cfg.Meta.View()
-	if v.Level() >= to {
+	if to.reached(v) {
 		return nil
 	}
 	if old := s.runningBelow(to); len(old) > 0 {
+		unknown := fmt.Sprint("upgrade level ", to.level)
+		if to.machine > 0 {
+			unknown += fmt.Sprint(" with machine version ", to.machine)
+		}
 		return &wire.Error{
 			Code:   wire.CodeNotApplied,
-			Detail: fmt.Sprintf("the version on %s does not know upgrade level %d", phrase.Nodes(old).Long, to),
+			Detail: fmt.Sprintf("the version on %s does not know %s", phrase.Nodes(old).Long, unknown),
 		}
 	}
 
@@ -287,11 +331,11 @@ func (s *Steward) validateRaise(c catalog.Change, to catalog.Level) error {
 	return nil
 }
 
-// runningBelow returns the connected nodes that do not know a level.
-func (s *Steward) runningBelow(l catalog.Level) []wire.NodeID {
+// runningBelow returns the connected nodes that do not know a goal.
+func (s *Steward) runningBelow(to goal) []wire.NodeID {
 	alive := s.alive()
 	return s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool {
-		return !alive(n.ID) || s.advertisedLevel(n) >= l
+		return !alive(n.ID) || (s.advertisedLevel(n) >= to.level && s.advertisedMachine(n) >= to.machine)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 
 	"flotilla/raft/wire"
 )
@@ -19,6 +20,7 @@ var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 //   - 12 has Profile.Keyspaces and Profile.EtcdAddr. It is sent unless the Profile is zero.
 //   - 13 is Profile.Upgraded. It is sent if it is true.
 //   - 14 is Profile.Level. It is sent if Upgraded is true and Level is not 0.
+//   - 15 is Profile.Machine. It is sent with Level, unless it is 0.
 //
 // A reader skips any fields that a later release appends.
 const (
@@ -27,6 +29,7 @@ const (
 	fieldsWithProfile    = 12
 	fieldsWithUpgraded   = 13
 	fieldsWithLevel      = 14
+	fieldsWithMachine    = 15
 )
 
 // Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
@@ -71,6 +74,9 @@ type Profile struct {
 	// Level is the highest upgrade level that the program knows, or 0 from versions before 0.4. It
 	// is sent only with Upgraded.
 	Level uint8
+	// Machine is the highest version of the embedding program's state machines that it knows. It is
+	// sent only with Level.
+	Machine uint32
 }
 
 // MaxEtcdAddr bounds Profile.EtcdAddr. It leaves half of a preface to the other fields.
@@ -122,6 +128,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	if fields >= fieldsWithLevel {
 		dst = wire.AppendUint(dst, uint64(p.Profile.Level))
 	}
+	if fields >= fieldsWithMachine {
+		dst = wire.AppendUint(dst, uint64(p.Profile.Machine))
+	}
 	binary.BigEndian.PutUint16(dst[lengthAt:], uint16(len(dst)-lengthAt-2))
 	return dst
 }
@@ -135,8 +144,10 @@ func (p *Preface) fieldCount() int {
 		return fieldsWithProfile
 	case p.Profile.Level == 0:
 		return fieldsWithUpgraded
+	case p.Profile.Machine == 0:
+		return fieldsWithLevel
 	}
-	return fieldsWithLevel
+	return fieldsWithMachine
 }
 
 // ReadPreface reads one preface from r, and nothing beyond it. An error wraps either ErrBadFrame or
@@ -195,7 +206,7 @@ func parsePreface(body []byte) (Preface, error) {
 		p.Seen = wire.ReadStart(r)
 	}
 
-	// Read those of the fields 11 to 14 that the sender has sent.
+	// Read those of the fields 11 to 15 that the sender has sent.
 	if fields > minPrefaceFields {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
@@ -209,6 +220,9 @@ func parsePreface(body []byte) (Preface, error) {
 	}
 	if fields >= fieldsWithLevel && p.Profile.Upgraded {
 		p.Profile.Level = uint8(r.UintMax(0xff))
+	}
+	if fields >= fieldsWithMachine && p.Profile.Level != 0 {
+		p.Profile.Machine = uint32(r.UintMax(math.MaxUint32))
 	}
 
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {

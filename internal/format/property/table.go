@@ -277,6 +277,12 @@ var Cluster = Table{
 		Remark: "A recovery may raise it, and its plan says so",
 	},
 	{
+		Name:   "machine version",
+		Fields: []string{"Group.Machine.Required", "Group.Machine.Usable"},
+		Rules:  Rules{Adjusted, Live, Live, Live, Live, Saved},
+		Remark: "It rises with the upgrade level. A restore requires the highest of its sources",
+	},
+	{
 		Name:        "shards of kv",
 		Fields:      []string{"View.Settings.Groups", "View.Routing.Shards"},
 		Rules:       withTheCluster,

@@ -39,7 +39,8 @@ type Saving struct {
 // caller must abort f.
 //
 // A group that is deleted meanwhile may be left out, and the archive's catalog then shows it as
-// deleted. If a restore had replaced it, Save begins again, and so does the progress.
+// deleted. If a restore had replaced it, Save begins again, and so does the progress. It also
+// begins again if an upgrade raises the machine version meanwhile.
 func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving)) ([]snapshotstream.Header, error) {
 	return c.SaveWithout(ctx, f, nil, progress)
 }
@@ -184,6 +185,11 @@ func (s *saveRun) addSnapshot(r io.Reader) (err error) {
 	header, whole, err := peekHeader(r)
 	if err != nil {
 		return err
+	}
+
+	// With the saved catalog, a restored cluster would admit programs that cannot read this state.
+	if saved := s.file.Catalog(); saved != nil && header.MachineVersion > saved.Machine().Required {
+		return errSaveOutdated
 	}
 
 	current := &s.current

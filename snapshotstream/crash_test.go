@@ -408,11 +408,11 @@ func TestLaterVersionStopsTheStart(t *testing.T) {
 	path := disk.Paths()[0]
 	f, err := disk.Open(path)
 	must(t, err)
-	later := snapshotstream.EncodeHeaderOfVersion(h, 2)
+	later := snapshotstream.EncodeHeaderOfVersion(h, 3)
 	_, err = f.WriteAt(later, 0)
 	must(t, err)
 	var version *snapshotstream.VersionError
-	if _, err := snapshotstream.Open(config(disk)); !errors.As(err, &version) || version.Version != 2 {
+	if _, err := snapshotstream.Open(config(disk)); !errors.As(err, &version) || version.Version != 3 {
 		t.Errorf("opened with %v", err)
 	}
 	got := make([]byte, len(later))

@@ -66,7 +66,7 @@ type VersionError struct {
 
 // Error returns a message with the version, and advice for the operator.
 func (e *VersionError) Error() string {
-	return fmt.Sprintf("%s of version %d, this program reads version 1: use the program that wrote it",
+	return fmt.Sprintf("%s of version %d, which this program cannot read: use the program that wrote it",
 		e.What, e.Version)
 }
 

@@ -217,11 +217,11 @@ func TestHostileHeaders(t *testing.T) {
 	}
 
 	unknown := bytes.Clone(file)
-	put32(4, 2)(unknown)
+	put32(4, 3)(unknown)
 	var version *VersionError
 	_, err := Verify(bytes.NewReader(reseal(unknown, n)))
-	if !errors.As(err, &version) || version.Version != 2 || errors.Is(err, ErrCorrupt) {
-		t.Errorf("version 2: %v", err)
+	if !errors.As(err, &version) || version.Version != 3 || errors.Is(err, ErrCorrupt) {
+		t.Errorf("version 3: %v", err)
 	}
 
 	wide := Header{State: h.State, BodyLength: h.BodyLength, ChunkSize: h.ChunkSize, ID: h.ID}

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"flotilla/epoch"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -23,7 +24,13 @@ const (
 	headerFixed = 72
 	// HeaderLead is the size of a header's first fields: magic, version and length.
 	HeaderLead = 12
+	// machineSize is the size in bytes of Header.MachineVersion.
+	machineSize = 4
 )
+
+// formatWithMachine is the version of the format whose header has a MachineVersion. Only a cluster
+// at level 7 has such a version, and a release that would overlook it refuses the format.
+var formatWithMachine = uint32(level.Version07.Format("snapshot"))
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -41,7 +48,7 @@ func Intact(record []byte) bool {
 }
 
 // ID identifies a snapshot by its content. It is a hash of the body and of the header's other
-// fields, except for the epoch.
+// fields, except for the epoch and the machine version.
 type ID [16]byte
 
 // String returns 32 lower-case hex digits.
@@ -76,6 +83,9 @@ type Header struct {
 	BodyLength uint64
 	// ChunkSize is the length in bytes of every chunk but the last.
 	ChunkSize uint32
+	// MachineVersion is set only in an export. It is the version of the embedding program's state
+	// machines that a reader must know. The ID excludes it.
+	MachineVersion uint32
 }
 
 // Validate returns an ErrHeader that names the first invalid field, or nil.
@@ -163,11 +173,17 @@ func (h *Header) sameContent(o *Header) bool {
 //	 4 version    36 index    60 body length       checksum, in the last 4 bytes
 //	 8 length     44 term     68 chunk size
 //	12 ID
+//
+// A MachineVersion other than 0 stands between the membership and the checksum.
 func AppendHeader(dst []byte, h *Header) []byte {
+	format := uint32(formatVersion)
+	if h.MachineVersion != 0 {
+		format = formatWithMachine
+	}
 	start := len(dst)
 	dst = slices.Grow(dst, 256)
 	dst = binary.BigEndian.AppendUint32(dst, headerMagic)
-	dst = binary.BigEndian.AppendUint32(dst, formatVersion)
+	dst = binary.BigEndian.AppendUint32(dst, format)
 	dst = binary.BigEndian.AppendUint32(dst, 0) // the length, filled in below
 	dst = append(dst, h.ID[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.Group))
@@ -177,6 +193,9 @@ func AppendHeader(dst []byte, h *Header) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, h.BodyLength)
 	dst = binary.BigEndian.AppendUint32(dst, h.ChunkSize)
 	dst = wire.AppendMembership(dst, &h.Membership)
+	if h.MachineVersion != 0 {
+		dst = binary.BigEndian.AppendUint32(dst, h.MachineVersion)
+	}
 	b := dst[start:]
 	binary.BigEndian.PutUint32(b[8:], uint32(len(b)+crc32.Size))
 	return AppendChecksum(dst, start)
@@ -212,17 +231,24 @@ func ParseHeader(b []byte) (Header, error) {
 		return Header{}, corrupt("header", uint64(n), ErrTrailing)
 	case !Intact(b):
 		return Header{}, corrupt("header", 0, ErrChecksum)
-	case binary.BigEndian.Uint32(b[4:]) != formatVersion:
-		return Header{}, &VersionError{What: "snapshot", Version: binary.BigEndian.Uint32(b[4:])}
-	case n < headerFixed+crc32.Size:
+	}
+
+	format := binary.BigEndian.Uint32(b[4:])
+	membershipEnd := n - crc32.Size
+	if format == formatWithMachine {
+		membershipEnd -= machineSize
+	} else if format != formatVersion {
+		return Header{}, &VersionError{What: "snapshot", Version: format}
+	}
+	if membershipEnd < headerFixed {
 		return Header{}, corrupt("header", 8, ErrLength)
 	}
-	return parseFields(b)
+	return parseFields(b, membershipEnd)
 }
 
 // parseFields decodes a header whose length, checksum and version have been checked. AppendHeader
 // lists the offsets.
-func parseFields(b []byte) (Header, error) {
+func parseFields(b []byte, membershipEnd int) (Header, error) {
 	h := Header{
 		ID: ID(b[12:28]),
 		State: State{
@@ -233,7 +259,10 @@ func parseFields(b []byte) (Header, error) {
 		},
 		BodyLength: binary.BigEndian.Uint64(b[60:]), ChunkSize: binary.BigEndian.Uint32(b[68:]),
 	}
-	r := wire.NewReader(b[headerFixed : len(b)-crc32.Size])
+	if machine := b[membershipEnd : len(b)-crc32.Size]; len(machine) == machineSize {
+		h.MachineVersion = binary.BigEndian.Uint32(machine)
+	}
+	r := wire.NewReader(b[headerFixed:membershipEnd])
 	h.Membership = wire.ReadMembership(r)
 	if err := r.Done(); err != nil {
 		return Header{}, corrupt("header", headerFixed, err)

@@ -23,6 +23,8 @@ type ShelfConfig struct {
 	// Epoch returns the node's applied epoch, which is written into the header of each new
 	// snapshot. It may be nil.
 	Epoch func() epoch.Epoch
+	// MachineVersion returns the Header.MachineVersion for an export of a group. It may be nil.
+	MachineVersion func(wire.GroupID) uint32
 }
 
 // Shelf is the snapshot store of the Raft engine. It wraps a Store, which manages the files, and
@@ -186,9 +188,13 @@ func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index,
 	}
 	defer snap.Close()
 	h := snap.Header()
-	err = copyOut(snap, paced(ctx, s.pacer, w))
+	// Ask only now that the state is fixed, because the version may rise at any time.
+	if s.cfg.MachineVersion != nil {
+		h.MachineVersion = s.cfg.MachineVersion(g)
+	}
+	err = copyOut(snap, h, paced(ctx, s.pacer, w))
 	if errors.Is(err, ErrCorrupt) {
-		err = errors.Join(err, s.store.SetAside(h))
+		err = errors.Join(err, s.store.SetAside(snap.Header()))
 	}
 	if err != nil {
 		return h, fmt.Errorf("export snapshot %s of group %d at %d: %w", h.ID, g, h.Index, err)
@@ -196,13 +202,14 @@ func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index,
 	return h, nil
 }
 
-// copyOut copies snap to w. It writes the trailer only if the whole body has verified.
-func copyOut(snap *Snapshot, w io.Writer) error {
+// copyOut copies snap to w, under the header h. It writes the trailer only if the whole body has
+// verified.
+func copyOut(snap *Snapshot, h Header, w io.Writer) error {
 	body, err := snap.Body()
 	if err != nil {
 		return err
 	}
-	enc, err := NewEncoder(w, snap.Header())
+	enc, err := NewEncoder(w, h)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/util/textutil"
 	"flotilla/server/backup/bucket"
@@ -20,15 +21,26 @@ import (
 // maxHeldBytes bounds the size of the snapshots that a plan holds.
 const maxHeldBytes = 64 << 20
 
-// checkSnapshot reads a snapshot to its end, and holds it if it is intact and there is room.
+// checkSnapshot reads a snapshot to its end, and holds it if it is intact and there is room. It
+// raises the machine version of the plan's catalog to that of the snapshot.
 func (p *plan) checkSnapshot(ctx context.Context, snapshot piece) error {
 	if snapshot.unusable != nil {
 		return snapshot.unusable
 	}
 	opened := p.open(ctx, snapshot)
-	if err := p.readPiece(ctx, snapshot, opened, discard); err != nil {
+	var machine uint32
+	check := func(e extent, content io.Reader) error {
+		// A header that cannot be decoded is reported when the snapshot is used.
+		if d, err := snapshotstream.NewDecoder(content); err == nil {
+			machine = d.Header().MachineVersion
+		}
+		return discard(e, content)
+	}
+	if err := p.readPiece(ctx, snapshot, opened, check); err != nil {
 		return p.classify(ctx, snapshot, err)
 	}
+	// The snapshot may be from after an upgrade that the plan's catalog does not know.
+	p.catalog.View = saved.WithMachine(p.catalog.View, level.Machine{Required: machine, Usable: machine})
 	if p.heldBytes+len(opened.stored) <= maxHeldBytes {
 		p.held[snapshot.id()] = opened
 		p.heldBytes += len(opened.stored)

@@ -14,8 +14,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// ErrGroup means that a snapshot is not of the expected group, or that group 0's state is not a
-// valid catalog.
+// ErrGroup means that a snapshot is not of the expected group, that it needs a higher machine
+// version than the archive's catalog requires, or that group 0's state is not a valid catalog.
 var ErrGroup = errors.New("snapshot does not belong here")
 
 // Writer writes an archive, which is the backup of a cluster in one file. The file has three parts:
@@ -142,6 +142,11 @@ func (aw *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	h := d.Header()
 	if h.Group != aw.left[0] {
 		return h, fmt.Errorf("%w: it is one of group %d", ErrGroup, h.Group)
+	}
+	// A restored cluster refuses old programs by its catalog, which must therefore cover each state.
+	if aw.catalog != nil && h.MachineVersion > aw.catalog.Machine().Required {
+		return h, fmt.Errorf("%w: the machine version has risen to %d since group 0 was saved, so begin again",
+			ErrGroup, h.MachineVersion)
 	}
 	prefix := appendGroup(nil, uint64(h.FileSize()))
 	if _, err := aw.out.Write(append(prefix, header.Bytes()...)); err != nil {

@@ -70,6 +70,7 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 	view := *p.catalogSource.Catalog
 	view.Groups = slices.Clone(view.Groups)
 	p.newCatalog = &view
+	p.requireNewestMachine()
 	adopted := p.adoptNewKeyspaces()
 	for g := range p.newCatalog.Live() {
 		if g.ID == wire.MetadataGroup {
@@ -86,6 +87,19 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 		p.choices = append(p.choices, c)
 	}
 	return p, cmp.Or(p.dropLeftOut(), context.Cause(ctx))
+}
+
+// requireNewestMachine makes the new cluster refuse programs that cannot read the states of some
+// source. That is needed if a source is newer than the catalog, as a partial archive can be.
+func (p *plan) requireNewestMachine() {
+	was := p.newCatalog.Machine().Required
+	for _, source := range p.all {
+		p.newCatalog = saved.WithMachine(p.newCatalog, source.Catalog.Machine())
+	}
+	if now := p.newCatalog.Machine().Required; now > was {
+		p.notes = append(p.notes, fmt.Sprintf(
+			"the machine version rises from %d to %d, which a source has: all nodes need the newer program", was, now))
+	}
 }
 
 // adoptNewKeyspaces adds to the catalog the keyspaces that a source has, but that were created or

@@ -405,11 +405,18 @@ func (c *call) serveLongLived(m *method) error {
 			return c.run(m)
 		})
 	})
+	// A stream ends as soon as Close begins, because its client resumes it at another node.
+	var closing <-chan struct{}
+	if m.stream != nil {
+		closing = c.server.closing
+	}
 	select {
 	case err := <-done:
 		if ctx.Err() == nil {
 			return err
 		}
+	case <-closing:
+		cancel(rpctypes.ErrGRPCStopped)
 	case <-ctx.Done():
 	}
 

@@ -91,7 +91,7 @@ func (s *Server) newHTTP() *http.Server {
 	}
 }
 
-// filterRequests refuses requests that a web page has sent, and all requests once Close has begun.
+// filterRequests refuses requests that a web page has sent, and all once the server has stopped.
 // It passes the others to next, under s.guard, which turns a panic into an error.
 func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {

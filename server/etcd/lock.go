@@ -147,7 +147,7 @@ func (c *call) acquire(r campaignRequest) (lock lockKey, revision int64, err err
 
 // detach returns a copy of c for the writes of a lock key, which must continue after the client has
 // left. The copy ignores the client's context. It ends one election timeout after the keyspace is
-// deleted or the server begins to close. The caller must call release.
+// deleted or the server stops its work. The caller must call release.
 func (c *call) detach() (_ *call, release func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.keyspace.ctx))
 	detached := c.withContext(ctx)

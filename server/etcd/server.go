@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/crypto/bcrypt"
@@ -85,6 +86,8 @@ type Server struct {
 
 	ctx  context.Context
 	stop context.CancelCauseFunc
+	// closing is closed when Close begins, which is up to closeGrace before ctx ends.
+	closing chan struct{}
 	// running counts the goroutines that Close waits for.
 	running sync.WaitGroup
 	closed  sync.Once
@@ -133,6 +136,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		keyspaces:     map[flotilla.GroupID]*keyspace{},
 		placeholders:  map[pki.Rights]*keyspace{},
 		administrable: node.Host().Administrable,
+		closing:       make(chan struct{}),
 	}
 	processors := runtime.GOMAXPROCS(0)
 	s.passwords = newSlowWork(passwordShare, processors, waitingPasswords)
@@ -223,28 +227,43 @@ func (s *Server) shareLogins() {
 // Addr is the address that the server listens on.
 func (s *Server) Addr() string { return s.listener.socket.Addr().String() }
 
+// closeGrace is how long requests go on as usual after Close has begun. In that time a write still
+// waits for a leader, and a Lock or Campaign for its turn. Their clients would not repeat them.
+const closeGrace = time.Second
+
 // Close sends clients to other nodes and ends their streams. It lets requests in progress finish
-// until ctx ends, then closes all connections. Call it before Host.Close.
+// until ctx ends, then closes all connections. A request that only waits, for a leader or a lock,
+// is given a second. Call Close before Host.Close.
 func (s *Server) Close(ctx context.Context) (err error) {
 	s.closed.Do(func() {
-		s.mu.Lock()
-		s.stop(rpctypes.ErrGRPCStopped)
-		s.mu.Unlock()
+		close(s.closing)
 		err = s.listener.socket.Close()
 		// If ctx ends before the requests have finished, cut off their clients.
 		defer context.AfterFunc(ctx, s.listener.disconnectAll)()
-		s.running.Go(s.grpc.GracefulStop)
+		stop := func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.stop(rpctypes.ErrGRPCStopped)
+		}
+		defer context.AfterFunc(ctx, stop)()
+		defer time.AfterFunc(closeGrace, stop).Stop()
+
+		// Both servers tell their clients to go elsewhere, and wait for the calls in progress.
+		var draining sync.WaitGroup
+		draining.Go(s.grpc.GracefulStop)
 		if s.http.Shutdown(ctx) != nil {
 			s.listener.disconnectAll()
 		}
+		draining.Wait()
+		stop()
 		s.running.Wait()
 		s.passwordChecks.wait()
 	})
 	return err
 }
 
-// beginRequest counts the caller in s.running and returns true, unless Close has begun. After true,
-// the caller must call s.running.Done.
+// beginRequest counts the caller in s.running and returns true, unless Close has ended ctx. After
+// true, the caller must call s.running.Done.
 func (s *Server) beginRequest() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

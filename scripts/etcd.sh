@@ -3,7 +3,7 @@
 #   scripts/etcd.sh [short] [FLAG]...   every test at its small size; flags go to go test
 #   scripts/etcd.sh common [FLAG]...    only etcd's own tests/common, on open and closed keyspaces; -only REGEXP chooses among them
 #   scripts/etcd.sh long [FLAG]...      20 new seeds, and ten minutes with a kill every ten seconds, on a real disk
-#   scripts/etcd.sh failover [FLAG]...  160 lost leaders under 100 keyspaces and under counters: no write may fail; as root
+#   scripts/etcd.sh failover [FLAG]...  160 lost nodes and two rolling restarts, under keyspaces and counters: no write may fail; as root
 #   scripts/etcd.sh heavy [FLAG]...     a tenant with a million keys and 1.5 GiB beside 50 quiet ones, on nodes of 1 GiB
 #   scripts/etcd.sh placement [FLAG]... zones and a dead node under 1,000 keyspaces, a new replication, a skewed load; 15 minutes
 #   scripts/etcd.sh backup [FLAG]...    what the continuous backup costs and loses, and how long a restore takes; 6 minutes
@@ -23,7 +23,7 @@ long)
 	exec go test -C "$module" -count=1 -v -timeout 3h -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"
 	;;
 failover)
-	exec go test -C "$module" -count=1 -v -timeout 1h ./failover -groups 100 -kills 100 -freezes 20 -partitions 20 -blips 20 -pause 1s "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 1h ./failover -groups 10 -kills 100 -freezes 20 -partitions 20 -blips 20 -restarts 10 -pause 1s "${@:2}"
 	;;
 heavy)
 	export TMPDIR=${TMPDIR:-/tmp}

@@ -25,7 +25,7 @@ func startCounters(tr *trial) {
 	for i, n := range tr.nodes {
 		n.Node, err = cluster.Add(t.Context(), testbed.NodeConfig{Place: tr.places[i]})
 		must(t, err)
-		n.AddFlags("--groups", strconv.Itoa(*groupCount), "--replication", strconv.Itoa(tr.replicas))
+		n.AddFlags("--groups", strconv.Itoa(*groupCount), "--replication", strconv.Itoa(*replicaCount))
 	}
 	for _, n := range tr.nodes {
 		must(t, n.Start())

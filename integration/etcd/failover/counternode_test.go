@@ -5,18 +5,23 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"log"
 	"log/slog"
 	"net/http"
+	"os/signal"
 	"strconv"
 	"strings"
+	"syscall"
+	"time"
 
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/examples/counter"
+	"flotilla/internal/format/level"
 )
 
 // serveCounters makes this process a node that embeds the library, with a counter in each group.
-// args are the flags that the testbed gives to "flotilla serve". It returns only with an error.
+// args are the flags that the testbed gives to "flotilla serve". SIGTERM closes the node.
 func serveCounters(args []string) error {
 	cfg := flotilla.Config{
 		NewMachine:     counter.New,
@@ -48,6 +53,12 @@ func serveCounters(args []string) error {
 	if err := host.WaitReady(context.Background()); err != nil {
 		return err
 	}
+	// A new cluster begins at a low upgrade level, at which less is promised.
+	for host.Admin().UpgradeStatus().Level < level.Top {
+		time.Sleep(10 * time.Millisecond)
+	}
+	stopped, release := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer release()
 	fmt.Println("ready to count") // the testbed waits for a line that begins like this
 
 	mux := http.NewServeMux()
@@ -66,7 +77,11 @@ func serveCounters(args []string) error {
 		}
 		_, _ = w.Write(count)
 	})
-	return http.ListenAndServe(*httpAddr, mux)
+	go func() { log.Fatal(http.ListenAndServe(*httpAddr, mux)) }()
+
+	// The trial has let this node's own calls end, as a program does before it closes its host.
+	<-stopped.Done()
+	return host.Close(context.Background())
 }
 
 // callCounter calls the method of flotilla.Group with the given name, and returns the count.

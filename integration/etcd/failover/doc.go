@@ -1,6 +1,7 @@
-// Package failover shows with real processes that a write survives its leader. Leaders are killed,
-// frozen and cut off, while writers go on at the other nodes that have a replica. No write may
-// fail, get lost or be applied twice. scripts/etcd.sh failover runs the full size.
+// Package failover shows with real processes that no surviving node fails a write. Leaders and
+// followers are killed, frozen and cut off, while writers go on at all other nodes, with or without
+// a replica. Then all nodes are restarted in turn. No write may fail, get lost or be applied twice.
+// scripts/etcd.sh failover runs the full size.
 //
 //	main_test.go        flags, namespaces and the two tests
 //	trial_test.go       the faults, and when each begins and ends

@@ -9,19 +9,21 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	electionpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	lockpb "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/grpc"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 )
 
 // A lease of up to a minute is renewed in the leader's memory, and a longer one through the log.
 var leaseSeconds = []int64{60, 600}
 
-// keyspace has etcd's client for each node.
+// keyspace has etcd's client for each node, and one with all endpoints for trial.anyNode.
 type keyspace struct {
 	clients map[*node]func() (*clientv3.Client, error)
 }
@@ -34,11 +36,14 @@ func startKeyspaces(tr *trial) {
 		Nodes:  len(tr.nodes),
 		Secure: true,
 		Places: tr.places,
-		Flags:  []string{"--replication", strconv.Itoa(tr.replicas)},
+		Flags:  []string{"--replication", strconv.Itoa(*replicaCount)},
 	})
 	for i, n := range tr.nodes {
 		n.Node = cluster.Members[i]
+		tr.await(n.checkTopLevel)
 	}
+	tr.anyNode = &node{}
+
 	create := []string{"keyspace", "create"}
 	for i := range *groupCount {
 		create = append(create, fmt.Sprint("tenant-", i))
@@ -64,13 +69,26 @@ func startKeyspaces(tr *trial) {
 	}))
 }
 
+// checkTopLevel returns an error until the new cluster has reached the highest upgrade level at n.
+func (n *node) checkTopLevel(ctx context.Context) error {
+	reached, err := n.Metric(ctx, "flotilla_upgrade_level")
+	if err == nil && reached < float64(level.Top) {
+		return fmt.Errorf("%v is at level %v", n, reached)
+	}
+	return err
+}
+
 // connect prepares the clients of a keyspace. Each connects when it is first used.
 func connect(tr *trial, cluster *rig.Cluster, name string) *keyspace {
 	secure, err := rig.ClientTLS(cluster.AdminCertificate(), rig.ServerName(name))
 	must(tr.t, err)
 	k := &keyspace{clients: map[*node]func() (*clientv3.Client, error){}}
+	endpoints := map[*node][]string{tr.anyNode: cluster.Endpoints()}
 	for _, n := range tr.nodes {
-		cfg := rig.Config(secure, name, n.Addr)
+		endpoints[n] = []string{n.Addr}
+	}
+	for n, addrs := range endpoints {
+		cfg := rig.Config(secure, name, addrs...)
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithChainUnaryInterceptor(noteAttempt))
 		k.clients[n] = sync.OnceValues(func() (*clientv3.Client, error) {
 			client, err := clientv3.New(cfg)
@@ -242,15 +260,23 @@ func (r *round) swap(ctx context.Context, c *clientv3.Client) error {
 	return r.wrote(txn.Header, txn.Succeeded, txn)
 }
 
-// keepAlive uses the bare stream, because the client's KeepAliveOnce hides errors.
+// keepAlive uses the bare stream, because the client's KeepAliveOnce hides all errors. Only one is
+// due: a node that stops ends its streams, and a client then opens a new one at another endpoint.
 func (r *round) keepAlive(ctx context.Context, c *clientv3.Client) error {
+	for {
+		err := r.keepAliveInNewStream(ctx, c)
+		if len(c.Endpoints()) == 1 || !errors.Is(err, rpctypes.ErrGRPCStopped) {
+			return err
+		}
+	}
+}
+
+func (r *round) keepAliveInNewStream(ctx context.Context, c *clientv3.Client) error {
 	stream, err := pb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx, grpc.WaitForReady(true))
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(r.lease)}); err != nil {
-		return err
-	}
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(r.lease)}) // Recv has the error
 	renewed, err := stream.Recv()
 	if err != nil {
 		return err

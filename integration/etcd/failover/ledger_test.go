@@ -73,25 +73,30 @@ type tally struct {
 	// fault describes the latest fault, which began at faultBegan.
 	fault      string
 	faultBegan time.Time
-	leaders    int // how many leaderships the faults have hit
+	// faults counts the faults so far. leaders and followers count the replicas that they have hit.
+	faults, leaders, followers int
 
 	writes, failed int
 	// underWay counts, by their kind, the writes that had begun and not returned at a fault.
-	underWay    map[string]int
-	slowest     time.Duration
-	slowestKind string
+	// withoutReplica counts those among them whose node had no replica.
+	underWay       map[string]int
+	withoutReplica int
+	slowest        time.Duration
+	slowestKind    string
 }
 
-func (t *tally) beginFault(description string, leaders int) {
+func (t *tally) beginFault(description string, leaders, followers int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.fault = description
+	t.faults++
+	t.fault = fmt.Sprintf("fault %d, %s", t.faults, description)
 	t.faultBegan = time.Now()
 	t.leaders += leaders
+	t.followers += followers
 }
 
 // count notes a write that has just returned err, and returns the description of the latest fault.
-func (t *tally) count(kind string, began time.Time, err error) (fault string) {
+func (t *tally) count(kind string, began time.Time, lacksReplica bool, err error) (fault string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.writes++
@@ -103,6 +108,9 @@ func (t *tally) count(kind string, began time.Time, err error) (fault string) {
 			t.underWay = map[string]int{}
 		}
 		t.underWay[kind]++
+		if lacksReplica {
+			t.withoutReplica++
+		}
 	}
 	if took := time.Since(began); took > t.slowest {
 		t.slowest = took
@@ -112,6 +120,9 @@ func (t *tally) count(kind string, began time.Time, err error) (fault string) {
 }
 
 func (t *tally) String() string {
-	return fmt.Sprintf("%d leaderships hit; under way at a fault: %v; slowest write %v (%s); %d writes, %d failed",
-		t.leaders, t.underWay, t.slowest.Round(time.Millisecond), t.slowestKind, t.writes, t.failed)
+	return fmt.Sprintf(
+		"%d leaders and %d followers hit; under way at a fault: %v, %d of them at a node without a replica; "+
+			"slowest write %v (%s); %d writes, %d failed",
+		t.leaders, t.followers, t.underWay, t.withoutReplica,
+		t.slowest.Round(time.Millisecond), t.slowestKind, t.writes, t.failed)
 }

@@ -2,7 +2,6 @@ package failover
 
 import (
 	"flag"
-	"fmt"
 	"log"
 	"os"
 	"testing"
@@ -14,12 +13,15 @@ import (
 )
 
 var (
-	groupCount = flag.Int("groups", 6, "keyspaces, or groups with counters")
-	kills      = flag.Int("kills", 1, "leaders that are killed")
-	freezes    = flag.Int("freezes", 1, "leaders that are frozen until they are replaced")
-	partitions = flag.Int("partitions", 1, "leaders that are cut off until they are replaced")
-	blips      = flag.Int("blips", 1, "leaders that are frozen or cut off for a random time, and so may stay")
-	pause      = flag.Duration("pause", 100*time.Millisecond, "a writer's mean pause between faults")
+	nodeCount    = flag.Int("nodes", 5, "nodes of a cluster")
+	replicaCount = flag.Int("replicas", 3, "replicas of each group")
+	groupCount   = flag.Int("groups", 6, "keyspaces, or groups with counters")
+	kills        = flag.Int("kills", 1, "nodes that are killed")
+	freezes      = flag.Int("freezes", 1, "nodes that are frozen until the writers have gone on without them")
+	partitions   = flag.Int("partitions", 1, "nodes that are cut off until the writers have gone on without them")
+	blips        = flag.Int("blips", 1, "nodes that are frozen or cut off for a random time, and so may stay leaders")
+	restarts     = flag.Int("restarts", 1, "nodes that are restarted in turn, with SIGTERM")
+	pause        = flag.Duration("pause", 100*time.Millisecond, "a writer's mean pause between faults")
 )
 
 // fabric is shared by all trials, because a process can have only one network.
@@ -29,7 +31,10 @@ var must = testenv.Must
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		log.Fatal(serveCounters(os.Args[2:]))
+		if err := serveCounters(os.Args[2:]); err != nil {
+			log.Fatal(err)
+		}
+		return
 	}
 	testenv.Overlap(6)
 	flag.Parse()
@@ -48,26 +53,13 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// shape is the size of a cluster. With more nodes than replicas, the leader of group 0 may have no
-// replica of a group, and a group's leader none of group 0.
-type shape struct{ nodes, replicas int }
-
-func runTrials(t *testing.T, start func(*trial), shapes ...shape) {
+func runTrial(t *testing.T, start func(*trial)) {
 	t.Parallel()
-	for _, s := range shapes {
-		t.Run(fmt.Sprintf("%d_nodes_%d_replicas", s.nodes, s.replicas), func(t *testing.T) {
-			t.Parallel()
-			tr := newTrial(t, s)
-			start(tr)
-			tr.run()
-		})
-	}
+	tr := newTrial(t)
+	start(tr)
+	tr.run()
 }
 
-func TestKeyspaceWritesSurviveTheirLeader(t *testing.T) {
-	runTrials(t, startKeyspaces, shape{3, 3}, shape{5, 3})
-}
+func TestNoSurvivingNodeFailsAWriteToAKeyspace(t *testing.T) { runTrial(t, startKeyspaces) }
 
-func TestCounterSurvivesItsLeader(t *testing.T) {
-	runTrials(t, startCounters, shape{3, 3}, shape{5, 5})
-}
+func TestNoSurvivingNodeFailsAWriteToACounter(t *testing.T) { runTrial(t, startCounters) }

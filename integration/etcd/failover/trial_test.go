@@ -37,12 +37,16 @@ var lastPlace atomic.Int32
 
 // trial is one cluster, its writers, and a series of faults. One node has a fault at a time.
 type trial struct {
-	replicas int // of each group
-	t        *testing.T
-	places   []rig.Place
-	nodes    []*node // node i is at index i-1
-	groups   []*group
-	tally    tally
+	t      *testing.T
+	places []rig.Place
+	nodes  []*node // node i is at index i-1
+	groups []*group
+	tally  tally
+	// anyNode stands for a client that has the endpoints of all nodes. It is nil for the counter,
+	// which has no such client.
+	anyNode *node
+	// rolling says that the rolling restarts have begun. They come after all other faults.
+	rolling atomic.Bool
 }
 
 type node struct {
@@ -50,6 +54,13 @@ type node struct {
 	place int // its number in the fabric
 	// inUse is held for reading by each write at this node, and for writing during its fault.
 	inUse sync.RWMutex
+}
+
+func (n *node) String() string {
+	if n.Node == nil {
+		return "any node"
+	}
+	return fmt.Sprint("node ", n.ID)
 }
 
 // group is a keyspace, or a group with a counter.
@@ -65,10 +76,15 @@ type group struct {
 	latest func(context.Context, *node) (int64, error)
 }
 
-func newTrial(t *testing.T, s shape) *trial {
+// lacksReplica reports whether n is a particular node that is no voter of g.
+func (g *group) lacksReplica(n *node) bool {
+	return n.Node != nil && !slices.Contains(*g.voters.Load(), wire.NodeID(n.ID))
+}
+
+func newTrial(t *testing.T) *trial {
 	testenv.Require(t, fabric.LeftOut() == "", "partitions: %s", fabric.LeftOut())
-	tr := &trial{t: t, replicas: s.replicas}
-	for range s.nodes {
+	tr := &trial{t: t}
+	for range *nodeCount {
 		number := int(lastPlace.Add(1))
 		place, err := fabric.Add(number)
 		must(t, err)
@@ -78,7 +94,7 @@ func newTrial(t *testing.T, s shape) *trial {
 	return tr
 }
 
-// fault is a way to lose a leader.
+// fault is a way to lose a node.
 type fault struct {
 	name  string
 	begin func(*trial, *node) (end func() error)
@@ -89,14 +105,24 @@ type fault struct {
 
 func (tr *trial) kill(n *node) (end func() error) {
 	must(tr.t, n.Kill())
-	return func() error {
-		if err := n.Start(); err != nil {
-			return err
-		}
-		ctx, cancel := context.WithTimeout(tr.t.Context(), rig.Timeout)
-		defer cancel()
-		return n.WaitReady(ctx)
+	return func() error { return tr.startAgain(n) }
+}
+
+// stop ends n with SIGTERM.
+func (tr *trial) stop(n *node) (end func() error) {
+	ctx, cancel := context.WithTimeout(tr.t.Context(), rig.Timeout)
+	defer cancel()
+	must(tr.t, n.Stop(ctx))
+	return func() error { return tr.startAgain(n) }
+}
+
+func (tr *trial) startAgain(n *node) error {
+	if err := n.Start(); err != nil {
+		return err
 	}
+	ctx, cancel := context.WithTimeout(tr.t.Context(), rig.Timeout)
+	defer cancel()
+	return n.WaitReady(ctx)
 }
 
 func (tr *trial) freeze(n *node) (end func() error) {
@@ -131,33 +157,49 @@ func (tr *trial) run() {
 	defer stopWriters()
 
 	for i, f := range plannedFaults() {
-		// The loss of group 0's leader also changes the epoch, which all requests carry.
-		target := wire.MetadataGroup
-		if i%3 != 0 || len(tr.ledBy(tr.nodes[leaders[target]-1])) == 0 {
-			target = tr.groups[rand.N(len(tr.groups))].id
-		}
-		victim := tr.nodes[leaders[target]-1]
-		leaders = tr.inject(i+1, f, victim)
+		leaders = tr.inject(f, tr.chooseVictim(i, leaders))
+	}
+	tr.rolling.Store(true)
+	for i := range *restarts {
+		tr.inject(fault{name: "restart", begin: (*trial).stop}, tr.nodes[i%len(tr.nodes)])
 	}
 
 	stopWriters()
 	tr.judge()
 }
 
+// chooseVictim returns the node for the fault with the given number. A group's leader, a group's
+// follower and the leader of group 0 take turns. The loss of the last also changes the epoch, which
+// all requests carry.
+func (tr *trial) chooseVictim(number int, leaders map[wire.GroupID]wire.NodeID) *node {
+	g := tr.groups[rand.N(len(tr.groups))]
+	victim := leaders[g.id]
+	switch number % 3 {
+	case 1:
+		isLeader := func(id wire.NodeID) bool { return id == victim }
+		followers := slices.DeleteFunc(slices.Clone(*g.voters.Load()), isLeader)
+		victim = followers[rand.N(len(followers))]
+	case 2:
+		victim = leaders[wire.MetadataGroup]
+	}
+	return tr.nodes[victim-1]
+}
+
 // inject takes victim through the fault f, and returns the leaders after it.
-func (tr *trial) inject(number int, f fault, victim *node) map[wire.GroupID]wire.NodeID {
-	// The promise does not cover the writes at the failing node itself.
+func (tr *trial) inject(f fault, victim *node) map[wire.GroupID]wire.NodeID {
+	// The promise does not cover a client that has only the failing node. The writes at anyNode
+	// still reach it.
 	victim.inUse.Lock()
 	defer victim.inUse.Unlock()
 
 	// The victim's groups get writes without a pause, so that the fault meets them at every stage.
-	led := tr.ledBy(victim)
-	hurried := writersOf(led)
+	led, followed := tr.groupsAt(victim)
+	hurried := writersOf(slices.Concat(led, followed))
 	for _, w := range hurried {
 		w.hurry(math.MaxInt32)
 	}
 	tr.await(expectWrites(hurried))
-	tr.tally.beginFault(fmt.Sprintf("fault %d, a %s of node %d", number, f.name, victim.ID), len(led))
+	tr.tally.beginFault(fmt.Sprintf("a %s of %v", f.name, victim), len(led), len(followed))
 	end := f.begin(tr, victim)
 	wentOn := expectWrites(hurried)
 	for _, w := range hurried {
@@ -199,13 +241,18 @@ func (tr *trial) await(check func(context.Context) error) {
 	must(tr.t, rig.Eventually(tr.t.Context(), check))
 }
 
-// ledBy returns the groups with writers that n leads now.
-func (tr *trial) ledBy(n *node) []*group {
+// groupsAt returns the groups with writers that n leads now, and those that it follows.
+func (tr *trial) groupsAt(n *node) (led, followed []*group) {
 	replicas, err := n.groups(tr.t.Context())
 	must(tr.t, err)
-	return slices.DeleteFunc(slices.Clone(tr.groups), func(g *group) bool {
-		return int(replicas[g.id].Leader) != n.ID
-	})
+	for _, g := range tr.groups {
+		if int(replicas[g.id].Leader) == n.ID {
+			led = append(led, g)
+		} else if !g.lacksReplica(n) {
+			followed = append(followed, g)
+		}
+	}
+	return led, followed
 }
 
 // groups returns what n itself knows about each group.
@@ -271,7 +318,7 @@ func (tr *trial) agreement(
 	for self, view := range views {
 		g := view[id]
 		disagrees := func(voter wire.NodeID) bool { return views[voter][id].Leader != self }
-		complete := len(g.Voters) >= tr.replicas && !g.Moving
+		complete := len(g.Voters) >= *replicaCount && !g.Moving
 		if g.Leader == self && complete && !slices.ContainsFunc(g.Voters, disagrees) {
 			return g, true
 		}
@@ -303,6 +350,6 @@ func (tr *trial) judge() {
 		lost += missing
 		doubled += surplus
 	}
-	tr.t.Logf("%d kills, %d freezes, %d partitions, %d blips: %v; %d lost, %d doubled",
-		*kills, *freezes, *partitions, *blips, &tr.tally, lost, doubled)
+	tr.t.Logf("%d kills, %d freezes, %d partitions, %d blips, %d restarts: %v; %d lost, %d doubled",
+		*kills, *freezes, *partitions, *blips, *restarts, &tr.tally, lost, doubled)
 }

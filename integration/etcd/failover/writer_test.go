@@ -65,8 +65,8 @@ func (w *writer) rest() {
 	}
 }
 
-// write runs call at a random node that has a replica and no fault. An error fails the test. write
-// reports whether call has succeeded.
+// write runs call at a random node that has no fault. An error fails the test. write reports
+// whether call has succeeded.
 func (w *writer) write(kind string, call func(context.Context, *node) error) bool {
 	n := w.takeNode()
 	defer n.inUse.RUnlock()
@@ -76,22 +76,26 @@ func (w *writer) write(kind string, call func(context.Context, *node) error) boo
 	tally := &w.trial.tally
 	began := time.Now()
 	err := call(ctx, n)
-	fault := tally.count(kind, began, err)
+	lacksReplica := w.group.lacksReplica(n)
+	fault := tally.count(kind, began, lacksReplica, err)
 	w.ended.Add(1)
 	if err != nil {
 		w.group.ledger.addFailure()
 		took := time.Since(began).Round(time.Millisecond)
-		w.trial.t.Errorf("%s, after %s: %s in group %d at node %d has failed after %v: %v",
-			began.Format("15:04:05.000"), fault, kind, w.group.id, n.ID, took, err)
+		w.trial.t.Errorf("%s, after %s: %s in group %d at %v (without a replica: %t) has failed after %v: %v",
+			began.Format("15:04:05.000"), fault, kind, w.group.id, n, lacksReplica, took, err)
 	}
 	return err == nil
 }
 
 // takeNode returns a node whose lock inUse it has taken for reading.
 func (w *writer) takeNode() *node {
+	tr := w.trial
 	for {
-		voters := *w.group.voters.Load()
-		n := w.trial.nodes[voters[rand.N(len(voters))]-1]
+		n := tr.nodes[rand.N(len(tr.nodes))]
+		if tr.rolling.Load() && tr.anyNode != nil {
+			n = tr.anyNode
+		}
 		if n.inUse.TryRLock() {
 			return n
 		}

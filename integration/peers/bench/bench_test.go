@@ -85,6 +85,27 @@ func TestMediansAndRatios(t *testing.T) {
 	}
 }
 
+func TestCPUTimeIsComparedRoundByRound(t *testing.T) {
+	r := newReport()
+	write := shape{kindWrite, 1, 1, 1, 0}
+	idle := shape{kindIdle, 1, 1, 1, 0}
+	for _, round := range [][2]float64{{10, 20}, {60, 40}, {33, 30}} {
+		r.add("a", write, sample{cpuName: round[0]})
+		r.add("b", write, sample{cpuName: round[1]})
+		r.add("a", idle, sample{idleCPUName: 1})
+		r.add("b", idle, sample{idleCPUName: 4})
+	}
+	r.add("failed twice", write, sample{cpuName: 1})
+
+	r.summarize()
+	got := strings.Join(strings.Fields(r.cpuTable()), " ")
+	for _, want := range []string{"| 1.10 | 0.50 to 1.50 | 2 of 3 |", "| 0.25 | 0.25 to 0.25 | 0 of 3 |"} {
+		if !strings.Contains(got, want) || strings.Contains(got, "failed") {
+			t.Errorf("got %q, want %q in it, and no row for a system that lacks rounds", got, want)
+		}
+	}
+}
+
 // slowTable is a cluster whose writes take 2 ms.
 type slowTable struct {
 	system.Table

@@ -28,9 +28,12 @@ type sample map[string]float64
 
 // The names of the figures that are compared.
 const (
-	rateName = "ops/s"
-	p50Name  = "p50 ms"
-	p99Name  = "p99 ms"
+	rateName     = "ops/s"
+	p50Name      = "p50 ms"
+	p99Name      = "p99 ms"
+	cpuName      = "CPU µs"
+	idleCPUName  = "% of a core"
+	switchesName = "switches"
 )
 
 // keptLatencies bounds the number of latencies that all clients of a load keep in memory. The
@@ -209,11 +212,11 @@ func (j *job) measureIdle() sample {
 	costs, seconds := j.costs(func() { time.Sleep(j.Idle) })
 	result := sample{
 		// One percent of a core is 10,000 µs in each second.
-		"% of a core": costs["CPU µs"] / seconds / 1e4,
-		"goroutines":  float64(runtime.NumGoroutine()),
-		"birth s":     j.startDuration.Seconds(),
-		"heap MiB":    float64(m.HeapAlloc) / (1 << 20),
-		"held MiB":    float64(m.Sys-m.HeapReleased) / (1 << 20),
+		idleCPUName:  costs[cpuName] / seconds / 1e4,
+		"goroutines": float64(runtime.NumGoroutine()),
+		"birth s":    j.startDuration.Seconds(),
+		"heap MiB":   float64(m.HeapAlloc) / (1 << 20),
+		"held MiB":   float64(m.Sys-m.HeapReleased) / (1 << 20),
 	}
 	for _, name := range []string{"sent B", "frames", "syncs"} {
 		if n, counted := costs[name]; counted {
@@ -246,8 +249,10 @@ func usage() sample {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u) // it fails only for invalid arguments
 	return sample{
-		"CPU µs":  float64(u.Utime.Nano()+u.Stime.Nano()) / 1000,
-		"allocs":  float64(m.Mallocs),
-		"alloc B": float64(m.TotalAlloc),
+		cpuName: float64(u.Utime.Nano()+u.Stime.Nano()) / 1000,
+		// The kernel switches when a thread goes to sleep, or when it is preempted.
+		switchesName: float64(u.Nvcsw + u.Nivcsw),
+		"allocs":     float64(m.Mallocs),
+		"alloc B":    float64(m.TotalAlloc),
 	}
 }

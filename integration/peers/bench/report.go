@@ -128,11 +128,47 @@ func (r *report) tables() string {
 			numberIf(r.OfBaseline, r.OfBaseline > 0),
 		}
 	})
-	return speed +
+	return speed + r.cpuTable() +
 		mediansTable("Cost of one operation, all nodes and the client together",
 			r.loads(), rateName, p50Name, p99Name, "retries") +
 		mediansTable("At rest, all nodes together", r.of(kindIdle)) +
 		mediansTable("Writes to a group after a rest", r.of(kindWake))
+}
+
+// cpuTable compares the CPU time of the first system with that of each other one. It divides the
+// samples of one round, which were taken side by side, so that a machine whose speed drifts
+// distorts less. If the range of these ratios includes 1, a difference may be noise.
+func (r *report) cpuTable() string {
+	first := r.Rows[0].System
+	rows := slices.DeleteFunc(r.of(kindWrite, kindFollower, kindRead, kindIdle), func(other *row) bool {
+		// The rounds cannot be paired if a job has failed.
+		ours := r.find(first, other.Shape)
+		return ours == nil || ours == other || len(ours.Samples) != len(other.Samples)
+	})
+	head := []string{first, "this", first + " ÷ this", "range", "dearer in rounds"}
+	title := "CPU time, in µs for an operation or in % of a core at rest"
+	return table(title, rows, head, func(other *row) []string {
+		name := cpuName
+		if other.Shape.Kind == kindIdle {
+			name = idleCPUName
+		}
+		ours := r.find(first, other.Shape)
+		var ratios []float64
+		dearer := 0
+		for round, s := range ours.Samples {
+			ratios = append(ratios, s[name]/other.Samples[round][name])
+			if ratios[round] > 1 {
+				dearer++
+			}
+		}
+		return []string{
+			number(ours.Median[name]),
+			number(other.Median[name]),
+			fmt.Sprintf("%.2f", latency.Quantile(ratios, 0.5)),
+			fmt.Sprintf("%.2f to %.2f", slices.Min(ratios), slices.Max(ratios)),
+			fmt.Sprintf("%d of %d", dearer, len(ratios)),
+		}
+	})
 }
 
 // mediansTable returns a table with a column for each figure that the rows have, except those named

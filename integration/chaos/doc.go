@@ -32,7 +32,7 @@
 //	outages.go   threats to all tenants: group 0 down, dead name servers, a crash loop
 //	logins.go    a cold start under clients with passwords, and its judge
 //	majority.go  judges that a keyspace with its majority serves, is backed up and can be exported
-//	failover.go  the evidence for the judge of writes that must survive their leader
+//	failover.go  the evidence for the judge of writes that must survive a lost node
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
 //	standby.go   the other site, a tenant that both sites hold, and the judge of its standby
 //	switches.go  planned and forced switches between the sites, and their judges

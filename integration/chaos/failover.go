@@ -17,36 +17,56 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file gives judge.Failovers its evidence. That judge demands that writes survive their
-// leader.
+// This file gives judge.Failovers its evidence. That judge demands that no surviving node fails a
+// write.
 
-// removingKinds are the faults by which nodes crash, hang or are cut off, and which leave the other
-// nodes alone.
+// removingKinds are the faults by which nodes crash, stop, hang or are cut off as soon as the fault
+// begins, and which leave the other nodes alone.
 var removingKinds = []schedule.Kind{
 	schedule.Kill, schedule.KillMajority, schedule.KillAll, schedule.KillZone, schedule.PowerCut,
-	schedule.PowerCutAll, schedule.Pause, schedule.PauseCut, schedule.Partition,
+	schedule.PowerCutAll, schedule.Pause, schedule.PauseCut, schedule.Partition, schedule.Upgrade,
+	schedule.LoseDisk,
 }
 
-// harmlessKinds are the faults that excuse no failed write. A kind that is in neither list excuses
-// all writes until the cluster has healed.
-var harmlessKinds = []schedule.Kind{
-	schedule.Duplicate, schedule.CreateKeyspace, schedule.DeleteKeyspace, schedule.BucketDown,
-	schedule.Switch, schedule.CutSites,
+// impairingKinds are the faults that harm their nodes in another way, or at a moment that is not
+// known, and leave the other nodes alone.
+var impairingKinds = []schedule.Kind{
+	schedule.OneWay, schedule.Bridge, schedule.Flap,
+	schedule.SlowDisk, schedule.HungDisk, schedule.FullDisk, schedule.EIO, schedule.FlipBit, schedule.CutFile,
+	schedule.CrashJournal, schedule.CrashFlush, schedule.CrashSweep, schedule.CrashRewrite, schedule.CrashImport,
+	schedule.CrashSwitch, schedule.SourceKilled, schedule.ClockJump, schedule.ClockDrift, schedule.Leave,
 }
+
+// harmlessKinds are the faults that excuse no failed write. A kind that is in none of the lists
+// excuses all writes until the cluster has healed.
+var harmlessKinds = []schedule.Kind{
+	schedule.Duplicate, schedule.CreateKeyspace, schedule.DeleteKeyspace, schedule.ImportKeyspace,
+	schedule.LargeWrite, schedule.BucketDown, schedule.Switch, schedule.CutSites, schedule.SourceCutOff,
+	schedule.Join, schedule.Drain,
+}
+
+// The patient writers rush from rushBefore before the loss of a single node until rushAfter
+// after it.
+const rushBefore, rushAfter = 100 * time.Millisecond, 50 * time.Millisecond
+
+// testsSurvivors reports whether s is a step in which no write at another node may fail. The run
+// makes the most of these, because overlapping faults seldom leave a group its majority. With
+// --alone, the steps measure gaps instead, which a rush would lengthen.
+func (r *run) testsSurvivors(s schedule.Step) bool { return s.LosesOneNode() && !r.Alone }
 
 // recordFaults tells the judge of a step from which the cluster has just healed.
-func (r *run) recordFaults(s schedule.Step, began time.Time, active []*activeFault) {
+func (r *run) recordFaults(active []*activeFault) {
 	healed := time.Now()
-	if s.SlowSyncs {
-		r.failovers.AddFault(judge.Fault{Name: string(schedule.SlowSyncs), Begin: began, Healed: healed})
-	}
 	for _, a := range active {
-		if slices.Contains(harmlessKinds, a.Kind) {
-			continue
-		}
+		atOtherSite := a.Kind.Switches() && len(a.nodes) == 0
 		fault := judge.Fault{Name: a.Name(), Begin: a.began, Healed: healed}
-		if slices.Contains(removingKinds, a.Kind) {
+		switch {
+		case atOtherSite, slices.Contains(harmlessKinds, a.Kind):
+			continue
+		case slices.Contains(removingKinds, a.Kind):
 			fault.Removes = cluster.IDs(a.nodes)
+		case slices.Contains(impairingKinds, a.Kind):
+			fault.Impairs = cluster.IDs(a.nodes)
 		}
 		r.failovers.AddFault(fault)
 	}
@@ -76,7 +96,8 @@ func (r *run) recordViews(n *cluster.Node, groups []protocol.GroupStatus) {
 // judgeFailovers reads the nodes' metrics, and has the writes judged that have ended so far. It is
 // called while no fault is in force.
 func (r *run) judgeFailovers(ctx context.Context) {
-	if r.cluster.IsEtcd() || r.oldVersion() != "" {
+	// Releases before 0.6 promise nothing, and may lack the metrics.
+	if old := r.oldVersion(); r.cluster.IsEtcd() || (old != "" && old < "0.6") {
 		r.failovers.Judge(time.Now())
 		return
 	}
@@ -87,7 +108,7 @@ func (r *run) judgeFailovers(ctx context.Context) {
 		asking.Go(func() {
 			reading, err := readMetrics(ctx, n)
 			if err != nil {
-				r.logf("the writes at %v are exempt from surviving their leader: %v", n, err)
+				r.logf("the writes at %v are exempt from surviving a lost node: %v", n, err)
 				return
 			}
 			r.failovers.AddReading(reading)
@@ -107,7 +128,7 @@ func readMetrics(ctx context.Context, n *cluster.Node) (judge.Reading, error) {
 		Node:      n.ID,
 		Pid:       n.Pid(),
 		At:        time.Now(),
-		Promises:  upgradeLevel >= float64(level.Version06),
+		Level:     level.Level(upgradeLevel),
 		Snapshots: int(snapshots),
 	}, nil
 }

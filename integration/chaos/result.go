@@ -279,7 +279,9 @@ func (r *run) addClosingFacts() {
 		r.record.addFact("not met", strings.Join(uninjected, ", "))
 	}
 	if !r.cluster.IsEtcd() {
-		r.record.addFact("failovers", r.failovers.Summary())
+		atLeaders, atFollowers := r.failovers.Summary()
+		r.record.addFact("lost leaders", atLeaders)
+		r.record.addFact("lost followers", atFollowers)
 	}
 	// The cluster is nil unless the run has a second site.
 	if r.second.cluster != nil {

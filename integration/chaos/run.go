@@ -94,7 +94,7 @@ type run struct {
 	cluster *cluster.Cluster
 	board   *judge.Board
 	samples report.Samples
-	// failovers judges the writes that were under way when their leader was struck.
+	// failovers judges the writes that were under way when a replica of their group was struck.
 	failovers *judge.Failovers
 	// nameServers is empty unless the nodes know each other by name.
 	nameServers nameserver.Servers

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/load"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/internal/testbed"
 )
@@ -116,7 +117,6 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 
 // runStep carries out one step, and returns when the cluster has healed from it.
 func (r *run) runStep(ctx context.Context, s schedule.Step) error {
-	began := time.Now()
 	rng := rand.New(rand.NewPCG(s.Seed, 0))
 	// A switch is always the first fault of its step. For any other fault, moving is empty.
 	moving, err := r.prepareSwitch(ctx, s.Faults[0], rng)
@@ -133,6 +133,11 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		r.printf("all syncs take %v", slowSync)
 		r.setSyncTime(slowSync)
 		defer r.setSyncTime(0)
+	}
+
+	if r.testsSurvivors(s) {
+		r.load.Rush(rushBefore + rushAfter)
+		testbed.Sleep(ctx, rushBefore)
 	}
 
 	// Turn the ranks of the schedule into nodes, and run all faults of the step concurrently.
@@ -165,7 +170,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 		return err
 	}
 
-	r.recordFaults(s, began, active)
+	r.recordFaults(active)
 	r.judgeFailovers(ctx)
 	return nil
 }
@@ -225,6 +230,10 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		r.aimAtReplica(s, killable, bulkName)
 	case first.Switches() && s.AtLeader:
 		r.aimAtLeader(killable, movingName)
+	case r.testsSurvivors(s):
+		// The node is often a follower in the other keyspace, so both roles are tested.
+		keyspaces := load.PatientKeyspaces()
+		r.aimAtLeader(killable, keyspaces[rng.IntN(len(keyspaces))])
 	case s.AtLeader:
 		leader := r.observer.leader(r.randomTargetGroup(rng))
 		moveToFront(killable, func(n *cluster.Node) bool { return n.ID == leader })

@@ -25,7 +25,7 @@ const (
 	NothingLost    Name = "nothing acknowledged lost"
 	NothingRefused Name = "nothing refused applied"
 	AppliedOnce    Name = "no write applied twice"
-	SurvivesLeader Name = "writes survive their leader"
+	SurvivesLeader Name = "no surviving node fails a write"
 	Leases         Name = "no lease ended early"
 	Locks          Name = "one holder of a lock"
 	Rights         Name = "logins give only their rights"

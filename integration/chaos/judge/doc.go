@@ -32,7 +32,7 @@
 //	             and falling progress of its watches
 //	writes.go    the keys of kv and the long-lived keys, by internal/testutil/history
 //	once.go      the versions of keys, which count the applied puts
-//	failover.go  writes that must survive their leader
+//	failover.go  writes that must survive a lost node
 //	monotonic.go a revision or an epoch that must not fall
 //	rules.go     leases, locks, hashes, and whether the load was real
 package judge

@@ -8,12 +8,17 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"flotilla/internal/format/level"
 )
 
 const (
 	// maxElection is how soon after a leader's fault a node must know a successor for its writes to
 	// be covered. A node gives a request up after 7 s, and split votes can use that time up.
 	maxElection = 4 * time.Second
+	// followerWindow is for how long after a follower's fault writes are judged. Within that time,
+	// the nodes notice the fault and end their connections to it.
+	followerWindow = 2 * time.Second
 	// maxSilence is the longest time between two views of a node that works. The views come every
 	// 0.4 to 0.8 s. A node that misses one lacks processor time, and is as good as paused.
 	maxSilence = 1100 * time.Millisecond
@@ -33,9 +38,12 @@ type Write struct {
 type Fault struct {
 	Name          string
 	Begin, Healed time.Time
-	// Removes lists the nodes that the fault kills, pauses or cuts off completely. It is empty for
-	// any other fault, such as one of a disk, which excuses every write that it overlaps.
+	// Removes lists the nodes that the fault kills, pauses or cuts off completely.
 	Removes []int
+	// Impairs lists the nodes that it harms in another way, such as by their disk or clock. Nothing
+	// is expected of them, and nothing of a group that one of them leads. A fault with neither list,
+	// such as a loss of packets, excuses every write that it overlaps.
+	Impairs []int
 }
 
 // View is what a node has said about one group at one time.
@@ -53,8 +61,7 @@ type View struct {
 type Reading struct {
 	Node, Pid int
 	At        time.Time
-	// Promises says that the upgrade level is one at which writes survive their leader.
-	Promises bool
+	Level     level.Level // the upgrade level
 	// Snapshots is how many snapshots the process has installed, in all groups.
 	Snapshots int
 }
@@ -63,20 +70,22 @@ type Reading struct {
 type exemption string
 
 const (
-	belowLevel   exemption = "below level 6"
 	ownNode      exemption = "at a struck node"
-	noReplica    exemption = "without a steady replica"
-	otherFault   exemption = "under another fault"
 	noMajority   exemption = "without a majority"
+	belowLevel   exemption = "below the upgrade level"
+	moving       exemption = "while replicas move"
+	otherFault   exemption = "under another fault"
 	starved      exemption = "beside a starved node"
 	longElection exemption = "in a long election"
 	snapshot     exemption = "where a snapshot may have come"
 )
 
-// Failovers judges the promise that a write at a node with a replica returns its result although
-// the leader crashes, hangs or is cut off. It looks at the writes that were under way between the
-// fault of their group's leader and the time when their node knew a successor. Such a write must
-// succeed, unless it has an exemption. Missing evidence is an exemption too.
+// Failovers judges the promise that a write at a surviving node returns its result although a node
+// with a replica crashes, hangs or is cut off. That holds from upgrade level 7 on, and at level 6
+// if the write's own node has a replica. It looks at the writes that were under way between the
+// fault of their group's leader and the time when a successor was known, or just after the fault of
+// a follower. Such a write must succeed, unless it has an exemption. Missing evidence is an
+// exemption too.
 //
 // An exemption never depends on the write's outcome, so the count of the covered writes shows how
 // much was tested. Each kind of evidence is added in the order of time. Failovers is safe for
@@ -91,12 +100,13 @@ type Failovers struct {
 	faults   []Fault
 	views    []View
 	readings []Reading
-	judged   map[exemption]int
+	// atLeaders and atFollowers count the judged writes, by whose fault they have met.
+	atLeaders, atFollowers coverage
 }
 
 // NewFailovers returns a judge without evidence. catalog is the name of group 0 in the views.
 func (b *Board) NewFailovers(catalog string) *Failovers {
-	return &Failovers{board: b, catalog: catalog, judged: map[exemption]int{}}
+	return &Failovers{board: b, catalog: catalog}
 }
 
 // AddWrite records a write that has ended.
@@ -138,140 +148,229 @@ func (f *Failovers) Judge(t time.Time) {
 	f.readings = slices.DeleteFunc(f.readings, func(r Reading) bool { return r.At.Before(old) })
 }
 
-// Summary says how many writes were covered, and why the others were not.
-func (f *Failovers) Summary() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	all := 0
+// coverage counts judged writes.
+type coverage struct {
+	covered int
+	// withoutReplica counts those of the covered writes whose node had no replica.
+	withoutReplica int
+	exempt         map[exemption]int
+}
+
+func (c *coverage) count(why exemption, hasReplica bool) {
+	if why != "" {
+		if c.exempt == nil {
+			c.exempt = map[exemption]int{}
+		}
+		c.exempt[why]++
+		return
+	}
+	c.covered++
+	if !hasReplica {
+		c.withoutReplica++
+	}
+}
+
+// String sets the covered writes against those of which the promise speaks. It does not speak of a
+// write whose own node or majority is gone, so these are listed apart.
+func (c *coverage) String() string {
+	promised := c.covered
 	var exempt []string
-	for _, why := range slices.Sorted(maps.Keys(f.judged)) {
-		all += f.judged[why]
-		if why != "" {
-			exempt = append(exempt, fmt.Sprintf("%d %s", f.judged[why], why))
+	for _, why := range slices.Sorted(maps.Keys(c.exempt)) {
+		if why != ownNode && why != noMajority {
+			promised += c.exempt[why]
+			exempt = append(exempt, fmt.Sprintf("%d %s", c.exempt[why], why))
 		}
 	}
-	return fmt.Sprintf("%d of %d writes under way across a leader's fault were covered; exempt: %s",
-		f.judged[""], all, cmp.Or(strings.Join(exempt, ", "), "none"))
+	return fmt.Sprintf("%d of %d writes were covered, %d of them without a replica (exempt: %s), "+
+		"and nothing is promised for %d %s and %d %s",
+		c.covered, promised, c.withoutReplica, cmp.Or(strings.Join(exempt, ", "), "none"),
+		c.exempt[ownNode], ownNode, c.exempt[noMajority], noMajority)
+}
+
+// Summary says how many writes were covered, and why the others were not.
+func (f *Failovers) Summary() (atLeaders, atFollowers string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.atLeaders.String(), f.atFollowers.String()
 }
 
 func (f *Failovers) judge(w Write) {
-	e, found := f.electionDuring(w)
+	l, found := f.lossDuring(w)
 	if !found {
 		return
 	}
-	why := f.exemptionOf(w, e)
-	f.judged[why]++
+	counts, role := &f.atFollowers, "a follower"
+	if l.ofLeader() {
+		counts, role = &f.atLeaders, "its leader"
+	}
+	why := f.exemptionOf(w, l)
+	counts.count(why, l.isVoter(w.Node))
 	if why != "" {
 		return
 	}
 
 	f.board.Count(SurvivesLeader, 1)
-	if w.Err != nil {
-		since := func(t time.Time) float64 { return t.Sub(e.cause.Begin).Seconds() }
-		f.board.Reject(SurvivesLeader,
-			"%s lost its leader %d by %s; a write at node %d began at %+.2f s and failed at %+.2f s, "+
-				"and that node knew the leader %d by %+.2f s: %v",
-			w.Group, e.before.Leader, e.cause.Name, w.Node, since(w.Begin), since(w.End),
-			e.after.Leader, since(e.after.At), w.Err)
+	if w.Err == nil {
+		return
 	}
+	since := func(t time.Time) float64 { return t.Sub(l.cause.Begin).Seconds() }
+	successor := ""
+	if l.ofLeader() {
+		successor = fmt.Sprintf(", and node %d knew the leader %d by %+.2f s",
+			l.after.Node, l.after.Leader, since(l.after.At))
+	}
+	f.board.Reject(SurvivesLeader,
+		"%s, with the voters %v and the leader %d, lost %s by %s at %v; "+
+			"a write at node %d began at %+.2f s and failed at %+.2f s%s: %v",
+		w.Group, l.before.Voters, l.before.Leader, role, l.cause.Name, l.cause.Removes,
+		w.Node, since(w.Begin), since(w.End), successor, w.Err)
 }
 
-// election is the replacement of a leader that a fault has removed.
-type election struct {
+// loss is the removal of a group's leader or follower by a fault.
+type loss struct {
 	cause Fault
-	// before is the last view before the fault, and after is the first with a successor. If there
-	// was none in time, after is zero.
+	// before is the leader's last view before the fault. after is the first view with a successor.
+	// It is zero if there was none in time, or if the leader has stayed.
 	before, after View
 }
 
-// end returns when the election was over, or was given up on.
-func (e election) end() time.Time {
-	if e.after.Leader == 0 {
-		return e.cause.Begin.Add(maxElection)
+func (l loss) ofLeader() bool { return slices.Contains(l.cause.Removes, l.before.Leader) }
+
+func (l loss) isVoter(node int) bool { return slices.Contains(l.before.Voters, node) }
+
+// end returns when the group had got over the loss, or was given up on.
+func (l loss) end() time.Time {
+	switch {
+	case !l.ofLeader():
+		return l.cause.Begin.Add(followerWindow)
+	case l.after.Leader == 0:
+		return l.cause.Begin.Add(maxElection)
 	}
-	return e.after.At
+	return l.after.At
 }
 
-// electionDuring returns an election in w's group during which w was under way.
-func (f *Failovers) electionDuring(w Write) (election, bool) {
+// lossDuring returns a loss in w's group during which w was under way. It prefers that of a leader.
+func (f *Failovers) lossDuring(w Write) (ofFollower loss, found bool) {
 	for _, fault := range f.faults {
 		if w.End.Before(fault.Begin) || w.Begin.After(fault.Begin.Add(maxElection)) {
 			continue
 		}
-		e := election{cause: fault, before: f.viewBefore(w.Group, w.Node, fault.Begin)}
-		if !slices.Contains(fault.Removes, e.before.Leader) {
+		l := loss{cause: fault, before: f.leadersViewBefore(w.Group, fault.Begin)}
+		if l.ofLeader() {
+			l.after = f.successorFor(w, l)
+		}
+		if !slices.ContainsFunc(fault.Removes, l.isVoter) || !w.Begin.Before(l.end()) {
 			continue
 		}
-		for _, v := range f.viewsOf(w.Group, w.Node, fault.Begin, fault.Begin.Add(maxElection)) {
-			if v.Leader != 0 && v.Term > e.before.Term {
-				e.after = v
-				break
-			}
+		if l.ofLeader() {
+			return l, true
 		}
-		if w.Begin.Before(e.end()) {
-			return e, true
-		}
+		ofFollower, found = l, true
 	}
-	return election{}, false
+	return ofFollower, found
 }
 
-// exemptionOf looks at all that happened from the last view before w and e until both were over.
-func (f *Failovers) exemptionOf(w Write, e election) exemption {
-	from := slices.MinFunc([]time.Time{w.Begin, e.before.At}, time.Time.Compare)
-	to := slices.MaxFunc([]time.Time{w.End, e.end()}, time.Time.Compare)
-	first, last := f.readingsAround(w)
-	removed, disturbed := f.faultsBetween(from, to, e)
-	voters := e.before.Voters
-	working := without(voters, removed)
-	catalogVoters := f.viewBefore(f.catalog, w.Node, e.cause.Begin).Voters
+// successorFor returns the first view in which the lost leader has a successor, or the zero View.
+// It is a view of w's node if that has a replica, and otherwise one of any node.
+func (f *Failovers) successorFor(w Write, l loss) View {
+	for _, v := range f.viewsOf(w.Group, l.cause.Begin, l.cause.Begin.Add(maxElection)) {
+		counts := v.Node == w.Node || !l.isVoter(w.Node)
+		if counts && v.Leader != 0 && v.Term > l.before.Term {
+			return v
+		}
+	}
+	return View{}
+}
+
+// exemptionOf looks at all that happened from the last view before w and l until w had ended, and
+// an election too.
+func (f *Failovers) exemptionOf(w Write, l loss) exemption {
+	from := slices.MinFunc([]time.Time{w.Begin, l.before.At}, time.Time.Compare)
+	to := w.End
+	if l.ofLeader() && l.end().After(to) {
+		to = l.end()
+	}
+	faults := f.faultsBetween(from, to)
+	var struck []int
+	for _, fault := range faults {
+		struck = slices.Concat(struck, fault.Removes, fault.Impairs)
+	}
+	views := f.viewsOf(w.Group, from, to)
+	voters := l.before.Voters
+	working := without(voters, struck)
+	catalogVoters := f.leadersViewBefore(f.catalog, l.cause.Begin).Voters
+
+	// witnesses are the nodes whose replicas tell the outcome of w, if its answer is lost.
+	witnesses, needed := []int{w.Node}, level.Version06
+	if !l.isVoter(w.Node) {
+		witnesses, needed = working, level.Version07
+	}
+	reading, _ := f.readingsAround(w.Node, w)
 
 	hasMoved := func(v View) bool { return v.Moving || !slices.Equal(v.Voters, voters) }
-	isSilent := func(node int) bool { return f.longestSilence(w.Group, node, from, to) > maxSilence }
+	disturbs := func(fault Fault) bool { return l.isDisturbedBy(fault, views) }
+	isSilent := func(node int) bool { return f.longestSilence(node, from, to) > maxSilence }
+	mayHaveJumped := func(node int) bool {
+		first, last := f.readingsAround(node, w)
+		return first.Pid == 0 || last.Pid != first.Pid || last.Snapshots != first.Snapshots
+	}
 	switch {
-	case !first.Promises:
-		return belowLevel
-	case slices.Contains(removed, w.Node):
+	case slices.Contains(struck, w.Node):
 		return ownNode
-	case !slices.Contains(voters, w.Node), slices.ContainsFunc(f.viewsOf(w.Group, w.Node, from, to), hasMoved):
-		return noReplica
-	case disturbed:
-		return otherFault
-	case 2*len(working) <= len(voters), 2*len(without(catalogVoters, removed)) <= len(catalogVoters):
+	case 2*len(working) <= len(voters), 2*len(without(catalogVoters, struck)) <= len(catalogVoters):
 		return noMajority
-	case slices.ContainsFunc(working, isSilent):
+	case reading.Level < needed:
+		return belowLevel
+	case slices.ContainsFunc(views, hasMoved):
+		return moving
+	case slices.ContainsFunc(faults, disturbs):
+		return otherFault
+	case isSilent(w.Node), slices.ContainsFunc(working, isSilent):
 		return starved
-	case e.after.Leader == 0:
+	case l.ofLeader() && l.after.Leader == 0:
 		return longElection
-	case last.Pid != first.Pid, last.Snapshots != first.Snapshots:
+	case slices.ContainsFunc(witnesses, mayHaveJumped):
 		return snapshot
 	}
 	return ""
 }
 
-// faultsBetween returns the nodes that faults have removed in a period. disturbed reports a fault
-// of another sort, or one that has removed e's successor too.
-func (f *Failovers) faultsBetween(from, to time.Time, e election) (removed []int, disturbed bool) {
-	for _, fault := range f.faults {
-		if fault.Begin.After(to) || fault.Healed.Before(from) {
-			continue
-		}
-		removed = append(removed, fault.Removes...)
-		// A successor may be removed before any view shows it, so each later fault at a voter
-		// counts.
-		isVoter := func(node int) bool { return node != e.before.Leader && slices.Contains(e.before.Voters, node) }
-		strikesAgain := fault.Begin.After(e.cause.Begin) &&
-			(slices.ContainsFunc(fault.Removes, isVoter) || slices.Contains(fault.Removes, e.after.Leader))
-		disturbed = disturbed || len(fault.Removes) == 0 || strikesAgain
-	}
-	return removed, disturbed
+func (f *Failovers) faultsBetween(from, to time.Time) []Fault {
+	return slices.DeleteFunc(slices.Clone(f.faults), func(fault Fault) bool {
+		return fault.Begin.After(to) || fault.Healed.Before(from)
+	})
 }
 
-// readingsAround returns the last reading of w's node before w, and the first after it. One that is
+// isDisturbedBy reports whether fault may have kept the group from getting over the loss, although
+// a majority works. views are the group's views of that time.
+func (l loss) isDisturbedBy(fault Fault, views []View) bool {
+	struck := slices.Concat(fault.Removes, fault.Impairs)
+	leaderImpaired := slices.Contains(fault.Impairs, l.before.Leader)
+	isLater := fault.Begin.After(l.cause.Begin)
+	hasImpairedSuccessor := func(v View) bool {
+		return v.Term > l.before.Term && slices.Contains(fault.Impairs, v.Leader)
+	}
+	switch {
+	case len(struck) == 0, slices.ContainsFunc(views, hasImpairedSuccessor):
+		return true
+	case !l.ofLeader():
+		return slices.Contains(struck, l.before.Leader)
+	case leaderImpaired && !isLater:
+		return true
+	}
+
+	// A successor may be struck before any view shows it. That leaves a term without a known leader.
+	skippedTerm := l.after.Leader == 0 || l.after.Term > l.before.Term+1
+	strikesCandidate := slices.ContainsFunc(without(struck, l.cause.Removes), l.isVoter)
+	return (isLater && slices.Contains(fault.Removes, l.after.Leader)) || (skippedTerm && strikesCandidate)
+}
+
+// readingsAround returns the last reading of a node before w, and the first after it. One that is
 // missing is zero.
-func (f *Failovers) readingsAround(w Write) (before, after Reading) {
+func (f *Failovers) readingsAround(node int, w Write) (before, after Reading) {
 	for _, r := range f.readings {
 		switch {
-		case r.Node != w.Node:
+		case r.Node != node:
 		case r.At.Before(w.Begin):
 			before = r
 		case r.At.After(w.End):
@@ -281,30 +380,34 @@ func (f *Failovers) readingsAround(w Write) (before, after Reading) {
 	return before, Reading{}
 }
 
-// viewBefore returns a node's last view of a group before t, or the zero View.
-func (f *Failovers) viewBefore(group string, node int, t time.Time) View {
-	views := f.viewsOf(group, node, time.Time{}, t)
-	if len(views) == 0 {
-		return View{}
+// leadersViewBefore returns the last view before t of the group's latest leader, or the zero View.
+func (f *Failovers) leadersViewBefore(group string, t time.Time) (latest View) {
+	for _, v := range f.viewsOf(group, time.Time{}, t) {
+		if v.Leader == v.Node && v.Term >= latest.Term {
+			latest = v
+		}
 	}
-	return views[len(views)-1]
+	return latest
 }
 
-func (f *Failovers) viewsOf(group string, node int, from, to time.Time) (views []View) {
+func (f *Failovers) viewsOf(group string, from, to time.Time) (views []View) {
 	for _, v := range f.views {
-		if v.Node == node && v.Group == group && !v.At.Before(from) && !v.At.After(to) {
+		if v.Group == group && !v.At.Before(from) && !v.At.After(to) {
 			views = append(views, v)
 		}
 	}
 	return views
 }
 
-// longestSilence returns the longest part of a period without a view from the node.
-func (f *Failovers) longestSilence(group string, node int, from, to time.Time) (longest time.Duration) {
+// longestSilence returns the longest part of a period without a view from the node. Every node has
+// a view of group 0.
+func (f *Failovers) longestSilence(node int, from, to time.Time) (longest time.Duration) {
 	last := from
-	for _, v := range f.viewsOf(group, node, from, to) {
-		longest = max(longest, v.At.Sub(last))
-		last = v.At
+	for _, v := range f.viewsOf(f.catalog, from, to) {
+		if v.Node == node {
+			longest = max(longest, v.At.Sub(last))
+			last = v.At
+		}
 	}
 	return max(longest, to.Sub(last))
 }

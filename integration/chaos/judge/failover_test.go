@@ -2,11 +2,12 @@ package judge
 
 import (
 	"errors"
+	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/history"
 )
 
@@ -20,38 +21,71 @@ type failoverStory struct {
 	write    Write
 	faults   []Fault
 	readings []Reading
-	// view may change each view, and returns false to drop it.
+	voters   []int
+	// view may change each view, and returns false if the node does not answer.
 	view func(*View) bool
 }
 
 func newFailoverStory() *failoverStory {
-	return &failoverStory{
+	s := &failoverStory{
 		write:  Write{Group: "g", Node: 2, Begin: second(9.9), End: second(10.1), Err: errors.New("timed out")},
 		faults: []Fault{{Name: "kill", Begin: second(10), Healed: second(16), Removes: []int{1}}},
-		readings: []Reading{
-			{Node: 2, Pid: 7, At: second(5), Promises: true, Snapshots: 4},
-			{Node: 2, Pid: 7, At: second(20), Promises: true, Snapshots: 4},
-		},
-		view: func(*View) bool { return true },
+		view:   func(*View) bool { return true },
+		voters: []int{1, 2, 3},
 	}
+	for _, at := range []float64{5, 20} {
+		for node := 1; node <= 5; node++ {
+			reading := Reading{Node: node, Pid: 7, At: second(at), Level: level.Version07, Snapshots: 4}
+			s.readings = append(s.readings, reading)
+		}
+	}
+	return s
 }
 
 func (s *failoverStory) addFault(begin, healed float64, removes ...int) {
 	s.faults = append(s.faults, Fault{Begin: second(begin), Healed: second(healed), Removes: removes})
 }
 
+func (s *failoverStory) impair(begin float64, node int) {
+	s.faults = append(s.faults, Fault{Begin: second(begin), Healed: second(16), Impairs: []int{node}})
+}
+
+func (s *failoverStory) setLevel(l level.Level) {
+	for i := range s.readings {
+		s.readings[i].Level = l
+	}
+}
+
+// lastReading returns the node's reading from after the write.
+func (s *failoverStory) lastReading(node int) *Reading { return &s.readings[5+node-1] }
+
+// killFollower makes node 3 the one that is killed.
+func (s *failoverStory) killFollower() { s.faults[0].Removes = []int{3} }
+
+// skipTerm gives the group five voters, and a term between those of the two leaders.
+func (s *failoverStory) skipTerm() {
+	s.voters = []int{1, 2, 3, 4, 5}
+	s.view = func(v *View) bool {
+		v.Term = 2*v.Term - 1
+		return true
+	}
+}
+
 func (s *failoverStory) tell(b *Board) *Failovers {
 	f := b.NewFailovers("catalog")
 	for at := 5.2; at < 20; at += 0.5 {
-		for node := 2; node <= 5; node++ {
-			v := View{Group: "g", Node: node, At: second(at), Leader: 1, Term: 1, Voters: []int{1, 2, 3}}
+		for node := 1; node <= 5; node++ {
+			v := View{Group: "g", Node: node, At: second(at), Leader: 1, Term: 1, Voters: s.voters}
 			if at > 12 {
 				v.Leader, v.Term = 3, 2
 			}
-			if s.view(&v) {
+			if !s.view(&v) {
+				continue
+			}
+			if slices.Contains(s.voters, node) {
 				f.AddView(v)
 			}
-			f.AddView(View{Group: "catalog", Node: node, At: second(at), Voters: []int{1, 2, 3, 4, 5}})
+			f.AddView(View{Group: "catalog", Node: node, At: second(at), Leader: 2, Voters: []int{1, 2, 3, 4, 5}})
 		}
 	}
 	for _, fault := range s.faults {
@@ -64,37 +98,82 @@ func (s *failoverStory) tell(b *Board) *Failovers {
 	return f
 }
 
+// covered and unrelated are what may become of a write besides an exemption.
+const covered, unrelated exemption = "covered", "unrelated"
+
+// verdictOf returns what has become of the only write of f.
+func verdictOf(f *Failovers) exemption {
+	for _, counts := range []coverage{f.atLeaders, f.atFollowers} {
+		if counts.covered > 0 {
+			return covered
+		}
+		for why := range counts.exempt {
+			return why
+		}
+	}
+	return unrelated
+}
+
+func TestCoverageListsApartWhatIsNotPromised(t *testing.T) {
+	var c coverage
+	for i, why := range []exemption{"", "", "", starved, ownNode, ownNode, noMajority} {
+		c.count(why, i > 0)
+	}
+	want := "3 of 4 writes were covered, 1 of them without a replica (exempt: 1 beside a starved node), " +
+		"and nothing is promised for 2 at a struck node and 1 without a majority"
+	if got := c.String(); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestFailovers(t *testing.T) {
-	const covered, unrelated = "1 of 1 ", "0 of 0 "
 	type story = failoverStory
 	for name, c := range map[string]struct {
 		change func(*story)
 		want   exemption // or covered or unrelated
 	}{
-		"under way at the kill":  {func(*story) {}, covered},
-		"begun in the election":  {func(s *story) { s.write.Begin, s.write.End = second(11), second(18) }, covered},
-		"a bystander killed too": {func(s *story) { s.addFault(11, 16, 5) }, covered},
-		"a healed disk":          {func(s *story) { s.addFault(6, 9) }, covered},
-		"a later disk":           {func(s *story) { s.addFault(13, 16) }, covered},
+		"under way at the kill":             {func(*story) {}, covered},
+		"begun in the election":             {func(s *story) { s.write.Begin, s.write.End = second(11), second(18) }, covered},
+		"a bystander killed too":            {func(s *story) { s.addFault(11, 16, 5) }, covered},
+		"an earlier loss of packets":        {func(s *story) { s.addFault(6, 9) }, covered},
+		"a later loss of packets":           {func(s *story) { s.addFault(13, 16) }, covered},
+		"a bystander's disk":                {func(s *story) { s.impair(9, 5) }, covered},
+		"the dead leader's disk":            {func(s *story) { s.impair(11, 1) }, covered},
+		"a follower killed":                 {(*story).killFollower, covered},
+		"no replica":                        {func(s *story) { s.write.Node = 4 }, covered},
+		"no replica, and a follower killed": {func(s *story) { s.write.Node = 4; s.killFollower() }, covered},
+		"level 6":                           {func(s *story) { s.setLevel(level.Version06) }, covered},
+		"a snapshot elsewhere":              {func(s *story) { s.lastReading(3).Snapshots++ }, covered},
+		"one more of five killed":           {func(s *story) { s.voters = []int{1, 2, 3, 4, 5}; s.addFault(11, 16, 5) }, covered},
+		"a skipped term":                    {(*story).skipTerm, covered},
 
 		"ended before the kill":    {func(s *story) { s.write.End = second(9.95) }, unrelated},
 		"begun after the election": {func(s *story) { s.write.Begin, s.write.End = second(13), second(14) }, unrelated},
-		"a follower killed":        {func(s *story) { s.faults[0].Removes = []int{3} }, unrelated},
+		"only a bystander killed":  {func(s *story) { s.faults[0].Removes = []int{5} }, unrelated},
 
-		"not finalized":      {func(s *story) { s.readings[0].Promises = false }, belowLevel},
-		"its node paused":    {func(s *story) { s.addFault(8, 16, 2) }, ownNode},
-		"a slow disk":        {func(s *story) { s.addFault(11, 16) }, otherFault},
-		"successor killed":   {func(s *story) { s.addFault(11, 16, 3) }, otherFault},
-		"two voters cut off": {func(s *story) { s.faults[0].Removes = []int{1, 3} }, noMajority},
-		"group 0 lost":       {func(s *story) { s.faults[0].Removes = []int{1, 4, 5} }, noMajority},
-		"a snapshot":         {func(s *story) { s.readings[1].Snapshots++ }, snapshot},
-		"no later reading":   {func(s *story) { s.readings = s.readings[:1] }, snapshot},
-		"no replica": {func(s *story) {
-			s.view = func(v *View) bool { v.Voters = []int{1, 3, 4}; return true }
-		}, noReplica},
+		"level 5":                 {func(s *story) { s.setLevel(level.Version06 - 1) }, belowLevel},
+		"level 6 and no replica":  {func(s *story) { s.setLevel(level.Version06); s.write.Node = 4 }, belowLevel},
+		"its node paused":         {func(s *story) { s.addFault(8, 16, 2) }, ownNode},
+		"its node's disk":         {func(s *story) { s.impair(11, 2) }, ownNode},
+		"a loss of packets":       {func(s *story) { s.addFault(11, 16) }, otherFault},
+		"the leader's disk first": {func(s *story) { s.impair(9, 1) }, otherFault},
+		"the staying leader's disk": {func(s *story) {
+			s.voters = []int{1, 2, 3, 4, 5}
+			s.killFollower()
+			s.impair(10.05, 1)
+		}, otherFault},
+		"successor killed":        {func(s *story) { s.voters = []int{1, 2, 3, 4, 5}; s.addFault(11, 16, 3) }, otherFault},
+		"successor's disk":        {func(s *story) { s.voters = []int{1, 2, 3, 4, 5}; s.impair(9, 3) }, otherFault},
+		"unseen successor killed": {func(s *story) { s.skipTerm(); s.addFault(11, 16, 5) }, otherFault},
+		"two voters cut off":      {func(s *story) { s.faults[0].Removes = []int{1, 3} }, noMajority},
+		"the third voter's disk":  {func(s *story) { s.impair(11, 3) }, noMajority},
+		"group 0 lost":            {func(s *story) { s.faults[0].Removes = []int{1, 4, 5} }, noMajority},
+		"a snapshot":              {func(s *story) { s.lastReading(2).Snapshots++ }, snapshot},
+		"a snapshot at a witness": {func(s *story) { s.write.Node = 4; s.lastReading(3).Snapshots++ }, snapshot},
+		"no later reading":        {func(s *story) { s.readings = s.readings[:5] }, snapshot},
 		"replicas move": {func(s *story) {
 			s.view = func(v *View) bool { v.Moving = v.At.After(second(11)); return true }
-		}, noReplica},
+		}, moving},
 		"a voter starves": {func(s *story) {
 			s.view = func(v *View) bool { return v.Node != 3 || v.At.Before(second(10)) || v.At.After(second(11)) }
 		}, starved},
@@ -117,11 +196,11 @@ func TestFailovers(t *testing.T) {
 				f := s.tell(b)
 				f.Judge(second(19))
 
-				if got := f.Summary(); !strings.Contains(got, string(c.want)) {
-					t.Errorf("got %q, want %q in it", got, c.want)
+				if got := verdictOf(f); got != c.want {
+					t.Errorf("got %q, want %q", got, c.want)
 				}
 				if fails && c.want == covered {
-					wantViolation(t, b, SurvivesLeader, "g lost its leader 1 by kill; a write at node 2")
+					wantViolation(t, b, SurvivesLeader, fmt.Sprint("a write at node ", s.write.Node))
 				} else {
 					wantViolation(t, b, "", "")
 				}

@@ -19,25 +19,45 @@ const (
 	// patientInterval is the mean pause between two puts of a patient writer. It is well below the
 	// time that an election takes, so that each writer has a put under way in each election.
 	patientInterval = 300 * time.Millisecond
+	// reservesPerNode is how many more patient writers each node has in a keyspace. They write only
+	// during a rush, and look every reserveInterval whether there is one.
+	reservesPerNode = 7
+	reserveInterval = 40 * time.Millisecond
 )
 
-// startPatient starts a patient writer for each node, in each keyspace of the steady writers.
+// PatientKeyspaces returns the keyspaces that have patient writers.
+func PatientKeyspaces() []string { return []string{firstKeyspace, secondKeyspace} }
+
+// Rush has more patient writers put for the time d, almost without a pause. A fault in that time
+// meets puts at every stage. Otherwise it would seldom meet one that the leader has received and
+// not answered.
+func (l *Load) Rush(d time.Duration) { l.rushEnd.Store(new(time.Now().Add(d))) }
+
+func (l *Load) rushes() bool {
+	end := l.rushEnd.Load()
+	return end != nil && time.Now().Before(*end)
+}
+
+// startPatient starts the patient writers for each node, in each of their keyspaces.
 func (l *Load) startPatient(ctx context.Context) error {
-	for _, name := range []string{firstKeyspace, secondKeyspace} {
+	for _, name := range PatientKeyspaces() {
 		k, err := l.longLivedKeyspace(ctx, name)
 		if err != nil {
 			return err
 		}
-		// One more writer is for a node that joins.
+		// One more position is for a node that joins.
 		for position := range len(l.cfg.Nodes()) + 1 {
-			p := &patient{
-				keyspace: k,
-				position: position,
-				prefix:   fmt.Sprintf("%s/%d/", l.uniqueName("patient"), position),
-				puts:     l.board.NewPutCounts(k.name),
+			for number := range 1 + reservesPerNode {
+				p := &patient{
+					keyspace:  k,
+					position:  position,
+					isReserve: number > 0,
+					prefix:    fmt.Sprintf("%s/%d/", l.uniqueName("patient"), position),
+					puts:      l.board.NewPutCounts(k.name),
+				}
+				l.finalChecks = append(l.finalChecks, p.readBack)
+				l.tasks.Go(p.keepWriting)
 			}
-			l.finalChecks = append(l.finalChecks, p.readBack)
-			l.tasks.Go(p.keepWriting)
 		}
 	}
 	return nil
@@ -50,15 +70,23 @@ func (l *Load) startPatient(ctx context.Context) error {
 // would hide a later one that was applied twice.
 type patient struct {
 	*keyspace
-	position int // of its node among the members
-	prefix   string
-	puts     *judge.PutCounts
+	position  int  // of its node among the members
+	isReserve bool // it writes only during a rush
+	prefix    string
+	puts      *judge.PutCounts
 }
 
 func (p *patient) keepWriting() {
 	l := p.load
-	r := l.random("patient", p.name, p.position)
-	for keyNumber := 0; l.pace(l.running, jitter(r, patientInterval)); {
+	r := l.random("patient", p.name, p.prefix)
+	interval := patientInterval
+	if p.isReserve {
+		interval = reserveInterval
+	}
+	for keyNumber := 0; l.pace(l.running, jitter(r, interval)); {
+		if p.isReserve && !l.rushes() {
+			continue
+		}
 		nodes := p.nodes()
 		if p.position >= len(nodes) || !p.reaches(nodes[p.position]) {
 			continue

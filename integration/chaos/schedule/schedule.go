@@ -156,6 +156,13 @@ func (s Step) length() (d time.Duration) {
 	return d + healTime
 }
 
+// LosesOneNode reports whether s does nothing but take one node away, at once and under load.
+func (s Step) LosesOneNode() bool {
+	f := s.Faults[0]
+	takesAway := slices.Contains([]Kind{Kill, Pause, PauseCut, Partition}, f.Kind)
+	return takesAway && len(s.Faults) == 1 && len(f.Ranks) == 1 && !s.Asleep
+}
+
 // String describes s on one line.
 func (s Step) String() string {
 	var parts []string

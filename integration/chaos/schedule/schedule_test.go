@@ -33,17 +33,21 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 		c := hour(seed)
 		c.Time = c.Time * 9 / 10
 		count, names := map[Kind]int{}, map[string]bool{}
-		var steps, atLeader, asleep, reported, alone, onTwo int
+		var steps, atLeader, asleep, reported, alone, onTwo, losses int
 		for _, s := range Plan(c) {
 			for _, f := range s.Faults {
 				count[f.Kind]++
 				names[f.Name()] = true
 				onTwo += one(f.Kind.Destroys() && len(f.Ranks) == 2)
 			}
+			losses += one(s.LosesOneNode())
 			steps, atLeader, asleep = steps+1, atLeader+one(s.AtLeader), asleep+one(s.Asleep)
 			reported, alone = reported+one(s.AwaitReport), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
 		}
 
+		if losses < 15 {
+			t.Errorf("seed %d: %d steps take only one node away, want 15", seed, losses)
+		}
 		atLeast := func(want int, kinds ...Kind) {
 			got := 0
 			for _, k := range kinds {

@@ -8,10 +8,11 @@
 //
 // # Files
 //
-// harness_test.go has the cluster that all tests use. Each other file is named after its subject:
+// harness_test.go has the cluster that all tests use, and cgroup_test.go a cap on a test's memory.
+// Each other file is named after its subject:
 //
 //	starting and stopping   host, identity, datadir, certificate, upgrade, status, cutoff
-//	groups and requests     group, leader, handover, call, monotonic, cost, closegroup
+//	groups and requests     group, leader, handover, call, monotonic, cost, closegroup, crowd
 //	state machines          machine, porting, reopen, snapshots
 //	group 0 and the epoch   metadata, epoch, splitbrain, reverted
 //	members and placement   admin, churn, balance, load, zone, lastvoter

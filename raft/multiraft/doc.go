@@ -77,6 +77,7 @@
 //
 //	snapshot.go         when a snapshot is due; MakeSnapshot
 //	snapshotsave.go     freezing a state and writing it in the background
+//	snapshotprogress.go whether a snapshot that takes long is getting nearer
 //	snapshotrefer.go    snapshots that refer to a machine's file instead of copying it
 //	snapshotcopy.go     copies that are made only when somebody wants to read the state
 //	snapshotsend.go     sending a snapshot to a follower

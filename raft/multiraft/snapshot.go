@@ -377,24 +377,38 @@ func (s *snapshots) drop(why *wire.Error) {
 // and makes one if necessary. Errors are *wire.Error: CodeStorage if it could not be written,
 // CodeBadRequest if the machine is no Snapshotter.
 func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
-	return e.awaitSnapshot(ctx, id, true)
+	return e.awaitSnapshot(ctx, id, snapshotRequest{minIndex: allApplied, file: true})
 }
 
 // MakeAnySnapshot is MakeSnapshot for a caller that needs no file: the snapshot may be a reference
 // (Config.MayRefer), provided that it can be read.
 func (e *Engine) MakeAnySnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
-	return e.awaitSnapshot(ctx, id, false)
+	return e.MakeSnapshotReaching(ctx, id, allApplied)
 }
 
-// awaitSnapshot requests a snapshot and waits for it. If file is true, the snapshot must be a file,
-// and not a reference.
-func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) (wire.Snapshot, error) {
+// MakeSnapshotReaching is MakeAnySnapshot for a caller that is content with any snapshot that
+// includes the entry at minIndex. That spares a busy group a new copy for each caller. If the
+// replica has not applied that entry, the snapshot has all that it has applied.
+func (e *Engine) MakeSnapshotReaching(
+	ctx context.Context,
+	id wire.GroupID,
+	minIndex wire.Index,
+) (wire.Snapshot, error) {
+	return e.awaitSnapshot(ctx, id, snapshotRequest{minIndex: max(minIndex, 1)})
+}
+
+// allApplied is the minIndex of a request for everything that is applied when the request arrives.
+const allApplied wire.Index = math.MaxUint64
+
+// awaitSnapshot requests a snapshot and waits for it.
+func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, req snapshotRequest) (wire.Snapshot, error) {
 	type answer struct {
 		s   wire.Snapshot
 		err error
 	}
 	made := make(chan answer, 1)
-	e.makeSnapshot(id, file, func(s wire.Snapshot, err error) { made <- answer{s: s, err: err} })
+	req.onDone = func(s wire.Snapshot, err error) { made <- answer{s: s, err: err} }
+	e.submitSnapshotRequest(id, req)
 	select {
 	case a := <-made:
 		return a.s, a.err
@@ -407,22 +421,27 @@ func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) 
 	}
 }
 
-// makeSnapshot is awaitSnapshot with a callback, which must not block.
+// makeSnapshot is MakeSnapshot or MakeAnySnapshot with a callback, which must not block.
 func (e *Engine) makeSnapshot(id wire.GroupID, file bool, onDone func(wire.Snapshot, error)) {
+	e.submitSnapshotRequest(id, snapshotRequest{minIndex: allApplied, file: file, onDone: onDone})
+}
+
+// submitSnapshotRequest passes req to the worker of group id.
+func (e *Engine) submitSnapshotRequest(id wire.GroupID, req snapshotRequest) {
 	g, err := e.group(id)
 	if err != nil {
-		onDone(wire.Snapshot{}, err)
+		req.onDone(wire.Snapshot{}, err)
 		return
 	}
-	if !g.w.inbox.enqueueTask(func(w *worker) { w.requestSnapshot(g, file, onDone) }) {
-		onDone(wire.Snapshot{}, g.stoppedError())
+	if !g.w.inbox.enqueueTask(func(w *worker) { w.requestSnapshot(g, req) }) {
+		req.onDone(wire.Snapshot{}, g.stoppedError())
 	}
 }
 
-// requestSnapshot is the worker's part of makeSnapshot. It answers immediately if a stored snapshot
-// is recent enough, and otherwise lists the caller and starts one.
-func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot, error)) {
-	s := &g.snaps
+// requestSnapshot answers req immediately if a stored snapshot is recent enough, and otherwise
+// lists it and starts one.
+func (w *worker) requestSnapshot(g *group, req snapshotRequest) {
+	s, onDone := &g.snaps, req.onDone
 	switch {
 	case w.halted:
 		onDone(wire.Snapshot{}, g.haltedError())
@@ -438,8 +457,9 @@ func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot,
 			Cause: fmt.Errorf("nothing is applied yet"),
 		})
 	default:
-		file = file || s.copiesOnDemand()
-		if have := w.e.newestReadable(g.id, file); have.Index >= g.handedOut {
+		req.file = req.file || s.copiesOnDemand()
+		req.minIndex = min(req.minIndex, g.handedOut)
+		if have := w.e.newestReadable(g.id, req.file); have.Index >= req.minIndex {
 			g.keepCopy()
 			onDone(have, nil)
 			return
@@ -449,12 +469,11 @@ func (w *worker) requestSnapshot(g *group, file bool, onDone func(wire.Snapshot,
 				len(s.requests)))
 			return
 		}
-		s.requests = append(s.requests, snapshotRequest{
-			minIndex: g.handedOut,
-			file:     file,
-			onDone:   onDone,
-		})
-		w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
+		s.requests = append(s.requests, req)
+		// A snapshot that is being made may serve req. If it does not, finishSave begins another.
+		if !s.saving {
+			w.withCore(g, func(*raft.Core) { w.takeSnapshot(g) })
+		}
 	}
 }
 

@@ -24,8 +24,9 @@ import (
 // large state to be written. All calls of a machine go through callIsolated, which turns a panic
 // into an error for which guard.Aborted is true.
 type saver struct {
-	wake    chan struct{} // capacity 1
-	helpers atomic.Int64  // further goroutines, started by addSaverIfBlocked
+	wake     chan struct{} // capacity 1
+	helpers  atomic.Int64  // further goroutines, started by addSaverIfBlocked
+	progress copyProgress
 
 	mu struct {
 		sync.Mutex
@@ -206,12 +207,19 @@ func (e *Engine) queueSave(g *group, req *freezeRequest, frozen Frozen) {
 	if req.mayRefer && e.saveReference(g, req, frozen) {
 		return
 	}
-	e.saverOf(g).put(saverJob{
+	s := e.saverOf(g)
+	progress, unlist := s.progress.add(g.id)
+	s.put(saverJob{
 		do: func() {
-			err := e.write(g, req.state, frozen)
+			defer unlist()
+			progress.begun.Store(true)
+			err := e.write(g, req.state, frozen, progress)
 			e.endSave(g, req, errors.Join(err, e.closeFrozen(g, frozen)))
 		},
-		refuse: func() { e.discard(g, frozen) },
+		refuse: func() {
+			unlist()
+			e.discard(g, frozen)
+		},
 	})
 }
 
@@ -224,9 +232,9 @@ func (e *Engine) endSave(g *group, req *freezeRequest, err error) {
 }
 
 // write copies a frozen state to a file of the store.
-func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
+func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen, progress *queuedCopy) error {
 	return e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
-		to := &snapshotWriter{to: w, g: g}
+		to := &snapshotWriter{to: countingWriter{w, progress}, g: g}
 		var counted int64
 		err := e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
 			to.call = c

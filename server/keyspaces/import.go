@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/stall"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
@@ -28,8 +29,8 @@ const (
 	// produced, because it then only waits for commits.
 	maxImports  = 2
 	smallImport = 4 << 20
-	// Once an import has read its whole file, it may take importTimeout plus the time to transfer
-	// its size at minImportRate bytes per second.
+	// Once an import has read its whole file, it may show no progress for importTimeout plus the time
+	// to store or restore its size at minImportRate bytes per second.
 	importTimeout = 2 * time.Minute
 	minImportRate = 1 << 20
 	// pipeBufferBytes is buffered at each end of the pipe between the producer and install (see
@@ -192,15 +193,24 @@ func (n *Node) install(ctx context.Context, name string, r io.Reader) (imported 
 }
 
 // awaitStall returns when it is pointless to wait longer for an import of size bytes. That is so
-// when ctx ends, when the import has timed out, or when all voters that the new keyspace still
-// lacks are on nodes that are down.
+// when ctx ends, when its transfers have long stood still, or when all voters that the new keyspace
+// still lacks are on nodes that are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
-	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
-	defer cancel()
+	ctx, watch := stall.Begin(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
+	defer watch.End()
+	// received is the most that each peer has had. A transfer that begins again is no progress.
+	received := map[flotilla.NodeID]uint64{}
 	before, _ := n.Host().View().Keyspace(name) // the keyspace that is being replaced, if any
 	for syncutil.Sleep(ctx, time.Second) == nil {
 		view, up := n.Host().View(), n.Host().Reached()
 		if id, named := view.Keyspace(name); named && id != before {
+			for _, t := range n.Host().Transfers() {
+				if t.Group == id && t.Done > received[t.Peer] {
+					received[t.Peer] = t.Done
+					watch.Moved()
+				}
+			}
+
 			g, _ := view.FindGroup(id)
 			// g.Voters are the voters that the group is to have, and g.Members.Voters those that
 			// it has.

@@ -24,6 +24,7 @@ import (
 
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/internal/util/stall"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -37,8 +38,8 @@ const (
 	// awaitSnapshotElections is for how long a node awaits the snapshot of one peer before it asks
 	// another.
 	awaitSnapshotElections = 3
-	// sendElections bounds making and sending one snapshot. If a transfer is cut short, the next
-	// one resumes at the same place.
+	// sendElections is how long making a snapshot may take, and how long its transfer may make no
+	// progress.
 	sendElections = 60
 )
 
@@ -216,8 +217,8 @@ func (s *Syncer) recordReply(peer wire.NodeID, theirs report) bool {
 }
 
 func (s *Syncer) send(ctx context.Context, to wire.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, sendElections*s.cfg.ElectionTimeout)
-	defer cancel()
+	ctx, watch := stall.Begin(ctx, sendElections*s.cfg.ElectionTimeout)
+	defer watch.End()
 	snapshot, err := s.cfg.Engine.MakeSnapshot(ctx, wire.MetadataGroup)
 	if err != nil {
 		s.mu.Lock()
@@ -236,6 +237,6 @@ func (s *Syncer) send(ctx context.Context, to wire.NodeID) error {
 	// Mark the snapshot as coming from a node that need not be the leader.
 	m.SetRelayed()
 	done := make(chan error, 1)
-	s.cfg.Courier.Send(ctx, m, snapshot.Index, func() {}, func(err error) { done <- err })
+	s.cfg.Courier.Send(ctx, m, snapshot.Index, watch.Moved, func(err error) { done <- err })
 	return <-done
 }

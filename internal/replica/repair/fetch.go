@@ -133,6 +133,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
 	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
+	attempt.resumed = attempt.progressed && part.ID == partBefore.ID
 	attempt.backoff = r.stateTransfers.recordFailure(id, attempt, r.cfg.ElectionTimeout)
 	return attempt, errors.Join(failures...)
 }

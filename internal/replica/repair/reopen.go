@@ -49,6 +49,8 @@ type reopenResult struct {
 	backoff time.Duration
 	// panicked says that the attempt ended in a panic.
 	panicked bool
+	// progressed says that the attempt has received a further part of a peer's state.
+	progressed bool
 }
 
 // reopener restarts the replicas that are out of service for a cause that may be transient, such as
@@ -140,8 +142,9 @@ func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.E
 func (r *reopener) finishAttempt(end reopenResult) {
 	record := r.records[end.id]
 	r.running--
-	// A panic says nothing about the replica, so it must not lead to giving the replica up.
-	if end.panicked {
+	// A panic says nothing about the replica, so it must not lead to giving the replica up. Nor must
+	// a transfer that advances in pieces, because the replica's successor would begin it anew.
+	if end.panicked || end.progressed {
 		record.failures = 0
 	}
 	record.running = false
@@ -223,10 +226,10 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, mark
 
 		// The replica has no state to restart from. Repair its file, or fetch a peer's state.
 		fetch, err := r.recoverState(ctx, id)
-		markDamaged = markDamaged && err != nil && r.ledElsewhere(ctx, id)
+		markDamaged = markDamaged && err != nil && !fetch.resumed && r.ledElsewhere(ctx, id)
 		if err != nil && !markDamaged {
 			r.warnOfLostState(ctx, id, fetch, err)
-			return reopenResult{id: id, backoff: fetch.backoff}
+			return reopenResult{id: id, backoff: fetch.backoff, progressed: fetch.resumed}
 		}
 	} else {
 		// The replica has a state. Try to patch the damaged parts of its file before the restart. A

@@ -27,11 +27,13 @@ type Replicas interface {
 }
 
 // Snapshots is the part of multiraft.Engine that makes snapshots, and installs those that a peer
-// sends. MakeSnapshot writes a snapshot file. MakeAnySnapshot may instead return a snapshot that
-// only refers to a keyspace's own file.
+// sends. MakeSnapshot writes a snapshot file. MakeSnapshotReaching may instead return an older
+// snapshot, or one that only refers to a keyspace's own file. SnapshotProgress changes while their
+// work advances.
 type Snapshots interface {
 	MakeSnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
-	MakeAnySnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
+	MakeSnapshotReaching(context.Context, wire.GroupID, wire.Index) (wire.Snapshot, error)
+	SnapshotProgress(wire.GroupID) uint64
 	OfferSnapshot(context.Context, wire.Message) error
 	InstallSnapshot(context.Context, wire.GroupID, wire.Snapshot) error
 }

@@ -1,15 +1,17 @@
 package repair
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/internal/util/stall"
 	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
 )
 
 const (
@@ -66,25 +68,54 @@ func (r *Repairer) stateSize(id wire.GroupID) int64 {
 	return size
 }
 
-// serveState sends the peer a snapshot of everything that the replica here has applied. It gives up
-// if the transfer makes no progress, as on a disk that hangs, so that the receiver can ask another
-// replica.
+// serveState sends the peer a snapshot from which its log can continue. It gives up if the work
+// makes no progress, as on a disk that hangs, so that the receiver can ask another replica.
 func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	timeout := transferElections * r.cfg.ElectionTimeout
-	// Any machine but a keyspace's has to be copied first, and that work reports no progress.
-	var copyTime time.Duration
+	// A keyspace's newest state costs nothing, because its snapshot is a reference. Any other
+	// machine has to be copied, so a copy that exists or is being written is preferred.
 	if !r.cfg.Catalog.IsKeyspace(transfer.group) {
-		rate := min(cmp.Or(r.cfg.Rate, slowestBytesPerSecond), slowestBytesPerSecond)
-		copyTime = time.Duration(r.stateSize(transfer.group)/rate) * time.Second
+		err := r.makeAndSend(ctx, transfer, transfer.minIndex)
+		if !isUnusable(err) {
+			return err
+		}
 	}
-	stallTimer := time.AfterFunc(timeout+copyTime, func() {
-		cancel(errors.New("its snapshot makes no progress"))
-	})
-	defer stallTimer.Stop()
+	return r.makeAndSend(ctx, transfer, allApplied)
+}
 
-	snapshot, err := r.cfg.Snapshots.MakeAnySnapshot(ctx, transfer.group)
+// allApplied asks for a snapshot of everything that a replica has applied.
+const allApplied wire.Index = math.MaxUint64
+
+// isUnusable reports whether sending the same snapshot again is pointless, because it is damaged
+// here or has arrived damaged twice.
+func isUnusable(err error) bool {
+	refused, isRefusal := errors.AsType[*snapshotstream.RefusedError](err)
+	return errors.Is(err, snapshotstream.ErrCorrupt) ||
+		(isRefusal && refused.Reason == snapshotstream.ReasonQuarantined)
+}
+
+// stallLimit returns how long work on the state of group id may show no progress. A large state
+// gets more time, because a machine may read all of it before it writes the first byte, and the
+// receiver verifies all of it at the end.
+func (r *Repairer) stallLimit(id wire.GroupID) time.Duration {
+	return transferElections*r.cfg.ElectionTimeout + time.Duration(r.stateSize(id)/slowestBytesPerSecond)*time.Second
+}
+
+// makeSnapshot returns a snapshot of group id that reaches minIndex, if the replica here does.
+func (r *Repairer) makeSnapshot(ctx context.Context, id wire.GroupID, minIndex wire.Index) (wire.Snapshot, error) {
+	limit := r.stallLimit(id)
+	if r.cfg.Catalog.IsKeyspace(id) { // a reference takes no longer for a large state
+		limit = transferElections * r.cfg.ElectionTimeout
+	}
+	ctx, watch := stall.Begin(ctx, limit)
+	defer watch.End()
+	stopPolling := watch.Poll(func() uint64 { return r.cfg.Snapshots.SnapshotProgress(id) })
+	defer stopPolling()
+	return r.cfg.Snapshots.MakeSnapshotReaching(ctx, id, minIndex)
+}
+
+// makeAndSend is one try of serveState, with a snapshot that reaches minIndex.
+func (r *Repairer) makeAndSend(ctx context.Context, transfer *stateTransfer, minIndex wire.Index) error {
+	snapshot, err := r.makeSnapshot(ctx, transfer.group, minIndex)
 	if err != nil {
 		return err
 	}
@@ -96,13 +127,12 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		}
 	}
 
-	size := r.stateSize(transfer.group)
-	// Allow more time for a large state, because the receiver verifies all of it at the end.
-	timeout += time.Duration(size/slowestBytesPerSecond) * time.Second
+	ctx, watch := stall.Begin(ctx, r.stallLimit(transfer.group))
+	defer watch.End()
 	unregister := r.stateTransfers.add(transfer)
 	defer unregister()
 	r.cfg.Log.Info("a replica sends its state to a peer, and may first have to read all of it",
-		"group", transfer.group, "peer", transfer.peer, "bytes", size)
+		"group", transfer.group, "peer", transfer.peer, "bytes", r.stateSize(transfer.group))
 	// Send takes a Raft message of type MsgSnapshot. No Raft core sees this message, so any valid
 	// term will do.
 	m := wire.Message{
@@ -115,11 +145,7 @@ func (r *Repairer) serveState(ctx context.Context, transfer *stateTransfer) erro
 		LogTerm: snapshot.Term,
 	}
 	sent := make(chan error, 1)
-	// The first callback is called on progress and restarts the timeout. The second gets
-	// the result.
-	r.cfg.Send(ctx, m, transfer.minIndex, func() { stallTimer.Reset(timeout) }, func(err error) {
-		sent <- err
-	})
+	r.cfg.Send(ctx, m, transfer.minIndex, watch.Moved, func(err error) { sent <- err })
 	select {
 	case err := <-sent:
 		return err

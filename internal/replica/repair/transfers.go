@@ -117,6 +117,8 @@ type failedFetch struct {
 	// peerHadState is set if a peer had the state, and did not withhold it for differing from
 	// another replica's. progressed is set if part of the state has arrived.
 	peerHadState, progressed bool
+	// resumed is set if that part continues what an earlier attempt has received.
+	resumed bool
 	// backoff is the minimum time until the next attempt.
 	backoff time.Duration
 }

@@ -27,7 +27,9 @@ var seeds = flag.Uint64("seeds", 6, "seeds of the random tests")
 
 func TestMachineKeepsTheContractOfADurable(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
-		New:     func(t testing.TB) multiraft.Snapshotter { return start(t, mvcc.Options{FlushBytes: 4 << 10}) },
+		New: func(t testing.TB) multiraft.Snapshotter { // unlike start, with syncs
+			return (&replica{t: t, dir: t.TempDir(), options: mvcc.Options{FlushBytes: 4 << 10}}).open()
+		},
 		Command: func(rng *rand.Rand) []byte { return requestGen{rng, rng.Int64N(200)}.command() },
 		Query:   func(rng *rand.Rand) []byte { return requestGen{rng, rng.Int64N(200)}.query() },
 		Reopen: func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, flotilla.Index) {

@@ -21,7 +21,8 @@ import (
 // the engine (multiraft.Engine) does on a real node.
 type Harness struct {
 	// New returns a new, empty machine. All machines that it returns must start in the same state.
-	// It registers any cleanup with t.
+	// It registers any cleanup with t. A machine on disk should have its files in t.TempDir, where
+	// Run can see whether it syncs them.
 	New func(t testing.TB) multiraft.Snapshotter
 	// Command returns a random command. The checks cover only the code that the commands reach. So
 	// the commands should add, replace and delete data, and some should be repetitions or be
@@ -76,6 +77,7 @@ func checks() []check {
 		{name: "commands share an index", run: checkSharedIndex},
 		{name: "restored after entries without commands", run: checkRestoreAtLaterIndex},
 		{name: "does without copies", run: checkStateSize},
+		{name: "syncs its files", run: checkSyncs, onDisk: true},
 	}
 }
 

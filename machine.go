@@ -1,11 +1,11 @@
 package flotilla
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"reflect"
 	"slices"
 	"time"
 
@@ -56,11 +56,21 @@ type ConcurrentQuerier interface {
 	QueryConcurrent(request []byte) ([]byte, error)
 }
 
+// ContextQuerier is a ConcurrentQuerier whose queries can end when their callers have left. Without
+// that, 32 long queries keep the group's other queries on this node waiting until they are done.
+type ContextQuerier interface {
+	ConcurrentQuerier
+	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx ends when the
+	// caller gives up, and after 30 s if the caller is on another node. The answer is not copied, so
+	// the machine must keep no part of it.
+	QueryContext(ctx context.Context, request []byte) ([]byte, error)
+}
+
 // Snapshotter is a StateMachine whose state can be saved and restored. A node writes a snapshot
 // after Config.SnapshotThreshold bytes of log and discards the log before it. It restores the
 // snapshot at its next start, and sends it to nodes that are too far behind. Package
 // raft/multiraft/machinetest tests an implementation.
-type Snapshotter interface {
+type Snapshotter = interface {
 	StateMachine
 	// Freeze returns the present state, to be written while Apply goes on. It must be quick:
 	// nothing is applied meanwhile.
@@ -93,20 +103,7 @@ type Snapshotter interface {
 //   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be
 //     corrupt, see ErrReopen, ErrDamaged and Host.ReportDamage.
 //
-// Each snapshot copies the whole state, and two copies are kept. To avoid that, add the method
-//
-//	StateSize() int64
-//
-// It returns roughly how many bytes the state has, and must be quick. A snapshot of a state above a
-// quarter of Config.SnapshotThreshold then only calls Freeze, and closes the result unwritten. A
-// copy is written when a peer, an export or a backup needs one, and is removed 30 election timeouts
-// after its last use. A group with one voter is still copied, as is every group until the upgrade
-// to 0.6 is finalized. With StateSize, the machine's files are the only state that the node has:
-//
-//   - Frozen.Close releases the view, and must leave the state alone. The machine's own Close must
-//     erase the state, and so is not the place to close files at a shutdown.
-//   - A lost state is fetched from a peer. If all replicas lose it, only a backup helps.
-//   - Package salvage needs its Config.Kept to read the state.
+// Each snapshot copies the whole state, and two copies are kept. To avoid that, implement Sized.
 //
 // Packages examples/boltcounter and kv/ledger are examples.
 type Durable interface {
@@ -116,9 +113,19 @@ type Durable interface {
 	Applied() Index
 }
 
-// sizedDurable is a Durable machine with the optional method StateSize.
-type sizedDurable interface {
+// Sized is a Durable machine that is copied only when somebody needs a copy. A snapshot of a state
+// above a quarter of Config.SnapshotThreshold only calls Freeze, and closes the result unwritten. A
+// copy is written when a peer, an export or a backup needs one, and is removed 30 election timeouts
+// after its last use. A group with one voter is still copied, as is every group until the upgrade
+// to 0.6 is finalized. The machine's files are then the only state that the node has:
+//
+//   - Frozen.Close releases the view, and must leave the state alone. The machine's own Close must
+//     erase the state, and so is not the place to close files at a shutdown.
+//   - A lost state is fetched from a peer. If all replicas lose it, only a backup helps.
+//   - Package salvage needs its Config.Kept to read the state.
+type Sized interface {
 	Durable
+	// StateSize returns roughly how many bytes the state has. It must be quick.
 	StateSize() int64
 }
 
@@ -142,13 +149,8 @@ func (c *Config) kind(name string) (Kind, error) {
 // (admitMachine). The engine, package multiraft, runs the replica with c. The machine of a keyspace
 // is flotilla's own. Any other may come from the program that embeds flotilla, and gets more
 // checks: it might be used by two groups, or hold state on disk that this node has not written.
-func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
-	k, err := h.cfg.kind(kind)
-	if err != nil {
-		return err
-	}
-
-	m, err := h.callConstructor(c.ID, kind, k)
+func (h *Host) createMachine(c *multiraft.GroupConfig, kind string, construct constructor) error {
+	m, err := construct()
 	// multiraft.Obstacle recognizes errors that may be temporary, such as a full disk or a lack of
 	// descriptors. Wrapping them in ErrReopen makes the node try again.
 	if multiraft.Obstacle(err) && !errors.Is(err, ErrReopen) {
@@ -170,11 +172,12 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 		return err
 	}
 
-	if _, sized := m.(sizedDurable); sized {
+	if _, sized := m.(Sized); sized {
 		c.Referable = true
 		h.sizedGroups.Store(c.ID, nil)
 	}
 
+	k, _ := h.cfg.kind(kind) // construct has failed if the kind is unknown
 	c.Vet = k.Vet
 	// The machine of a keyspace may validate commands itself.
 	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
@@ -183,11 +186,20 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string) error {
 	return nil
 }
 
-// callConstructor creates the machine of group id with the program's constructor for k, the Kind
-// whose name is kind.
-func (h *Host) callConstructor(id GroupID, kind string, k Kind) (StateMachine, error) {
+// constructorOf returns a function that calls callConstructor.
+func (h *Host) constructorOf(id GroupID, kind string) constructor {
+	return func() (StateMachine, error) { return h.callConstructor(id, kind) }
+}
+
+// callConstructor creates the machine of group id with the program's constructor for the kind.
+func (h *Host) callConstructor(id GroupID, kind string) (StateMachine, error) {
+	k, err := h.cfg.kind(kind)
+	if err != nil {
+		return nil, err
+	}
+
 	var m StateMachine
-	err := h.callMachine(id, "constructor", func() (err error) {
+	err = h.callMachine(id, "constructor", func() (err error) {
 		switch {
 		case k.New != nil:
 			m = k.New(id)
@@ -239,45 +251,9 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	if err != nil {
 		return err
 	}
-	c.Machine, c.Applied = m, applied
+	// takeOwnership may have noted that the snapshot is to replace the state.
+	c.Machine, c.Applied, c.Restored = m, applied, h.restores.Of(c.ID)
 	return nil
-}
-
-// warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable but
-// does not implement that interface. The compiler cannot notice such a mistake, and the machine
-// would run as a plain StateMachine. It is only a warning, because methods of these names may have
-// another purpose.
-func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
-	if _, warned := h.machineTypes.LoadOrStore(reflect.TypeOf(m), nil); warned {
-		return
-	}
-	t := reflect.TypeOf(m)
-	// Look at the pointer type, to find also the methods with a pointer receiver, which a
-	// value lacks.
-	if t.Kind() != reflect.Pointer {
-		t = reflect.PointerTo(t)
-	}
-
-	_, freezes := t.MethodByName("Freeze")
-	_, restores := t.MethodByName("Restore")
-	_, applied := t.MethodByName("Applied")
-	_, hasSize := t.MethodByName("StateSize")
-	_, sized := m.(sizedDurable)
-	_, snapshotter := m.(Snapshotter)
-	_, durable := m.(Durable)
-	switch {
-	case applied && !durable:
-		h.log.Warn("a state machine has the method Applied but does not implement flotilla.Durable: "+
-			"each start applies commands to it again", "group", id, "type", fmt.Sprintf("%T", m),
-			"next", "if it keeps its state on disk, check the signatures and receivers of Applied, Freeze and Restore")
-	case (freezes || restores) && !snapshotter:
-		h.log.Warn("a state machine has Freeze or Restore but does not implement flotilla.Snapshotter: "+
-			"its log is never truncated", "group", id, "type", fmt.Sprintf("%T", m),
-			"next", "check the signatures and receivers of both methods")
-	case durable && hasSize && !sized:
-		h.log.Warn("a state machine's StateSize is not used: each snapshot copies its state",
-			"group", id, "type", fmt.Sprintf("%T", m), "next", "declare it as StateSize() int64")
-	}
 }
 
 // callMachine runs f, which calls the given method of a machine that the engine does not have yet.
@@ -302,6 +278,11 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 // of the machine's last Restore. Campaign makes the replica stand for election immediately. Vet
 // checks each command before it is proposed.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
+	return h.groupConfigWith(g, h.constructorOf(g.ID, g.Kind))
+}
+
+// groupConfigWith is groupConfig with the machine that construct returns.
+func (h *Host) groupConfigWith(g *catalog.Group, construct constructor) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{
 		ID:       g.ID,
 		Since:    g.ReplicaSince(h.identity.NodeID),
@@ -322,7 +303,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 
 	// Create the machine even for a keyspace that is left closed. The store of keyspaces opens
 	// nothing then, but learns that it must keep the file.
-	c.Fault = h.createMachine(&c, g.Kind)
+	c.Fault = h.createMachine(&c, g.Kind, construct)
 	if h.guard.LeftClosed(g.ID) {
 		c.Fault = guard.ErrLeftClosed
 	}

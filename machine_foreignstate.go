@@ -86,6 +86,11 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, copyRequired)
+	case facts.outlivedRestore:
+		// The state may have writes that the backup lacks, so it is replaced only with a copy kept.
+		// A state that is ahead of a log which this node has written is never replaced like that.
+		// Such a log has lost entries, and perhaps votes, so the peers must rebuild the replica.
+		return h.copyState(id, m, applied, copyAndReplace)
 	case facts.neverWroteHere || facts.maybeRestored || facts.ahead:
 		// The origin of the state is uncertain, but a refusal would stop correct programs and
 		// repairs:
@@ -121,6 +126,9 @@ type stateOrigin struct {
 	// first start, and it does not own the state yet. It matters only if the log has commands,
 	// which at a first start is possible only in a restored directory.
 	maybeRestored bool
+	// outlivedRestore says that the directory was made by Restore, and that the machine has kept a
+	// state from before, which the engine would take for the restored one or a later one.
+	outlivedRestore bool
 }
 
 // originOf compares applied, the index that the machine of group id reports, with the node's files.
@@ -135,6 +143,13 @@ func (h *Host) originOf(id GroupID, applied Index) stateOrigin {
 	snapshot, _, _ := h.snapshotStore.Newest(id)
 	o.ahead = hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
 	o.maybeRestored = !o.isOwner && h.incarnation == 1
+
+	// The first start may have ended before it came to this group. The log then still has neither
+	// an entry nor a vote.
+	logIsUnused := log.Last < log.First && log.HardState.Vote == wire.NoNode
+	isRestored := o.maybeRestored || (!o.isOwner && logIsUnused)
+	canStartOver := hasLog && log.Err == nil && snapshot.Index != 0 && snapshot.Index+1 >= log.First
+	o.outlivedRestore = isRestored && canStartOver && applied >= snapshot.Index
 	return o
 }
 
@@ -185,6 +200,8 @@ type copyNeed uint8
 const (
 	copyOptional copyNeed = iota // the node uses the machine all the same
 	copyRequired                 // the node refuses the machine
+	// copyAndReplace is copyRequired for a state that the newest snapshot is then to replace.
+	copyAndReplace
 )
 
 // copyState keeps a copy of m's state, and takes ownership of the machine.
@@ -204,7 +221,7 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, need copyNeed) er
 	case multiraft.Obstacle(err):
 		// A lack of resources or an I/O error may pass, so the caller tries again later.
 		return err
-	case err != nil && need == copyRequired:
+	case err != nil && need != copyOptional:
 		// Format err with %v, so that it is not wrapped. It may be ErrDamaged, which would make the
 		// node repair, and so overwrite, the refused state.
 		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
@@ -220,6 +237,14 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, need copyNeed) er
 		// The machine has state at index 0, which may just be its encoding of an empty state.
 		// watchInitialStates compares its size with that at the other replicas.
 		h.initialStates.Store(id, initialState{path, size})
+	}
+
+	if need == copyAndReplace {
+		// The engine replaces a state that is noted as partial. The note comes before the ownership,
+		// after which the directory does not look restored any more.
+		if err := h.restores.Store(id, multiraft.RestoreNote{Index: applied, Partial: true}); err != nil {
+			return err
+		}
 	}
 	return ownership.Acquire(id, size)
 }

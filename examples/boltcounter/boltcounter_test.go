@@ -14,7 +14,6 @@ import (
 	"flotilla"
 	"flotilla/integration/clustertest"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/raft/multiraft"
 	"flotilla/raft/multiraft/machinetest"
 )
 
@@ -52,13 +51,13 @@ func machineOf(t testing.TB, db *bbolt.DB) *Machine {
 }
 
 func TestMachineKeepsTheContract(t *testing.T) {
-	reopen := func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, flotilla.Index) {
+	reopen := func(t testing.TB, m flotilla.Snapshotter) (flotilla.Snapshotter, flotilla.Index) {
 		found := machineOf(t, m.(*Machine).db)
 		return found, found.Applied()
 	}
 	serial := 0
 	machinetest.Run(t, machinetest.Harness{
-		New: func(t testing.TB) multiraft.Snapshotter { return machineOf(t, nil) },
+		New: func(t testing.TB) flotilla.Snapshotter { return machineOf(t, nil) },
 		Command: func(rng *rand.Rand) []byte {
 			serial++
 			return fmt.Appendf(

@@ -8,7 +8,6 @@ import (
 	"flotilla"
 	"flotilla/examples/counter"
 	"flotilla/integration/clustertest"
-	"flotilla/raft/multiraft"
 	"flotilla/raft/multiraft/machinetest"
 )
 
@@ -17,7 +16,7 @@ import (
 func TestMachineKeepsTheContract(t *testing.T) {
 	anyName := func(rng *rand.Rand) []byte { return []byte{byte(rng.IntN(256))} }
 	machinetest.Run(t, machinetest.Harness{
-		New:     func(testing.TB) multiraft.Snapshotter { return counter.New(1).(*counter.Machine) },
+		New:     func(testing.TB) flotilla.Snapshotter { return counter.New(1).(*counter.Machine) },
 		Command: anyName,
 		Query:   anyName,
 	})

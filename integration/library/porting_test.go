@@ -40,11 +40,14 @@ func withMachine(node flotilla.NodeID, group flotilla.GroupID, m flotilla.StateM
 }
 
 // errorLog returns a logger, and a function that returns the errors that it has been given.
-func errorLog(t *testing.T) (*slog.Logger, func() string) {
+func errorLog(t *testing.T) (*slog.Logger, func() string) { return logFrom(t, slog.LevelError) }
+
+// logFrom is errorLog for the lines of the given level and above.
+func logFrom(t *testing.T, level slog.Level) (*slog.Logger, func() string) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	check(t, err)
 	t.Cleanup(func() { _ = f.Close() })
-	return slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: slog.LevelError})), func() string {
+	return slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: level})), func() string {
 		text, err := os.ReadFile(f.Name())
 		check(t, err)
 		return string(text)
@@ -151,8 +154,6 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				}
 
 				time.Sleep(2 * time.Second)
-				wantFailure(t, c.open(3), flotilla.ErrSuperseded)
-				c.close(3)
 				c.open(3)
 				if state != "its own" {
 					wantFault(t, c.hosts[3], 1, flotilla.ErrForeignState)

@@ -17,7 +17,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"flotilla"
-	"flotilla/raft/multiraft"
 	"flotilla/raft/multiraft/machinetest"
 )
 
@@ -72,17 +71,17 @@ func some(rng *rand.Rand) []byte {
 // TestContract: the example keeps what it shows.
 func TestContract(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
-		New:     func(t testing.TB) multiraft.Snapshotter { return fresh(t) },
+		New:     func(t testing.TB) flotilla.Snapshotter { return fresh(t) },
 		Command: some,
 		Query:   func(rng *rand.Rand) []byte { return AppendQuery(nil, Account(rng.IntN(60))) },
-		Reopen: func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, flotilla.Index) {
+		Reopen: func(t testing.TB, m flotilla.Snapshotter) (flotilla.Snapshotter, flotilla.Index) {
 			old := m.(*Ledger).book
 			path := old.db.Path()
 			must(t, old.Close())
 			l := open(t, path).ledger(group)
 			return l, l.Applied()
 		},
-		Crash: func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, flotilla.Index) {
+		Crash: func(t testing.TB, m flotilla.Snapshotter) (flotilla.Snapshotter, flotilla.Index) {
 			l := copied(t, m.(*Ledger).book).ledger(group)
 			return l, l.Applied()
 		},

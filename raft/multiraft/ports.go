@@ -93,8 +93,8 @@ type ConcurrentQuerier interface {
 }
 
 // Snapshotter is a state machine that can save and restore its state. With any other machine, the
-// group's log is never compacted.
-type Snapshotter interface {
+// group's log is never compacted. It is an alias, and so the same type as flotilla.Snapshotter.
+type Snapshotter = interface {
 	StateMachine
 	// Freeze returns a view of the current state that later calls of Apply do not change. It must
 	// be cheap, because the group applies nothing meanwhile. If the machine keeps its state on

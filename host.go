@@ -109,9 +109,10 @@ type Host struct {
 
 	// ctx is cancelled when the node closes, and failCtx when it fails. Close waits for the
 	// goroutines in tasks.
-	ctx, failCtx context.Context
-	cancel, fail context.CancelCauseFunc
-	tasks        sync.WaitGroup
+	ctx, failCtx          context.Context
+	cancel, cancelFailCtx context.CancelCauseFunc
+	failOnce              sync.Once
+	tasks                 sync.WaitGroup
 
 	// stopSteward stops the steward, and the reopening and checking of replicas, before the
 	// node closes.
@@ -120,7 +121,7 @@ type Host struct {
 	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
 	machineUsers machineUsers
-	// sizedGroups has, as its keys, the groups whose machine here is a sizedDurable.
+	// sizedGroups has, as its keys, the groups whose machine here is Sized.
 	sizedGroups sync.Map
 	// initialStates has, by group, a copy of what the state machine held before its first command.
 	// An entry stays until it has been compared with those of the peers.
@@ -160,6 +161,11 @@ type Host struct {
 	// bootstrapping is set while a node that has founded a cluster waits for the other nodes of
 	// Config.InitialCluster.
 	bootstrapping atomic.Bool
+	// decided is closed when that wait is over, or at once if there is none. knownByOtherDisk tells
+	// the waiting node that a peer has refused its data directory. It then sets lostDisk, and joins
+	// the cluster instead (host_wiped.go).
+	decided, knownByOtherDisk chan struct{}
+	lostDisk                  atomic.Bool
 	// bootstrapped is set if this start has bootstrapped (founded) the cluster. earlierClusterSigns
 	// then receives any evidence that these nodes have an earlier cluster that still exists.
 	bootstrapped        bool
@@ -249,6 +255,23 @@ func (h *Host) Failed() <-chan struct{} { return h.failCtx.Done() }
 // Err returns why the node has failed, or nil if it has not.
 func (h *Host) Err() error { return context.Cause(h.failCtx) }
 
+// fail makes the node fail because of why, unless it has failed already. It logs that, because a
+// program that does not watch Failed would otherwise go on with a node that silently does nothing.
+func (h *Host) fail(why error) {
+	first := false
+	h.failOnce.Do(func() {
+		first = true
+		h.cancelFailCtx(why)
+	})
+	switch {
+	case !first:
+	case errors.Is(why, ErrSuperseded):
+		h.log.Warn("the node has stopped, and joins again when it is next opened", "reason", why)
+	default:
+		h.log.Error("node failed", "error", why)
+	}
+}
+
 // failWithEngine makes the node fail if its engine fails.
 func (h *Host) failWithEngine() {
 	select {
@@ -274,6 +297,7 @@ func (h *Host) registerAndServe() {
 			checkAddress()
 		}
 	})
+	h.awaitDecision(h.ctx)
 	// The normal path: register with group 0, wait until the engine has caught up, and serve.
 	// BeginAtTop first takes a new cluster to the highest upgrade level, which enables all
 	// features.

@@ -34,6 +34,10 @@ func (h *Host) engineEvent(e multiraft.Event) {
 		level = slog.LevelDebug
 	}
 
+	if q, ok := e.(multiraft.GroupQuarantined); ok && errors.Is(q.Err, errJoiningAgain) {
+		level = slog.LevelDebug // joinAfterLostDisk has logged that
+	}
+
 	// Thousands of groups can have the same event at the same time, as after a restart. h.bursts
 	// then replaces most of the lines by a count. BurstGroup is 0 for an event that must always
 	// be logged.

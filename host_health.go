@@ -91,7 +91,7 @@ func (h *Host) Health() Health {
 	health.Frozen = h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
 	health.Borrowing = h.repairer.Fetching()
-	if h.bootstrapping.Load() {
+	if h.bootstrapping.Load() && !h.lostDisk.Load() {
 		health.Awaited = h.neverConnected()
 	}
 

@@ -33,7 +33,8 @@ import (
 //   - Every start: identify settles the node's id and cluster, and bootstrapOrJoin creates or
 //     checks its logs and catalog.
 //   - A first start from a list of nodes: awaitInitialMembers waits for the others. undoBootstrap
-//     lets such a directory join a cluster instead, if it has never taken part.
+//     lets such a directory join a cluster instead, if it has never taken part. host_wiped.go does
+//     the same for a running node that turns out to have lost its disk.
 //   - A directory that the cluster has replaced: abandonDirectory marks it and stops the node, and
 //     startOver empties it at the next start.
 //   - Another node asks to join: handleJoin answers it.
@@ -210,9 +211,30 @@ func (h *Host) neverConnected() (ids []NodeID) {
 	return ids
 }
 
-// awaitInitialMembers waits until every listed node has connected and its generation is saved on
-// this disk. It then lets Raft messages in.
+// awaitInitialMembers waits until the node has founded its cluster, or has joined the one that it
+// belonged to before it lost its disk. It then lets Raft messages in.
 func (h *Host) awaitInitialMembers() {
+	ctx, cancel := context.WithCancel(h.ctx)
+	defer cancel()
+	defer context.AfterFunc(h.failCtx, cancel)()
+
+	var err error
+	if refused := h.meetInitialMembers(ctx); refused {
+		err = h.joinAfterLostDisk(ctx)
+	}
+	switch {
+	case ctx.Err() != nil:
+	case err != nil:
+		h.abandonDirectory(err)
+	default:
+		h.bootstrapping.Store(false)
+		close(h.decided)
+	}
+}
+
+// meetInitialMembers waits until every listed node has connected and its generation is saved on
+// this disk, until one of them has refused this node's data directory, or until ctx ends.
+func (h *Host) meetInitialMembers(ctx context.Context) (refused bool) {
 	poll := time.NewTicker(h.cfg.Heartbeat / 4)
 	remind := time.NewTicker(bootstrapReminder)
 	defer poll.Stop()
@@ -226,11 +248,13 @@ func (h *Host) awaitInitialMembers() {
 				"next",
 				"start them with the same list and CA, and let UDP through the firewall; "+firstStartAdvice+
 					"; to enter a cluster that has run before, join it instead")
-		case <-h.ctx.Done():
-			return
+		case <-h.knownByOtherDisk:
+			return true
+		case <-ctx.Done():
+			return false
 		}
 	}
-	h.bootstrapping.Store(false)
+	return false
 }
 
 // expectedGeneration returns the generation (data directory) with which a peer must connect, or 0

@@ -27,6 +27,7 @@ import (
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 // step is one stage of Open. If a later step fails or the node stops, the completed steps are
@@ -148,6 +149,8 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		cfg:                 cfg,
 		log:                 cfg.withDefaults().Logger,
 		ready:               make(chan struct{}),
+		decided:             make(chan struct{}),
+		knownByOtherDisk:    make(chan struct{}, 1),
 		earlierClusterSigns: make(chan quictransport.Event, 1),
 	}
 	h.yieldToClients = cfg.SnapshotRate == 0
@@ -159,7 +162,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 
 	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
 	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	h.failCtx, h.fail = context.WithCancelCause(context.Background())
+	h.failCtx, h.cancelFailCtx = context.WithCancelCause(context.Background())
 	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) {
 		return reclaim.Headroom(h.logPath())
 	})
@@ -351,8 +354,21 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 // addStoredGroups gives the engine every group whose log is stored here. If that fails, it closes
 // the engine.
 func (h *Host) addStoredGroups(ctx context.Context) error {
-	for _, g := range h.store.Groups() {
-		c := h.groupConfig(h.catalogGroup(g.Group))
+	groups := h.store.Groups()
+	constructors := make([]constructor, len(groups))
+	overlapped := overlappedCalls{limit: cmp.Or(h.cfg.MachineWorkers, defaultMachineWorkers)}
+	defer overlapped.wait()
+	for i, g := range groups {
+		kind := h.catalogGroup(g.Group).Kind
+		constructors[i] = h.constructorOf(g.Group, kind)
+		// A keyspace is opened only after groupConfigWith has seen whether it is to be left closed.
+		if g.Group != wire.MetadataGroup && !h.cfg.isKeyspace(kind) {
+			constructors[i] = overlapped.add(constructors[i])
+		}
+	}
+
+	for i, g := range groups {
+		c := h.groupConfigWith(h.catalogGroup(g.Group), constructors[i])
 		// c.Fault says why the group's machine was refused. If using the machine would lose data, a
 		// node that has never taken part in the cluster fails to open. The exception is
 		// errMayBeOwn: the node may be a member that has lost its data directory, and the state in
@@ -371,6 +387,9 @@ func (h *Host) addStoredGroups(ctx context.Context) error {
 // the replicas start only after the peers were asked whether this node is still a member.
 func (h *Host) startUp(context.Context) error {
 	h.bootstrapping.Store(h.neverParticipated())
+	if !h.bootstrapping.Load() {
+		close(h.decided)
+	}
 	h.loadEtcdPeers()
 	h.meta.dialPeers()
 	stewardCtx, stopSteward := context.WithCancel(h.ctx)
@@ -418,7 +437,10 @@ func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 	h.tasks.Go(h.watchPauses)
 	h.tasks.Go(h.failWithEngine)
 	h.tasks.Go(h.watchExpiry)
-	h.tasks.Go(func() { h.steward.Run(stewardCtx) })
+	h.tasks.Go(func() {
+		h.awaitDecision(stewardCtx)
+		h.steward.Run(stewardCtx)
+	})
 	h.tasks.Go(func() { h.repairer.Run(stewardCtx) })
 	h.tasks.Go(func() { h.catalogSync.Run(stewardCtx) })
 	h.tasks.Go(func() { h.starts.Run(h.ctx) })

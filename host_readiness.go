@@ -45,7 +45,7 @@ func (h *Host) watchReadiness() {
 	}
 	lagging := lagTracker{
 		self:            h.identity.NodeID,
-		newCluster:      h.bootstrapped,
+		newCluster:      h.bootstrapped && !h.lostDisk.Load(),
 		electionTimeout: h.cfg.ElectionTimeout,
 		behindSince:     map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),

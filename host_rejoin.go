@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/recovery"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/testutil/probe"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 )
@@ -140,6 +141,8 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 	}
 	// e.Said() is the reason that the peer has given for closing the connection.
 	switch self := h.identity.NodeID; {
+	case e.Said() == quictransport.ReasonGeneration && h.isUndecided():
+		syncutil.Notify(h.knownByOtherDisk)
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		// The peer has another generation on record for this node. A single peer may be wrong, so
 		// the directory is abandoned only if the local catalog (h.meta) has another one too.

@@ -230,9 +230,8 @@ func TestLostFiles(t *testing.T) {
 }
 
 // TestWipedNodeComesBack: a node that lost its disk and is started again with the same list does
-// not vote under its old identity, as the cluster knows its generation. It ends by itself, and with
-// the next start, from the same list, it joins: learner first, voter again in all its groups soon,
-// without an operator.
+// not vote under its old identity, as the cluster knows its generation. It joins while it runs:
+// learner first, voter again in all its groups soon, without an operator.
 func TestWipedNodeComesBack(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -241,7 +240,7 @@ func TestWipedNodeComesBack(t *testing.T) {
 		old := c.registered(3)
 		c.close(3)
 		check(t, os.RemoveAll(filepath.Join(c.dir, "node-3")))
-		c.reopenSuperseded(3)
+		c.reopenWiped(3)
 		eventually(t, "node 3 votes in all groups again", func() bool {
 			for _, g := range c.hosts[1].Status().Groups {
 				if len(g.Voters) != 3 || len(g.Learners) != 0 {
@@ -296,7 +295,7 @@ func TestLeaderHasADiskThatTheNodeMissed(t *testing.T) {
 		c.close(5)
 		c.close(3)
 		check(t, os.RemoveAll(c.dirOf(3)))
-		c.reopenSuperseded(3)
+		c.reopenWiped(3)
 		eventually(t, "node 3 leads group 0", func() bool {
 			return c.hosts[1].Admin().TransferLeader(t.Context(), 0, 3) == nil
 		})
@@ -317,21 +316,9 @@ func (c *testCluster) registered(id flotilla.NodeID) wire.Generation {
 	return 0
 }
 
-// reopenSuperseded starts node id, which lost its disk, until it is ready.
-func (c *testCluster) reopenSuperseded(id flotilla.NodeID) {
+// reopenWiped starts node id, which lost its disk, and waits until it is ready.
+func (c *testCluster) reopenWiped(id flotilla.NodeID) {
 	c.t.Helper()
-	h := c.open(id)
-	select {
-	case <-h.Failed():
-	case <-h.Ready():
-		c.t.Fatalf("node %d became ready under its old identity", id)
-	case <-time.After(20 * time.Second):
-		c.t.Fatalf("node %d did not learn that it is refused", id)
-	}
-	if !errors.Is(h.Err(), flotilla.ErrSuperseded) {
-		c.t.Fatalf("failed with %v, want ErrSuperseded", h.Err())
-	}
-	c.close(id)
 	c.open(id)
 	c.awaitReady(id)
 }

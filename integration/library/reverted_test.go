@@ -215,8 +215,13 @@ func TestEmptyMajorityFoundsNothing(t *testing.T) {
 		c.close(2)
 		c.open(2)
 		c.wantNoLeaders()
+
+		// Node 1 refuses the others, and cannot admit them without a majority.
 		c.open(1)
-		wantFailure(t, c.hosts[2], flotilla.ErrSuperseded)
+		c.wantNoLeaders()
+		if _, here := c.hosts[2].Replica(1); here {
+			t.Error("node 2 still has the replica that it has bootstrapped")
+		}
 	})
 }
 

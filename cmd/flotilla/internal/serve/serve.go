@@ -45,9 +45,9 @@ const (
 // events until the node stops:
 //   - When the certificates' files change, it reloads them.
 //   - When the node is ready, it prints the "ready" line, for which scripts wait.
-//   - When the node fails, it returns the error. But if the node's data is no longer usable, or the
-//     cluster knows the node with another disk (flotilla.ErrSuperseded), it starts the node again,
-//     which then joins the cluster with an empty directory.
+//   - When the node fails, it returns the error. But if the node's data is no longer usable
+//     (flotilla.ErrSuperseded), it starts the node again, which then joins the cluster with an
+//     empty directory.
 //   - SIGHUP reloads the certificates and the log level. SIGINT and SIGTERM stop the node.
 //
 // If systemd has started the process, run also reports each change of state to systemd.
@@ -139,7 +139,6 @@ func (n *servedNode) handleEvents(ctx context.Context) error {
 		case <-n.node.Host.Failed():
 			failure := n.node.Host.Err()
 			if !errors.Is(failure, flotilla.ErrSuperseded) {
-				n.log.Error("node failed", "error", failure)
 				return errors.Join(failure, n.stop())
 			}
 			if err := n.rejoin(ctx, failure); err != nil {

@@ -446,7 +446,8 @@ func (l *lostGroups) advice() phrase.Step {
 	if l.hasOtherKind {
 		return phrase.Next("restore_cluster",
 			"if this lasts, fix the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+
-				"stop all nodes, and give their data directories to `flotilla cluster restore`")
+				"stop all nodes, and give their data directories to `flotilla cluster restore`; "+
+				"if your program's own files have lost the state, restore a backup")
 	}
 
 	// Keyspaces can be restored one by one, without stopping the other tenants.

@@ -88,4 +88,64 @@ var snapshotsFaults = []Mutant{
 			"r != nil && (FAULT || !r.source.Lapsed()) {",
 		}},
 	},
+	{
+		Name:   "restore-without-copy",
+		Breaks: "replaces a machine's newer state by the backup's without a copy",
+		Killer: "integration/library TestRestoreBesideNewerFiles",
+		Edits: []Edit{{
+			"machine_foreignstate.go",
+			"err != nil && need != copyOptional",
+			"err != nil && need != copyOptional && !(FAULT && need == copyAndReplace)",
+		}},
+	},
+	{
+		Name:   "restore-keeps-newer-state",
+		Breaks: "leaves a machine's newer state in place after a restore",
+		Killer: "integration/library TestRestoreBesideNewerFiles",
+		Edits: []Edit{{
+			"machine_foreignstate.go",
+			"if need == copyAndReplace {",
+			"if need == copyAndReplace && !FAULT {",
+		}},
+	},
+	{
+		Name:   "lost-log-taken-for-restored",
+		Breaks: "takes a state back to the snapshot although the log has lost entries",
+		Killer: "integration/library TestStateAheadOfAUsedLogIsNotTakenBack",
+		Edits: []Edit{{
+			"machine_foreignstate.go",
+			"isRestored && canStartOver",
+			"(isRestored || FAULT && o.ahead) && canStartOver",
+		}},
+	},
+	{
+		Name:   "wiped-keeps-replicas",
+		Breaks: "lets a wiped node join with the replicas that it has bootstrapped",
+		Killer: "integration/library TestWipedNodeJoinsWhileItRuns",
+		Edits: []Edit{{
+			"host_wiped.go",
+			"if g.Group == wire.MetadataGroup {",
+			"if FAULT || g.Group == wire.MetadataGroup {",
+		}},
+	},
+	{
+		Name:   "wiped-stays-marked",
+		Breaks: "empties the directory of a node that has joined again at its next start",
+		Killer: "integration/library TestWipedNodeJoinsWhileItRuns",
+		Edits: []Edit{{
+			"host_wiped.go",
+			"return birth.Unmark(h.cfg.Dir)",
+			"if FAULT { return nil }; return birth.Unmark(h.cfg.Dir)",
+		}},
+	},
+	{
+		Name:   "slow-copy-given-up",
+		Breaks: "gives up a copy for a peer although it makes progress",
+		Killer: "integration/library TestSlowCopyReachesAReplica",
+		Edits: []Edit{{
+			"raft/multiraft/snapshotprogress.go",
+			"w.copy.written.Add(uint64(n))",
+			"if !FAULT { w.copy.written.Add(uint64(n)) }",
+		}},
+	},
 }

@@ -119,6 +119,9 @@ if [ "$mode" = --bite ]; then
 	run outcome AtMostOnce BUG_NO_WITHDRAWAL
 	run outcome TrueAnswer BUG_FORGETS_WITHDRAWAL
 	run outcome AtMostOnce BUG_JUDGES_EARLY
+	run outcome AtMostOnce REMOTE BUG_INCOMPLETE_LIST
+	run outcome AtMostOnce REMOTE BUG_SNAPSHOT_IGNORED
+	run outcome AtMostOnce REMOTE BUG_NO_WITHDRAWAL
 else
 	run fence PASS
 	run fence PASS LIAR ENTRIES=2 CRASHES=1
@@ -148,6 +151,7 @@ else
 	run switch PASS LATE_DISARM
 	run switch OneWriter LIMIT_DISARM
 	run outcome PASS
+	run outcome PASS REMOTE ATTEMPTS=2
 fi
 [ "$failed" = 0 ] || exit 1
 printf 'done in %ss\n' "$SECONDS"

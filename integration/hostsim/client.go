@@ -306,7 +306,7 @@ func (s *Sim) nextTry(c *client) {
 func (s *Sim) send(c *client) {
 	op := c.op
 	op.tries++
-	t := &try{c: c, op: op, number: op.tries, h: s.hosts[c.home-1], sameHistory: s.sameHistory(c.group)}
+	t := &try{c: c, op: op, number: op.tries, h: s.hostFor(c), sameHistory: s.sameHistory(c.group)}
 	switch op.kind {
 	case opOpen:
 		t.command = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})

@@ -18,6 +18,9 @@ type Failover struct {
 	TagsFrom time.Duration
 	// Interrupts is the rate of forwarded requests whose connection ends when they have arrived.
 	Interrupts int
+	// Outsiders is the rate of writes that go to a node without a replica, if their group has one.
+	// If it is 0, such nodes refuse commands.
+	Outsiders int
 }
 
 // drawFailover fills p.Failover with random values. It has its own random source, so that a change
@@ -31,6 +34,7 @@ func (p *Plan) drawFailover() {
 	if !p.FaultFree && chance(r, 650) {
 		p.Interrupts = 1 + r.IntN(20)
 	}
+	p.Outsiders = pick(r, 0, 200, 500, 800)
 }
 
 // PeersReadTags tells the engine whether to tag the commands that it forwards.
@@ -40,6 +44,32 @@ func (p *port) PeersReadTags() bool {
 		return s.plan.Tags
 	}
 	return s.now >= s.plan.TagsFrom+time.Duration(p.h.id)*s.plan.Election
+}
+
+// PeersKeepResults tells the engine whether a node without a replica may tag its commands too.
+func (p *port) PeersKeepResults() bool { return p.PeersReadTags() }
+
+// OtherMembers tells the engine whom to ask if it has no replica of a data group.
+func (p *port) OtherMembers(g wire.GroupID) []wire.NodeID {
+	s := p.h.s
+	if s.plan.Outsiders == 0 || g == wire.MetadataGroup || s.groupStates[g] != groupLive {
+		return nil
+	}
+	return without(slices.Clone(s.memberships[g].Members()), p.h.id)
+}
+
+// hostFor returns the host to which c sends the next try of its operation.
+func (s *Sim) hostFor(c *client) *host {
+	if !c.op.kind.writesToKV() || !chance(s.rng, s.rate(s.plan.Outsiders)) {
+		return s.hosts[c.home-1]
+	}
+	outsiders := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool {
+		return !h.up || s.memberships[c.group].Contains(h.id)
+	})
+	if len(outsiders) == 0 {
+		return s.hosts[c.home-1]
+	}
+	return pick(s.rng, outsiders...)
 }
 
 // heldRequest is a forwarded request that waits in its receiver, between the fence and the engine,

@@ -18,6 +18,8 @@ type proposal struct {
 	lostIn wire.Term
 	// sentAgain says that the command was forwarded again after that loss.
 	sentAgain bool
+	// remote says that the host has no replica of the group.
+	remote bool
 }
 
 // proposeChecked calls Propose at h, and has the checkers judge the answer before done gets it. All
@@ -28,7 +30,7 @@ func (s *Sim) proposeChecked(
 	command []byte,
 	done func(multiraft.Result, error),
 ) *multiraft.Call {
-	p := &proposal{group: g, command: command}
+	p := &proposal{group: g, command: command, remote: h.stepper.Engine().Condition(g) == multiraft.Absent}
 	h.proposals = append(h.proposals, p)
 	s.checks.outcomes.Proposed(g, check.Sum(command))
 	sameHistory := s.sameHistory(g)
@@ -64,6 +66,10 @@ func (s *Sim) countLostAnswer(p *proposal, r multiraft.Result, err error) {
 	case p.lostIn == 0:
 	case err != nil:
 		s.stats.Unresolved++
+	case p.remote && p.sentAgain:
+		s.stats.RemoteSentAgain++
+	case p.remote:
+		s.stats.RemoteResolved++
 	case r.Term > p.lostIn:
 		s.stats.ResolvedByTerm++
 	case p.sentAgain:

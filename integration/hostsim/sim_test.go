@@ -43,6 +43,8 @@ func neverHappened(sum *Stats) (missing []string) {
 		"answer from the own log":     sum.ResolvedByLog,
 		"proposal in a later term":    sum.ResolvedByTerm,
 		"proposal after a withdrawal": sum.ResolvedByWithdrawal,
+		"answer from a member":        sum.RemoteResolved,
+		"second try of an outsider":   sum.RemoteSentAgain,
 		"lost answer not resolved":    sum.Unresolved,
 		"late request":                sum.LateRequests,
 	} {

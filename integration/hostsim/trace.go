@@ -121,6 +121,9 @@ type Stats struct {
 	// result from their node's own log. ResolvedByTerm and ResolvedByWithdrawal were proposed
 	// again, and applied in a later term or in the same. Unresolved ended with an error.
 	ResolvedByLog, ResolvedByTerm, ResolvedByWithdrawal, Unresolved int
+	// These count such proposals apart if their node has no replica. RemoteResolved got the result
+	// from a member, and RemoteSentAgain the permission to propose again.
+	RemoteResolved, RemoteSentAgain int
 	// LateRequests counts the requests that reached an engine after their connection had ended.
 	LateRequests int
 	// Followed counts reads of a client's own write at another node, and Changes the changes
@@ -203,6 +206,7 @@ func (s Stats) String() string {
 
 	fmt.Fprintf(&b, "lost answers: %d read from the own log, %d proposed in a later term, %d after a withdrawal, ",
 		s.ResolvedByLog, s.ResolvedByTerm, s.ResolvedByWithdrawal)
+	fmt.Fprintf(&b, "without a replica %d answered and %d sent again, ", s.RemoteResolved, s.RemoteSentAgain)
 	fmt.Fprintf(&b, "%d failed; %d late requests\n", s.Unresolved, s.LateRequests)
 
 	fmt.Fprintf(&b, "%d joined, %d removed, %d disks replaced, %d went back in time, ",

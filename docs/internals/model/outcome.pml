@@ -10,6 +10,10 @@
  * that led before, so a request or a withdrawal may reach the leader of any later term. It may also be lost, and so may its answer. The
  * origin may take an answer for lost at any moment. It applies entries late, or jumps over them with a snapshot.
  *
+ * With REMOTE the origin has no replica, and a member adopts its claim (remote.go, keptresults.go). The tag then comes with a floor, any
+ * index that is committed. The member has only the results behind resultsFrom, and may drop the oldest at any moment. The origin may turn
+ * to another member at any moment, which has applied any part of the log.
+ *
  * The BUG_ switches break one rule each, for scripts/model.sh --bite.
  */
 
@@ -46,6 +50,9 @@ bool promised;   /* claim.withdrawn */
 bool refused;    /* the leader has refused the present attempt */
 byte promiseAt;  /* the index of the empty entry for the present attempt's withdrawal, 0 for none */
 
+byte floor;       /* claim.floor */
+byte resultsFrom; /* group.resultsFrom */
+
 bool AtMostOnce = true, TrueAnswer = true;
 
 /* worker.admitTag */
@@ -61,7 +68,11 @@ bool AtMostOnce = true, TrueAnswer = true;
 #endif
 
 /* claims.judge and request.handleCaughtUp */
-#ifdef BUG_SNAPSHOT_IGNORED
+#if defined(REMOTE) && defined(BUG_INCOMPLETE_LIST)
+#define UNKNOWABLE false
+#elif defined(REMOTE)
+#define UNKNOWABLE (resultsFrom > floor)
+#elif defined(BUG_SNAPSHOT_IGNORED)
 #define UNKNOWABLE false
 #else
 #define UNKNOWABLE skipped
@@ -80,7 +91,7 @@ inline append(n) {
 
 inline closeClaim(next) {
 	stage = next;
-	found = 0; skipped = false; promised = false; refused = false; promiseAt = 0; readIndex = 0
+	found = 0; skipped = false; promised = false; refused = false; promiseAt = 0; readIndex = 0; floor = 0
 }
 
 /* A linearizable read: the origin goes on once it has applied all that is committed now. */
@@ -133,10 +144,24 @@ end:	do
 		/* The origin's replica. */
 		:: applied < commit -> applied++;
 			if :: idAt[applied] == id && stage != proposing -> found = applied :: else fi
+#ifdef REMOTE
+		:: applied < commit -> applied = commit;
+#ifndef BUG_SNAPSHOT_IGNORED
+			resultsFrom = commit
+#endif
+		:: resultsFrom < applied -> resultsFrom++;
+			if :: found <= resultsFrom -> found = 0 :: else fi
+		:: stage == catchingUp || stage == withdrawing ->
+			applied = 0; resultsFrom = 0; found = 0; promised = false; promiseAt = 0; catchUp()
+#else
 		:: applied < commit -> applied = commit; skipped = (stage != proposing)
+#endif
 
 		/* The origin's request. It may know only an earlier term. */
 		:: stage == proposing && id < ATTEMPTS -> id++; stage = attempting; requestSent[id] = true;
+#ifdef REMOTE
+			if :: floor = commit :: commit > 0 -> floor = commit - 1 fi;
+#endif
 			if :: tagTerm[id] = term :: term > 1 -> tagTerm[id] = term - 1 fi
 		:: stage == attempting && refused -> closeClaim(proposing)
 		:: stage == attempting && refused -> closeClaim(failed)

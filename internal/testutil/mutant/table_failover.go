@@ -49,6 +49,60 @@ var failoverFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "dropped-result-unnoticed", Breaks: "takes a list of results for complete after it has dropped some",
+		Killer: "raft/multiraft TestOutcomeStaysUnknownIfTheResultsAreIncomplete/expired",
+		Edits: []Edit{{
+			"raft/multiraft/keptresults.go",
+			"g.resultsFrom = max(g.resultsFrom, oldest.Index)",
+			"if !FAULT { g.resultsFrom = max(g.resultsFrom, oldest.Index) }",
+		}},
+	},
+	{
+		Name: "results-before-start", Breaks: "takes a list of results for complete that began at the replica's start",
+		Killer: "raft/multiraft TestOutcomeStaysUnknownIfTheResultsAreIncomplete/restarted", Also: ByHosts,
+		Edits: []Edit{{
+			"raft/multiraft/group.go",
+			"g.resultsFrom = applied",
+			"if !FAULT { g.resultsFrom = applied }",
+		}},
+	},
+	{
+		Name: "results-ignore-snapshot", Breaks: "takes a list of results for complete although a snapshot has jumped over some",
+		Killer: "raft/multiraft TestOutcomeStaysUnknownIfTheResultsAreIncomplete/snapshot",
+		Edits: []Edit{{
+			"raft/multiraft/claim.go",
+			"g.resultsFrom = max(g.resultsFrom, index)",
+			"if !FAULT { g.resultsFrom = max(g.resultsFrom, index) }",
+		}},
+	},
+	{
+		Name: "member-skips-withdrawal", Breaks: "tells a node without a replica to propose again without withdrawing the command",
+		Killer: "raft/multiraft TestLateRemoteRequestIsRefusedAfterItsWithdrawal", Also: ByHosts,
+		Edits: []Edit{{
+			"raft/multiraft/failover.go",
+			"case verdict == neverApplied && r.op == opOutcome:",
+			"case (verdict == neverApplied || FAULT && verdict == undecided) && r.op == opOutcome:",
+		}},
+	},
+	{
+		Name: "remote-tag-below-level", Breaks: "asks members for the leader and for outcomes although they keep no results",
+		Killer: "raft/multiraft TestRemoteProposalNeedsNoFollower",
+		Edits: []Edit{{
+			"raft/multiraft/remote.go",
+			"return ok && d.PeersKeepResults()",
+			"return ok && (d.PeersKeepResults() || FAULT)",
+		}},
+	},
+	{
+		Name: "second-tries-race", Breaks: "sends a command of a pipeline again without waiting for its turn",
+		Killer: "raft/multiraft TestPipelineKeepsItsOrderWhenTheLeaderChanges",
+		Edits: []Edit{{
+			"raft/multiraft/request.go",
+			"	if r.member == nil {",
+			"	if r.member == nil || FAULT && r.setback != nil {",
+		}},
+	},
+	{
 		Name: "tag-below-level", Breaks: "tags commands although a peer cannot read tags",
 		Killer: "raft/multiraft TestNothingIsTaggedUnlessThePeersReadTags",
 		Edits: []Edit{{

@@ -96,6 +96,15 @@ func (out outbound) PeersReadTags() bool {
 	return out.catalog.View().Level() >= level.Version06
 }
 
+// PeersKeepResults tells the engine whether the upgrade level lets a command survive its leader at
+// a node without a replica.
+func (out outbound) PeersKeepResults() bool {
+	return out.catalog.View().Level() >= level.Version07
+}
+
+// OtherMembers tells the engine whom to ask if this node has no replica of the group in service.
+func (out outbound) OtherMembers(id GroupID) []NodeID { return otherReplicas(out.catalog.View(), id) }
+
 func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
 	return out.ForwardUntil(ctx, context.Background(), to, request)
 }

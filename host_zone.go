@@ -33,12 +33,13 @@ func (h *Host) registerZone() {
 }
 
 // nearFirst sorts the nodes of this node's zone to the front of ids, and keeps the order otherwise.
-func (h *Host) nearFirst(v *catalog.View, ids []NodeID) []NodeID {
-	if h.cfg.Zone == "" {
+func nearFirst(v *catalog.View, ids []NodeID) []NodeID {
+	self, _ := v.Topology.Find(v.Identity.NodeID)
+	if self.Zone == "" {
 		return ids
 	}
 	distance := func(id NodeID) int {
-		if n, _ := v.Topology.Find(id); n.Zone == h.cfg.Zone {
+		if n, _ := v.Topology.Find(id); n.Zone == self.Zone {
 			return 0
 		}
 		return 1

@@ -199,6 +199,7 @@ func TestPipelinedCommandStaysBehindALargeOne(t *testing.T) {
 			commands.Go(func() {
 				defer member.Leave()
 				member.AwaitTurn(t.Context())
+				_, _ = member.TakeTurn(pipeline.Leader{Node: 2}) // nothing can have overtaken it
 				if _, err := a.Forward(pipeline.With(t.Context(), member), 2, make([]byte, size)); err != nil {
 					t.Error(err)
 				}

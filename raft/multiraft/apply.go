@@ -153,7 +153,7 @@ func (a *applier) callMachine(g *group, method string, f func() error, ended fun
 type applyBatch struct {
 	commands []Command
 	spans    []span
-	own      []ownCommand // the commands that this process has forwarded
+	own      []ownCommand // the commands whose origins may look for them here
 	bytes    int          // the total size of the entries that the commands came from
 }
 
@@ -274,9 +274,9 @@ func (a *applier) addToBatch(g *group, job *applyJob) error {
 	return nil
 }
 
-// noteTag remembers the command at a position of the batch, if this process has issued its id.
+// noteTag remembers the command at a position of the batch, if an origin may look for it here.
 func (a *applier) noteTag(id uint64, position int) {
-	if a.e.claims.isOwn(id) {
+	if isRemote(id) || a.e.claims.isOwn(id) {
 		a.own = append(a.own, ownCommand{id: id, position: position})
 	}
 }

@@ -21,10 +21,14 @@ type tag struct {
 
 // claim is a forwarded command that its origin looks for among the commands that it applies. It is
 // opened before the command leaves, so the replica cannot apply the command unnoticed.
+//
+// An origin without a replica only keeps the tag and the floor. A replica adopts the claim when it
+// is asked, and looks for the command among its keptResults.
 type claim struct {
 	tag
-	g      *group
-	tenure *tenure // of the leader to which the command was sent
+	g *group // nil at an origin without a replica
+	// floor is an index that was committed before the command left, if the id is remote.
+	floor wire.Index
 	// memory, if not nil, is the caller's reservation. It pays for a large copy of the result.
 	memory *budget.Reservation
 	// withdrawn says that the leader has committed its promise never to append the command from now
@@ -45,12 +49,13 @@ const (
 	undecided  verdict = iota // the command is not applied here, but may still be
 	wasApplied                // the claim has the command's result
 	neverApplied
-	unknowable // a snapshot has jumped over the entries that would tell
+	skipped   // a snapshot has jumped over the entries that would tell
+	forgotten // the kept results do not tell
 )
 
 // claims holds the open claims of all groups of a node. It is safe for concurrent use.
 //
-// The ids count up from firstID. That is a random number of 63 bits, so other nodes and earlier
+// The ids count up from firstID. That is a random number of 62 bits, so other nodes and earlier
 // processes of this node use other ids.
 type claims struct {
 	firstID uint64
@@ -58,21 +63,25 @@ type claims struct {
 
 	mu   sync.Mutex
 	open map[uint64]*claim
+	kept keptResults
 }
 
 // init prepares s, with a random number from which it takes the first id.
 func (s *claims) init(random uint64) {
-	s.firstID = 1 + random>>1
+	s.firstID = 1 + random>>2
+	s.kept.byGroup = map[*group]*resultList{}
 	s.open = map[uint64]*claim{}
 }
 
 // isOwn reports whether this process has issued id.
 func (s *claims) isOwn(id uint64) bool { return id-s.firstID < s.issued.Load() }
 
-// add opens a claim for a command that is about to be sent to the leader of g, whose tenure is t.
-func (s *claims) add(g *group, t *tenure, memory *budget.Reservation) *claim {
-	id := s.firstID + s.issued.Add(1) - 1
-	c := &claim{tag: tag{id: id, term: t.term}, g: g, tenure: t, memory: memory}
+func (s *claims) newID() uint64 { return s.firstID + s.issued.Add(1) - 1 }
+
+// add opens a claim for a command that is about to be sent to the leader of g in term.
+func (s *claims) add(g *group, term wire.Term, memory *budget.Reservation) *claim {
+	id := s.newID()
+	c := &claim{tag: tag{id: id, term: term}, g: g, memory: memory}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[id] = c
@@ -80,39 +89,55 @@ func (s *claims) add(g *group, t *tenure, memory *budget.Reservation) *claim {
 }
 
 func (s *claims) remove(c *claim) {
+	if isRemote(c.id) {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, c.id)
 }
 
-// ownCommand says that the command at a position of an applyBatch has an id of this process.
+// ownCommand says that the command at a position of an applyBatch has an id of this process, or a
+// remote one.
 type ownCommand struct {
 	id       uint64
 	position int
 }
 
-// deliver gives the open claims among the commands of an applied batch their results. The applier
-// calls it before it publishes the batch's term and index.
+// deliver gives the open claims among the commands of an applied batch their results, and keeps
+// those with remote ids. The applier calls it before it publishes the batch's term and index.
 func (s *claims) deliver(g *group, batch *applyBatch, results [][]byte) {
 	for _, own := range batch.own {
 		command := &batch.commands[own.position]
+		result := Result{Index: command.Index, Term: command.Term}
+		if results != nil {
+			result.Value = results[own.position]
+		}
+
 		s.mu.Lock()
 		c := s.open[own.id]
+		if isRemote(own.id) {
+			s.kept.add(g, own.id, result)
+		}
 		s.mu.Unlock()
 		// The claim is gone if the leader's reply has come first.
 		if c == nil || c.g != g || c.term != command.Term {
 			continue
 		}
 
-		result := Result{Index: command.Index, Term: command.Term}
-		if results != nil {
-			result.Value = c.copyResult(results[own.position])
-		}
+		result.Value = c.copyResult(result.Value)
 		s.mu.Lock()
 		c.applied = true
 		c.result = result
 		s.mu.Unlock()
 	}
+}
+
+// expireResults drops the kept results that were applied before the given tick.
+func (s *claims) expireResults(before int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.kept.expire(before)
 }
 
 // copyResult copies value, which may share memory with the machine's state or the log.
@@ -123,11 +148,12 @@ func (c *claim) copyResult(value []byte) []byte {
 	return byteio.CloneLarge(value)
 }
 
-// skip tells the open claims of g that a snapshot has replaced the state. The applier calls it
-// before it publishes the snapshot's term and index.
-func (s *claims) skip(g *group) {
+// skip tells the claims of g that a snapshot has replaced the state up to index. The applier calls
+// it before it publishes the snapshot's term and index.
+func (s *claims) skip(g *group, index wire.Index) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	g.resultsFrom = max(g.resultsFrom, index)
 	for _, c := range s.open {
 		if c.g == g {
 			c.skipped = true
@@ -144,11 +170,16 @@ func (s *claims) judge(c *claim) (verdict, Result) {
 	appliedTerm := wire.Term(c.g.apply.term.Load())
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if isRemote(c.id) {
+		if verdict, result := s.kept.find(c); verdict != undecided {
+			return verdict, result
+		}
+	}
 	switch {
 	case c.applied:
 		return wasApplied, c.result
 	case c.skipped:
-		return unknowable, Result{}
+		return skipped, Result{}
 	case appliedTerm > c.term:
 		return neverApplied, Result{}
 	}

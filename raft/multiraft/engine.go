@@ -27,7 +27,7 @@ import (
 //   - At most one creation, restart or removal of a group is in progress at a time.
 //   - The requests that wait in the node take at most Config.NodeBytes. Those that wait for a
 //     machine that is stuck in a call are exempt from that, and are limited only by
-//     Config.GroupBytes.
+//     Config.GroupBytes. Second tries may take as much again (request.tryAdmit).
 //   - If a commit of the log fails and may or may not be on disk, the engine halts permanently, and
 //     no group acts on this node any more.
 //   - When the engine stops, it closes each queue before it empties it. So every request is either
@@ -42,6 +42,9 @@ type Engine struct {
 	//   - foreground measures the work for clients, to which background work yields.
 	cfg           Config
 	stepped       bool               // a Stepper drives the engine, without goroutines
+	stepForward   Forwarder          // that of the Stepper, or nil
+	admission     admission          // the commands that wait for room
+	remotes       remoteGroups       // the groups that get commands without a replica here
 	claims        claims             // the forwarded commands to look for in the logs
 	sequencer     pipeline.Sequencer // orders the asynchronous commands of other nodes
 	workers       []*worker
@@ -93,6 +96,9 @@ type Engine struct {
 	// closes ready.
 	isReady atomic.Bool
 	ready   chan struct{}
+	// bumpedTerm is the last term in which this node, as the leader of group 0, proposed the
+	// command that raises the epoch (Config.EpochBump). Only the worker of group 0 uses it.
+	bumpedTerm wire.Term
 
 	// The log writer writes these fields, which give the state of the log. halt sets halted, stores
 	// failure and closes failedCh, once and in that order.
@@ -144,6 +150,8 @@ func New(cfg Config) (*Engine, error) {
 	// directory was restored from a copy.
 	e.beacons.bootID = 1 + mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
 	e.claims.init(rand.Uint64())
+	e.admission.e = e
+	e.remotes = remoteGroups{e: e, byID: map[wire.GroupID]*remoteGroup{}}
 	e.log = newLogWriter(e)
 	e.saver, e.metadataSaver, e.remover = newSaver(), newSaver(), newSaver()
 	e.appliers = newApplyPool(e)

@@ -56,9 +56,8 @@ type GroupRefused struct {
 type NodeReady struct{ Term wire.Term }
 
 // DiskStalled says that a commit to the log has been in progress for an election timeout. Each
-// worker, a goroutine that runs some of the groups, then hands its leaderships to other nodes and
-// emits this event. Led is the number of groups that it led. DiskRecovered reports the end of
-// the stall.
+// worker then hands its leaderships to other nodes and emits this event. Led is the number of
+// groups that it led. DiskRecovered reports the end of the stall.
 type DiskStalled struct{ Led int }
 
 // DiskSlow says that one commit to the log after another is slow. Leaderships are then handed to

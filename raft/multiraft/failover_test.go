@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/util/budget"
@@ -22,6 +23,10 @@ type tagCluster struct {
 	*cluster
 	mu   sync.Mutex
 	next []forwardFunc // for the next forwarded requests, one each
+	// members are the nodes with a replica, if some node has none. belowLevel7 says that they keep
+	// no results.
+	members     []wire.NodeID
+	belowLevel7 bool
 }
 
 type tagTransport struct {
@@ -88,40 +93,44 @@ func (c *tagCluster) wantApplied(n *node, want ...string) {
 
 var errConnectionEnded = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended"}
 
+// leaderFaults are what may happen to a forwarded command, which pass delivers. Each returns the
+// error that its origin gets.
+var leaderFaults = map[string]func(c *tagCluster, leader *node, pass func() ([]byte, error)) error{
+	"dies after the commit": func(c *tagCluster, leader *node, pass func() ([]byte, error)) error {
+		_, _ = pass()
+		c.kill(leader.id)
+		return errConnectionEnded
+	},
+	"dies after the append": func(c *tagCluster, leader *node, pass func() ([]byte, error)) error {
+		c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == leader.id })
+		go func() { _, _ = pass() }()
+		time.Sleep(10 * time.Millisecond)
+		c.kill(leader.id)
+		return errConnectionEnded
+	},
+	"dies before the append": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
+		c.kill(leader.id)
+		return errConnectionEnded
+	},
+	"is dead already": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
+		c.kill(leader.id)
+		return &wire.Error{Code: wire.CodeUnreachable}
+	},
+	"goes out of service": func(_ *tagCluster, leader *node, _ func() ([]byte, error)) error {
+		leader.engine.lookup(1).quarantine(errors.New("damage"))
+		return &wire.Error{Code: wire.CodeQuarantined}
+	},
+	"stays, and the reply is lost": func(_ *tagCluster, _ *node, pass func() ([]byte, error)) error {
+		_, _ = pass()
+		return errConnectionEnded
+	},
+	"stays, and the request is lost": func(*tagCluster, *node, func() ([]byte, error)) error {
+		return errConnectionEnded
+	},
+}
+
 func TestProposalSurvivesItsLeader(t *testing.T) {
-	for name, fault := range map[string]func(c *tagCluster, leader *node, pass func() ([]byte, error)) error{
-		"dies after the commit": func(c *tagCluster, leader *node, pass func() ([]byte, error)) error {
-			_, _ = pass()
-			c.kill(leader.id)
-			return errConnectionEnded
-		},
-		"dies after the append": func(c *tagCluster, leader *node, pass func() ([]byte, error)) error {
-			c.net.dropIf(func(_, to wire.NodeID, _ *wire.Message) bool { return to == leader.id })
-			go func() { _, _ = pass() }()
-			time.Sleep(10 * time.Millisecond)
-			c.kill(leader.id)
-			return errConnectionEnded
-		},
-		"dies before the append": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
-			c.kill(leader.id)
-			return errConnectionEnded
-		},
-		"is dead already": func(c *tagCluster, leader *node, _ func() ([]byte, error)) error {
-			c.kill(leader.id)
-			return &wire.Error{Code: wire.CodeUnreachable}
-		},
-		"goes out of service": func(_ *tagCluster, leader *node, _ func() ([]byte, error)) error {
-			leader.engine.lookup(1).quarantine(errors.New("damage"))
-			return &wire.Error{Code: wire.CodeQuarantined}
-		},
-		"stays, and the reply is lost": func(_ *tagCluster, _ *node, pass func() ([]byte, error)) error {
-			_, _ = pass()
-			return errConnectionEnded
-		},
-		"stays, and the request is lost": func(*tagCluster, *node, func() ([]byte, error)) error {
-			return errConnectionEnded
-		},
-	} {
+	for name, fault := range leaderFaults {
 		for _, nodes := range []int{3, 5} {
 			t.Run(fmt.Sprint(name, " among ", nodes), func(t *testing.T) {
 				inBubble(t, func(t *testing.T) {
@@ -364,7 +373,7 @@ func TestRequestThatCannotWaitStaysAnAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		e := c.prepare(1).engine
-		r := &request{group: 1, g: e.lookup(1), op: opPropose, forwardTo: 2}
+		r := &request{e: e, group: 1, g: e.lookup(1), op: opPropose, forwardTo: 2}
 		if req, ready := r.forwardRequest(nil); !ready || req.tag != (tag{}) || r.stage != attempting {
 			t.Errorf("ready is %v, with the tag %v, in stage %d", ready, req.tag, r.stage)
 		}
@@ -393,15 +402,20 @@ func TestCommandsThatWaitForAnElectionAreBounded(t *testing.T) {
 		c.kill(leader.id)
 		var refused atomic.Int64
 		var callers sync.WaitGroup
-		for range 10 {
+		command := make([]byte, 1<<20)
+		waiting, giveUp := context.WithCancel(t.Context())
+		for range 20 {
 			callers.Go(func() {
-				_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, make([]byte, 1<<20))
-				refused.Add(oneIf(err != nil))
+				_, _ = origin.engine.Propose(waiting, 1, command)
+				refused.Add(oneIf(waiting.Err() == nil))
 			})
+			synctest.Wait()
 		}
+		giveUp()
 		callers.Wait()
-		if fit := int64(defaultGroupBytes>>20 - 1); refused.Load() != 10-fit {
-			t.Errorf("%d of 10 commands were refused, although %d fit", refused.Load(), fit)
+		// Each was admitted for its first try, so they may take the group's room twice.
+		if fit := int64(2*defaultGroupBytes>>20 - 1); refused.Load() != 20-fit {
+			t.Errorf("%d of 20 commands were refused, although %d fit", refused.Load(), fit)
 		}
 	})
 }

@@ -1,6 +1,8 @@
 package multiraft
 
 import (
+	"bytes"
+
 	"flotilla/internal/util/pipeline"
 	"flotilla/raft/wire"
 )
@@ -27,8 +29,14 @@ const (
 	opChange     operation = 4 // data is a change of members; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [the new leader]; reply [0, 0, nil]
 	opWithdraw   operation = 6 // the tag names a command (withdrawal.go); reply as opChange
+	// These two need upgrade level 7 (remote.go). For opLocate, the tag has only the term in which
+	// the origin has failed, or 0, and the reply is [a committed index, term, [leader]]. For
+	// opOutcome, the tag names a command, and data is [its floor]. The reply is that of opPropose,
+	// or neverAppliedReply.
+	opLocate  operation = 7
+	opOutcome operation = 8
 
-	maxForwardOp = opWithdraw
+	maxForwardOp = opOutcome
 
 	// These are never forwarded, so their numbers may change.
 	opBarrier = maxForwardOp + 1
@@ -54,6 +62,8 @@ type forwardRequest struct {
 	data  []byte
 	tag   tag
 	place pipeline.Place
+	// admitted says that the request has its bytes counted already. It is not sent.
+	admitted bool
 }
 
 // These are the lengths of the three forms of a forwardRequest.
@@ -91,8 +101,38 @@ func (r *forwardRequest) append(dst []byte) []byte {
 	return dst
 }
 
-func appendTransfer(dst []byte, to wire.NodeID) []byte {
-	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(to))
+func appendNode(dst []byte, id wire.NodeID) []byte {
+	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(id))
+}
+
+// readLeader returns the node in the reply to opLocate, or NoNode if value names none.
+func readLeader(value []byte) wire.NodeID {
+	r := wire.NewReader(value)
+	r.Array(1)
+	id := wire.NodeID(r.UintMax(uint64(wire.MaxNodeID)))
+	if r.Done() != nil {
+		return wire.NoNode
+	}
+	return id
+}
+
+func appendFloor(dst []byte, floor wire.Index) []byte {
+	return wire.AppendUint(wire.AppendArray(dst, 1), uint64(floor))
+}
+
+// leadershipQuestion asks a node to transfer the leadership to itself. A leader accepts that and
+// changes nothing, and any other node refuses it. Every version understands it.
+func leadershipQuestion(id wire.GroupID, node wire.NodeID) forwardRequest {
+	return forwardRequest{group: id, op: opTransfer, data: appendNode(nil, node)}
+}
+
+// neverAppliedReply says that a command is not in the log, and never will be. No result has the
+// index 0. The value keeps an empty reply from being taken for this one, which lets the origin
+// propose the command again.
+func neverAppliedReply() Result { return Result{Value: []byte("never")} }
+
+func isNeverApplied(reply Result) bool {
+	return reply.Index == 0 && bytes.Equal(reply.Value, neverAppliedReply().Value)
 }
 
 // readData fills r from the data of a forwardRequest.
@@ -104,6 +144,10 @@ func (r *request) readData(data []byte) error {
 	case opTransfer:
 		in.Array(1)
 		r.target = wire.NodeID(in.UintMax(uint64(wire.MaxNodeID)))
+	case opOutcome:
+		in.Array(1)
+		r.index = wire.Index(in.UintMax(wire.MaxNumber))
+	case opLocate:
 	default:
 		r.data = data
 		return nil
@@ -134,7 +178,8 @@ func readForwardRequest(b []byte) (forwardRequest, error) {
 	}
 
 	withdrawsNothing := req.op == opWithdraw && req.tag.id == 0
-	if r.Err() == nil && (req.op == 0 || withdrawsNothing) {
+	asksForNothing := req.op == opOutcome && !isRemote(req.tag.id)
+	if r.Err() == nil && (req.op == 0 || withdrawsNothing || asksForNothing) {
 		r.Fail("forward op", wire.ErrInvalid)
 	}
 	if r.Err() == nil && len(req.data) > maxForwardBytes {
@@ -154,7 +199,7 @@ func ForwardedTo(request []byte) wire.GroupID {
 // command. It is exported for flotilla's own packages.
 func IsForwardedWrite(request []byte) bool {
 	req, _ := readForwardRequest(request)
-	return req.op == opPropose
+	return req.op == opPropose || req.op == opOutcome
 }
 
 // appendForwardReply appends [index, term, value].

@@ -12,9 +12,8 @@ import (
 // HandleMessages queues one frame of messages from a peer and does not block. It keeps the log
 // entries in the messages, but not the slice msgs.
 //
-// A worker is a goroutine that runs the Raft cores of several groups, and each message goes to the
-// worker of its group. A message for a group that has no working replica here is answered with a
-// refusal (MsgGroupRefused). All refusals go out in one Send.
+// Each message goes to the worker of its group. A message for a group that has no working replica
+// here is answered with a refusal (MsgGroupRefused). All refusals go out in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	buf := e.newRoutingBuffer()
 	beacons := 0

@@ -296,7 +296,7 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 
 	g := n.engine.lookup(1)
 	change := n.engine.newProposal(g, nil, new(wire.OneChange(wire.ChangeAddLearner, 9)))
-	must(t, g.reserve(change.cost))
+	must(t, g.reserveBytes(change.cost))
 	g.w.inbox.propose(change)
 	done := h.propose(n, 1, "after")
 	var learners []wire.NodeID

@@ -9,10 +9,9 @@ import (
 
 // outbox collects the outgoing Raft messages of one worker, so that they are sent in batches.
 //
-// A worker is a goroutine that runs the Raft cores of many groups, and a turn is one pass through
-// its loop. During a turn the worker adds the messages of all its groups. It then calls flush,
-// which makes one Transport.Send for each peer and lane. A peer has two lanes: one for small
-// control messages, and one for appends.
+// During a turn the worker adds the messages of all its groups. It then calls flush, which makes
+// one Transport.Send for each peer and lane. A peer has two lanes: one for small control messages,
+// and one for appends.
 //
 // Some messages linger: flush leaves them in the outbox for a moment, in case a later message makes
 // them unnecessary (see lingerTime). Only its worker uses an outbox.

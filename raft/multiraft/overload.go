@@ -11,10 +11,9 @@ import (
 // time for their heartbeats. Answers then come too late, leaders step down, and the elections keep
 // the groups from going back to sleep, so the overload never ends.
 //
-// A worker is a goroutine that runs many groups, and gives each a tick per heartbeat interval. The
-// groups measure all time in those ticks. To break the circle, an overloaded worker withholds some
-// ticks. Its groups' time then passes more slowly, with fewer heartbeats and longer timeouts, until
-// they sleep.
+// A worker gives each of its groups a tick per heartbeat interval. The groups measure all time in
+// those ticks. To break the circle, an overloaded worker withholds some ticks. Its groups' time
+// then passes more slowly, with fewer heartbeats and longer timeouts, until they sleep.
 const (
 	// minOverloadGroups is how many awake groups a worker must have before it withholds ticks. With
 	// fewer, the ticks are not the cause of its overload.

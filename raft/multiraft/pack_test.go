@@ -31,7 +31,7 @@ func TestPackRoundTrip(t *testing.T) {
 	}
 }
 
-func TestBatchOf(t *testing.T) {
+func TestCountForNextEntry(t *testing.T) {
 	change := &proposal{change: new(wire.OneChange(wire.ChangeAddLearner, 4))}
 	many := make([]int, 2*maxPackedCommands)
 	for _, tc := range []struct {

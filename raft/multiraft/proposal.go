@@ -7,6 +7,7 @@ import (
 
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/assert"
+	"flotilla/internal/util/pipeline"
 	"flotilla/raft/wire"
 )
 
@@ -14,9 +15,8 @@ import (
 // The embedded field caller delivers the outcome to whoever waits for it. A proposal takes
 // these steps:
 //
-//  1. The proposer's goroutine validates it, and reserves its size against the limit on waiting
-//     proposals. It then puts it into the inbox of the worker, the goroutine that runs the group's
-//     Raft core.
+//  1. The proposer's goroutine has it admitted (admission.go), copies and validates it, and puts it
+//     into the inbox of the group's worker.
 //  2. The worker moves it to group.incoming, and then to group.pending once it is in the log.
 //  3. Once it is committed, an applier, the goroutine that runs the state machine, applies it.
 //
@@ -41,29 +41,44 @@ type proposal struct {
 // no leader is known for another reason, it fails immediately with CodeNoLeader.
 //
 // If the Transport says that its peers read tags, the request also outlasts the loss of another
-// node's leadership. It waits for the election, and is applied once.
+// node's leadership. It waits for the election, and is applied once. If the Transport knows the
+// members of other groups, this node needs no replica.
 //
 // An error is a *wire.Error, whose code says whether the command may have been applied. If ctx ends
 // before the group's worker has taken the command, the command is dropped, and the code is
 // CodeTimeout. If ctx ends later, the command may still be applied, and the code is
 // CodeUnknownOutcome.
 func (e *Engine) Propose(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
-	return e.do(ctx, &request{group: id, op: opPropose, data: data})
+	return e.do(ctx, &request{group: id, op: opPropose, data: data, member: pipeline.From(ctx)})
+}
+
+// ProposeQueued is like Propose, but a command that does not fit the limits on waiting bytes waits
+// for room, behind those that came earlier. It is copied only when it has room.
+func (e *Engine) ProposeQueued(ctx context.Context, id wire.GroupID, data []byte) (Result, error) {
+	r := &request{group: id, op: opPropose, data: data, member: pipeline.From(ctx)}
+	r.waitsForRoom = true
+	return e.do(ctx, r)
 }
 
 // Submit is the asynchronous form of Propose. It copies data and returns without waiting. The
 // caller must then call wait once, to get the result. While this node leads the group, commands
 // enter the log in the order of the calls of Submit.
 func (e *Engine) Submit(ctx context.Context, id wire.GroupID, data []byte) (wait func() (Result, error)) {
-	r := &request{group: id, op: opPropose, data: data}
+	r := &request{group: id, op: opPropose, data: data, lentData: true, member: pipeline.From(ctx)}
 	r.begin(e, context.Cause(ctx))
-	// begin has found that another node leads. The leader may change before wait is called, so do
-	// not forward now, and have wait propose the command from the start.
-	if r.forwardTo != wire.NoNode {
-		data := bytes.Clone(data)
-		return func() (Result, error) { return e.Propose(ctx, id, data) }
+	if r.isDone() {
+		r.member.Leave() // the next command need not wait for the call of wait
+	} else if r.proposal == nil && r.lentData {
+		r.data, r.lentData = bytes.Clone(data), false
 	}
-	return func() (Result, error) { return r.wait(ctx) }
+	return func() (Result, error) {
+		// The leader may have changed since begin has chosen it.
+		if r.forwardTo != wire.NoNode && r.stage == attempting {
+			r.forwardTo = wire.NoNode
+			r.begin(e, context.Cause(ctx))
+		}
+		return r.wait(ctx)
+	}
 }
 
 // SubmitHere is like Submit, but never forwards the command. If this node does not lead the group,
@@ -85,20 +100,31 @@ func (e *Engine) Barrier(ctx context.Context, id wire.GroupID) (wire.Index, erro
 // maxStampBytes is the most that Config.Stamp adds to a command.
 const maxStampBytes = 16
 
-// beginProposal makes a proposal from r, and puts it into the inbox of the group's worker, whether
-// or not the replica leads. The proposal has its own copies of r's data, because the proposer may
+// proposeHere gives r to the group's worker once r has room and its turn, whether or not the
+// replica leads.
+func (r *request) proposeHere() {
+	if refusal := r.g.checkWritable(); refusal != nil {
+		r.fail(refusal)
+		return
+	}
+	if r.admit(r.g) && r.takeTurn(r.e.cfg.Self) {
+		err := r.beginProposal()
+		r.member.PassTurn()
+		r.fail(err)
+	}
+}
+
+// beginProposal makes a proposal from r, which is counted in its group's backlog, and puts it into
+// the inbox of the worker. The proposal has its own copies of r's data, because the proposer may
 // give up and reuse its memory while the worker still reads it.
 func (r *request) beginProposal() error {
 	g := r.g
-	if len(r.data) > int(g.maxCommand) {
-		return g.errorf(wire.CodeTooLarge, "a command of %d bytes, %d at most", len(r.data), g.maxCommand)
-	}
 	if r.change != nil {
 		r.change.Changes = slices.Clone(r.change.Changes)
 	}
 
 	p := g.e.newProposal(g, r.data, r.change)
-	p.empty = r.op == opBarrier || r.op == opWithdraw
+	p.empty = r.op != opPropose && r.op != opChange
 	p.tag = r.tag
 	p.callback = r.callback
 	if r.op == opPropose && g.validate != nil {
@@ -112,16 +138,25 @@ func (r *request) beginProposal() error {
 		p.data = g.e.cfg.Stamp(p.data)
 	}
 
-	if err := g.reserve(p.cost); err != nil {
-		return err
-	}
+	p.cost = r.heldBytes
 	if !g.w.inbox.propose(p) {
-		g.release(p.cost)
 		return g.stoppedError()
 	}
-	// The request now waits for this node's worker.
+	// The proposal now holds the bytes, and the request waits for this node's worker.
+	r.heldIn = nil
+	r.until = g.tenureContext(g.e.cfg.Self)
 	r.proposal, r.local = p, &p.caller
 	return nil
+}
+
+// takeData returns the command of a refused proposal, which had size bytes before its stamp, in
+// memory that outlasts the proposal.
+func (p *proposal) takeData(size int) []byte {
+	command := p.data[:min(size, len(p.data))]
+	if size <= maxReusedBytes {
+		return bytes.Clone(command)
+	}
+	return command
 }
 
 // NotYet is an error that a group's validator, GroupConfig.Vet, can return to say why the group
@@ -173,7 +208,6 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 	}
 	p.g = g
 	p.change = set
-	p.cost = len(data) + commandOverhead
 	// Give the command memory of its own if it is large, or if the group has a validator, which may
 	// keep the slice. Otherwise reuse the proposal's buffer.
 	if g.validate != nil || len(data) > maxReusedBytes {

@@ -25,9 +25,8 @@ import (
 // fail with it.
 func (a *applier) serveReads(g *group) {
 	if n := g.apply.countParkedUpTo(wire.Index(g.applied.Load())); n > 0 {
-		// Tell g's worker, the goroutine that runs Raft for it, how many callers are being
-		// answered. The worker may wait a moment for their next requests, to handle them in
-		// one batch.
+		// Tell g's worker how many callers are being answered. The worker may wait a moment for
+		// their next requests, to handle them in one batch.
 		g.w.inbox.callers.Expect(n)
 		a.serve(g, n)
 	}

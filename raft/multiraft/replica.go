@@ -15,9 +15,8 @@ import (
 // LayGroup, the replica starts from that log. If ctx ends, the work goes on, and further calls for
 // the group get CodeOverloaded until it is done.
 //
-// Each group belongs to a worker, the goroutine that runs its Raft core. Only that worker may
-// submit updates to the group's log. So creating or removing a replica takes several steps on
-// different goroutines, and each operation in this file has the same form:
+// Only a group's worker may submit updates to the group's log. So creating or removing a replica
+// takes several steps on different goroutines, and each operation in this file has the same form:
 //  1. The exported method calls an unexported one with a callback, and waits for the callback
 //     (await).
 //  2. The unexported method locks the group against other such operations (lockGroup).

@@ -25,8 +25,11 @@ func (e *Engine) HandleForward(origin context.Context, from wire.NodeID, request
 		return nil, e.countFailure(err)
 	}
 	r.begin(e, context.Cause(ctx))
+	for r.stage == awaitingRoom && !r.isDone() {
+		r.waitOnce(ctx)
+	}
 	gate.Exit()
-	if r.read != nil {
+	if r.read != nil && r.op.isQuery() {
 		r.read.origin = origin
 	}
 	return r.reply(r.wait(ctx))
@@ -75,6 +78,7 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 	}
 
 	r := request{
+		e:        e,
 		group:    g.id,
 		g:        g,
 		op:       req.op,
@@ -83,6 +87,9 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 		place:    req.place,
 		applied:  wire.Index(g.applied.Load()),
 	}
+	// The origin has admitted the command, and bounds how many of its commands wait here. After a
+	// refusal it could only send the command again.
+	r.waitsForRoom = req.op == opPropose && g.view.Load().leader == e.cfg.Self
 	err = r.readData(req.data)
 	return r, err
 }
@@ -92,9 +99,12 @@ func (g *group) refuseForwarded(op operation) *wire.Error {
 	self := g.e.cfg.Self
 	// Refuse commands and queries while requests pile up behind a stuck machine, one whose call
 	// does not return. They would use up the transport's capacity, which all groups share.
-	needsMachine := op != opTransfer && op != opChange
+	needsMachine := op != opTransfer && op != opChange && op != opLocate
 	if needsMachine && g.isBackedUp() {
 		return g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", self)
+	}
+	if fault := g.fault.Load(); fault != nil && op == opLocate {
+		return fault // its view no longer changes
 	}
 	if op != opQueryStale {
 		return nil
@@ -112,6 +122,9 @@ func (g *group) refuseForwarded(op operation) *wire.Error {
 
 // reply returns the outcome of r in the form that travels back to the node that forwarded it.
 func (r *request) reply(res Result, err error) ([]byte, error) {
+	if err == nil && r.op == opLocate {
+		res, err = r.g.leaderReply()
+	}
 	if err != nil {
 		// All errors of the engine have a code, so one without is the machine's. The upgrade level
 		// that allows tags also allows its reply. Of a machine's error that wraps a *wire.Error,
@@ -170,6 +183,7 @@ func (e *Engine) StartForward(
 
 	f := &forwardedProposal{
 		r: request{
+			e:        e,
 			group:    g.id,
 			g:        g,
 			op:       opPropose,
@@ -180,9 +194,16 @@ func (e *Engine) StartForward(
 		},
 		done: done,
 	}
+	// A command that has to wait for room or for its place needs a goroutine.
+	const couldWait = true
+	if e.admission.reserveInOrder(g, f.r.cost(), couldWait) != noShortage {
+		return nil
+	}
+	f.r.hold(g)
 	if f.r.keepsPlace() {
 		gate := e.sequencer.TryEnter(uint64(g.id), req.place)
 		if gate == nil {
+			f.r.releaseBytes()
 			return nil
 		}
 		defer gate.Exit()
@@ -231,4 +252,4 @@ func (f *forwardedProposal) cancel(cause error) {
 	}
 }
 
-func (f *forwardedProposal) finish() { f.done(f.r.reply(f.r.out.result, f.r.out.err)) }
+func (f *forwardedProposal) finish() { f.done(f.r.reply(f.r.finish())) }

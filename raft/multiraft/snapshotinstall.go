@@ -210,7 +210,7 @@ func (a *applier) install(g *group, inst *installation) error {
 	if err == nil {
 		crashpoint.Here(crashpoint.InstallRestored)
 		g.commit.Store(max(g.commit.Load(), uint64(inst.state.Index)))
-		a.e.claims.skip(g)
+		a.e.claims.skip(g, inst.state.Index)
 		g.apply.term.Store(uint64(inst.state.Term))
 		g.applied.Store(uint64(inst.state.Index))
 		g.apply.lastCommand.Store(uint64(inst.state.Index))

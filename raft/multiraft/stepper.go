@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"bytes"
+	"context"
 	"slices"
 
 	"flotilla/raft/wire"
@@ -31,8 +32,8 @@ type Stepper struct {
 	applier applier
 	again   []bool // again[n] is true if worker n needs another turn without being woken
 	// writing is true between BeginCommit and EndCommit.
-	writing  bool
-	forwards []*Call // the calls that wait for other nodes, in the order they were made
+	writing bool
+	calls   []*Call // the calls that are not done, in the order they were made
 }
 
 // Work is a set of steps.
@@ -53,7 +54,7 @@ func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.stepped = true
+	e.stepped, e.stepForward = true, forward
 	e.claims.init(mix(cfg.Seed, uint64(cfg.Self), e.beacons.bootID)) // so that a run repeats
 	return &Stepper{
 		e:       e,
@@ -66,8 +67,14 @@ func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 // Engine returns the engine.
 func (s *Stepper) Engine() *Engine { return s.e }
 
-// Tick lets one tick pass; the next turn acts on it.
-func (s *Stepper) Tick() { s.e.tick() }
+// Tick lets one tick pass; the next turn acts on it. Calls that have waited long enough give up or
+// go on, as they do in a running engine.
+func (s *Stepper) Tick() {
+	s.e.tick()
+	for _, c := range slices.Clone(s.calls) {
+		c.tick()
+	}
+}
 
 // Due returns the steps that have work to do. CommitDue stands for BeginCommit, and is not set
 // while a commit is in progress. In a running engine, a signal in a wake channel wakes a goroutine.
@@ -172,12 +179,11 @@ func (s *Stepper) MakeSnapshot(g wire.GroupID, onDone func(wire.Snapshot, error)
 	s.e.makeSnapshot(g, true, onDone)
 }
 
-// Kill stops the engine as a crash would, like Engine.Kill. It also fails the calls that wait for
-// another node.
+// Kill stops the engine as a crash would, like Engine.Kill. It also fails the calls that are left.
 func (s *Stepper) Kill() {
 	s.e.Kill()
-	for len(s.forwards) > 0 {
-		s.forwards[0].Leave(errStopped)
+	for len(s.calls) > 0 {
+		s.calls[0].Leave(errStopped)
 	}
 }
 
@@ -208,19 +214,25 @@ type Forwarder func(to wire.NodeID, request []byte, done func(reply []byte, err 
 // Call is a request in progress in a stepped engine. Its callback runs once, possibly before the
 // method that made the Call returns.
 type Call struct {
-	s      *Stepper
-	r      request
-	done   func(Result, error) // the caller's callback; nil once it has been called
-	cancel func()              // cancels the request to another node that is in progress
-	sent   int                 // how many requests to other nodes it has made
+	s    *Stepper
+	r    request
+	done func(Result, error) // the caller's callback; nil once it has been called
+	sent *sentRequest        // the request to another node that is in progress, or nil
+}
+
+// sentRequest is a request that a Call has given to the Forwarder.
+type sentRequest struct {
+	cost   int64
+	cancel func() // nil until the Forwarder has returned
 }
 
 // start begins the request r, and arranges for done to be called with its result. It is the
 // counterpart of the blocking Engine.do.
 func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	c := &Call{s: s, r: r, done: done}
+	s.calls = append(s.calls, c)
 	c.r.callback = func(out outcome) {
-		if c.done != nil {
+		if c.done != nil && c.r.local != nil {
 			c.r.handleResponse(out)
 			c.proceed()
 		}
@@ -231,103 +243,98 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 	return c
 }
 
-// proceed takes the request's next step. A request is in one of three states: it waits in this node
-// (local is set), it is to be sent to another node (forwardTo is set), or it has its outcome.
+// proceed takes the request's next step. If it waits in this node, its callback or the next tick
+// calls proceed again.
 func (c *Call) proceed() {
-	switch {
-	case c.r.local != nil: // The request waits in this node. Its callback calls proceed again.
-	case c.r.forwardTo != wire.NoNode:
+	switch r := &c.r; {
+	case c.done == nil || c.sent != nil || r.paused || r.local != nil:
+	case r.forwardTo != wire.NoNode:
 		c.forward()
 	default:
-		c.finish(c.r.out.result, c.r.out.err)
+		done := c.done
+		c.done = nil
+		c.s.calls = slices.DeleteFunc(c.s.calls, func(other *Call) bool { return other == c })
+		done(r.finish())
 	}
+}
+
+// tick does for c what the ticks and the tenure's context do for a goroutine that waits.
+func (c *Call) tick() {
+	switch r := &c.r; {
+	case c.done == nil:
+	case r.paused:
+		r.handlePauseEnd()
+	case r.local != nil:
+		if err := r.checkWait(); err != nil {
+			r.handleCancel(err)
+		}
+	case c.sent != nil && r.until.Err() != nil:
+		r.handleReply(Result{}, c.cancelForward(context.Cause(r.until)))
+	}
+	c.proceed()
 }
 
 // Leave abandons the call, as the end of its context abandons a blocking call. If the callback has
 // not run yet, it runs now.
 func (c *Call) Leave(cause error) {
-	switch {
+	switch r := &c.r; {
 	case c.done == nil:
-		// The call has ended already.
-	case c.r.local != nil:
-		// The request waits in this node. Withdraw it, which gives it its outcome.
-		c.r.handleCancel(c.r.local.cancel(c.r.group, cause))
-		c.proceed()
+		return
+	case r.paused:
+		r.giveUp(cause)
+	case r.local != nil:
+		r.handleCancel(r.local.cancel(r.group, cause))
 	default:
-		// The request waits for another node.
-		c.cancel()
-		unknown := &wire.Error{
-			Code:   wire.CodeUnknownOutcome,
-			Group:  c.r.group,
-			Detail: "no reply in time",
-			Cause:  cause,
-		}
-		_ = c.s.e.countFailure(unknown)
-		c.r.abandonForward(unknown, cause)
-		c.proceed()
+		r.abandonForward(c.cancelForward(cause), cause)
 	}
-}
-
-func (c *Call) finish(r Result, err error) {
-	if done := c.done; done != nil {
-		c.done = nil
-		done(r, err)
-	}
+	c.proceed()
 }
 
 // forward sends the request to the node forwardTo, as Engine.forward does, but through the
 // Forwarder. The reply takes the request to its next step.
 func (c *Call) forward() {
-	c.r.data = bytes.Clone(c.r.data) // a redirect needs it after the caller has reused its buffer
-	e := c.s.e
-	req, ready := c.r.forwardRequest(nil)
+	e, r := c.s.e, &c.r
+	req, ready := r.forwardRequest(nil)
 	if !ready {
-		return // the request waits in this node, and its callback calls proceed
+		c.proceed()
+		return
 	}
 	encoded, err := e.beginForward(&req)
 	if err != nil {
-		c.r.handleReply(Result{}, e.countFailure(err))
+		r.handleReply(Result{}, e.countFailure(err))
 		c.proceed()
 		return
 	}
 
-	c.s.forwards = append(c.s.forwards, c)
-	c.sent++
-	number := c.sent
-	cost := req.cost()
-	// The Forwarder may call Leave before it has returned its own cancel function, so set a
-	// provisional one first.
-	c.cancel = func() { c.stopWaiting(cost) }
-	cancel := c.s.forward(c.r.forwardTo, encoded, func(reply []byte, err error) {
-		if c.sent == number && c.stopWaiting(cost) {
-			c.r.handleReply(e.endForward(req.group, reply, err))
+	// The Forwarder may reply, or call Leave, before it returns.
+	sent := &sentRequest{cost: req.cost()}
+	c.sent = sent
+	sent.cancel = c.s.forward(r.forwardTo, encoded, func(reply []byte, err error) {
+		if c.sent == sent {
+			c.stopWaiting()
+			r.handleReply(e.endForward(req.group, reply, err))
 			c.proceed()
 		}
 	})
-	// If the count has changed, the Forwarder has replied before it returned, and the request was
-	// forwarded again. c.cancel then belongs to the next forward, and must stay.
-	if c.sent != number {
-		return
-	}
-
-	c.cancel = func() {
-		if c.stopWaiting(cost) {
-			cancel()
-		}
-	}
 }
 
-// stopWaiting takes c off the list of calls that wait for another node, and gives back the cost
-// that beginForward has reserved. Both the reply and a cancellation call it. It returns true only
-// for the first of them.
-func (c *Call) stopWaiting(cost int64) (first bool) {
-	at := slices.Index(c.s.forwards, c)
-	if at < 0 {
-		return false
+// stopWaiting forgets the request to another node, and gives back what beginForward has reserved.
+func (c *Call) stopWaiting() {
+	cost := c.sent.cost
+	c.sent = nil
+	c.s.e.admission.releaseInNode(cost)
+}
+
+// cancelForward ends the wait for another node, and returns the error that a Transport would.
+func (c *Call) cancelForward(cause error) *wire.Error {
+	cancel := c.sent.cancel
+	c.stopWaiting()
+	if cancel != nil {
+		cancel()
 	}
-	c.s.forwards = slices.Delete(c.s.forwards, at, at+1)
-	c.s.e.bytes.Add(-cost)
-	return true
+	unknown := c.r.errorf(wire.CodeUnknownOutcome, "no reply in time")
+	unknown.Cause = cause
+	return c.s.e.countRefusal(unknown)
 }
 
 func errorOnly(done func(error)) func(Result, error) {
@@ -340,7 +347,7 @@ func valueOnly(done func([]byte, error)) func(Result, error) {
 
 // Propose is like Engine.Propose, but passes the result to done.
 func (s *Stepper) Propose(id wire.GroupID, data []byte, done func(Result, error)) *Call {
-	return s.start(request{group: id, op: opPropose, data: data}, done)
+	return s.start(request{group: id, op: opPropose, data: bytes.Clone(data)}, done)
 }
 
 // Change is like Engine.Change, but passes the result to done.
@@ -353,7 +360,8 @@ func (s *Stepper) Barrier(id wire.GroupID, done func(error)) *Call {
 	return s.start(request{group: id, op: opBarrier}, errorOnly(done))
 }
 
-// Query is like Engine.Query, but passes the result to done. The local machine always answers.
+// Query is like Engine.Query, but passes the result to done. Where Engine.Query would ask the
+// leader, it fails with CodeNotLeader.
 func (s *Stepper) Query(id wire.GroupID, query []byte, done func([]byte, error)) *Call {
 	return s.start(request{group: id, op: opQuery, data: query}, valueOnly(done))
 }

@@ -22,7 +22,8 @@ import (
 //     tenure ages by one with each tick. It becomes current again if its leader is back in the
 //     same term.
 //  3. It has ended at the age of two election timeouts. Its context is cancelled, and its proposals
-//     fail with an unknown outcome.
+//     look for their outcomes in the log (failover.go). Below upgrade level 6 they fail with an
+//     unknown outcome.
 //
 // A tenure does not age while this replica is still applying the entries of its term, because the
 // former leader may be doing the same, and will answer afterwards.
@@ -104,32 +105,4 @@ func (g *group) tenureContext(n wire.NodeID) context.Context {
 		return v.tenure.context()
 	}
 	return g.e.ctx
-}
-
-// waitInTenure waits for the outcome of a proposal that was given to g's worker. It gives up when
-// ctx ends, or when this node's tenure as the leader has ended and no outcome is to be expected.
-func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, cancelErr *wire.Error) {
-	tenureCtx := g.tenureContext(g.e.cfg.Self)
-	select {
-	case out = <-p.done:
-		return out, nil
-	case <-ctx.Done():
-	case <-tenureCtx.Done():
-	}
-
-	// The tenure is over, but the next leader's log may still decide the proposal. outlastsElection
-	// turns false when that becomes unlikely, and when the engine closes.
-	if g.outlastsElection() {
-		if out, answered := p.waitWhile(ctx, g.e, g.outlastsElection); answered {
-			return out, nil
-		}
-	}
-
-	// With a context that has ended, p.wait cancels the proposal and reports that context's cause.
-	// An engine that stops answers the proposal itself, with a more exact error.
-	engineStops := g.e.ctx.Err() != nil
-	if engineStops || ctx.Err() != nil {
-		return p.wait(ctx, g.id)
-	}
-	return p.wait(tenureCtx, g.id)
 }

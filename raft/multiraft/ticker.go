@@ -60,6 +60,9 @@ func (e *Engine) tick() {
 	e.foreground.tick()
 	e.sendSlots.tick()
 	e.beacons.tick()
+	e.remotes.tick()
+	e.claims.expireResults(e.ticks.Load() - int64(keepResultElections*e.cfg.electionTicks()))
+	e.admission.letIn() // the node's capacity grows when a machine is found to be stuck
 	// Wake the worker of group 0 last, because Go first runs the goroutine that was woken last. The
 	// heartbeats of group 0 then usually reach QUIC in time to share their datagrams with the
 	// beacons.

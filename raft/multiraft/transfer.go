@@ -44,7 +44,7 @@ func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.G
 	_, err := e.forward(ctx, e.ctx, at, forwardRequest{
 		group: id,
 		op:    opTransfer,
-		data:  appendTransfer(nil, to),
+		data:  appendNode(nil, to),
 	})
 	return err
 }

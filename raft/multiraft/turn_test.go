@@ -98,7 +98,8 @@ func (h *manualCluster) lead(n *node) {
 func (h *manualCluster) propose(n *node, g wire.GroupID, data string) chan outcome {
 	gr := n.engine.lookup(g)
 	p := n.engine.newProposal(gr, []byte(data), nil)
-	if err := gr.reserve(p.cost); err != nil {
+	p.cost = len(data) + commandOverhead
+	if err := gr.reserveBytes(p.cost); err != nil {
 		h.c.t.Fatal(err)
 	}
 	gr.w.inbox.propose(p)

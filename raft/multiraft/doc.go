@@ -40,6 +40,8 @@
 // Requests:
 //
 //	request.go          the states that every request goes through, here or at the leader
+//	wait.go             taking a request through those states on a goroutine
+//	admission.go        counting a command before it is copied; commands that wait for room
 //	caller.go           waiting for an outcome, and giving up
 //	proposal.go         Propose; proposals that wait for their commit
 //	pack.go             many commands in one log entry
@@ -53,6 +55,9 @@
 //	failover.go         what follows a failed attempt; how a proposal survives its leader
 //	tenure.go           how long proposals wait for a leader that was replaced
 //	claim.go            finding the outcome of a forwarded command in this node's log
+//	remote.go           a proposal at a node without a replica, and a member's answers to it
+//	remotegroup.go      the leaders that such a node remembers and watches
+//	keptresults.go      the latest results, which a replica keeps for such nodes
 //	withdrawal.go       which tagged commands a leader refuses, so that none is applied twice
 //	membership.go       changing the members; promoting learners
 //	transfer.go         handing the leadership over, and choosing to whom

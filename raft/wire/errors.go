@@ -9,9 +9,9 @@ import (
 // their numbers never change.
 type Code uint8
 
-// The codes. With CodeUnknownOutcome the request may take effect, and CodeInternal promises
-// nothing. With every other code the request was not applied: it has had no effect, and will
-// have none.
+// The codes. With CodeUnknownOutcome the request may take effect. With every other code a proposal
+// was not applied: it has had no effect, and will have none. Of an administrative request,
+// CodeInternal promises nothing.
 const (
 	// CodeInternal reports a bug in this software.
 	CodeInternal Code = 1
@@ -39,7 +39,7 @@ const (
 	CodeTooLarge Code = 10
 	// CodeUnreachable says that the peer could not be reached, and that nothing was sent.
 	CodeUnreachable Code = 11
-	// CodeNotApplied says that the request's log entry was replaced by that of another leader.
+	// CodeNotApplied says that the request has had no effect, for a reason that has no code here.
 	CodeNotApplied Code = 12
 	// CodeStorage says that this node's disk refuses writes, and that its log has stopped. It says
 	// only that the request was not applied on this node.

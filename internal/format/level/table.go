@@ -154,7 +154,8 @@ var table = [Top + 1]additions{
 	Version07: {
 		release: "0.7",
 		summary: "a backup whose readers skip the delete markers of a versioned bucket, " +
-			"versions of a program's own state machines",
+			"versions of a program's own state machines, " +
+			"writes that survive their leader at a node without a replica",
 		fields:  []string{"RaiseLevel.Machine", "Group.Machine"},
 		formats: map[string]uint64{"catalog": 9, "snapshot": 2},
 	},

@@ -176,9 +176,7 @@ func (h *Host) checkPeerCertificate(c *x509.Certificate) error {
 // isOfMember reports whether c is the certificate of a node that has joined and is not removed.
 func isOfMember(v *catalog.View, c *x509.Certificate) bool {
 	name, _, err := pki.RightsOf(c)
-	// Doubtful returns the members that fail a test.
-	members := v.Doubtful(func(catalog.Node) bool { return false })
-	return err == nil && slices.Contains(members, name.Node)
+	return err == nil && slices.Contains(v.Members(), name.Node)
 }
 
 // hasRevokedCertificate reports whether node id is this node or a connected peer, and shows a

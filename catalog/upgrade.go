@@ -91,6 +91,11 @@ func LevelOf(c Change) (needed Level, what string) {
 	return max(needed, level.OfFields(c)), "the change " + name
 }
 
+// Members returns the nodes that apply group 0's log: all that have joined and are not removed.
+func (s *View) Members() []wire.NodeID {
+	return s.Doubtful(func(Node) bool { return false })
+}
+
 // Doubtful returns the nodes that may be too old for an upgrade: those for which fit is false. It
 // leaves out the nodes that do not apply group 0's log. Those are the removed nodes, and the nodes
 // that an operator has announced but that have not joined yet (mustJoin), whose version is checked

@@ -60,7 +60,7 @@ func (s *Steward) unconfirmed(ctx context.Context, v *catalog.View) []wire.NodeI
 // its initial members knows. It needs only one step, because no older program has run there.
 func (s *Steward) foundersMachine(v *catalog.View) level.Machine {
 	lowest := uint32(math.MaxUint32)
-	for _, id := range logAppliers(v) {
+	for _, id := range v.Members() {
 		n, _ := v.Topology.Find(id)
 		lowest = min(lowest, s.advertisedMachine(n))
 	}

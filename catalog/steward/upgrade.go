@@ -100,7 +100,7 @@ func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 	u := UpgradeStatus{Level: v.Level(), Top: level.Top, machine: v.Machine().Usable}
 	alive := s.alive()
-	for _, id := range logAppliers(v) {
+	for _, id := range v.Members() {
 		n, _ := v.Topology.Find(id)
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
 		// Generation is 0 for a node that has never registered, so its level is unknown.
@@ -205,16 +205,10 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 	v := s.cfg.Meta.View()
 	unconfirmed = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top })
 	if len(unconfirmed) == 0 {
-		begin := catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v), Machine: s.foundersMachine(v)}
+		begin := catalog.RaiseLevel{To: level.Top, Founders: v.Members(), Machine: s.foundersMachine(v)}
 		_, err = s.propose(ctx, begin)
 	}
 	return unconfirmed, err
-}
-
-// logAppliers returns all nodes that apply the log of group 0. They must know a level before the
-// cluster can reach it.
-func logAppliers(v *catalog.View) []wire.NodeID {
-	return v.Doubtful(func(catalog.Node) bool { return false })
 }
 
 // RequireUpgraded calls Admin.RequireLevel for level 3. catalog.View.Upgraded is true from that

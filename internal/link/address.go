@@ -10,7 +10,7 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// correctAddress changes the settings of an existing link in two cases that the rest of Follow
+// correction is a change of an existing link's settings in two cases that the rest of Follow
 // would refuse. Follow is the operation that makes a keyspace follow a source, or changes how it
 // follows. A link's settings are the source's URLs, the directory of credentials, and whether
 // clients' writes are forwarded to the source (Forward). The two cases are these:
@@ -18,29 +18,34 @@ import (
 //   - The keyspace has switched: it has stopped following and takes writes itself. Its link still
 //     needs to reach the old source, to fence it against writes or to watch it.
 //
-// Follow has already tried to reach the source with the new settings. info is what the source said
-// about itself, and identifyErr is the error of that attempt. If handled is false, neither case
-// applies, and Follow carries on. Otherwise the other results are those of Follow.
-//
 // Storing unchecked URLs does no harm, because the link checks the cluster id of every answer.
-func (m *Manager) correctAddress(
+type correction struct {
+	group    flotilla.GroupID
+	settings linkwire.Source
+	// revision and note are for the operator.
+	revision int64
+	note     string
+}
+
+// correctionFor decides whether Follow is to make a correction, and returns nil if not. Follow has
+// already tried to reach the source with the new settings. info is what the source said about
+// itself, and identifyErr is the error of that attempt.
+func (m *Manager) correctionFor(
 	ctx context.Context,
 	name string,
 	settings linkwire.Source,
-	o Options,
 	info source.Info,
 	identifyErr error,
-) (_ flotilla.Imported, handled bool, _ error) {
-	var none flotilla.Imported
+) *correction {
 	id, exists := m.host.View().Keyspace(name)
 	sourceDown := slices.Contains(
 		[]source.Kind{source.Unreachable, source.NoLeader, source.Suspended},
 		source.KindOf(identifyErr),
 	)
-	// Three cases are left to Follow: the keyspace does not exist yet, the operator asks for a new
-	// copy (Anew), or the attempt has failed for another reason than a source that is down.
-	if !exists || o.Anew || (identifyErr != nil && !sourceDown) {
-		return none, false, nil
+	// Two cases are left to Follow: the keyspace does not exist yet, or the attempt has failed for
+	// another reason than a source that is down.
+	if !exists || (identifyErr != nil && !sourceDown) {
+		return nil
 	}
 
 	l, revision, err := m.node.ReadLink(ctx, id)
@@ -54,7 +59,7 @@ func (m *Manager) correctAddress(
 		settings.Forward == l.Forward
 	// Follow also handles a link that cannot be read, does not exist, or would not change.
 	if err != nil || l.State == linkwire.None || unchanged {
-		return none, false, nil
+		return nil
 	}
 
 	// Check whether the new URLs still lead to the link's source. They do if they reach the same
@@ -64,7 +69,7 @@ func (m *Manager) correctAddress(
 	sameSource := info.ClusterID == l.ClusterID || sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID)
 	switchedFromIt := !l.Follows() && sameSource
 	if !sourceDown && !switchedFromIt {
-		return none, false, nil
+		return nil
 	}
 
 	note := "only the link's options were set"
@@ -75,16 +80,20 @@ func (m *Manager) correctAddress(
 		// another voter that could take over the leadership (Successor).
 		reply, err := surveyService.call(ctx, m, id, peerrpc.None{})
 		if err != nil || reply.Served || reply.Successor {
-			return none, false, nil
+			return nil
 		}
 		note += ", and they could not be checked: " + identifyErr.Error()
 	}
+	return &correction{group: id, settings: settings, revision: revision, note: note}
+}
 
-	_, err = addressService.call(ctx, m, id, settings)
-	if err == nil && o.Quota > 0 {
-		err = m.host.Admin().SetKeyspaceQuota(ctx, name, o.Quota)
+// correct makes the correction c to the link of a keyspace, and sets its quota unless that is 0.
+func (m *Manager) correct(ctx context.Context, name string, c *correction, quota int64) (flotilla.Imported, error) {
+	_, err := addressService.call(ctx, m, c.group, c.settings)
+	if err == nil && quota > 0 {
+		err = m.host.Admin().SetKeyspaceQuota(ctx, name, quota)
 	}
-	return flotilla.Imported{Group: id, Revision: revision, Notes: []string{note}}, true, err
+	return flotilla.Imported{Group: c.group, Revision: c.revision, Notes: []string{c.note}}, err
 }
 
 // addressService is the call that changes a link's settings at the keyspace's leader, and

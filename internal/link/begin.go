@@ -93,16 +93,18 @@ func (m *Manager) follow(
 
 	// Ask the source for its identity. If that fails, two things are tried before the error is
 	// returned. First, another node may reach the source, and then runs the command instead.
-	// Second, the command may only correct the address in an existing link, which correctAddress
-	// can do without the source.
+	// Second, the command may only correct the address in an existing link, which can be
+	// done without the source.
 	info, err := m.identify(ctx, settings)
 	if mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
 			return followService.Call(ctx, m.host, node, followRequest{name, o})
 		}
 	}
-	if corrected, handled, err := m.correctAddress(ctx, name, settings, o, info, err); handled {
-		return corrected, err
+	if !o.Anew {
+		if c := m.correctionFor(ctx, name, settings, info, err); c != nil {
+			return m.correct(ctx, name, c, o.Quota)
+		}
 	}
 	if err != nil {
 		return none, conflictf("%v", err)

@@ -30,7 +30,7 @@ var errSilentWatch = errors.New("the source has later revisions, but its watch d
 //   - receive reads the watch, checks the history, and queues new revisions.
 //   - replay commits the queued revisions to the copy.
 //   - probeLoop reads the source's revision, to measure the lag and to notice a stuck watch.
-//   - publish makes the session available to the runner, and polls for leases, users and
+//   - publishAndPoll makes the session available to the runner, and polls for leases, users and
 //     compactions.
 type session struct {
 	r      *runner
@@ -85,14 +85,14 @@ func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	start("probing the source", func(ctx context.Context) error {
 		return s.probeLoop(ctx, timeout)
 	})
-	start("polling the source", s.publish)
+	start("polling the source", s.publishAndPoll)
 	return work.Wait()
 }
 
-// publish waits until the source's history is checked, and then stores the session in
+// publishAndPoll waits until the source's history is checked, and then stores the session in
 // runner.verified, where awaitSession finds it. After that it runs mirrorLoop, which polls the
 // source for what a watch does not show: leases, users and compactions.
-func (s *session) publish(ctx context.Context) error {
+func (s *session) publishAndPoll(ctx context.Context) error {
 	select {
 	case <-s.historyChecked:
 	case <-ctx.Done():

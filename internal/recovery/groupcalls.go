@@ -110,7 +110,7 @@ func (s *Survivor) describeKeyspace(ctx context.Context, id wire.GroupID, r *Rep
 // except the lost nodes, which are listed in gone. A recovery asks each of them about every group,
 // because the catalog may not have heard of a group's last move.
 func remainingNodes(v *catalog.View, gone []wire.NodeID) []wire.NodeID {
-	return without(union(joinedNodes(v), []wire.NodeID{v.Identity.NodeID}), gone)
+	return without(union(v.Members(), []wire.NodeID{v.Identity.NodeID}), gone)
 }
 
 // askReplicas sends q from the local node to the given nodes. The result has one map for each group

@@ -105,7 +105,7 @@ func (s *Survivor) Report() Report {
 		Level:     v.Level(),
 		Recovery:  v.Recovery(),
 		Voters:    meta.Members.Voters,
-		Expected:  joinedNodes(v),
+		Expected:  v.Members(),
 		Removed:   removedNodes(v),
 		Observed:  s.Fence.Observed(),
 		Connected: union(s.Connected()),
@@ -144,12 +144,6 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	if err != nil {
 		r.Fault = err.Error()
 	}
-}
-
-// joinedNodes returns every node that has joined and is not removed. View.Doubtful returns those of
-// these nodes that fail a test, so it is given a test that every node fails.
-func joinedNodes(v *catalog.View) []wire.NodeID {
-	return v.Doubtful(func(catalog.Node) bool { return false })
 }
 
 func removedNodes(v *catalog.View) (removed []wire.NodeID) {

@@ -14,7 +14,7 @@ import (
 // These are the services that nodes call at each other on behalf of keyspaces. A service is a
 // remote procedure. Each is declared with its name on the wire, and the codecs of its request and
 // of its reply. A name on the wire cannot change, and may differ from the variable's name.
-// Node.Start, leases.start and compactor.start register the handlers.
+// Node.Start and the start methods of its parts register the handlers.
 //
 // A replica's own state may be out of date. A service that "needs no quorum" answers from that
 // state, and so works even if the keyspace has lost its majority.

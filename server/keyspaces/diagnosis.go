@@ -60,7 +60,7 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis)
 	wg.Go(func() {
 		defer n.guard.Recover(q.Group, "the diagnosis", nil)
 		// diskSpace.nodes lists all nodes of the cluster that are not removed.
-		d.Callers = diagnose.Gather(ctx, n.host, n.leases.diskSpace.nodes(), q)
+		d.Callers = diagnose.Gather(ctx, n.host, n.diskSpace.nodes(), q)
 	})
 	d.Space = n.space(ctx, q)
 	wg.Wait()

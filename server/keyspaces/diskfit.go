@@ -85,7 +85,7 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 	if !n.hasHost.Load() {
 		return nil
 	}
-	disk := &n.leases.diskSpace
+	disk := &n.diskSpace
 	ids := n.votersOf(g)
 	var reports map[flotilla.NodeID]diskReport
 	guard.Locked(&disk.mu, func() {

@@ -126,7 +126,7 @@ func (n *Node) AdmitReplica(size int64) error {
 // index, and size is its length in bytes. The host calls it before it receives the snapshot.
 func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) (err error) {
 	defer n.guard.Recover(g, panicLabelDiskSpace, &err)
-	disk := &n.leases.diskSpace
+	disk := &n.diskSpace
 	// A replica that has reached the Raft index of its snapshot has built its file.
 	disk.incomingSnapshots.releaseBuilt(func(id flotilla.GroupID, reservation diskReservation) bool {
 		m := n.store.Lookup(id)

@@ -55,7 +55,7 @@ func (n *Node) Findings() []protocol.Finding {
 // It also returns the reports of those of their voters that are short of space. The caller must not
 // change the results.
 func (n *Node) refusedGrowth() (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
-	disk := &n.leases.diskSpace
+	disk := &n.diskSpace
 	disk.mu.Lock()
 	reports, at := disk.reports, disk.surveyedAt
 	disk.mu.Unlock()

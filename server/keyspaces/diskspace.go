@@ -130,6 +130,18 @@ const (
 	needsSurvey
 )
 
+// start registers the services for disk space, and begins to watch for a shortage.
+func (disk *diskSpace) start() {
+	// Assume that disk space is low until it has been measured.
+	disk.low.Store(true)
+	// These three services answer other nodes' questions about disk space: how much this node has
+	// for keyspaces, whether certain commands fit, and how large a replica's index of keys is.
+	headroomService.Serve(disk.node.host, disk.serve)
+	fitService.Serve(disk.node.host, disk.serveFit)
+	indexService.Serve(disk.node.host, disk.node.serveIndex)
+	disk.node.runPeriodically(shortageInterval, disk.watchShortage())
+}
+
 // shareOf returns how many bytes of commands this node may admit out of a voter's headroom. All
 // nodes admit writes independently, so each gets an equal part. The caller holds disk.mu.
 func (disk *diskSpace) shareOf(headroom int64) int64 {
@@ -338,7 +350,7 @@ func (disk *diskSpace) volumes() ([]volume, error) {
 // After a measurement that found ample space, ShortOfRoom only checks the free space for the log.
 // It measures again once the survey for a write has found less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
-	disk := &n.leases.diskSpace
+	disk := &n.diskSpace
 	// This call refreshes disk.logLow, and measure below refreshes disk.low.
 	_, _ = disk.volumes()
 	if !disk.low.Load() && !disk.logLow.Load() && !disk.incomingSnapshots.refusedRecently() {
@@ -358,14 +370,14 @@ func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err err
 	if !n.hasHost.Load() {
 		return 0, nil, errors.New("the keyspaces have not started")
 	}
-	return n.leases.diskSpace.measure()
+	return n.diskSpace.measure()
 }
 
 // FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. The
 // host places no replica there. FullNodes starts no survey, and ignores a survey that is older than
 // fullNodeTTL.
 func (n *Node) FullNodes() (ids []flotilla.NodeID) {
-	disk := &n.leases.diskSpace
+	disk := &n.diskSpace
 	disk.mu.Lock()
 	defer disk.mu.Unlock()
 	for id, report := range disk.reports {

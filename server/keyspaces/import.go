@@ -163,7 +163,7 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 // the keyspace's group is not made before the caller has closed the stream.
 func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Writer) (etcdfile.Summary, error) {
 	buffered := bufio.NewWriterSize(w, pipeBufferBytes)
-	produceAndCheckSpace := n.leases.diskSpace.withSpaceCheck(produce)
+	produceAndCheckSpace := n.diskSpace.withSpaceCheck(produce)
 	summary, err := produceAndCheckSpace(ctx, buffered)
 	if err != nil {
 		return summary, err

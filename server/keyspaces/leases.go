@@ -57,9 +57,8 @@ const (
 // whose methods Do, Try, Attempt and Recover catch panics. All times are durations since the
 // field began.
 type leases struct {
-	node      *Node
-	began     time.Time
-	diskSpace diskSpace // decides whether the disks have space for a grant, or any other write
+	node  *Node
+	began time.Time
 
 	// renewals sends keep-alives to the leaders of their keyspaces (renewal.go).
 	renewals         renewals
@@ -92,7 +91,6 @@ func newLeases(n *Node, memory int64) *leases {
 		queue:    expiry.NewWithin(memory / leaseMemoryDivisor),
 		unloaded: map[flotilla.GroupID]*leaseCursor{},
 	}
-	l.diskSpace.node = n
 	l.renewals.waiting = map[flotilla.GroupID][]renewal{}
 	l.following = map[flotilla.GroupID]bool{}
 	l.switched = map[flotilla.GroupID]bool{}
@@ -106,19 +104,11 @@ func newLeases(n *Node, memory int64) *leases {
 	return l
 }
 
-// start registers the services for leases and disk space, and begins their periodic work.
+// start registers the services for leases, and begins their periodic work.
 func (l *leases) start() {
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
 	l.node.runPeriodically(expireInterval, l.loadAll)
-	// Assume that disk space is low until it has been measured.
-	l.diskSpace.low.Store(true)
-	// These three services answer other nodes' questions about disk space: how much this node has
-	// for keyspaces, whether certain commands fit, and how large a replica's index of keys is.
-	headroomService.Serve(l.node.host, l.diskSpace.serve)
-	fitService.Serve(l.node.host, l.diskSpace.serveFit)
-	indexService.Serve(l.node.host, l.node.serveIndex)
-	l.node.runPeriodically(shortageInterval, l.diskSpace.watchShortage())
 	watcher := &leaderWatcher{
 		leases:  l,
 		follow:  sync.OnceValue(l.node.host.Follow),
@@ -458,7 +448,7 @@ func (l *leases) expire(batch *expiry.Batch) flotilla.Term {
 
 	var proposals []*flotilla.Proposal
 	// An expiry deletes the lease's keys, and recording those deletions takes disk space.
-	for i, refusal := range l.diskSpace.admitDeletes(ctx, batch.Group, commands) {
+	for i, refusal := range l.node.diskSpace.admitDeletes(ctx, batch.Group, commands) {
 		if refusal != nil {
 			appliedIn = noTerm
 			l.postponedWarning.Do(func() {

@@ -108,7 +108,7 @@ func (n *Node) Replay(
 	for _, command := range commands {
 		// A command that grows the keyspace's file needs that much disk space at the voters.
 		size := linkwire.Growth(command)
-		if size > 0 && !n.leases.diskSpace.admit(ctx, g, n.votersOf(g), size) {
+		if size > 0 && !n.diskSpace.admit(ctx, g, n.votersOf(g), size) {
 			if err := ctx.Err(); err != nil {
 				return revision, err
 			}
@@ -116,7 +116,7 @@ func (n *Node) Replay(
 		}
 		// Every command also needs space in the voters' Raft logs. The check above implies that,
 		// unless it was skipped or the disk of this node's log is nearly full (logLow).
-		if size == 0 || n.leases.diskSpace.logLow.Load() {
+		if size == 0 || n.diskSpace.logLow.Load() {
 			// A question to the voters must not use up the command's turn in a pipeline.
 			if err := n.AdmitEntry(pipeline.With(ctx, nil), g); err != nil {
 				return revision, err

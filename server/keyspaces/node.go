@@ -54,6 +54,7 @@ type Node struct {
 	guard      *guard.Guard
 	tempFiles  *tempFiles
 	leases     *leases
+	diskSpace  diskSpace
 	writeRates *writeRates
 	tenants    *tenants
 	compactor  *compactor
@@ -166,6 +167,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.diskSpace.node = n
 	n.leases = newLeases(n, o.Memory)
 	n.tenants = newTenants(o.Memory)
 	n.tenants.waitsOf = n.waitsOf
@@ -220,6 +222,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.hasHost.Store(true)
 	n.signalStart()
 	n.tempFiles.removeScratch() // a crash may have left temporary files
+	n.diskSpace.start()
 	n.leases.start()
 	n.compactor.start()
 	historyService.Serve(host, n.serveHistory)

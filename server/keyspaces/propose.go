@@ -48,8 +48,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		return flotilla.Result{}, err
 	}
 
-	// diskSpace tracks the free space on the nodes' disks, and has nothing to do with leases.
-	if size > 0 && !n.leases.diskSpace.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
+	if size > 0 && !n.diskSpace.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
 	// Deleting a range, or the keys of a lease, writes to the keyspace's file, so it needs
@@ -57,11 +56,11 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	if demand.DeletesMany {
 		// admitDeletes may send the command to the voters. Give it a copy, because the call to a
 		// slow voter may outlast Propose, whose caller is then free to reuse the bytes.
-		err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]
+		err := n.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]
 		if err != nil {
 			return flotilla.Result{}, err
 		}
-	} else if size == 0 || n.leases.diskSpace.logLow.Load() {
+	} else if size == 0 || n.diskSpace.logLow.Load() {
 		// Every command needs space in the voters' Raft logs, which AdmitEntry checks. For a
 		// command that grows the keyspace, the call of admit above covers that too, unless the disk
 		// of this node's log is nearly full (logLow).
@@ -135,7 +134,7 @@ func (n *Node) requireLevel(command []byte) error {
 // host calls it before it creates or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
 	// Ask whether a keyspace that has no replicas yet could grow by a single byte.
-	if n.leases.diskSpace.admit(ctx, newKeyspace, n.leases.diskSpace.nodes(), 1) {
+	if n.diskSpace.admit(ctx, newKeyspace, n.diskSpace.nodes(), 1) {
 		return nil
 	}
 	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + freeSpaceAdvice}

@@ -60,7 +60,7 @@ func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
 	// the descriptor keeps the file system
 	defer func() { _ = exec.Command("umount", "--lazy", mounted).Run() }()
 
-	out, err := exec.Command(
+	shell := exec.Command(
 		"sh",
 		"-ec",
 		script,
@@ -70,7 +70,8 @@ func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
 		mounted,
 		fmt.Sprint(block),
 		fmt.Sprint(cached),
-	).CombinedOutput()
+	)
+	out, err := shell.CombinedOutput()
 	testenv.Require(t, err == nil, "root, e2fsprogs and loop devices: %v: %s", err, out)
 	root, err := os.Open(mounted)
 	must(t, err)

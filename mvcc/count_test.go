@@ -118,10 +118,11 @@ func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 	count := func(q *pb.RangeRequest) {
 		got, want := r.query(request(mvccwire.OpRange, q)), r.query(txn(q))
 		_, err := mvccwire.ReadAnswer(want)
-		if err != mvccwire.ErrCompacted &&
-			response(t, got, new(pb.RangeResponse)).Count != response(
-				t, want, new(pb.TxnResponse),
-			).Responses[0].GetResponseRange().Count {
+		if err == mvccwire.ErrCompacted {
+			return
+		}
+		inTxn := response(t, want, new(pb.TxnResponse)).Responses[0].GetResponseRange()
+		if response(t, got, new(pb.RangeResponse)).Count != inTxn.Count {
 			t.Errorf("%v: the counts differ", q)
 		}
 	}

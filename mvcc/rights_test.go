@@ -51,9 +51,8 @@ var probes = func() (keys []string) {
 
 func modelOf(r *replica) rightsModel {
 	m := rightsModel{leases: map[int64][][]byte{}}
-	for _, role := range response(
-		r.t, r.query(auth(&pb.AuthUserGetRequest{Name: "ann"})), new(pb.AuthUserGetResponse),
-	).Roles {
+	user := response(r.t, r.query(auth(&pb.AuthUserGetRequest{Name: "ann"})), new(pb.AuthUserGetResponse))
+	for _, role := range user.Roles {
 		m.permissions = append(
 			m.permissions,
 			response(r.t, r.query(auth(&pb.AuthRoleGetRequest{Role: role})), new(pb.AuthRoleGetResponse)).Perm...,

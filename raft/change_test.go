@@ -50,11 +50,12 @@ func TestOneChangeAtATime(t *testing.T) {
 func TestChangeOfAnEarlierTermBlocks(t *testing.T) {
 	disk := newMemoryLog(1)
 	disk.entries = append(disk.entries, change(2, 1, wire.ChangeAddLearner, 4))
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
 		disk,
-	).lead()
+	)
+	b := opened.lead()
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
 	b.step(wire.Message{Type: wire.MsgAppendReply, From: 2, Index: 3}) // commits both
 	wantCode(t, b.proposeChange(wire.ChangeAddLearner, 5), wire.CodeOverloaded)
@@ -156,11 +157,12 @@ func TestChangesThatWouldStopTheGroup(t *testing.T) {
 // A learner is named for promotion when it holds nearly everything of this term and was heard
 // lately; none is named while a change is pending.
 func TestPromotable(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}},
 		newMemoryLog(),
-	).lead()
+	)
+	b := opened.lead()
 	b.ack(2, 1).ack(4, 0)
 	b.propose("x")
 	if len(b.drain().promotable) != 0 {
@@ -209,11 +211,12 @@ func TestPromotable(t *testing.T) {
 
 // A learner's acknowledgement commits nothing.
 func TestLearnersDoNotCount(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}},
 		newMemoryLog(),
-	).lead()
+	)
+	b := opened.lead()
 	b.ack(4, 1).ack(5, 1).wantCommit(0)
 	b.ack(2, 1).wantCommit(1)
 	i := b.propose("x")

@@ -86,11 +86,12 @@ func TestSeveralVotersAtOnce(t *testing.T) {
 
 // A set that moves one voter takes effect at once, whatever it does to learners.
 func TestOneVoterAndLearnersAtOnce(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}},
 		newMemoryLog(),
-	).leadAndCommit()
+	)
+	b := opened.leadAndCommit()
 	set := wire.ChangeSet{
 		Changes: []wire.Change{
 			{Kind: wire.ChangePromote, Node: 4},
@@ -210,11 +211,12 @@ func TestNewLeaderLeaves(t *testing.T) {
 // everybody, and steps down: removed or demoted, it does not campaign any more.
 func TestLeaderThatDoesNotStay(t *testing.T) {
 	for _, kind := range []wire.ChangeKind{wire.ChangeRemove, wire.ChangeDemote} {
-		b := openTestCore(
+		opened := openTestCore(
 			t,
 			Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4}}},
 			newMemoryLog(),
-		).leadAndCommit()
+		)
+		b := opened.leadAndCommit()
 		set := wire.ChangeSet{Changes: []wire.Change{{Kind: kind, Node: 1}, {Kind: wire.ChangePromote, Node: 4}}}
 		must(t, b.proposeSet(set))
 		b.sync().ackFrom(2).wantRole(Leader, 1, 1)
@@ -356,11 +358,12 @@ func TestSetsThatWouldStopTheGroup(t *testing.T) {
 		}
 	}
 
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}},
 		newMemoryLog(),
-	).lead()
+	)
+	b := opened.lead()
 	b.ackFrom(2, 3, 4)
 	wantCode(t, b.proposeSet(promote(4, 5)), wire.CodeOverloaded) // 5 has never answered
 	must(t, b.ackFrom(5).proposeSet(promote(4, 5)))
@@ -381,11 +384,12 @@ func TestAddWithOneDown(t *testing.T) {
 // Without a majority a change changes nothing, however long it waits; a majority of only the
 // incoming half is not enough either.
 func TestNoChangeWithoutAMajority(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{Membership: wire.Membership{Voters: nodes{1, 2, 3}, Learners: nodes{4, 5}}},
 		newMemoryLog(),
-	).leadAndCommit()
+	)
+	b := opened.leadAndCommit()
 	set := replace(2, 4)
 	set.Changes = append(set.Changes, replace(3, 5).Changes...)
 	must(t, b.proposeSet(set))

@@ -21,14 +21,15 @@ func (b *testCore) wantRead(context uint64, i wire.Index) {
 
 // No read index before an entry of the leader's term is committed.
 func TestReadWaitsForTheTerm(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{
 			HardState:  wire.HardState{Term: 1, Commit: 2},
 			Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}},
 		},
 		newMemoryLog(1, 1),
-	).lead()
+	)
+	b := opened.lead()
 	b.core.ReadIndex(7)
 	b.drain()
 	if len(b.reads) != 0 || len(b.out) != 0 {
@@ -92,11 +93,12 @@ func TestOneRoundForAllWaitingReads(t *testing.T) {
 
 // Learners and non-members confirm nothing.
 func TestLearnersConfirmNoRead(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}, Learners: []wire.NodeID{4, 5}}},
 		newMemoryLog(),
-	).leadAndCommit()
+	)
+	b := opened.leadAndCommit()
 	b.core.ReadIndex(1)
 	b.drain().ackRound(4, 1).ackRound(5, 1).ackRound(6, 1)
 	if len(b.reads) != 0 {
@@ -239,11 +241,12 @@ func (b *testCore) askForRead(from wire.NodeID, counts bool) *testCore {
 func TestAskerCountsTowardsItsRead(t *testing.T) {
 	type nodes = []wire.NodeID
 	leader := func(voters, learners nodes) *testCore {
-		return openTestCore(
+		opened := openTestCore(
 			t,
 			Config{Membership: wire.Membership{Voters: voters, Learners: learners}},
 			newMemoryLog(),
-		).leadAndCommit()
+		)
+		return opened.leadAndCommit()
 	}
 	joint := func() *testCore { // from 1, 2, 3 to 1, 2, 4
 		b := leader(nodes{1, 2, 3}, nodes{4})

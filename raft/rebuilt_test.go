@@ -168,11 +168,12 @@ func TestRebuiltReplicaHelpsNodesThatKnowOfIt(t *testing.T) {
 	vote.Term, vote.Commit = 5, rebuiltSince
 	wantVote(true)
 
-	b.clear().step(
+	appended := b.clear().step(
 		wire.Message{Type: wire.MsgAppend, From: 4, Term: 5, Index: 3, LogTerm: 1, Commit: 9, Entries: []wire.Entry{
 			entry(4, 1), entry(5, 1), change(rebuiltSince, 1, wire.ChangeAddLearner, 7), entry(7, 5),
 		}},
-	).sync()
+	)
+	appended.sync()
 	b.wantCommit(7)
 	b.tick(1).sync() // its commit index reaches the disk with the change
 	b = openRebuilt(t, b.disk, b.hard)

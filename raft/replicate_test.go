@@ -218,9 +218,8 @@ func TestFarFollowerIsFoundQuickly(t *testing.T) {
 	}
 
 	three := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
-	leader := openTestCore(
-		t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...),
-	).lead()
+	opened := openTestCore(t, Config{HardState: wire.HardState{Term: 400}, Membership: three}, newMemoryLog(ours...))
+	leader := opened.lead()
 	follower := openTestCore(
 		t,
 		Config{Self: 2, HardState: wire.HardState{Term: 400}, Membership: three},
@@ -401,11 +400,12 @@ func TestUncommittedIsBounded(t *testing.T) {
 // An entry of an earlier term is committed only together with one of the present term (thesis
 // figure 3.7).
 func TestEarlierTermsAreNotCommittedByCounting(t *testing.T) {
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{HardState: wire.HardState{Term: 2}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
 		newMemoryLog(1, 2),
-	).lead()
+	)
+	b := opened.lead()
 	b.ack(2, 2).ack(3, 2).wantCommit(0)
 	b.ack(2, 3).wantCommit(3)
 }

@@ -199,9 +199,8 @@ func TestSendSnapshotRefusals(t *testing.T) {
 // A leader keeps the entries that responsive followers lack, within its host's limit. No replica
 // discards what it has not applied, and a compaction is one update.
 func TestCompactKeepsWhatIsNeeded(t *testing.T) {
-	b := openTestCore(
-		t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(),
-	).leadAndCommit()
+	opened := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog())
+	b := opened.leadAndCommit()
 	for range 20 {
 		b.propose("x")
 	}
@@ -243,9 +242,8 @@ func TestCompactKeepsWhatIsNeeded(t *testing.T) {
 // The entry of a membership change is not compacted before the resulting membership is on disk.
 // That also holds if the core got the membership from its host, which had it from a snapshot.
 func TestCompactionCarriesTheMembership(t *testing.T) {
-	b := openTestCore(
-		t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog(),
-	).leadAndCommit()
+	opened := openTestCore(t, Config{Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}, newMemoryLog())
+	b := opened.leadAndCommit()
 	_, _, err := b.core.ProposeChange(wire.OneChange(wire.ChangeAddLearner, 4))
 	must(t, err)
 	b.sync().ackAll()

@@ -23,11 +23,12 @@ func TestNoticeOfAHigherTermMeansNothingElse(t *testing.T) {
 		voter.step(wire.Message{Type: typ, From: 1, Term: 1}).drain()
 	}
 
-	b := openTestCore(
+	opened := openTestCore(
 		t,
 		Config{HardState: wire.HardState{Term: 1}, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
 		newMemoryLog(1),
-	).leadAndCommit()
+	)
+	b := opened.leadAndCommit()
 	before := *b.core.lead.follower(2)
 	if len(voter.out) != 2 {
 		t.Fatalf("sent %+v", voter.out)

@@ -11,11 +11,12 @@ import (
 func survivors(t *testing.T, term wire.Term, ahead wire.NodeID) map[wire.NodeID]*testCore {
 	all := map[wire.NodeID]*testCore{}
 	for _, n := range []wire.NodeID{2, 3} {
-		all[n] = openTestCore(
+		opened := openTestCore(
 			t,
 			Config{Self: n, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}},
 			newMemoryLog(),
-		).follow(1, term)
+		)
+		all[n] = opened.follow(1, term)
 		if n == ahead {
 			all[n].append(1, 0, 0, 0, wire.Entry{Term: term, Index: 1, Kind: wire.EntryEmpty}).sync().clear()
 		}

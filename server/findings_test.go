@@ -39,9 +39,8 @@ func TestRefusedGrowthHasAMetric(t *testing.T) {
 			findings: func() []protocol.Finding { return []protocol.Finding{{Code: code}} },
 		})
 		page := httptest.NewRecorder()
-		promhttp.HandlerFor(
-			registry, promhttp.HandlerOpts{},
-		).ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
+		metricsPage := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+		metricsPage.ServeHTTP(page, httptest.NewRequest("GET", "/metrics", nil))
 		if !strings.Contains(page.Body.String(), fmt.Sprintln("\nflotilla_keyspaces_growth_refused", want)) {
 			t.Errorf("with the finding %s, want %d in:\n%s", code, want, page.Body)
 		}

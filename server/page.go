@@ -21,13 +21,10 @@ var (
 	pageDiagnosis string
 
 	// pageHTML has the style and scripts inline, so that only one path is open without a token.
-	pageHTML = []byte(
-		strings.NewReplacer(
-			"<style>",
-			"<style>"+pageStyle,
-			"<script>",
-			"<script>"+pageScript+pageKeyspace+pageKeys+pageDiagnosis,
-		).Replace(pageFrame),
+	pageHTML    = []byte(inlineParts.Replace(pageFrame))
+	inlineParts = strings.NewReplacer(
+		"<style>", "<style>"+pageStyle,
+		"<script>", "<script>"+pageScript+pageKeyspace+pageKeys+pageDiagnosis,
 	)
 )
 

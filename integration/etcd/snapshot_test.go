@@ -59,11 +59,12 @@ func writeHistory(t *testing.T, c *clientv3.Client) {
 	_, err = c.Put(ctx, "k-leased", "", clientv3.WithLease(lease.ID))
 	must(t, err)
 	for i := range 40 {
-		_, err = c.Txn(ctx).Then(
+		writes := c.Txn(ctx).Then(
 			clientv3.OpPut(fmt.Sprint("k", i%7), strings.Repeat("v", i*20)),
 			clientv3.OpDelete(fmt.Sprint("k", 7+i%3)),
 			clientv3.OpPut(fmt.Sprint("k", 7+(i+1)%3), ""),
-		).Commit()
+		)
+		_, err = writes.Commit()
 		must(t, err)
 	}
 

@@ -53,9 +53,8 @@ func (c *counter) increment(ctx context.Context, p *plane) error {
 
 	m := &list.Items[0]
 	m.Data["count"] = strconv.FormatInt(count+1, 10)
-	if err := p.RESTClient().Put().Namespace(
-		c.namespace,
-	).Resource("configmaps").Name(m.Name).Body(m).MaxRetries(0).Do(ctx).Error(); err != nil {
+	put := p.RESTClient().Put().Namespace(c.namespace)
+	if err := put.Resource("configmaps").Name(m.Name).Body(m).MaxRetries(0).Do(ctx).Error(); err != nil {
 		return fmt.Errorf("update: %w", err)
 	}
 	c.acknowledged.Add(1)

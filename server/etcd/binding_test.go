@@ -116,11 +116,8 @@ func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
 		c.wantKeyspace(ambiguous, "", "", "")
 
 		// A client that syncs its endpoints must not be given the address, which leads to a.
-		members := mustValue(
-			pb.NewClusterClient(dialAs(
-				c.Cluster, sole, "default.etcd.test",
-			)).MemberList(t.Context(), &pb.MemberListRequest{}),
-		).Members
+		cluster := pb.NewClusterClient(dialAs(c.Cluster, sole, "default.etcd.test"))
+		members := mustValue(cluster.MemberList(t.Context(), &pb.MemberListRequest{})).Members
 		c.wantKeyspace(sole, strings.TrimPrefix(members[0].ClientURLs[0], "https://"), "", "default")
 
 		c.Distrust("default")

@@ -54,13 +54,8 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
 		local := func(*http.Request) {}
 		remote := func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
-		forged := presenting(
-			mustValue(
-				mustValue(
-					mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour),
-				).Credentials(),
-			).Certificate,
-		)
+		ofOtherCA := mustValue(mustValue(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour))
+		forged := presenting(mustValue(ofOtherCA.Credentials()).Certificate)
 		ann := header(
 			"Keyspace-Token",
 			etcdcaller.Browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token,

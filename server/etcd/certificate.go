@@ -82,10 +82,11 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	host := advertised.Hostname()
 	// The advertised URL is the one that this node tells clients to dial. Check that the
 	// certificate which they get there is valid for its host.
-	if host != "" &&
-		s.cfg.certificateFor(
-			serverNameFor(advertised), &s.host.TLS().Current().Certificate,
-		).Leaf.VerifyHostname(host) != nil {
+	lacksHost := func() bool {
+		shown := s.cfg.certificateFor(serverNameFor(advertised), &s.host.TLS().Current().Certificate)
+		return shown.Leaf.VerifyHostname(host) != nil
+	}
+	if host != "" && lacksHost() {
 		warn(findings.EtcdHost,
 			phrase.Of("node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host),
 			phrase.Next("issue_certificate", "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise"))

@@ -51,10 +51,8 @@ func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		check("without a quorum")
 		c.Kill(voters[2])
-		if s := c.Node(outsider).Keyspaces.Diagnose(
-			t.Context(),
-			diagnose.Query{Group: id, Keys: true},
-		).Space; s.Problem == "" {
+		diagnosed := c.Node(outsider).Keyspaces.Diagnose(t.Context(), diagnose.Query{Group: id, Keys: true})
+		if s := diagnosed.Space; s.Problem == "" {
 			t.Errorf("without any replica: %+v", s)
 		}
 	})

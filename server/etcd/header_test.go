@@ -73,10 +73,11 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 				if got.GetCount() != 1 {
 					t.Fatalf("a read at revision %d: %v, %v", written, got, err)
 				}
-			} else if got := mustValue(
-				pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}),
-			).Header.Revision; got < written {
-				t.Fatalf("Status names revision %d after a put at %d", got, written)
+			} else {
+				status := mustValue(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
+				if got := status.Header.Revision; got < written {
+					t.Fatalf("Status names revision %d after a put at %d", got, written)
+				}
 			}
 		}
 	})

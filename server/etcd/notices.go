@@ -207,10 +207,11 @@ func (n notice) finding(node flotilla.NodeID) protocol.Finding {
 			node,
 			n.detail,
 		)
-		next = phrase.Next("use_proxy_certificate",
+		useProxy := phrase.Next("use_proxy_certificate",
 			"give a proxy a certificate of `flotilla cert client --role proxy --keyspace {keyspace}` and revoke this one; "+
 				"for any other client, renew it",
-		).For(n.keyspace)
+		)
+		next = useProxy.For(n.keyspace)
 	}
 	return emit.OnNode(node, n.kind, text, next)
 }

@@ -101,9 +101,10 @@ func TestMemberListHidesKeyspacesFromAnonymousCallers(t *testing.T) {
 			"flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".",
 		)
 		urlUnder := func(name string) string {
-			members := mustValue(
+			listed := mustValue(
 				pb.NewClusterClient(port.Dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{}),
-			).Members
+			)
+			members := listed.Members
 			return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
 		}
 		if there, missing := urlUnder("real"), urlUnder("missing"); there != missing {

@@ -226,9 +226,8 @@ func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{})
 		revision, node := w.fill(10, 1), w.Node(1).Keyspaces
 		node.BeforeSlices(func(mvcc.SliceQuery) {
-			_, err := pb.NewKVClient(
-				w.Dial(1, etcd.DefaultKeyspace),
-			).Compact(w.ctx, &pb.CompactionRequest{Revision: revision})
+			client := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace))
+			_, err := client.Compact(w.ctx, &pb.CompactionRequest{Revision: revision})
 			if err != nil {
 				t.Error(err)
 			}

@@ -439,9 +439,10 @@ func (l *lostGroups) add(g *protocol.GroupStatus, name string) {
 // advice returns the operator's next step. There must be at least one group.
 func (l *lostGroups) advice() phrase.Step {
 	if len(l.replaced) == len(l.ids) {
-		return phrase.Next("delete_replaced",
+		next := phrase.Next("delete_replaced",
 			"a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete {keyspace}`",
-		).For(l.replaced[0])
+		)
+		return next.For(l.replaced[0])
 	}
 	if l.hasOtherKind {
 		return phrase.Next("restore_cluster",

@@ -36,9 +36,8 @@ func Read(ctx context.Context, dir string) (map[string]bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the functions in %s: %w: %s", dir, err, functions)
 	}
-	blocks, err := exec.CommandContext(
-		ctx, "go", "tool", "covdata", "textfmt", "-i", dir, "-o", "/dev/stdout",
-	).CombinedOutput()
+	convert := exec.CommandContext(ctx, "go", "tool", "covdata", "textfmt", "-i", dir, "-o", "/dev/stdout")
+	blocks, err := convert.CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("read the blocks in %s: %w: %s", dir, err, blocks)
 	}

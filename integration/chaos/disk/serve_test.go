@@ -159,9 +159,8 @@ func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (descri
 	must(s.t, errors.Join(err, s.disk.CopyTo(d.Dir())))
 	description, err = damage(d)
 	must(s.t, err)
-	out, err := testbed.Flotilla.Command(
-		s.t.Context(), "offline", "verify", "--data", filepath.Join(d.Dir(), "data"),
-	).CombinedOutput()
+	verify := testbed.Flotilla.Command(s.t.Context(), "offline", "verify", "--data", filepath.Join(d.Dir(), "data"))
+	out, err := verify.CombinedOutput()
 	const exitDamaged = 9
 	if err != nil && testbed.ExitCode(err) != exitDamaged {
 		s.t.Fatalf("offline verify after %s: %v: %s", description, err, out)

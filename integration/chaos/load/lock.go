@@ -109,10 +109,11 @@ func (k *keyspace) writeFenced(n Node, lockKey string, token int64) {
 	_ = k.write(Locks, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		// The same transaction reads the queue of all who hold or await the lock, and the token of
 		// the previous writer.
-		got, err := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(lockKey), "=", token)).Then(
+		fenced := kvOf(conn).Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(lockKey), "=", token)).Then(
 			clientv3.OpGet(lockName+"/", clientv3.WithPrefix()),
 			clientv3.OpPut(fenceKey, strconv.FormatInt(token, 10), clientv3.WithPrevKV()),
-		).Commit()
+		)
+		got, err := fenced.Commit()
 		if err != nil || !got.Succeeded {
 			return err
 		}

@@ -304,10 +304,11 @@ func (r *round) lock(ctx context.Context, c *clientv3.Client) error {
 }
 
 func (r *round) putUnderLock(ctx context.Context, c *clientv3.Client) error {
-	txn, err := c.Txn(ctx).Then(
+	both := c.Txn(ctx).Then(
 		clientv3.OpGet("lock/", clientv3.WithFirstCreate()...),
 		clientv3.OpPut(r.name, "third", clientv3.WithLease(r.lease)),
-	).Commit()
+	)
+	txn, err := both.Commit()
 	if err != nil {
 		return err
 	}

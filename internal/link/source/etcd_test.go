@@ -54,15 +54,8 @@ func TestEtcdAsASource(t *testing.T) {
 			Password: secret,
 		}).Err,
 	)
-	check(
-		t,
-		forward(
-			ctx,
-			byName,
-			pb.Auth_UserGrantRole_FullMethodName,
-			&pb.AuthUserGrantRoleRequest{User: "root", Role: "root"},
-		).Err,
-	)
+	grant := &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}
+	check(t, forward(ctx, byName, pb.Auth_UserGrantRole_FullMethodName, grant).Err)
 	check(t, forward(ctx, byName, pb.Auth_AuthEnable_FullMethodName, &pb.AuthEnableRequest{}).Err)
 	wantAuth(true)
 	if access, err := byPassword.Access(ctx); !slices.Equal(access.Users["root"], []string{"root"}) {

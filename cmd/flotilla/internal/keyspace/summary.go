@@ -62,14 +62,15 @@ func foldResults(tenants []*failover.Tenant, results func(*failover.Tenant) []op
 // withoutName replaces the keyspace's name in text by NAME. It does so after the word "keyspace",
 // and at the end of a command in backquotes.
 func withoutName(text, name string) string {
-	return strings.NewReplacer(
+	anonymize := strings.NewReplacer(
 		"keyspace "+name+" ",
 		"keyspace NAME ",
 		"keyspace "+name+":",
 		"keyspace NAME:",
 		" "+name+"`",
 		" NAME`",
-	).Replace(text)
+	)
+	return anonymize.Replace(text)
 }
 
 // keyspaces lists the keyspaces of f, for a cell of the table.

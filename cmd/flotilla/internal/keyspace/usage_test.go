@@ -14,21 +14,23 @@ import (
 
 func TestKeyspaceShowExplainsItself(t *testing.T) {
 	full := protocol.KeyspaceStatus{State: protocol.GroupOK, Alarm: "NOSPACE", Measured: true}
-	facts := keyspaceFacts(
+	retaining := keyspaceFacts(
 		&shell.Shell{},
 		full,
 		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}},
 		false,
-	).String()
+	)
+	facts := retaining.String()
+	unset := keyspaceFacts(
+		&shell.Shell{},
+		full,
+		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}},
+		false,
+	)
 	for want, got := range map[string]string{
 		"full (alarm NOSPACE)": facts,
 		"5 revisions (set":     facts,
-		"off (not set)": keyspaceFacts(
-			&shell.Shell{},
-			full,
-			shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}},
-			false,
-		).String(),
+		"off (not set)":        unset.String(),
 		"7 (too many streams), 85 (quota or disk full)": refusalsByLimit(protocol.Refusals{Streams: 7, Space: 85}),
 		"compacts every 5m":                             facts,
 		"012345..cdef": clientSection(&diagnose.Report{
@@ -62,12 +64,13 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 }
 
 func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
-	got := keyspaceFacts(
+	facts := keyspaceFacts(
 		&shell.Shell{},
 		protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}},
 		shownSpace{},
 		false,
-	).String()
+	)
+	got := facts.String()
 	if !strings.Contains(got, "incomplete, has revision 0, not yet seen whole") {
 		t.Error(got)
 	}

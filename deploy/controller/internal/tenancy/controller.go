@@ -146,18 +146,11 @@ func (c *Controller) AddTo(m manager.Manager) error {
 		CreateFunc: func(event.CreateEvent) bool { return false },
 		UpdateFunc: func(event.UpdateEvent) bool { return false },
 	}
+	toResource := handler.EnqueueRequestsFromMapFunc(c.resourceOf)
 	return builder.ControllerManagedBy(m).
 		For(&v1alpha1.Keyspace{}, builder.OnlyMetadata, builder.WithPredicates(specChanged)).
-		WatchesMetadata(
-			&corev1.Secret{},
-			handler.EnqueueRequestsFromMapFunc(c.resourceOf),
-			builder.WithPredicates(secretChanged),
-		).
-		WatchesMetadata(
-			&corev1.Service{},
-			handler.EnqueueRequestsFromMapFunc(c.resourceOf),
-			builder.WithPredicates(deleted),
-		).
+		WatchesMetadata(&corev1.Secret{}, toResource, builder.WithPredicates(secretChanged)).
+		WatchesMetadata(&corev1.Service{}, toResource, builder.WithPredicates(deleted)).
 		WatchesRawSource(source.Channel(
 			changes,
 			handler.TypedFuncs[types.NamespacedName, reconcile.Request]{GenericFunc: enqueueLast},

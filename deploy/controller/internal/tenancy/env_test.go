@@ -95,9 +95,8 @@ func (w *testEnv) fakeAPI() kube.Client {
 	}
 	// the default one is slow
 	tracker := clienttesting.NewObjectTracker(scheme, serializer.NewCodecFactory(scheme).UniversalDecoder())
-	return fake.NewClientBuilder().WithScheme(
-		scheme,
-	).WithObjectTracker(tracker).WithStatusSubresource(&v1alpha1.Keyspace{}).WithInterceptorFuncs(interceptor.Funcs{
+	clientBuilder := fake.NewClientBuilder().WithScheme(scheme).WithObjectTracker(tracker)
+	return clientBuilder.WithStatusSubresource(&v1alpha1.Keyspace{}).WithInterceptorFuncs(interceptor.Funcs{
 		Create: func(ctx context.Context, c kube.WithWatch, o kube.Object, opts ...kube.CreateOption) error {
 			o.SetUID(uuid.NewUUID())
 			return alive(ctx, func() error { return c.Create(ctx, o, opts...) })

@@ -47,8 +47,7 @@ var errClosed = errors.New("node closed")
 //     the peers through transport. The courier transfers snapshots.
 //   - The catalog lists the cluster's nodes and groups. It is the state of group 0, whose state
 //     machine is meta. The steward creates and removes replicas to match the catalog.
-//   - The fence holds the epoch, which counts the leaderships of group 0. Messages from a node with
-//     an outdated epoch are refused.
+//   - The fence holds the epoch. Messages from a node with an outdated epoch are refused.
 //   - scrub looks for damage on the disk, checker compares the replicas' hashes, and repairer
 //     rebuilds damaged replicas.
 //

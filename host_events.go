@@ -57,7 +57,7 @@ func (h *Host) engineEvent(e multiraft.Event) {
 	}
 }
 
-// stepEvent logs that the steward, which moves replicas between nodes, has failed in one step.
+// stepEvent logs that the steward has failed in one step.
 func (h *Host) stepEvent(e steward.StepFailed) {
 	eventlog.Write(h.log, nodelog.Level(e), "placement", e)
 }

@@ -306,9 +306,8 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 // for the node, the directory is also marked as superseded. The next Open then empties it and joins
 // the cluster.
 //
-// It also stops the steward, which adjusts the local replicas to the catalog. No update reaches the
-// local catalog any more, so the steward would never see a task done, and would repeat it without
-// any backoff.
+// It also stops the steward. No update reaches the local catalog any more, so the steward would
+// never see a task done, and would repeat it without any backoff.
 func (h *Host) abandonDirectory(why error) {
 	h.abandonOnce.Do(func() {
 		if h.stopSteward != nil { // it is nil until Open starts the node

@@ -86,10 +86,10 @@ func (s *View) after(pending *pendingView, through wire.Index, cmds []Command) (
 	return next, results, nil
 }
 
-// apply raises the epoch, which counts the leaderships of group 0. Each new leader proposes an
-// EpochBump with its own term in c.Term. The parameter term is the term of the log entry that
-// carries the command. If the two differ, the command was delayed into a later leadership, and is
-// refused. s.EpochTerm is the term of the last bump, so a repeated command changes nothing.
+// apply raises the epoch. Each new leader proposes an EpochBump with its own term in c.Term. The
+// parameter term is the term of the log entry that carries the command. If the two differ, the
+// command was delayed into a later leadership, and is refused. s.EpochTerm is the term of the last
+// bump, so a repeated command changes nothing.
 func (c EpochBump) apply(s *pendingView, term wire.Term) Result {
 	if c.Term != term {
 		return Result{RefusedTerm, uint64(term)}

@@ -131,8 +131,8 @@ type Change interface {
 	apply(s *pendingView, term wire.Term) Result
 }
 
-// EpochBump raises the cluster's epoch by one. The epoch counts the leaderships of group 0, so each
-// new leader proposes an EpochBump with its own term. The command's Result.Value is the new epoch.
+// EpochBump raises the cluster's epoch by one. Each new leader of group 0 proposes an EpochBump
+// with its own term. The command's Result.Value is the new epoch.
 type EpochBump struct{ Term wire.Term }
 
 // Append implements Change.

@@ -13,8 +13,8 @@ import (
 // the surviving nodes went on without them (ADR 0032).
 //
 // The lost nodes were a majority, so they may have committed changes that no survivor has seen: new
-// groups, new routes, or a higher epoch, which is the number that counts group 0's leaderships. A
-// lost node may also come back. The command Recover therefore does three things:
+// groups, new routes, or a higher epoch. A lost node may also come back. The command Recover
+// therefore does three things:
 //
 //   - It removes the lost nodes and lists them in Gone, so that every node refuses them.
 //   - It moves each counter far beyond any value that they can have used, so that no number gets

@@ -165,8 +165,7 @@ type View struct {
 	Spent wire.GroupID
 	// Names is an index of the keyspaces, sorted by name. It is derived from Groups.
 	Names []Keyspace
-	// Epoch is the applied epoch, which counts the leaderships of group 0. EpochTerm is the last
-	// term of group 0 that has raised it.
+	// Epoch is the applied epoch. EpochTerm is the last term of group 0 that has raised it.
 	Epoch     epoch.Epoch
 	EpochTerm wire.Term
 	// Applied is the last index of group 0's log that this view includes.

@@ -44,9 +44,9 @@ type Config struct {
 	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
-	// Fence holds the node's epochs. An epoch counts the leaderships of group 0. Outgoing frames
-	// are stamped with the epochs, and incoming frames are checked against them, so that an
-	// outdated sender is refused. It is the node that raises the epochs when it applies a new one.
+	// Fence holds the node's epochs. Outgoing frames are stamped with the epochs, and incoming
+	// frames are checked against them, so that an outdated sender is refused. It is the node that
+	// raises the epochs when it applies a new one.
 	Fence *epoch.Holder
 	// ClientConn serves one client connection, in its own goroutine. It must return soon after the
 	// connection's context ends. If nil, clients are refused.

@@ -12,9 +12,8 @@ import (
 // is decoded, and applies the epoch fence, which keeps out the messages of nodes with an outdated
 // view of the cluster.
 //
-// The epoch counts the leaderships of group 0. Every frame has a stamp with the highest epoch that
-// its sender has heard of. The frame is stale if that is below the epoch that this node has
-// applied.
+// Every frame has a stamp with the highest epoch that its sender has heard of. The frame is stale
+// if that is below the epoch that this node has applied.
 //
 // A stale frame is refused with a notice, which is a small frame of the transport itself. The
 // notice names the refused frame by its lane (its stream on the connection) and its sequence number

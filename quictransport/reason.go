@@ -23,7 +23,7 @@ const (
 	// ReasonShutdown means that the closing node is stopping on purpose.
 	ReasonShutdown Reason = 1
 	// ReasonStaleEpoch means that the other side kept sending frames with an outdated epoch, or
-	// claimed an implausible one. The epoch counts the leaderships of group 0.
+	// claimed an implausible one.
 	ReasonStaleEpoch Reason = 2
 	// ReasonWrongCluster means that the other side belongs to another cluster.
 	ReasonWrongCluster Reason = 3

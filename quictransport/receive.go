@@ -16,11 +16,11 @@ import (
 
 // acceptLanes accepts the peer's lanes, which are one-way streams, and starts a reader for each.
 //
-// A connection has one control lane, two lanes for Raft's appends, and two for forwarded
-// requests. Each lane begins with a preface, which identifies the sender, and then carries frames.
-// A frame begins with a stamp, which has the sender's epochs. The epoch counts the leaderships of
-// group 0, and the "fence" refuses frames whose epoch is outdated. A frame of the control lane may
-// also carry a notice, which is a message that belongs to no group.
+// A connection has one control lane, two lanes for Raft's appends, and two for forwarded requests.
+// Each lane begins with a preface, which identifies the sender, and then carries frames. A frame
+// begins with a stamp, which has the sender's epochs. The "fence" refuses frames whose epoch is
+// outdated. A frame of the control lane may also carry a notice, which is a message that belongs to
+// no group.
 //
 // The connection comes into use in two steps:
 //  1. This side accepts the first preface that arrives. It answers with its own first frame, an

@@ -22,10 +22,9 @@ import (
 //  2. start passes it to the transport's Handler.
 //  3. finish takes it off the list, and respond queues the reply.
 //
-// An epoch counts the leaderships of group 0, and serves to refuse nodes whose view of the cluster
-// is outdated. The stamp of a frame has two epochs: the highest that the sender has heard of
-// (observed), and the highest that it has applied. The caller has checked that the observed one is
-// not outdated.
+// The epoch serves to refuse nodes whose view of the cluster is outdated. The stamp of a frame has
+// two epochs: the highest that the sender has heard of (observed), and the highest that it has
+// applied. The caller has checked that the observed one is not outdated.
 func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	r := &l.reader
 	// The reader keeps its first decoding error, which Done returns below.

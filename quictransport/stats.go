@@ -28,10 +28,10 @@ type Stats struct {
 	Snapshot LaneStats
 	// SnapshotsOut and SnapshotsIn are the numbers of snapshot streams that are open now.
 	SnapshotsOut, SnapshotsIn int
-	// These count incoming frames that were refused for the sender's epoch, which counts the
-	// leaderships of group 0. For FenceRefused that epoch was older than this node's, and for
-	// FenceImplausible it was too far ahead to be believed. AuthorityRefused counts forwarded
-	// requests whose sender had not applied the current epoch yet.
+	// These count incoming frames that were refused for the sender's epoch. For FenceRefused that
+	// epoch was older than this node's, and for FenceImplausible it was too far ahead to be
+	// believed. AuthorityRefused counts forwarded requests whose sender had not applied the current
+	// epoch yet.
 	FenceRefused, FenceImplausible, AuthorityRefused uint64
 	// RefusalsHeard counts this node's frames that peers have refused in that way. Resent counts
 	// the frames on the forward lane that were then sent again.

@@ -65,9 +65,8 @@ type State struct {
 	Term  wire.Term
 	// Membership is the complete configuration in effect at Index, joint or not.
 	Membership wire.Membership
-	// Epoch is the epoch that the node which made the snapshot had applied. The epoch counts the
-	// leaderships of group 0. Two nodes may make the same snapshot in different epochs, so the ID
-	// excludes it.
+	// Epoch is the epoch that the node which made the snapshot had applied. Two nodes may make the
+	// same snapshot in different epochs, so the ID excludes it.
 	Epoch epoch.Epoch
 }
 

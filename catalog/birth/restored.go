@@ -33,8 +33,7 @@ type Refounding struct {
 	Archive [32]byte
 	// OldID is the id of the saved cluster, which Old does not contain.
 	OldID wire.ClusterID
-	// Epoch is the initial epoch, the number by which nodes recognize outdated peers. It must
-	// exceed every epoch of the saved cluster.
+	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
 	// BumpRevision is the amount by which the restore has raised the revision of each keyspace.
 	BumpRevision int64

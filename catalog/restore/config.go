@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EpochMargin is added to the archive's epoch by default. The epoch counts the elections in group
-// 0, and the new cluster's epoch must be above the old cluster's. The old cluster may have had more
-// elections after the archive was saved. The margin covers eleven days at one election per second.
+// EpochMargin is added to the archive's epoch by default. The new cluster's epoch must be above the
+// old cluster's. The old cluster may have had more elections after the archive was saved. The
+// margin covers eleven days at one election per second.
 const EpochMargin = 1_000_000
 
 // MaxBumpRevision is the largest allowed Config.BumpRevision. Revisions have 63 bits, so even this

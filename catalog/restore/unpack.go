@@ -25,7 +25,7 @@ import (
 // Restored describes the result of Run.
 type Restored struct {
 	Identity catalog.Identity
-	// Epoch is the new cluster's initial epoch, the number by which nodes recognize outdated peers.
+	// Epoch is the new cluster's initial epoch.
 	Epoch epoch.Epoch
 	// From is the archive's manifest, which describes the saved cluster. Sum is the archive's
 	// checksum.

@@ -20,9 +20,8 @@ import (
 // log and takes effect even if this node fails. Repeating a change is harmless, but each
 // CreateGroup and JoinToken creates a new group or token.
 //
-// The epoch counts the leaderships of group 0. A node that has heard of an epoch which its catalog
-// does not have yet is behind, and refuses with *epoch.BehindError, which is retryable. Other
-// errors are *wire.Error.
+// A node that has heard of an epoch which its catalog does not have yet is behind, and refuses with
+// *epoch.BehindError, which is retryable. Other errors are *wire.Error.
 //
 // Most methods only record in the catalog what is wanted. The Steward on each node carries that out
 // afterwards. These methods work in the same way (decideAndPropose):

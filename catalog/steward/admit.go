@@ -37,8 +37,8 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 		}
 	}
 
-	// Administrable fails if this node knows of a newer leadership of group 0 (an epoch) than it
-	// has applied. Its catalog may then be outdated, so it must not admit anybody.
+	// Administrable fails if this node knows of a newer epoch than it has applied. Its catalog may
+	// then be outdated, so it must not admit anybody.
 	if err := s.cfg.Administrable(); err != nil {
 		return nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()}
 	}

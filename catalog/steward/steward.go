@@ -30,7 +30,7 @@ type Config struct {
 	// Silence is the peer timeout: how long a peer may be silent before its connection is closed.
 	Silence time.Duration
 	// Administrable returns an error if this node must not act for the cluster, because it has
-	// heard of a leadership of group 0 (an epoch) that its catalog does not have yet.
+	// heard of an epoch that its catalog does not have yet.
 	Administrable func() error
 	// Base returns the point at which a joining node's log of group 0 is to begin, if that node
 	// starts with the catalog view. It fails if the log was compacted beyond view, or the

@@ -14,11 +14,11 @@ import (
 // World sets the bounds of a model of the epoch fence, and says what can go wrong in it. Explore
 // tries every order of steps within these bounds, and checks the Properties in each state.
 //
-// The epoch counts the leaderships of group 0. A node's fence refuses the frames of nodes that have
-// missed a new epoch. Every frame between nodes carries a stamp with two epochs of its sender: the
-// highest that it has heard of (Observed), and the one that it has applied (Applied). A fence
-// admits a frame only if Observed is at least the receiver's applied epoch. It grants "authority",
-// which a forwarded request needs, only if Applied is too.
+// A node's fence refuses the frames of nodes that have missed a new epoch. Every frame between
+// nodes carries a stamp with two epochs of its sender: the highest that it has heard of (Observed),
+// and the one that it has applied (Applied). A fence admits a frame only if Observed is at least
+// the receiver's applied epoch. It grants "authority", which a forwarded request needs, only if
+// Applied is too.
 //
 // The model has three nodes and the committed log of group 0. A "bump" is the entry with which a
 // new leader raises the epoch. Each node has a disk, with its applied index and the epoch at that

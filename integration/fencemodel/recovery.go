@@ -41,10 +41,10 @@ const (
 // recoveryState is one state of the model in docs/internals/model/recovery.pml.
 //
 // Three survivors have lost the majority of group 0, which may still run and send them messages
-// (frames). The epoch is a number that rises with each leadership of group 0. Each survivor has a
-// fence, an epoch.Holder, with two epochs: the one that it has applied, and the highest that it has
-// observed in a frame. A frame carries both of its sender's, as an epoch.Stamp. The fence refuses a
-// frame whose observed epoch is below the receiver's applied one.
+// (frames). Each survivor has a fence, an epoch.Holder, with two epochs: the one that it has
+// applied, and the highest that it has observed in a frame. A frame carries both of its sender's,
+// as an epoch.Stamp. The fence refuses a frame whose observed epoch is below the receiver's applied
+// one.
 //
 // The recovery first makes each survivor "shut out" the lost node, that is, refuse its frames
 // whatever their epoch. It then keeps the log of one survivor, and raises the epoch beyond those of

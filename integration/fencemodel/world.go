@@ -16,10 +16,9 @@ const (
 
 // Fence is the interface of a node's epoch.Holder.
 //
-// The epoch counts the leaders of group 0. Each frame between nodes has a stamp with two epochs:
-// the highest that its sender has heard of (Observed), and the highest that it has applied from
-// group 0's log (Applied). A node's fence keeps these two numbers, and refuses a frame whose stamp
-// is outdated.
+// Each frame between nodes has a stamp with two epochs: the highest that its sender has heard of
+// (Observed), and the highest that it has applied from group 0's log (Applied). A node's fence
+// keeps these two numbers, and refuses a frame whose stamp is outdated.
 //
 // This file defines the world that the model explores: group 0's log, three nodes, and one frame in
 // transit. A state is a plain value, so it holds only the stamp of each fence, from which

@@ -40,9 +40,9 @@ const (
 // frame is one write on a simulated connection between two hosts. Sim.write stamps and sends it,
 // and Sim.arrive delivers it.
 //
-// The stamp holds the sender's epochs, which count the leaderships of group 0. The receiver's fence
-// refuses a frame whose stamp is out of date, and answers with a notice. As in the product, a frame
-// is stamped when it is written, not when it is queued.
+// The stamp holds the sender's epochs. The receiver's fence refuses a frame whose stamp is out of
+// date, and answers with a notice. As in the product, a frame is stamped when it is written, not
+// when it is queued.
 //
 // A link is the network between two hosts. It has at most one connection at a time, and each of its
 // directions can be cut. Connections are numbered, so a frame's connection has ended if the link's

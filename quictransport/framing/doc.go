@@ -6,9 +6,8 @@
 //   - notices (Notice), which are messages between the two nodes that belong to no group;
 //   - items (Item), which are the requests, replies, errors and cancellations of the forward lane.
 //
-// Every frame has a stamp with the sender's epochs. The epoch counts the leaderships of group 0,
-// and the receiver's fence refuses a frame whose epoch is out of date. A frame is filled first, and
-// gets its stamp only when it is written.
+// Every frame has a stamp with the sender's epochs. The receiver's fence refuses a frame whose
+// epoch is out of date. A frame is filled first, and gets its stamp only when it is written.
 //
 // Decoded values are bounded and well formed. Memory grows with the bytes that arrive, not with a
 // declared length.

@@ -16,9 +16,9 @@ import (
 var ErrBadFrame = errors.New("bad frame")
 
 // A frame is the unit in which one node sends to another. It has up to three parts:
-//   - The stamp, which is two epochs. An epoch counts the leaderships of group 0. The sender gives
-//     the highest one that it has observed, and the one that it has applied. The receiver's epoch
-//     fence refuses a frame whose stamp is out of date.
+//   - The stamp, which is two epochs. The sender gives the highest one that it has observed, and
+//     the one that it has applied. The receiver's epoch fence refuses a frame whose stamp is out of
+//     date.
 //   - The elements, which are Raft messages, or forwarded requests and their replies.
 //   - Optionally a Notice, which is a message between the two nodes that belongs to no group.
 //

@@ -93,7 +93,7 @@ type Server struct {
 	closed  sync.Once
 
 	// stuck says that the node has heard of a newer epoch, and for some time has failed to catch up
-	// with it. The epoch counts the leaderships of group 0. Only followEpoch writes stuck.
+	// with it. Only followEpoch writes stuck.
 	stuck atomic.Bool
 	// notices holds problems with clients, which Findings reports to the operator.
 	notices notices

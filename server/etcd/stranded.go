@@ -14,9 +14,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The cluster's epoch counts the leaderships of group 0, and each node learns it by applying group
-// 0's log. A node is behind if it has heard of an epoch that it has not applied. Other nodes refuse
-// its requests until it has caught up. That is the epoch fence.
+// Each node learns the epoch by applying group 0's log. A node is behind if it has heard of an
+// epoch that it has not applied. Other nodes refuse its requests until it has caught up. That is
+// the epoch fence.
 //
 // A replica serves if it is in working order (Condition.Serves). If a node's own replica of a
 // keyspace does not serve, the node asks other nodes for that keyspace's changes. But a node whose

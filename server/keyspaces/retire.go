@@ -66,7 +66,7 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 }
 
 // Retired reports whether a majority of the replicas of keyspace id confirms that it is retired.
-// The steward, which manages a node's replicas, calls it before it deletes a replaced keyspace.
+// The steward calls it before it deletes a replaced keyspace.
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()

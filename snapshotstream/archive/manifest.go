@@ -52,8 +52,7 @@ func corrupt(what string, offset uint64, err error) error {
 type Manifest struct {
 	ClusterID wire.ClusterID
 	Cluster   string
-	// Epoch is the epoch (the count of group 0's leaderships) that the node which served the backup
-	// had applied.
+	// Epoch is the epoch that the node which served the backup had applied.
 	Epoch epoch.Epoch
 	// Saved is when the backup began, by the clock of the saving program, in whole seconds and UTC.
 	Saved time.Time

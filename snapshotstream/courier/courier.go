@@ -34,8 +34,8 @@ type Config struct {
 	Store *snapshotstream.Store
 	// Open opens a stream to a node; ctx bounds the opening.
 	Open func(ctx context.Context, to wire.NodeID) (Stream, error)
-	// Fence holds the node's epochs, which count the leaderships of group 0. Both sides of a
-	// transfer send their epochs, and refuse a peer whose epochs are out of date.
+	// Fence holds the node's epochs. Both sides of a transfer send their epochs, and refuse a peer
+	// whose epochs are out of date.
 	Fence *epoch.Holder
 	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per
 	// second. 0 means 32 MiB/s; a negative rate means no limit.

@@ -4,8 +4,8 @@
 // ../DESIGN.md shows the exchange.
 //
 // The receiver accepts a snapshot only if two checks pass. The sender must have applied the current
-// epoch, which counts the leaderships of group 0. And the receiver's Raft core for the group must
-// accept the message that announces the snapshot.
+// epoch. And the receiver's Raft core for the group must accept the message that announces the
+// snapshot.
 //
 // The sender may offer several snapshots. The receiver prefers one of which it already has a part,
 // so that a broken transfer resumes. Otherwise it picks the newest.

@@ -47,9 +47,9 @@ type sessionConfig struct {
 	Timeout time.Duration
 	// RoundTrip is how long the greeting took. The sender derives its lead from it.
 	RoundTrip time.Duration
-	// Every frame carries its sender's epochs, which count the leaderships of group 0. They let a
-	// node refuse a peer that is out of date. Stamp returns them for each outgoing frame. Admit
-	// checks those of each incoming frame, and refuses the frame by returning an error.
+	// Every frame carries its sender's epochs. They let a node refuse a peer that is out of date.
+	// Stamp returns them for each outgoing frame. Admit checks those of each incoming frame, and
+	// refuses the frame by returning an error.
 	Stamp func() epoch.Stamp
 	Admit func(epoch.Stamp) error
 	// Progress is called with the number of bytes of the body that are durable at the receiver,

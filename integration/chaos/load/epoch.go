@@ -12,9 +12,9 @@ import (
 	"flotilla/integration/internal/testbed"
 )
 
-// This file checks that a node's epoch never decreases, even across a crash. The epoch counts the
-// leaderships of group 0, and a node reports it in its status. Every node is polled, and each
-// answer goes to that node's checker, a judge.Monotonic.
+// This file checks that a node's epoch never decreases, even across a crash. A node reports the
+// epoch in its status. Every node is polled, and each answer goes to that node's checker, a
+// judge.Monotonic.
 //
 // epochInterval is the time between two polls of a node. It is short, because a node whose epoch
 // has decreased in a crash shows that only until it has caught up.

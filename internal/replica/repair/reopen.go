@@ -63,8 +63,8 @@ type reopenResult struct {
 // replica, which keeps its log.
 //
 // After too many failures, an attempt may "give the replica up": it marks it as damaged. The
-// steward, which keeps this node's replicas in line with the catalog, then removes the replica
-// together with its log. It adds an empty one, which the peers fill.
+// steward then removes the replica together with its log. It adds an empty one, which the peers
+// fill.
 type reopener struct {
 	*Repairer
 	pacer    *throttle.Pacer

@@ -82,8 +82,8 @@ type Node interface {
 	Differs(wire.GroupID) bool
 	// Reverted returns an error if the data directory has been replaced by an older copy of itself.
 	Reverted() error
-	// WakeSteward makes the steward, which creates and removes this node's replicas, look at them
-	// again. It is called after a replica was restarted or given up.
+	// WakeSteward makes the steward look at the replicas. It is called after one was restarted or
+	// given up.
 	WakeSteward()
 }
 

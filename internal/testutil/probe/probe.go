@@ -32,8 +32,7 @@ type Node struct {
 	// peer's call fails without any effect.
 	BeforeRecoveryCall func(ctx context.Context, dir, service string, request []byte) error
 
-	// Steward is the interface through which the node's steward, which creates and moves replicas,
-	// acts on the node.
+	// Steward is the interface through which the node's steward acts on the node.
 	Steward steward.Engine
 	// MakeSnapshot writes a snapshot of any group, group 0 included.
 	MakeSnapshot func(context.Context, wire.GroupID) (wire.Snapshot, error)

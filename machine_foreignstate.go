@@ -240,8 +240,8 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, need copyNeed) er
 	}
 
 	if need == copyAndReplace {
-		// The engine replaces a state that is noted as partial. The note comes before the ownership,
-		// after which the directory does not look restored any more.
+		// The engine replaces a state that is noted as partial. The note comes before the
+		// ownership, after which the directory does not look restored any more.
 		if err := h.restores.Store(id, multiraft.RestoreNote{Index: applied, Partial: true}); err != nil {
 			return err
 		}

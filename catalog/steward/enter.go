@@ -91,8 +91,8 @@ func (j *Joiner) Enter(
 	return start.Identity, birth.Unmark(dir)
 }
 
-// Admit is Enter for a node that runs. It sends its requests with j.Ask, and leaves it to the caller
-// to store the reply.
+// Admit is Enter for a node that runs. It sends its requests with j.Ask, and leaves it to the
+// caller to store the reply.
 func (j *Joiner) Admit(ctx context.Context) (Start, error) { return j.join(ctx) }
 
 // askWithCertificate sets j.Ask to a function that sends from the socket j.Conn, and authenticates

@@ -29,8 +29,8 @@ const (
 	// produced, because it then only waits for commits.
 	maxImports  = 2
 	smallImport = 4 << 20
-	// Once an import has read its whole file, it may show no progress for importTimeout plus the time
-	// to store or restore its size at minImportRate bytes per second.
+	// Once an import has read its whole file, it may show no progress for importTimeout plus the
+	// time to store or restore its size at minImportRate bytes per second.
 	importTimeout = 2 * time.Minute
 	minImportRate = 1 << 20
 	// pipeBufferBytes is buffered at each end of the pipe between the producer and install (see

@@ -142,8 +142,8 @@ func (r *reopener) maxBackoff() time.Duration { return reopenElections * r.cfg.E
 func (r *reopener) finishAttempt(end reopenResult) {
 	record := r.records[end.id]
 	r.running--
-	// A panic says nothing about the replica, so it must not lead to giving the replica up. Nor must
-	// a transfer that advances in pieces, because the replica's successor would begin it anew.
+	// A panic says nothing about the replica, so it must not lead to giving the replica up. Nor
+	// must a transfer that advances in pieces, because the replica's successor would begin it anew.
 	if end.panicked || end.progressed {
 		record.failures = 0
 	}

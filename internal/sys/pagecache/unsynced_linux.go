@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HasUnsynced reports whether some of a file's content is only in memory. It fails before Linux 6.5.
-// A file system without a disk, such as tmpfs, always reports false.
+// HasUnsynced reports whether some of a file's content is only in memory. It fails before Linux
+// 6.5. A file system without a disk, such as tmpfs, always reports false.
 func HasUnsynced(path string) (bool, error) {
 	f, err := os.Open(path)
 	if err != nil {

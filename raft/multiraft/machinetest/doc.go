@@ -14,9 +14,9 @@
 //   - The view of the state that Freeze returns is written once, by another goroutine, and is
 //     closed once. If the machine has StateSize, most views are closed without being written.
 //
-// A copy of a machine's files has what a killed process leaves, and not what a power cut does. So one
-// check asks the kernel whether Freeze and Restore have synced anything. It needs Linux 6.5 and a
-// TMPDIR on a disk, and is skipped with that reason otherwise. It sees neither the sync of a
+// A copy of a machine's files has what a killed process leaves, and not what a power cut does. So
+// one check asks the kernel whether Freeze and Restore have synced anything. It needs Linux 6.5 and
+// a TMPDIR on a disk, and is skipped with that reason otherwise. It sees neither the sync of a
 // directory, nor that one of several files lacks its sync.
 //
 // A test supplies a function that makes a machine, and one that makes a random command:

@@ -50,7 +50,8 @@ func TestMachineVersionSurvivesAnyVersionText(t *testing.T) {
 			registered := new(View).VersionToRegister(MarkVersion(level.MarkMachine(text, machine)))
 			var n Node
 			n.parseVersion(registered)
-			if !ValidVersion(registered) || level.MachineOf(n.Version) != machine || n.Level() != level.Top {
+			isKept := level.MachineOf(n.Version) == machine && level.MachineOf(registered) == machine
+			if !ValidVersion(registered) || !isKept || n.Level() != level.Top {
 				t.Errorf("%q with machine version %d is registered as %q", text, machine, registered)
 			}
 		}

@@ -44,13 +44,15 @@ func MarkMachine(version string, machine uint32) string {
 	return version[:min(len(version), maxMarked-len(suffix))] + suffix
 }
 
-// MachineOf returns the number that MarkMachine has added to version, or 0.
+// MachineOf returns the number that MarkMachine has added to version, or 0. The catalog's own
+// suffixes may follow it.
 func MachineOf(version string) uint32 {
 	at := strings.LastIndex(version, machineSuffix)
 	if at < 0 {
 		return 0
 	}
-	n, err := strconv.ParseUint(version[at+len(machineSuffix):], 10, 32)
+	digits, _, _ := strings.Cut(version[at+len(machineSuffix):], "+")
+	n, err := strconv.ParseUint(digits, 10, 32)
 	if err != nil {
 		return 0
 	}

@@ -58,6 +58,10 @@ type Config struct {
 	// Version is the program's version, shown in every node's status: up to 64 visible ASCII
 	// characters. May be empty.
 	Version string
+	// MachineVersion is the highest version of its own state machines that the program knows, one
+	// number for all kinds. Add one when you add a command or change what one does, and have Vet
+	// mark the new commands with NeedsVersion. Programs that do not set it have the version 0.
+	MachineVersion uint32
 	// Zone is the name of a set of nodes that may fail together, such as a rack or a cloud's
 	// availability zone. Each group's voters are spread over the zones. It may be empty, and may
 	// differ at the next start. Zones take effect once no node runs version 0.2 or older. After
@@ -154,7 +158,7 @@ type Config struct {
 	// Vet, if set, validates each command of a data group before it is proposed; an error or a
 	// panic refuses the command. Set it if Apply fails on malformed commands: once in the log, such
 	// a command takes the group out of service on every node. Any goroutine may call it. It must
-	// neither block nor change the command.
+	// neither block nor change the command. For a command of a newer version, see NeedsVersion.
 	Vet func(command []byte) error
 	// Kinds holds further kinds of state machines, by name, for groups created by
 	// Admin.CreateGroup. All nodes must have the same kinds.
@@ -255,6 +259,11 @@ func (c Config) Validate() error {
 	errs.If(c.Zone != "" && err != nil, "%v", err)
 	errs.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
 	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
+	errs.If(
+		c.MachineVersion > 0 && !c.hasVet(),
+		"machine version %d needs a Vet that marks its commands with NeedsVersion",
+		c.MachineVersion,
+	)
 	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
 	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "give either bootstrap or an initial cluster, not both")
 	errs.If(

@@ -142,5 +142,6 @@
 //	machine_shared.go        noticing one machine that serves several groups
 //	machine_foreignstate.go  protecting state that the node did not write
 //	machine_hashcheck.go     Comparable; what the comparison of replicas may do to this node
+//	machine_version.go       NeedsVersion; keeping an old program from new commands and states
 //	machine_metadata.go      the machine of group 0
 package flotilla

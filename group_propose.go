@@ -30,6 +30,9 @@ import (
 // The caller may keep and change the result.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
 	began := time.Now()
+	if err := g.checkCommandVersion(data); err != nil {
+		return Result{}, g.finishProposal(ctx, began, Result{}, err)
+	}
 	result, err := g.propose(ctx, data)
 	return result, g.finishProposal(ctx, began, result, err)
 }
@@ -109,7 +112,9 @@ func (p *Proposal) Result() (Result, error) {
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	var wait func() (Result, error)
-	if status, _ := g.host.engine.GroupStatus(g.id); status.Leader == g.host.identity.NodeID {
+	if err := g.checkCommandVersion(data); err != nil {
+		wait = func() (Result, error) { return Result{}, err }
+	} else if status, _ := g.host.engine.GroupStatus(g.id); status.Leader == g.host.identity.NodeID {
 		wait = g.host.engine.Submit(ctx, g.id, data)
 	} else {
 		wait = g.joinPipeline(ctx, bytes.Clone(data))

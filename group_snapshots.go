@@ -43,7 +43,8 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 
 	h.snapshotStore = snapshotstream.NewShelf(h.snapshotFiles, snapshotstream.ShelfConfig{
 		Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
-		Epoch: func() snapshotstream.Epoch { return h.fence.Applied() },
+		Epoch:          func() snapshotstream.Epoch { return h.fence.Applied() },
+		MachineVersion: h.exportedVersion,
 	})
 	return nil
 }

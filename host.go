@@ -304,7 +304,7 @@ func (h *Host) registerAndServe() {
 		return // this fails only when the node is closing
 	}
 
-	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
+	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, h.cfg.markedVersion())
 	if err == nil {
 		err = h.addrChange.Announce(h.ctx, h.meta)
 	}

@@ -357,7 +357,7 @@ func (h *Host) joiner() *steward.Joiner {
 		Cluster:    h.cfg.Cluster,
 		Generation: birth.NewGeneration(),
 		Addr:       cmp.Or(h.cfg.Advertise, h.dialledAddr()),
-		Version:    catalog.MarkVersion(h.cfg.Version),
+		Version:    h.cfg.markedVersion(),
 		Members:    h.cfg.Join,
 		Keyspaces:  h.cfg.Keyspaces,
 		Conn:       h.cfg.Conn,

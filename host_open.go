@@ -69,6 +69,7 @@ func steps() []step {
 			open:  (*Host).openCatalog,
 			close: func(h *Host, _ ctx) error { return h.catalog.Close() },
 		},
+		{name: "machine version", open: func(h *Host, _ ctx) error { return h.checkMachineVersion() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
 		{name: "socket", open: (*Host).openSocket},
 		{
@@ -266,6 +267,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Names:             &h.addrCache.Book,
 		Profile:           h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:             func() uint8 { return uint8(h.catalog.View().Finalized) },
+		Machine:           h.requiredMachineVersion,
 		Upgraded:          func() bool { return h.catalog.View().Upgraded },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)

@@ -132,7 +132,7 @@ func (h *Host) quarantineAll(why error) {
 }
 
 // handleRefusal handles a peer's refusal of this node that concerns its identity: the node was
-// removed, replaced or cloned.
+// removed, replaced or cloned, or its program is too old.
 func (h *Host) handleRefusal(e quictransport.Event) {
 	// If this node is alone in its cluster, the event may show that an earlier cluster still runs.
 	// host_splitbrain.go deals with that.
@@ -150,6 +150,8 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 	case e.Said() == quictransport.ReasonShutOut, e.Said() == quictransport.ReasonRemoved:
 		// The peer says that a recovery has declared this node lost, or that it was removed.
 		h.handleBan(e)
+	case e.Said() == quictransport.ReasonOutdated:
+		h.handleOutdated(e)
 	default:
 		// The refusal may still be evidence that the directory is reverted or cloned.
 		h.revertHandler.HandleEvent(e)

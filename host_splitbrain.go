@@ -168,10 +168,11 @@ func (h *Host) stopRefused(e quictransport.Event) {
 	})
 }
 
-// stopRemoved fails a node whose own catalog lists it as removed. No refusal needs to be stored,
-// because that catalog also prevents the next start. Group 0 stays in service, so that the node can
-// still answer the request that has removed it.
-func (h *Host) stopRemoved(why error) {
+// failWithDataGroups fails a node that was removed or whose program is too old, and takes its data
+// groups out of service at once. No refusal needs to be stored, because the next start is refused
+// in the same way. Group 0 stays in service, so that the node can still answer the request that has
+// removed it.
+func (h *Host) failWithDataGroups(why error) {
 	for _, g := range h.store.Groups() {
 		if g.Group != wire.MetadataGroup {
 			h.engine.Quarantine(g.Group, why)

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
+	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/cluster/closing"
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/replica/machinestate"
@@ -59,6 +60,10 @@ func (h *Host) newSteward() *steward.Steward {
 		Upgraded:      func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
 		TopLevel: func(n catalog.Node) catalog.Level {
 			return catalog.Level(h.profileOf(n).Level)
+		},
+		MachineVersion: func(n catalog.Node) uint32 { return h.profileOf(n).Machine },
+		Unconfirmed: func(ctx context.Context, v *catalog.View) []NodeID {
+			return catalogsync.Unconfirmed(ctx, h.calls, v)
 		},
 		Incarnations: h.incarnations,
 		StageState:   stewardHost{h}.StageState,
@@ -284,6 +289,10 @@ func (h stewardHost) Knows(kind string) error {
 
 // Stage reads an export and stages its state, with this node as the only member.
 func (h stewardHost) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
+	r, err := h.checkImportVersion(r)
+	if err != nil {
+		return nil, err
+	}
 	return h.snapshotStore.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
 }
 

@@ -19,6 +19,7 @@ func (c *Config) profile(top level.Level) framing.Profile {
 		EtcdAddr:  c.EtcdAddr,
 		Upgraded:  top >= level.Tenants,
 		Level:     uint8(top),
+		Machine:   c.MachineVersion,
 	}
 }
 
@@ -38,7 +39,10 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 func (h *Host) logLevel(message string) {
 	at := h.catalog.View().Level()
 	args := []any{"upgrade_level", at, "oldest_version", at.Release()}
-	if at < level.Top {
+	if h.cfg.MachineVersion != 0 {
+		args = append(args, "machine_version", h.MachineVersion())
+	}
+	if at < level.Top || h.MachineVersion() < h.cfg.MachineVersion {
 		args = append(
 			args,
 			"next",
@@ -51,6 +55,9 @@ func (h *Host) logLevel(message string) {
 // logRaised logs that this node has raised the upgrade level. It is the callback
 // steward.Config.Raised.
 func (h *Host) logRaised(to catalog.Level, cause string) {
-	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return",
-		"upgrade_level", to, "cause", cause)
+	args := []any{"upgrade_level", to, "cause", cause}
+	if required := h.requiredMachineVersion(); required != 0 {
+		args = append(args, "machine_version", required)
+	}
+	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return", args...)
 }

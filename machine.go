@@ -178,7 +178,7 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string, construct co
 	}
 
 	k, _ := h.cfg.kind(kind) // construct has failed if the kind is unknown
-	c.Vet = k.Vet
+	c.Vet = h.vetWithVersion(k.Vet)
 	// The machine of a keyspace may validate commands itself.
 	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
 		c.Vet = own.Vet // unlike the kind's Vet, the machine's knows its group

@@ -91,11 +91,15 @@ func (m *metadata) onChange(before *catalog.View) {
 	}
 
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
-		m.host.stopRemoved(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
+		m.host.failWithDataGroups(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
+	}
+	if err := m.host.checkMachineVersion(); err != nil {
+		m.host.failWithDataGroups(err)
 	}
 	// The upgrade level says which features all nodes may use. A new cluster raises it before any
 	// node has registered in the catalog. That is no upgrade, so it is not logged.
-	if now.Level() != before.Level() && before.AnyRegistered() {
+	rose := now.Level() != before.Level() || now.Machine().Usable != before.Machine().Usable
+	if rose && before.AnyRegistered() {
 		m.host.logLevel("the cluster's upgrade level rose")
 	}
 	if now.Epoch != before.Epoch {

@@ -1,0 +1,174 @@
+package flotilla
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/replica/guard"
+	"flotilla/quictransport"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// This file keeps a program away from commands and states that a newer version of it has made. It
+// guards three ways in: a node that starts, a command, and an import. All go by the two numbers in
+// the local catalog, whose invariants are described at level.Machine.
+
+// NeedsVersion is what a Vet returns for a valid command that only programs with at least this
+// Config.MachineVersion can apply. The command is accepted once Host.MachineVersion has reached
+// that number. Until then it is refused, and stays out of the log.
+type NeedsVersion uint32
+
+// Error says which version the command needs.
+func (n NeedsVersion) Error() string {
+	return fmt.Sprintf("the command needs machine version %d", uint32(n))
+}
+
+// ErrMachineVersion says that Config.MachineVersion is below that of the cluster. Open returns it,
+// or Host.Err if the node learns it only later. The node's data is kept. A node that joins is
+// refused with CodeConflict instead.
+var ErrMachineVersion = errors.New("this program is too old for the cluster: run the newer one")
+
+// MachineVersion returns the version of the program's state machines that every node knows, and
+// whose commands may therefore be proposed. Admin.FinalizeUpgrade raises it.
+//
+// Nodes see it rise at different moments, so a machine must never ask for it. To change what a
+// command does, switch at the first command of the new version, and keep that in the state.
+func (h *Host) MachineVersion() uint32 { return h.catalog.View().Machine().Usable }
+
+// requiredMachineVersion returns the version that every node's program must know. No command or
+// state at this node is newer.
+func (h *Host) requiredMachineVersion() uint32 { return h.catalog.View().Machine().Required }
+
+// markedVersion returns the version with which the node joins and registers.
+func (c *Config) markedVersion() string {
+	return catalog.MarkVersion(level.MarkMachine(c.Version, c.MachineVersion))
+}
+
+// hasVet reports whether the program validates the commands of any of its own machines.
+func (c *Config) hasVet() bool {
+	for name, k := range c.Kinds {
+		if k.Vet != nil && !c.isKeyspace(name) {
+			return true
+		}
+	}
+	return c.Vet != nil
+}
+
+// checkMachineVersion returns an error if the local catalog is ahead of the program.
+func (h *Host) checkMachineVersion() error {
+	if required := h.requiredMachineVersion(); required > h.cfg.MachineVersion {
+		return fmt.Errorf("%w (the cluster is at machine version %d, and this program knows %d)",
+			ErrMachineVersion, required, h.cfg.MachineVersion)
+	}
+	return nil
+}
+
+// handleOutdated fails the node, because a peer has refused its program as too old. The required
+// version never falls, so one member's word is enough. But a node that a recovery has given up may
+// know of a rise that the cluster has lost.
+func (h *Host) handleOutdated(e quictransport.Event) {
+	if slices.Contains(h.otherMembers(), e.Peer) {
+		h.failWithDataGroups(fmt.Errorf("%w (%s)", ErrMachineVersion, closeErrorOf(e.Err).Text))
+	}
+}
+
+// vetWithVersion returns vet as the leader runs it. Its refusal is retryable, because the leader's
+// catalog may be behind that of the proposer.
+func (h *Host) vetWithVersion(vet func([]byte) error) func([]byte) error {
+	if vet == nil {
+		return nil
+	}
+	return func(command []byte) error {
+		err := vet(command)
+		needed, marked := errors.AsType[NeedsVersion](err)
+		if !marked {
+			return err
+		}
+		if uint32(needed) > h.MachineVersion() {
+			return multiraft.NotYet(h.untilFinalized(needed.Error()))
+		}
+		return nil
+	}
+}
+
+// checkCommandVersion refuses a command at the proposer, because the leader may run the old
+// program, whose Vet does not know the command. It asks no other node: a version that this node
+// does not know to be required is usable nowhere. Once it is required, every leader's Vet knows it.
+// So outside an upgrade this calls no Vet.
+func (g *Group) checkCommandVersion(command []byte) error {
+	h := g.host
+	if h.cfg.MachineVersion == 0 || g.id == wire.MetadataGroup {
+		return nil
+	}
+	view := h.catalog.View()
+	required := view.Machine().Required
+	if required >= h.cfg.MachineVersion {
+		return nil
+	}
+
+	entry, found := view.FindGroup(g.id)
+	if !found {
+		// Without the group's kind there is no Vet to ask. The caller catches up with group 0.
+		return &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
+	}
+	needed := h.versionNeededBy(entry.Kind, command)
+	switch {
+	case uint32(needed) <= required:
+		return nil
+	case !view.AnyRegistered():
+		return &Error{Code: CodeNoLeader, Group: g.id, Detail: "the new cluster has no machine version yet"}
+	}
+	return &Error{Code: CodeConflict, Group: g.id, Detail: h.untilFinalized(needed.Error())}
+}
+
+// versionNeededBy returns the version with which the kind's Vet marks command, or 0. Any other
+// refusal, and a panic, is left for the leader to report.
+func (h *Host) versionNeededBy(kind string, command []byte) NeedsVersion {
+	k, err := h.cfg.kind(kind)
+	if err != nil || k.Vet == nil || h.cfg.isKeyspace(kind) {
+		return 0
+	}
+	call := guard.Call
+	if h.cfg.NoGoexit {
+		call = guard.Catch
+	}
+	needed, _ := errors.AsType[NeedsVersion](call(func() error { return k.Vet(command) }))
+	return needed
+}
+
+// untilFinalized completes the refusal of something that needs a higher machine version.
+func (h *Host) untilFinalized(refusal string) string {
+	return fmt.Sprintf("%s, and the cluster is at %d: once all nodes are upgraded, run `%s`",
+		refusal, h.MachineVersion(), level.FinalizeCommand)
+}
+
+// exportedVersion returns the machine version that goes into an export of group id. The machines of
+// group 0 and of keyspaces are flotilla's own, so any program can read their states.
+func (h *Host) exportedVersion(id GroupID) uint32 {
+	if id == wire.MetadataGroup || h.cfg.isKeyspace(h.catalogGroup(id).Kind) {
+		return 0
+	}
+	return h.requiredMachineVersion()
+}
+
+// checkImportVersion refuses an export that some node of this cluster may be unable to read. It
+// reads only the header of export, and returns a reader of the whole.
+func (h *Host) checkImportVersion(export io.Reader) (io.Reader, error) {
+	var header bytes.Buffer
+	d, err := snapshotstream.NewDecoder(io.TeeReader(export, &header))
+	if err != nil {
+		return nil, err
+	}
+	if needed := d.Header().MachineVersion; needed > h.MachineVersion() {
+		refusal := fmt.Sprintf("the export needs machine version %d", needed)
+		return nil, &Error{Code: CodeConflict, Detail: h.untilFinalized(refusal)}
+	}
+	return io.MultiReader(&header, export), nil
+}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -251,7 +252,7 @@ func (n node) Health() Health {
 		// during this start. Skip that while group 0 has no leader (Frozen), because no replica is
 		// repaired then, and the cluster needs every node to be ready.
 		if c.Name == replicasCheck && c.Err == nil && !health.Frozen {
-			c.Err = n.startCheck.err(replicas)
+			c.Err = cmp.Or(n.startCheck.err(replicas), allGroupsStopped(n.host.View(), replicas))
 		}
 		// Add the names of keyspaces to the group numbers in the texts.
 		c.Note = survey.NameGroups(c.Note, nameOf)

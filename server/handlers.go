@@ -136,6 +136,9 @@ func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) 
 		reply.PendingFeatures = append(reply.PendingFeatures, fmt.Sprintf("level %d (flotilla %s): %s",
 			l, l.Release(), l.Summary()))
 	}
+	if waiting := waitingMachineVersion(t.host().View()); waiting != "" {
+		reply.PendingFeatures = append(reply.PendingFeatures, waiting)
+	}
 	return reply, nil
 }
 

@@ -3,9 +3,11 @@ package server
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -90,6 +92,30 @@ func inService(replicas []flotilla.GroupStatus) Check {
 		c.Note = "out of service in " + groupNames(out)
 	}
 	return c
+}
+
+// allGroupsStopped returns an error if this node is out of service in every data group of the
+// cluster, and none of them goes on elsewhere. That is what a command does which the program cannot
+// apply. No healthy group is left whose clients need the node, so it must not look ready. A cluster
+// with a keyspace is exempt, because that is one tenant's problem.
+func allGroupsStopped(v *catalog.View, replicas []flotilla.GroupStatus) error {
+	var stopped []wire.GroupID
+	for _, g := range replicas {
+		if outOfService(g.Err) && !g.LeftBehind {
+			stopped = append(stopped, g.ID)
+		}
+	}
+	if len(stopped) == 0 {
+		return nil
+	}
+	slices.Sort(stopped)
+	for g := range v.Live() {
+		_, isStopped := slices.BinarySearch(stopped, g.ID)
+		if g.ID != wire.MetadataGroup && (!isStopped || g.Name != "") {
+			return nil
+		}
+	}
+	return fmt.Errorf("no group works: this node is out of service in %s, and its log says why", groupNames(stopped))
 }
 
 // outOfService reports whether a replica with this error has failed. A closed one is only being

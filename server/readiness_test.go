@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/quictransport/pki"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
@@ -152,6 +153,30 @@ func TestRefusalNamesARevertedDirectory(t *testing.T) {
 		}
 		if err := whyNotServing(nil, wire.ErrNoSpace, ready); wire.CodeOf(err) != otherwise {
 			t.Errorf("full: %v", err)
+		}
+	}
+}
+
+func TestNodeIsUnreadyOnlyIfNoGroupWorks(t *testing.T) {
+	failed := func(id wire.GroupID) flotilla.GroupStatus {
+		return flotilla.GroupStatus{ID: id, Err: errors.New("unknown command")}
+	}
+	leftBehind := failed(2)
+	leftBehind.LeftBehind = true
+	for name, c := range map[string]struct {
+		second  flotilla.GroupStatus
+		name    string
+		unready bool
+	}{
+		"both have stopped":      {second: failed(2), unready: true},
+		"one works here":         {second: flotilla.GroupStatus{ID: 2}},
+		"one goes on elsewhere":  {second: leftBehind},
+		"one has no replica":     {second: flotilla.GroupStatus{ID: 0}},
+		"one belongs to tenants": {second: failed(2), name: "team"},
+	} {
+		view := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1}, {ID: 2, Name: c.name}}}
+		if err := allGroupsStopped(view, []flotilla.GroupStatus{c.second, failed(1)}); (err != nil) != c.unready {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (n node) report() *protocol.Status {
 	// upgrade level only once they have all started, so until then a low level is no pending
 	// upgrade.
 	if len(health.Awaited) == 0 {
-		s.Findings = append(s.Findings, upgradeFindings(view.Level())...)
+		s.Findings = append(s.Findings, upgradeFindings(view)...)
 	}
 
 	// Add a finding for each fixed limit of the cluster that is nearly used up.
@@ -362,14 +362,20 @@ func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 
 // upgradeFindings returns a reminder to finalize the upgrade if the cluster's level, at, is below
 // the highest that this program knows. The text names no node, so that a survey lists it only once.
-func upgradeFindings(at level.Level) []protocol.Finding {
-	if at >= level.Top {
-		return nil
+func upgradeFindings(v *catalog.View) []protocol.Finding {
+	finalize := phrase.Next("finalize",
+		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")
+	if at := v.Level(); at < level.Top {
+		return []protocol.Finding{emit.Finding(findings.UpgradePending,
+			phrase.Of("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off",
+				at, level.Top, at.Release()),
+			finalize)}
 	}
-	return []protocol.Finding{emit.Finding(findings.UpgradePending,
-		phrase.Of("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features are off",
-			at, level.Top, at.Release()),
-		phrase.Next("finalize", "once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`"))}
+	if waiting := waitingMachineVersion(v); waiting != "" {
+		text := phrase.Of("an upgrade waits: %s", waiting)
+		return []protocol.Finding{emit.Finding(findings.UpgradePending, text, finalize)}
+	}
+	return nil
 }
 
 // diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.

@@ -137,7 +137,7 @@ func upgradeDetails(u ops.Upgrade) string {
 		}
 		t.Row(n.ID, state, cmp.Or(n.Version, "-"), n.Level)
 	}
-	if u.Level >= u.Top && u.Blocker == "" {
+	if u.Level >= u.Top && len(u.PendingFeatures) == 0 && u.Blocker == "" {
 		return t.String()
 	}
 	lines := []string{t.String(), ""}

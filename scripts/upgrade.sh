@@ -89,5 +89,8 @@ for ref in "${refs[@]}"; do
 	if $all || [ "$ref" = "${releases[0]}" ]; then
 		build_old
 		go_test -tags "$tags" -timeout 1h ./integration -run "^Test(OlderBackupRestores|$(tests))\$" -old "$old"
+		if git merge-base --is-ancestor "$v04" "$ref"; then # a program with a machine of its own
+			go_test -tags "$tags" ./integration/versions -release "$ref"
+		fi
 	fi
 done

@@ -52,6 +52,7 @@ func All() []Mutant {
 		bucketFaults,
 		keyspaceFaults,
 		guardFaults,
+		versionFaults,
 	)
 }
 

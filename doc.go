@@ -33,8 +33,9 @@
 // A Snapshotter that keeps its state on disk must be [Durable]:
 //
 //	Applied() Index
-//	HasState() bool // optional: see StateReporter
-//	Close() error   // removes the state when the replica leaves this node
+//	HasState() bool   // optional: see StateReporter
+//	StateSize() int64 // optional: see Sized
+//	Close() error     // removes the state when the replica leaves this node
 //
 // A [ConcurrentQuerier], a [Comparable] and a [Progressor] add one method each:
 //
@@ -101,6 +102,7 @@
 //	                         one that was bootstrapped over an earlier one
 //	host_rejoin.go           replacing a data directory that is unreadable, went back in time or
 //	                         is refused; shutting out lost nodes
+//	host_wiped.go            joining again, while it runs, after a lost disk
 //	host_readiness.go        when the node is ready
 //	host_behind.go           which replicas are so far behind that it is not ready
 //	host_zone.go             registering the node's zone, and preferring peers in it
@@ -139,6 +141,8 @@
 // A machine:
 //
 //	machine.go               StateMachine and related interfaces; creating a group's machine
+//	machine_methods.go       warning of optional methods that have a wrong signature
+//	machine_constructors.go  running slow constructors side by side
 //	machine_shared.go        noticing one machine that serves several groups
 //	machine_foreignstate.go  protecting state that the node did not write
 //	machine_hashcheck.go     Comparable; what the comparison of replicas may do to this node

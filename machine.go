@@ -61,8 +61,8 @@ type ConcurrentQuerier interface {
 type ContextQuerier interface {
 	ConcurrentQuerier
 	// QueryContext is called instead of QueryConcurrent, under the same rules. ctx ends when the
-	// caller gives up, and after 30 s if the caller is on another node. The answer is not copied, so
-	// the machine must keep no part of it.
+	// caller gives up, and after 30 s if the caller is on another node. The answer is not copied,
+	// so the machine must keep no part of it.
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 

@@ -86,13 +86,14 @@ func TestChecksNameTheProblem(t *testing.T) {
 		"-certificate: the certificate of node 1 expired": {left: -time.Hour},
 	} {
 		var got []string
-		for _, check := range healthOf(
+		report := healthOf(
 			c.health,
 			nil,
 			multiraft.Totals{},
 			pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)},
 			isKeyspace,
-		).Checks {
+		)
+		for _, check := range report.Checks {
 			if check.Err != nil {
 				got = append(got, "-"+check.Name+": "+check.Err.Error())
 			} else if check.Note != "" && check.Name != "progress" {
@@ -130,13 +131,14 @@ func TestReplicaOutOfServiceIsNotHidden(t *testing.T) {
 func TestGroupsWithoutAMajorityFailOnlyAnIsolatedNode(t *testing.T) {
 	for _, isolated := range []bool{false, true} {
 		health := flotilla.Health{Leaderless: []wire.GroupID{0, 1}, Frozen: true, Isolated: isolated}
-		c := healthOf(
+		report := healthOf(
 			health,
 			[]flotilla.GroupStatus{{ID: 0}, {ID: 1}},
 			multiraft.Totals{},
 			pki.Expiry{},
 			isKeyspace,
-		).Checks[0]
+		)
+		c := report.Checks[0]
 		if (c.Err != nil) != isolated || !strings.Contains(fmt.Sprint(c.Err, c.Note), "none known of groups 0, 1") {
 			t.Errorf("isolated: %v, and the check is %+v", isolated, c)
 		}

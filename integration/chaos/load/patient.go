@@ -52,7 +52,7 @@ func (l *Load) startPatient(ctx context.Context) error {
 					keyspace:  k,
 					position:  position,
 					isReserve: number > 0,
-					prefix:    fmt.Sprintf("%s/%d/", l.uniqueName("patient"), position),
+					prefix:    fmt.Sprintf("%s/%d/%d/", l.uniqueName("patient"), position, number),
 					puts:      l.board.NewPutCounts(k.name),
 				}
 				l.finalChecks = append(l.finalChecks, p.readBack)

@@ -35,8 +35,10 @@ type peerBacklog struct{ byteCount }
 // Invariants:
 //   - The waiters of a backlog are let in by their order. Among the backlogs, the oldest waiter
 //     that fits its own is the next to get the node's room.
-//   - Only small commands pass a waiter, and only a large one, so that they do not wait for all
-//     large commands before them. Those that could wait stop passing after a backlog's worth.
+//   - Commands that could wait never take the last eighth of a limit. They refill all room at once,
+//     and would leave none for a command that cannot wait.
+//   - Only small commands pass a waiter. One that could wait passes only a large one, and not after
+//     a backlog's worth of bytes has.
 //   - Whoever frees room calls letIn afterwards, and so does a new waiter. So none is forgotten.
 type admission struct {
 	e       *Engine
@@ -90,13 +92,26 @@ const (
 	inNode
 )
 
-// add counts cost in b and in the node, if it fits factor times their limits.
-func (a *admission) add(b backlog, cost int, factor int64) shortage {
-	if b.addBytes(cost) > factor*a.limitOf(b) {
+// allowance is how much of a limit a command may fill, in eighths.
+type allowance int64
+
+const (
+	forWaiters allowance = 7
+	forNew     allowance = 8
+	// forAdmitted is for what must not fail only because the limit is reached: a second try, which
+	// has been copied already, and an entry without a command, such as a withdrawal.
+	forAdmitted allowance = 16
+)
+
+func (share allowance) of(limit int64) int64 { return limit / 8 * int64(share) }
+
+// add counts cost in b and in the node, if it fits.
+func (a *admission) add(b backlog, cost int, share allowance) shortage {
+	if b.addBytes(cost) > share.of(a.limitOf(b)) {
 		b.addBytes(-cost)
 		return inBacklog
 	}
-	if a.e.bytes.Add(int64(cost)) > factor*a.e.nodeCapacity() {
+	if a.e.bytes.Add(int64(cost)) > share.of(a.e.nodeCapacity()) {
 		a.e.bytes.Add(int64(-cost))
 		b.addBytes(-cost)
 		return inNode
@@ -106,8 +121,8 @@ func (a *admission) add(b backlog, cost int, factor int64) shortage {
 
 // reserve is add for a caller that does not hold the lock. A failed add has shown too high a sum
 // for a moment, which may have kept a waiter out.
-func (a *admission) reserve(b backlog, cost int, factor int64) shortage {
-	lack := a.add(b, cost, factor)
+func (a *admission) reserve(b backlog, cost int, share allowance) shortage {
+	lack := a.add(b, cost, share)
 	if lack != noShortage {
 		a.letIn()
 	}
@@ -122,7 +137,10 @@ func (a *admission) reserveInOrder(b backlog, cost int, couldWait bool) shortage
 			return lack
 		}
 	}
-	return a.reserve(b, cost, 1)
+	if couldWait {
+		return a.reserve(b, cost, forWaiters)
+	}
+	return a.reserve(b, cost, forNew)
 }
 
 func (a *admission) checkOrder(b backlog, cost int, couldWait bool) shortage {
@@ -134,9 +152,9 @@ func (a *admission) checkOrder(b backlog, cost int, couldWait bool) shortage {
 		return inNode
 	case q == nil:
 		return noShortage
-	case !isSmall || q.first().cost <= maxPassingBytes:
+	case !isSmall:
 		return inBacklog
-	case couldWait && int64(q.passed) > a.limitOf(b):
+	case couldWait && (q.first().cost <= maxPassingBytes || int64(q.passed) > a.limitOf(b)):
 		return inBacklog
 	}
 	q.passed += cost
@@ -211,7 +229,7 @@ func (a *admission) letIn() {
 	a.mu.Lock()
 	a.nodeIsFull = false
 	for w := a.next(); w != nil; w = a.next() {
-		if lack := a.add(w.backlog, w.cost, 1); lack != noShortage {
+		if lack := a.add(w.backlog, w.cost, forWaiters); lack != noShortage {
 			// If another command has just taken the room in the backlog, its release goes on here.
 			a.nodeIsFull = lack == inNode
 			break
@@ -230,7 +248,7 @@ func (a *admission) letIn() {
 func (a *admission) next() (oldest *roomWaiter) {
 	for b, q := range a.queues {
 		w := q.first()
-		fits := b.addBytes(0)+int64(w.cost) <= a.limitOf(b)
+		fits := b.addBytes(0)+int64(w.cost) <= forWaiters.of(a.limitOf(b))
 		if fits && (oldest == nil || w.rank < oldest.rank) {
 			oldest = w
 		}
@@ -261,20 +279,32 @@ type ticket struct {
 
 func (r *request) cost() int { return len(r.data) + commandOverhead }
 
+// costIn returns the bytes with which r counts in b. A connection also limits the number of its
+// requests, which commands that could wait must not reach.
+func (r *request) costIn(b backlog) int {
+	if _, isPeer := b.(*peerBacklog); isPeer && r.waitsForRoom {
+		return max(r.cost(), minPeerCost)
+	}
+	return r.cost()
+}
+
+// couldWaitFor reports whether r waits if b has no room. It does not if it would never fit.
+func (r *request) couldWaitFor(b backlog) bool {
+	limit := min(r.e.admission.limitOf(b), int64(r.e.cfg.NodeBytes))
+	return r.waitsForRoom && int64(r.costIn(b)) <= forWaiters.of(limit)
+}
+
 // tryAdmit counts r in b, and no longer anywhere else.
-//
-// A command that was admitted before has been copied already, and must not fail only because its
-// leader has changed. So it may exceed the limits, up to the same amount again.
 func (r *request) tryAdmit(b backlog) shortage {
 	if r.heldIn == b {
 		return noShortage
 	}
 	r.releaseBytes()
 	var lack shortage
-	if r.wasAdmitted && !r.waitsForRoom {
-		lack = r.e.admission.reserve(b, r.cost(), 2)
+	if r.op != opPropose || (r.wasAdmitted && !r.waitsForRoom) {
+		lack = r.e.admission.reserve(b, r.costIn(b), forAdmitted)
 	} else {
-		lack = r.e.admission.reserveInOrder(b, r.cost(), r.waitsForRoom)
+		lack = r.e.admission.reserveInOrder(b, r.costIn(b), r.couldWaitFor(b))
 	}
 	if lack == noShortage {
 		r.hold(b)
@@ -283,7 +313,7 @@ func (r *request) tryAdmit(b backlog) shortage {
 }
 
 func (r *request) hold(b backlog) {
-	r.heldIn, r.heldBytes = b, r.cost()
+	r.heldIn, r.heldBytes = b, r.costIn(b)
 	r.wasAdmitted = true
 }
 
@@ -294,15 +324,14 @@ func (r *request) admit(b backlog) bool {
 		return true
 	}
 	a := &r.e.admission
-	canEverFit := int64(r.cost()) <= min(a.limitOf(b), int64(r.e.cfg.NodeBytes))
-	if !r.waitsForRoom || !canEverFit {
+	if !r.couldWaitFor(b) {
 		r.fail(a.overloadedError(r.group, b, lack))
 		return false
 	}
 
 	r.stage = awaitingRoom
 	r.forwardTo = wire.NoNode
-	r.waiter = &roomWaiter{backlog: b, cost: r.cost()}
+	r.waiter = &roomWaiter{backlog: b, cost: r.costIn(b)}
 	r.waiter.done = make(chan outcome, 1)
 	r.waiter.callback = r.callback
 	r.local = &r.waiter.caller

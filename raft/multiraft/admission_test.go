@@ -151,26 +151,60 @@ func TestWaiterThatLeavesHoldsNothing(t *testing.T) {
 }
 
 func TestNodesRoomGoesToTheOldestWaiter(t *testing.T) {
-	e := &Engine{cfg: Config{GroupBytes: 2 * largeCommand, NodeBytes: 2 * largeCommand}}
+	e := &Engine{cfg: Config{GroupBytes: 800_000, NodeBytes: 800_000}}
 	a := &e.admission
 	a.e = e
 	var groups [4]byteCount
 	var order []int
-	a.reserve(&groups[0], 2*largeCommand, 1)
+	a.reserve(&groups[0], 800_000, forNew)
 	for _, g := range []int{2, 1, 2} {
-		w := &roomWaiter{backlog: &groups[g], cost: 2 * largeCommand}
+		w := &roomWaiter{backlog: &groups[g], cost: 700_000}
 		w.callback = func(outcome) { order = append(order, g) }
 		a.enqueue(w)
 	}
 
-	a.release(&groups[0], largeCommand)
-	if a.reserveInOrder(&groups[3], largeCommand, false) != inNode {
+	a.release(&groups[0], 400_000)
+	if a.reserveInOrder(&groups[3], 400_000, false) != inNode {
 		t.Error("a large command has taken the room that a waiter needs")
 	}
-	a.release(&groups[0], largeCommand)
-	a.release(&groups[2], 2*largeCommand)
-	a.release(&groups[1], 2*largeCommand)
+	a.release(&groups[0], 400_000)
+	a.release(&groups[2], 700_000)
+	a.release(&groups[1], 700_000)
 	if fmt.Sprint(order) != "[2 1 2]" {
 		t.Errorf("the groups were let in as %v", order)
 	}
+}
+
+func TestWaitersLeaveRoomForTheLeadersOwnCommands(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		_, seats := startSlowCluster(t)
+		leader, command := seats["leader"].engine, make([]byte, maxPassingBytes-commandOverhead)
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for range 60 {
+			callers.Go(func() { _, _ = seats["follower"].engine.Propose(timeoutCtx(time.Minute), 1, command) })
+		}
+		synctest.Wait()
+		if leader.admission.waiters.Load() == 0 {
+			t.Fatal("no command waits")
+		}
+		callers.Go(func() {
+			if _, err := leader.Barrier(timeoutCtx(time.Minute), 1); err != nil {
+				t.Error(err)
+			}
+		})
+		mustPropose(t, leader, 1, "small")
+	})
+}
+
+func TestFullNodeStillAsksForAnOutcome(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, seats := startSlowCluster(t)
+		e := seats["outsider"].engine
+		c.intercept(func(request []byte, pass func() ([]byte, error)) ([]byte, error) {
+			e.bytes.Add(e.nodeCapacity())
+			return loseReply(request, pass)
+		})
+		mustPropose(t, e, 1, "once")
+	})
 }

@@ -27,6 +27,7 @@ type tagCluster struct {
 	// no results.
 	members     []wire.NodeID
 	belowLevel7 bool
+	mute        wire.NodeID // it answers no forwarded request
 }
 
 type tagTransport struct {
@@ -37,6 +38,10 @@ type tagTransport struct {
 func (tagTransport) PeersReadTags() bool { return true }
 
 func (t tagTransport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+	if to == t.c.mute {
+		<-ctx.Done()
+		return nil, errConnectionEnded
+	}
 	pass := func() ([]byte, error) { return t.Transport.Forward(ctx, to, request) }
 	t.c.mu.Lock()
 	var intercept forwardFunc

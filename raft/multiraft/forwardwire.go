@@ -62,7 +62,8 @@ type forwardRequest struct {
 	data  []byte
 	tag   tag
 	place pipeline.Place
-	// admitted says that the request has its bytes counted already. It is not sent.
+	// admitted says that the request, or the command that it is about, has its bytes counted
+	// already. So it is not refused in a full node. The field is not sent.
 	admitted bool
 }
 

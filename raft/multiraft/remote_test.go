@@ -371,3 +371,57 @@ func TestUnknownOutcomeNamesTheSnapshot(t *testing.T) {
 		t.Errorf("the error is %v", r.out.err)
 	}
 }
+
+func TestProposalGoesOnIfItsReplicaFailsDuringAnElection(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, origin := startTagCluster(t, 5)
+		c.members = []wire.NodeID{1, 2, 3, 4, 5}
+		c.kill(leader.id)
+		time.AfterFunc(250*time.Millisecond, func() { origin.engine.lookup(1).quarantine(errors.New("damage")) })
+		mustPropose(t, origin.engine, 1, "once")
+	})
+}
+
+func TestMuteMemberIsPassedOver(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withTags(newCluster(t, 3, 1))
+		leader, origin := startWithOutsider(c)
+		mute, _ := c.followers(leader)
+		c.members = []wire.NodeID{mute.id, leader.id}
+		time.Sleep((rememberLeaderElections + 1) * time.Second)
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err := origin.engine.Propose(ended, 1, nil)
+		wantCode(t, err, wire.CodeTimeout)
+
+		c.mute = mute.id
+		mustPropose(t, origin.engine, 1, "once")
+	})
+}
+
+// The second command may be applied, so the first must not follow it.
+func TestCommandIsNotSentAgainBehindAnUnknownOutcome(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withTags(newCluster(t, 3, 1))
+		leader, origin := startWithOutsider(c)
+		successor, _ := c.followers(leader)
+		var pipelines pipeline.Pipelines
+		first, second := pipelines.Join(1), pipelines.Join(1)
+		impatient, giveUp := context.WithCancel(t.Context())
+		waitForSecond := origin.engine.Submit(pipeline.With(impatient, second), 1, []byte("second"))
+		var held []byte
+		c.intercept(holdBack(&held, func() {
+			first.PassTurn()
+			_, err := waitForSecond()
+			wantCode(t, err, wire.CodeUnknownOutcome)
+			second.Leave()
+			must(t, leader.engine.TransferLeader(timeoutCtx(time.Minute), 1, successor.id))
+		}), func(request []byte, pass func() ([]byte, error)) ([]byte, error) {
+			defer giveUp()
+			return loseReply(request, pass)
+		})
+		_, err := origin.engine.Propose(pipeline.With(timeoutCtx(time.Minute), first), 1, []byte("late"))
+		wantCode(t, err, wire.CodeNotApplied)
+		c.wantApplied(successor, "first", "second")
+	})
+}

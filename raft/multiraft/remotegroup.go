@@ -3,6 +3,7 @@ package multiraft
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -18,6 +19,40 @@ type remoteGroups struct {
 	mu sync.Mutex // also guards the groups and their leaders
 	// byID has the groups that have requests, or a leader that is worth remembering.
 	byID map[wire.GroupID]*remoteGroup
+	// deadlines end the questions to members, the oldest first.
+	deadlines []deadline
+}
+
+// deadline is a context that the questions of one election timeout share. It counts in ticks, so
+// that it works under a Stepper too.
+type deadline struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	madeAt int64
+}
+
+var errMuteMember = errors.New("the member has not answered")
+
+// questionContext returns a context that ends when a member has had enough time to answer.
+func (s *remoteGroups) questionContext() context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, last := s.e.ticks.Load(), len(s.deadlines)-1
+	if last >= 0 && now-s.deadlines[last].madeAt < int64(s.e.cfg.electionTicks()) {
+		return s.deadlines[last].ctx
+	}
+	ctx, cancel := context.WithCancelCause(s.e.ctx)
+	s.deadlines = append(s.deadlines, deadline{ctx, cancel, now})
+	return ctx
+}
+
+// endQuestions ends the deadlines that have passed. The caller holds the lock.
+func (s *remoteGroups) endQuestions() {
+	maxAge := int64(muteMemberElections * s.e.cfg.electionTicks())
+	for len(s.deadlines) > 0 && s.e.ticks.Load()-s.deadlines[0].madeAt > maxAge {
+		s.deadlines[0].cancel(errMuteMember)
+		s.deadlines = s.deadlines[1:]
+	}
 }
 
 // remoteGroup is one such group. It is the backlog of the commands that wait for its leader.
@@ -126,6 +161,7 @@ func (s *remoteGroups) endAttempt(l *remoteLeader, applied Result) {
 func (s *remoteGroups) tick() {
 	var probes []func()
 	s.mu.Lock()
+	s.endQuestions()
 	for _, g := range s.inOrder() {
 		maxAge := int64(rememberLeaderElections * s.e.cfg.electionTicks())
 		if g.leader != nil && s.e.ticks.Load()-g.leader.learnedAt > maxAge {

@@ -46,12 +46,12 @@ type Pipelines struct {
 // Invariants:
 //   - All members that are under way went to the same Leader, in the order of the list.
 //   - So only the oldest waiting member may take a turn, and only when no newer one is under way.
-//   - A member takes no turn once a newer one is known to be applied.
+//   - A member takes no turn once a newer one has left that was or may be applied.
 type pipeline struct {
 	newest       *Member
 	firstWaiting *Member // the oldest member that waits, or nil
 	lastUnderWay *Member // the newest member that is under way, or nil
-	appliedRank  uint64  // the highest rank of a member that has left as applied
+	appliedRank  uint64  // the highest rank of a member that has left like that
 }
 
 // Member is one command in a pipeline. One goroutine at a time calls its methods. They do nothing
@@ -264,7 +264,7 @@ func (m *Member) Place() Place {
 	return place
 }
 
-// NoteApplied records that the command has succeeded, so that no older one is sent again.
+// NoteApplied records that the command was or may be applied, so that no older one is sent again.
 func (m *Member) NoteApplied() {
 	if m != nil {
 		m.applied = true

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/steward"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/format/property"
@@ -263,17 +265,25 @@ func (n *Node) succeedLost(
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
+	oldTenant, changesTenant := n.host.View().TenantOf(old), false
 	confirm := func(ctx context.Context, _ flotilla.GroupID) error {
 		if err := lost.Check(ctx); err != nil || !exists || planned.Tenant == 0 {
 			return err
 		}
 		// The swap passes the old keyspace's tenant id on. With a wrong one, the standby of this
 		// tenant would stop, and that of the old one would take this tenant's data for its own.
+		changesTenant = true
 		return n.host.Admin().SetTenant(ctx, old, planned.Tenant)
 	}
 
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		imported.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, old, r, confirm)
+		if err != nil && changesTenant && flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
+			// The old keyspace keeps the name, and may yet be recovered from its survivors.
+			undoing, cancel := context.WithTimeout(context.WithoutCancel(ctx), protocol.MaxTimeout)
+			defer cancel()
+			return imported, errors.Join(err, n.host.Admin().SetTenant(undoing, old, oldTenant))
+		}
 		if err != nil {
 			return imported, err
 		}

@@ -52,7 +52,9 @@ const rushBefore, rushAfter = 100 * time.Millisecond, 50 * time.Millisecond
 // testsSurvivors reports whether s is a step in which no write at another node may fail. The run
 // makes the most of these, because overlapping faults seldom leave a group its majority. With
 // --alone, the steps measure gaps instead, which a rush would lengthen.
-func (r *run) testsSurvivors(s schedule.Step) bool { return s.LosesOneNode() && !r.Alone }
+func (r *run) testsSurvivors(s schedule.Step) bool {
+	return s.LosesOneNode() && !r.Alone && len(r.load.PatientKeyspaces()) > 0
+}
 
 // recordFaults tells the judge of a step from which the cluster has just healed.
 func (r *run) recordFaults(active []*activeFault) {

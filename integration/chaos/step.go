@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/chaos/load"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/internal/testbed"
 )
@@ -232,7 +231,7 @@ func (r *run) rank(s schedule.Step, rng *rand.Rand) []*cluster.Node {
 		r.aimAtLeader(killable, movingName)
 	case r.testsSurvivors(s):
 		// The node is often a follower in the other keyspace, so both roles are tested.
-		keyspaces := load.PatientKeyspaces()
+		keyspaces := r.load.PatientKeyspaces()
 		r.aimAtLeader(killable, keyspaces[rng.IntN(len(keyspaces))])
 	case s.AtLeader:
 		leader := r.observer.leader(r.randomTargetGroup(rng))

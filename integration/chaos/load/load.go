@@ -74,6 +74,8 @@ type Load struct {
 		// outcomes counts the requests of each workload, indexed by history.Outcome.
 		outcomes map[string][3]int
 	}
+	// patientKeyspaces is set while the load starts.
+	patientKeyspaces []string
 	// rushEnd is when the latest Rush ends, or nil.
 	rushEnd atomic.Pointer[time.Time]
 }

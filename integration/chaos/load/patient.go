@@ -25,8 +25,8 @@ const (
 	reserveInterval = 40 * time.Millisecond
 )
 
-// PatientKeyspaces returns the keyspaces that have patient writers.
-func PatientKeyspaces() []string { return []string{firstKeyspace, secondKeyspace} }
+// PatientKeyspaces returns the names of the keyspaces that have patient writers, if any.
+func (l *Load) PatientKeyspaces() []string { return l.patientKeyspaces }
 
 // Rush has more patient writers put for the time d, almost without a pause. A fault in that time
 // meets puts at every stage. Otherwise it would seldom meet one that the leader has received and
@@ -40,11 +40,12 @@ func (l *Load) rushes() bool {
 
 // startPatient starts the patient writers for each node, in each of their keyspaces.
 func (l *Load) startPatient(ctx context.Context) error {
-	for _, name := range PatientKeyspaces() {
+	for _, name := range []string{firstKeyspace, secondKeyspace} {
 		k, err := l.longLivedKeyspace(ctx, name)
 		if err != nil {
 			return err
 		}
+		l.patientKeyspaces = append(l.patientKeyspaces, k.name)
 		// One more position is for a node that joins.
 		for position := range len(l.cfg.Nodes()) + 1 {
 			for number := range 1 + reservesPerNode {

@@ -70,6 +70,7 @@
 //	metrics.go       the metrics of requests
 //	health.go        /livez and /readyz
 //	readiness.go     the checks behind them
+//	machineversion.go  the machine version that waits for an upgrade
 //	startcheck.go    staying unready after a start that has broken a replica
 //
 // # Adding an administrative command

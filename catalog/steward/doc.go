@@ -36,6 +36,7 @@
 //	binding.go             keeping clients with their keyspace when trust changes
 //	settings.go            settings; dryrun.go: the checks of a change alone
 //	upgrade.go             raising the upgrade level
+//	machineversion.go      raising the version of the program's own machines
 //	levelcheck.go          refusing what needs a higher level
 //
 // Joining:

@@ -143,7 +143,7 @@ func (aw *Writer) add(r io.Reader) (snapshotstream.Header, error) {
 	if h.Group != aw.left[0] {
 		return h, fmt.Errorf("%w: it is one of group %d", ErrGroup, h.Group)
 	}
-	// A restored cluster refuses old programs by its catalog, which must therefore cover each state.
+	// A restored cluster refuses old programs by its catalog, so that must cover each state.
 	if aw.catalog != nil && h.MachineVersion > aw.catalog.Machine().Required {
 		return h, fmt.Errorf("%w: the machine version has risen to %d since group 0 was saved, so begin again",
 			ErrGroup, h.MachineVersion)

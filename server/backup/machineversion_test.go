@@ -20,7 +20,7 @@ func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
 		c.kill(1)
 		c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
 		c.start(1)
-		s := c.leader(1)
+		s := c.nodes[1]
 		check(t, s.host.WaitReady(ctx))
 		check(t, s.host.Admin().FinalizeUpgrade(ctx))
 		_, err := s.saveGroup(ctx, c.openTarget(), 1)

@@ -278,7 +278,7 @@ var Cluster = Table{
 	},
 	{
 		Name:   "machine version",
-		Fields: []string{"Group.Machine.Required", "Group.Machine.Usable"},
+		Fields: []string{"Group.Machine"},
 		Rules:  Rules{Adjusted, Live, Live, Live, Live, Saved},
 		Remark: "It rises with the upgrade level. A restore requires the highest of its sources",
 	},

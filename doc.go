@@ -93,7 +93,6 @@
 //
 //	config.go                Config and its defaults
 //	types.go                 aliases and errors
-//	restore.go               a new cluster from a backup
 //	host.go                  Host, and when it begins to serve
 //	host_open.go             the steps of Open and Close
 //	host_identity.go         bootstrapping a cluster, joining one, or recognising it again
@@ -104,8 +103,6 @@
 //	                         is refused; shutting out lost nodes
 //	host_wiped.go            joining again, while it runs, after a lost disk
 //	host_readiness.go        when the node is ready
-//	host_behind.go           which replicas are so far behind that it is not ready
-//	host_zone.go             registering the node's zone, and preferring peers in it
 //	host_upgrade.go          the upgrade level: what peers report of theirs, and its log lines
 //
 // The host and its peers:
@@ -116,7 +113,7 @@
 //
 // The host's administration and reports:
 //
-//	host_admin.go            Admin
+//	host_admin.go            Admin; Restore, which makes a new cluster from a backup
 //	host_steward.go          what the steward, which carries out placement, may do to this node
 //	host_load.go             the work and the sizes of the replicas here, for rebalancing
 //	host_repair.go           reporting damage; what the scrub and the repairer may do to this node
@@ -129,7 +126,7 @@
 //
 //	group.go                 Group, and its queries
 //	group_propose.go         proposals
-//	group_elsewhere.go       reaching a group that has no replica in service here
+//	group_elsewhere.go       asking the other members, without a replica in service here
 //	group_leader.go          waiting for a leader, and working while this node is one
 //	group_condition.go       reads that avoid an unhealthy replica
 //	group_monotonic.go       handles that read their own writes
@@ -141,9 +138,7 @@
 // A machine:
 //
 //	machine.go               StateMachine and related interfaces; creating a group's machine
-//	machine_methods.go       warning of optional methods that have a wrong signature
-//	machine_constructors.go  running slow constructors side by side
-//	machine_shared.go        noticing one machine that serves several groups
+//	machine_methods.go       Shared; warning of optional methods that have a wrong signature
 //	machine_foreignstate.go  protecting state that the node did not write
 //	machine_hashcheck.go     Comparable; what the comparison of replicas may do to this node
 //	machine_version.go       NeedsVersion; keeping an old program from new commands and states

@@ -1,7 +1,6 @@
 package flotilla
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -84,7 +83,18 @@ func otherReplicas(view *catalog.View, id GroupID) (others []NodeID) {
 	return others
 }
 
-// proposeElsewhere proposes data although no replica is in service here.
-func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	return g.host.engine.Propose(ctx, g.id, data)
+// nearFirst sorts the nodes of this node's zone to the front of ids, and keeps the order otherwise.
+func nearFirst(v *catalog.View, ids []NodeID) []NodeID {
+	self, _ := v.Topology.Find(v.Identity.NodeID)
+	if self.Zone == "" {
+		return ids
+	}
+	distance := func(id NodeID) int {
+		if n, _ := v.Topology.Find(id); n.Zone == self.Zone {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(ids, func(a, b NodeID) int { return distance(a) - distance(b) })
+	return ids
 }

@@ -1,23 +1,23 @@
 package flotilla
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
 
 	"flotilla/internal/cluster/retry"
 	"flotilla/internal/util/pipeline"
+	"flotilla/raft/multiraft"
 )
 
 // Propose replicates the command data, has the group's state machine apply it, and returns the
 // result. If another node is the leader, the command is forwarded to it. A command may have 4 MiB.
 // A leader of version 0.5 or older refuses more than 1 MiB and 64 KiB with CodeTooLarge.
 //
-// At a node with a replica, the command survives that leader: if the leader crashes, hangs or is
-// cut off, Propose waits for the election, and the command is applied once. The result may then
-// come from the local machine. This needs upgrade level 6. Below it, and without a replica, Propose
-// waits only for an orderly hand-over.
+// The command survives that leader: if the leader crashes, hangs or is cut off, Propose waits for
+// the election, and the command is applied once. The result may then come from the machine of
+// another replica. This needs upgrade level 6, and level 7 at a node without a replica. Below that,
+// Propose waits only for an orderly hand-over.
 //
 // Propose has no timeout of its own. But it stops waiting if no leader is elected within a few
 // election timeouts, or most voters are unreachable. From then on it fails immediately with
@@ -29,28 +29,30 @@ import (
 // Propose copies data, so the caller may reuse it when Propose has returned, even with an error.
 // The caller may keep and change the result.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {
+	return g.propose(ctx, data, (*multiraft.Engine).Propose)
+}
+
+// engineProposal is one of the engine's methods that propose a command and wait for its result.
+type engineProposal func(*multiraft.Engine, context.Context, GroupID, []byte) (Result, error)
+
+func (g *Group) propose(ctx context.Context, data []byte, method engineProposal) (result Result, err error) {
 	began := time.Now()
-	if err := g.checkCommandVersion(data); err != nil {
-		return Result{}, g.finishProposal(ctx, began, Result{}, err)
+	err = g.checkCommandVersion(data)
+	if err == nil {
+		result, err = method(g.host.engine, ctx, g.id, data)
 	}
-	result, err := g.propose(ctx, data)
 	return result, g.finishProposal(ctx, began, result, err)
 }
 
-func (g *Group) propose(ctx context.Context, data []byte) (Result, error) {
-	if g.inService() {
-		return g.host.engine.Propose(ctx, g.id, data)
-	}
-	return g.proposeElsewhere(ctx, data)
-}
-
-// ProposeWait is Propose for a caller that would rather wait than be refused. While the command is
-// refused for a reason that may pass, such as an election or a full queue, it is proposed again,
-// until ctx ends or the node stops. It is never repeated after it may have been applied, so
-// CodeUnknownOutcome remains the caller's to handle. If ctx ends, the error is the last refusal.
+// ProposeWait is Propose for a caller that would rather wait than be refused. If too many bytes of
+// commands are waiting, the command waits for room behind those that came earlier, and is not
+// copied meanwhile. While it is refused for another reason that may pass, such as an election, it
+// is proposed again, until ctx ends or the node stops. It is never repeated after it may have been
+// applied, so CodeUnknownOutcome remains the caller's to handle. If ctx ends, the error is the
+// last refusal.
 func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
-		result, err := g.Propose(ctx, data)
+		result, err := g.propose(ctx, data, (*multiraft.Engine).ProposeQueued)
 		if !retry.Later(err) || g.host.Err() != nil {
 			return result, err
 		}
@@ -106,35 +108,27 @@ func (p *Proposal) Result() (Result, error) {
 // it returns. ctx applies to the whole proposal. If too many bytes of commands are waiting already,
 // the proposal fails with CodeOverloaded.
 //
-// While the group's leader stays, commands are applied in the order of the calls, at any node.
-// Below upgrade level 6 that is certain only at the leader. Any command may fail while later ones
-// succeed. If a command depends on another, wait for that one's Result.
+// Commands are applied in the order of the calls, at any node, also across elections and
+// hand-overs. Below upgrade level 6 that is certain only at a leader that stays. Any command may
+// fail while later ones succeed. If a command depends on another, wait for that one's Result.
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
-	var wait func() (Result, error)
-	if err := g.checkCommandVersion(data); err != nil {
-		wait = func() (Result, error) { return Result{}, err }
-	} else if status, _ := g.host.engine.GroupStatus(g.id); status.Leader == g.host.identity.NodeID {
-		wait = g.host.engine.Submit(ctx, g.id, data)
-	} else {
-		wait = g.joinPipeline(ctx, bytes.Clone(data))
-	}
 	p := &Proposal{done: make(chan struct{})}
+	if err := g.checkCommandVersion(data); err != nil {
+		go func() {
+			defer close(p.done)
+			p.err = g.finishProposal(ctx, began, Result{}, err)
+		}()
+		return p
+	}
+
+	member := g.host.pipelines.Join(uint64(g.id))
+	wait := g.host.engine.Submit(pipeline.With(ctx, member), g.id, data)
 	go func() {
 		defer close(p.done)
 		result, err := wait()
+		member.Leave()
 		p.result, p.err = result, g.finishProposal(ctx, began, result, err)
 	}()
 	return p
-}
-
-// joinPipeline gives the command data its place among the group's commands that travel to another
-// node. It returns the function that sends the command in its turn, and waits for the outcome.
-func (g *Group) joinPipeline(ctx context.Context, data []byte) (wait func() (Result, error)) {
-	member := g.host.pipelines.Join(uint64(g.id))
-	return func() (Result, error) {
-		defer member.Leave()
-		member.AwaitTurn(ctx)
-		return g.propose(pipeline.With(ctx, member), data)
-	}
 }

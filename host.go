@@ -24,6 +24,7 @@ import (
 	"flotilla/internal/replica/machinestate"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/replica/scrub"
+	"flotilla/internal/replica/sharing"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/latency"
 	"flotilla/internal/util/pipeline"
@@ -119,7 +120,7 @@ type Host struct {
 
 	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
-	machineUsers machineUsers
+	machineUsers sharing.Users
 	// sizedGroups has, as its keys, the groups whose machine here is Sized.
 	sizedGroups sync.Map
 	// initialStates has, by group, a copy of what the state machine held before its first command.

@@ -1,6 +1,12 @@
 package flotilla
 
-import "flotilla/catalog/steward"
+import (
+	"context"
+
+	"flotilla/catalog/restore"
+	"flotilla/catalog/steward"
+	"flotilla/internal/sys/fileutil"
+)
 
 // Admin changes the groups, nodes and settings of a cluster, from any node. Each method is
 // described in package catalog/steward, for example by:
@@ -61,3 +67,29 @@ const (
 // Admin returns the handle for administering the cluster through this node. Its calls are in no
 // audit log, which covers what comes through ports.
 func (h *Host) Admin() *Admin { return h.steward.Admin() }
+
+type (
+	// RestoreConfig names the archive, the new cluster and the node to restore. It needs Archive,
+	// Dir, NodeID, Nodes and a certificate or CADir. For all fields, run: go doc
+	// flotilla/catalog/restore Config.
+	RestoreConfig = restore.Config
+	// Restored describes the result of a Restore.
+	Restored = restore.Restored
+	// NotEmptyError says that the target directory of a Restore is not empty.
+	NotEmptyError = restore.NotEmptyError
+)
+
+// ErrUnfinished says that a Restore was interrupted, and has to be run again before a node can
+// start from its directory.
+var ErrUnfinished = restore.ErrUnfinished
+
+// Restore creates the data directory of one node of a new cluster from an archive, atomically. Run
+// it at each node with the same Archive, Nodes, Epoch and certificate authority in cfg. The new
+// cluster has the saved contents, its own id and a higher epoch than the saved one. Then Open each
+// node without InitialCluster.
+func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
+	if err := fileutil.MakeAbs(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
+		return Restored{}, err
+	}
+	return restore.Run(ctx, cfg)
+}

@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -431,5 +432,28 @@ func (h *Host) checkAddress() {
 			"listen there; if that address is forwarded to this node, advertise the registered address; if the nodes have moved, "+
 				"give each the new list as its initial cluster",
 		)
+	}
+}
+
+// zoneElections is the timeout of one attempt to register the zone, in election timeouts. It is
+// also how long the node keeps trying before it logs a warning.
+const zoneElections = 10
+
+// registerZone records Config.Zone in the catalog. It keeps trying, because during a rolling
+// upgrade a zone is refused until the last node is upgraded.
+func (h *Host) registerZone() {
+	timeout := zoneElections * h.cfg.ElectionTimeout
+	began, warned := time.Now(), false
+	for backoff := h.cfg.Heartbeat; ; backoff = min(2*backoff, timeout) {
+		ctx, cancel := context.WithTimeout(h.ctx, timeout)
+		err := h.steward.RegisterZone(ctx, h.cfg.Zone)
+		cancel()
+		if err == nil || syncutil.Sleep(h.ctx, backoff) != nil {
+			return
+		}
+		if !warned && time.Since(began) > timeout {
+			warned = true
+			h.log.Warn("the cluster does not know this node's zone yet", "zone", h.cfg.Zone, "error", err)
+		}
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"flotilla/internal/replica/reclaim"
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/util/eventlog"
+	"flotilla/internal/util/overlap"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -358,14 +359,17 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 func (h *Host) addStoredGroups(ctx context.Context) error {
 	groups := h.store.Groups()
 	constructors := make([]constructor, len(groups))
-	overlapped := overlappedCalls{limit: cmp.Or(h.cfg.MachineWorkers, defaultMachineWorkers)}
-	defer overlapped.wait()
+	overlapped := overlap.Calls[StateMachine]{
+		Patience: slowConstructor,
+		Limit:    cmp.Or(h.cfg.MachineWorkers, defaultMachineWorkers),
+	}
+	defer overlapped.Wait()
 	for i, g := range groups {
 		kind := h.catalogGroup(g.Group).Kind
 		constructors[i] = h.constructorOf(g.Group, kind)
 		// A keyspace is opened only after groupConfigWith has seen whether it is to be left closed.
 		if g.Group != wire.MetadataGroup && !h.cfg.isKeyspace(kind) {
-			constructors[i] = overlapped.add(constructors[i])
+			constructors[i] = overlapped.Add(constructors[i])
 		}
 	}
 

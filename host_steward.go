@@ -229,7 +229,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 		return err
 	}
 	// machineUsers detects groups that share one machine, and g no longer uses any.
-	h.machineUsers.remove(g)
+	h.machineUsers.Remove(g)
 	h.sizedGroups.Delete(g)
 	// The limit that Group.LimitLeaders has set is kept for as long as the group exists.
 	if h.catalogGroup(g).Deleted {

@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/sharing"
 	"flotilla/internal/util/eventlog"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -163,7 +164,7 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string, construct co
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
 		// Undo registerMachine, with which admitMachine has recorded that this group uses m.
-		h.machineUsers.remove(c.ID)
+		h.machineUsers.Remove(c.ID)
 		// If the program has set no Logger, nobody would see the engine's report of this error. In
 		// that case h.alertLog is the default logger, and differs from h.log.
 		if risksDataLoss(err) && h.alertLog != h.log {
@@ -365,3 +366,41 @@ func (h *Host) leaveClosed() {
 		return found
 	})
 }
+
+// ErrSharedMachine says that a constructor has returned the same Durable machine for two groups,
+// and that the machine's applied index does not fit the second group's log. The second group is
+// then out of service on this node. It is not repaired, because that would erase the state of
+// both groups.
+var ErrSharedMachine = errors.New("one state machine was returned for several groups")
+
+const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
+
+// registerMachine records that group id uses m, and reports whether another group uses m already.
+// If so it logs an error, unless m implements Shared. It refuses nothing, because a program that
+// was written without Shared may share a machine on purpose.
+func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
+	h.machineUsers.Remove(id)
+	object := sharing.ObjectOf(m)
+	if object == nil {
+		return false
+	}
+	other, others := h.machineUsers.Add(id, object)
+	// Log only when the second group arrives, so that there is one message for each machine.
+	if _, meant := m.(Shared); others == 1 && !meant {
+		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
+			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next",
+			sharedMachineAdvice+"; if it is made to be shared, implement flotilla.Shared")
+	}
+	return others > 0
+}
+
+// slowConstructor is how long Open waits for a constructor before it calls the next one beside it.
+// Quick constructors so run one after another, and a program whose groups never change can record
+// its machines in a map without a lock.
+const slowConstructor = 50 * time.Millisecond
+
+// defaultMachineWorkers is the engine's default for Config.MachineWorkers.
+const defaultMachineWorkers = 256
+
+// constructor makes the machine of one group.
+type constructor func() (StateMachine, error)

@@ -66,3 +66,13 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 		h.log.Warn(message, "group", id, "type", fmt.Sprintf("%T", m), "next", next)
 	}
 }
+
+// Shared is a StateMachine that is designed to serve several groups as one object. The groups call
+// it concurrently, each with indexes and snapshots of its own. If the program's constructor returns
+// the same machine for a second group, and that machine has state and does not implement Shared,
+// the node logs an error.
+type Shared interface {
+	StateMachine
+	// SharedByGroups only marks the type. It is never called.
+	SharedByGroups()
+}

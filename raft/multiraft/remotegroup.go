@@ -74,7 +74,8 @@ type remoteLeader struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	// floor is an index that was committed at the tick learnedAt. Each later command lies behind it.
+	// floor is an index that was committed at the tick learnedAt. Each later command lies behind
+	// it.
 	floor     wire.Index
 	learnedAt int64
 	attempts  int // how many wait for its answer

@@ -1,19 +1,21 @@
-package flotilla
+package sharing
 
 import (
-	"reflect"
 	"testing"
+
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 func TestWhichMachinesAreOneObject(t *testing.T) {
 	type fsm struct {
-		StateMachine
+		multiraft.StateMachine
 		N int
 	}
 	type adapter struct{ inner *fsm }
 	type view struct {
 		inner *fsm
-		group GroupID
+		group wire.GroupID
 	}
 	one, table := new(fsm), map[string]int{}
 	for name, c := range map[string]struct {
@@ -30,8 +32,8 @@ func TestWhichMachinesAreOneObject(t *testing.T) {
 		"no state":            {&struct{}{}, &struct{}{}, false},
 		"constant values":     {fsm{N: 1}, fsm{N: 1}, false},
 	} {
-		a := objectOf(reflect.ValueOf(c.a), maxWrappers)
-		b := objectOf(reflect.ValueOf(c.b), maxWrappers)
+		a := ObjectOf(c.a)
+		b := ObjectOf(c.b)
 		if same := a != nil && a == b; same != c.same {
 			t.Errorf("%s: taken for one object: %v", name, same)
 		}

@@ -1,21 +1,22 @@
-package flotilla
+package readiness
 
 import (
 	"testing"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
 // A node that restarts is unready until it has caught up. One that is ready tolerates a short lag.
 func TestReplicaThatIsBehindBlocksReadiness(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := lagTracker{self: 3, electionTimeout: time.Second, behindSince: map[GroupID]time.Time{}}
-		s := GroupStatus{ID: 1, Members: wire.Membership{Voters: []NodeID{1, 2, 3}}}
+		c := LagTracker{self: 3, electionTimeout: time.Second, behindSince: map[wire.GroupID]time.Time{}}
+		s := multiraft.GroupStatus{ID: 1, Members: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}
 		for i, step := range []struct {
 			after                   time.Duration
-			leader, behind          NodeID
+			leader, behind          wire.NodeID
 			ready, blocks, noLeader bool
 		}{
 			{noLeader: true},
@@ -27,8 +28,8 @@ func TestReplicaThatIsBehindBlocksReadiness(t *testing.T) {
 			{leader: 1, ready: true},
 		} {
 			time.Sleep(step.after)
-			s.Leader, s.Behind = step.leader, []NodeID{step.behind}
-			behind, noLeader := c.update([]GroupID{1}, func(GroupID) (GroupStatus, bool) { return s, true }, step.ready)
+			s.Leader, s.Behind = step.leader, []wire.NodeID{step.behind}
+			behind, noLeader := c.Update([]wire.GroupID{1}, func(wire.GroupID) (multiraft.GroupStatus, bool) { return s, true }, step.ready)
 			if len(behind) > 0 != step.blocks || noLeader != step.noLeader {
 				t.Errorf("step %d: behind in %v, unheard %v", i, behind, noLeader)
 			}

@@ -1,57 +1,41 @@
-package flotilla
+// Package sharing notices that a program has returned one state machine for several groups, also
+// behind adapters.
+package sharing
 
 import (
-	"errors"
-	"fmt"
 	"reflect"
 	"sync"
+
+	"flotilla/raft/wire"
 )
 
-// Shared is a StateMachine that is designed to serve several groups as one object. The groups call
-// it concurrently, each with indexes and snapshots of its own. If the program's constructor returns
-// the same machine for a second group, and that machine has state and does not implement Shared,
-// the node logs an error.
-type Shared interface {
-	StateMachine
-	// SharedByGroups only marks the type. It is never called.
-	SharedByGroups()
-}
-
-// ErrSharedMachine says that a constructor has returned the same Durable machine for two groups,
-// and that the machine's applied index does not fit the second group's log. The second group is
-// then out of service on this node. It is not repaired, because that would erase the state of
-// both groups.
-var ErrSharedMachine = errors.New("one state machine was returned for several groups")
-
-const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
-
-// machineUsers detects groups that share one state machine.
+// Users detects groups that share one state machine.
 //
 // A program gives the host a constructor, which is to return a new machine for each group. A common
 // mistake is to return the same machine each time. Groups then call it concurrently, and a snapshot
 // of one group replaces the state of all. To detect that, the host derives a key from each machine,
-// which stands for the memory that holds its state (objectOf). That key is called the machine's
+// which stands for the memory that holds its state (ObjectOf). That key is called the machine's
 // object. Two groups with the same object share a machine.
 //
 // objects maps each group to its object, and groups maps each object to the set of groups that
 // use it.
-type machineUsers struct {
+type Users struct {
 	mu      sync.Mutex
-	objects map[GroupID]any
-	groups  map[any]map[GroupID]bool
+	objects map[wire.GroupID]any
+	groups  map[any]map[wire.GroupID]bool
 }
 
-// add records that group id uses object. others is the number of other groups that use it. If that
+// Add records that group id uses object. others is the number of other groups that use it. If that
 // is not 0, other is one of them.
-func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
+func (u *Users) Add(id wire.GroupID, object any) (other wire.GroupID, others int) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.objects == nil {
-		u.objects = map[GroupID]any{}
-		u.groups = map[any]map[GroupID]bool{}
+		u.objects = map[wire.GroupID]any{}
+		u.groups = map[any]map[wire.GroupID]bool{}
 	}
 	if u.groups[object] == nil {
-		u.groups[object] = map[GroupID]bool{}
+		u.groups[object] = map[wire.GroupID]bool{}
 	}
 	// Pick any one of the groups.
 	for other = range u.groups[object] {
@@ -62,9 +46,9 @@ func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
 	return other, len(u.groups[object]) - 1
 }
 
-// remove forgets the machine of group id, so that it can be garbage-collected or serve
+// Remove forgets the machine of group id, so that it can be garbage-collected or serve
 // another group.
-func (u *machineUsers) remove(id GroupID) {
+func (u *Users) Remove(id wire.GroupID) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	object := u.objects[id]
@@ -75,24 +59,8 @@ func (u *machineUsers) remove(id GroupID) {
 	}
 }
 
-// registerMachine records that group id uses m, and reports whether another group uses m already.
-// If so it logs an error, unless m implements Shared. It refuses nothing, because a program that
-// was written without Shared may share a machine on purpose.
-func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
-	h.machineUsers.remove(id)
-	object := objectOf(reflect.ValueOf(m), maxWrappers)
-	if object == nil {
-		return false
-	}
-	other, others := h.machineUsers.add(id, object)
-	// Log only when the second group arrives, so that there is one message for each machine.
-	if _, meant := m.(Shared); others == 1 && !meant {
-		h.alertLog.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
-			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next",
-			sharedMachineAdvice+"; if it is made to be shared, implement flotilla.Shared")
-	}
-	return others > 0
-}
+// ObjectOf returns the key that stands for the state of machine, or nil if it has none.
+func ObjectOf(machine any) any { return objectOf(reflect.ValueOf(machine), maxWrappers) }
 
 // maxWrappers is the largest number of wrappers that objectOf looks through. A limit is needed
 // because pointers can form a cycle.

@@ -1,9 +1,12 @@
-package flotilla
+// Package readiness finds the groups that keep a node from being ready: those that lack its vote,
+// and those in which it is far behind. Its trackers visit only the groups that have changed.
+package readiness
 
 import (
 	"slices"
 	"time"
 
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -12,7 +15,7 @@ import (
 // unready together, because it can put some replica on every node behind for a moment.
 const laggingElections = 10
 
-// lagTracker finds the groups that keep this node from being ready, because its replica votes there
+// LagTracker finds the groups that keep this node from being ready, because its replica votes there
 // and is behind. The engine decides whether a replica is behind (GroupStatus.Behind), from what the
 // group's leader tells it. There are two rules:
 //
@@ -23,8 +26,8 @@ const laggingElections = 10
 //
 // The tracker does not scan all groups. It visits those that have changed, and those that it is
 // still watching from an earlier update.
-type lagTracker struct {
-	self NodeID
+type LagTracker struct {
+	self wire.NodeID
 	// newCluster says that the cluster is starting for the first time. A group that has had no
 	// election yet (term 0) is then new, so its replica cannot be behind.
 	newCluster bool
@@ -36,20 +39,31 @@ type lagTracker struct {
 	// behindSince maps each watched group to the time at which its replica was first seen behind.
 	// The time is zero if the replica has not been seen behind, as when it has yet to hear from its
 	// leader.
-	behindSince map[GroupID]time.Time
+	behindSince map[wire.GroupID]time.Time
 }
 
-// update returns the groups that keep the node from being ready, sorted. changed lists the groups
+// NewLagTracker returns the tracker of node self. The arguments are as the fields of their names.
+func NewLagTracker(self wire.NodeID, newCluster bool, electionTimeout time.Duration, leaderlessTicks int) *LagTracker {
+	return &LagTracker{
+		self:            self,
+		newCluster:      newCluster,
+		electionTimeout: electionTimeout,
+		leaderlessTicks: leaderlessTicks,
+		behindSince:     map[wire.GroupID]time.Time{},
+	}
+}
+
+// Update returns the groups that keep the node from being ready, sorted. changed lists the groups
 // whose replica has changed since the last call. local returns the status of this node's replica of
 // a group. wasReady says whether the node has been ready before.
 //
 // noLeader is set only while the node has not been ready yet. It says that some replica knows no
 // leader, and so cannot tell whether it is behind.
-func (t *lagTracker) update(
-	changed []GroupID,
-	local func(GroupID) (GroupStatus, bool),
+func (t *LagTracker) Update(
+	changed []wire.GroupID,
+	local func(wire.GroupID) (multiraft.GroupStatus, bool),
 	wasReady bool,
-) (behind []GroupID, noLeader bool) {
+) (behind []wire.GroupID, noLeader bool) {
 	for _, id := range changed {
 		if _, known := t.behindSince[id]; !known {
 			t.behindSince[id] = time.Time{}
@@ -57,7 +71,7 @@ func (t *lagTracker) update(
 	}
 
 	// A group that is not put into watched is dropped until it changes again.
-	watched := map[GroupID]time.Time{}
+	watched := map[wire.GroupID]time.Time{}
 	for id, since := range t.behindSince {
 		s, _ := local(id)
 		if t.ignores(&s) {
@@ -86,7 +100,7 @@ func (t *lagTracker) update(
 }
 
 // ignores reports whether a replica has no effect on the node's readiness.
-func (t *lagTracker) ignores(s *GroupStatus) bool {
+func (t *LagTracker) ignores(s *multiraft.GroupStatus) bool {
 	if s.Err != nil || !s.Members.IsVoter(t.self) {
 		return true
 	}

@@ -153,6 +153,13 @@ func (m *merger) noteRefusal(k *protocol.KeyspaceStatus, reason string) {
 func (m *merger) checkKeyspaces() {
 	var full, filling []advice.Keyspace
 	for _, k := range m.view.Keyspaces {
+		// The reports do not show a suspension, by which an unfinished restore is known.
+		if m.catalog.IsSuspended(k.Group) {
+			k.State = protocol.GroupSuspended
+		}
+		if serving.IsSetAside(k) {
+			continue
+		}
 		if serving.IsFull(k) {
 			full = append(full, advice.Keyspace{Name: k.Name, Link: k.Link})
 		} else if QuotaUsed(k) >= nearlyFull {

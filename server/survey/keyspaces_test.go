@@ -55,6 +55,19 @@ func TestKeyspacesAreMerged(t *testing.T) {
 	}
 }
 
+func TestQuotaOfAReplacedKeyspaceNeedsNoAttention(t *testing.T) {
+	w := healthy(3)
+	for id := range w {
+		w[id].Keyspaces = []protocol.KeyspaceStatus{
+			{Name: "a-replaced-1", Group: 1, Measured: true, Revision: 1, Alarm: protocol.AlarmNoSpace},
+			{Name: "b-replaced-2", Group: 2, Measured: true, Revision: 1, SizeBytes: 9, QuotaBytes: 10},
+		}
+	}
+	if found := w.mergeAt(1).Findings; len(found) > 0 {
+		t.Errorf("the findings are %+v", found)
+	}
+}
+
 func TestFencedKeyspaceIsNotCalledOK(t *testing.T) {
 	w := healthy(3)
 	for id := range w {

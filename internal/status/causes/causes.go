@@ -21,7 +21,6 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
@@ -80,7 +79,7 @@ type grouper struct {
 	st *protocol.Status
 	// nameOf returns the name of a group's keyspace, or "".
 	nameOf func(wire.GroupID) string
-	// setAside has the groups of the keyspaces for which isNoTenant holds.
+	// setAside has the groups of the keyspaces for which serving.IsSetAside holds.
 	setAside map[wire.GroupID]bool
 	drafts   []*draft
 	// unassigned holds the findings that have no cause yet.
@@ -202,18 +201,11 @@ func (f *grouper) addDirect(x protocol.Finding) *draft {
 func setAsideGroups(keyspaces []protocol.KeyspaceStatus) map[wire.GroupID]bool {
 	groups := map[wire.GroupID]bool{}
 	for _, k := range keyspaces {
-		if isNoTenant(k) {
+		if serving.IsSetAside(k) {
 			groups[k.Group] = true
 		}
 	}
 	return groups
-}
-
-// isNoTenant reports whether a restore has set k aside. A tenant's name may look like that of an
-// abandoned successor, as "db-restoring-backup" does, but a successor is also suspended.
-func isNoTenant(k protocol.KeyspaceStatus) bool {
-	isSuccessor := catalog.IsSetAside(k.Name, k.Group) && k.State == protocol.GroupSuspended
-	return isSuccessor || catalog.IsReplaced(k.Name, k.Group)
 }
 
 // noteTarget adds the target of a direct finding's step to d.likewise, unless d names it already.

@@ -477,7 +477,7 @@ func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
 	// The keyspace reports no backup. Its leader may not have heard of the backup yet, which is
 	// worth waiting for if the group is healthy. But a keyspace with a temporary name is not waited
 	// for: a restore has replaced it, or is still filling it.
-	return hasHealthyGroup(k) && !catalog.IsSetAside(k.Name, k.Group)
+	return hasHealthyGroup(k) && !serving.IsSetAside(k)
 }
 
 // lagsBehind reports whether a keyspace's backup lacks changes from before the time at.

@@ -355,16 +355,19 @@ func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File, s
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	all, err := c.Keyspaces(ctx)
-	var followers []string
+	follows := map[string]bool{}
 	for _, k := range all {
-		if k.Link != nil && k.Link.State != linkwire.Switched.String() {
+		follows[k.Name] = k.Link != nil && k.Link.State != linkwire.Switched.String()
+	}
+
+	// A keyspace that a restore has set aside may have a link too, but is in no dump.
+	var followers []string
+	for _, k := range file.Keyspaces {
+		if follows[k.Name] {
 			followers = append(followers, k.Name)
 		}
 	}
-
-	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool {
-		return slices.Contains(followers, k.Name)
-	})
+	file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool { return follows[k.Name] })
 	// The dump also declares the standby, if the cluster is one. Applying that declaration creates
 	// the followers that it covers again. So warn only of the other followers.
 	followers = slices.DeleteFunc(followers, standby.Covers)

@@ -29,7 +29,7 @@ const (
 // answers, "copying" has no data, "hung" gets no answer, "flaky" aborts its first switch, "etcd"
 // follows another source, and "twin" follows the keyspace a. The dry run of "unchecked" fails.
 type fakeCluster struct {
-	names []string
+	names, suspended []string
 	// plan, if set, answers for a cluster with a declaration.
 	plan func(ops.StandbyRequest) ops.StandbyPlan
 	// group is the group of every keyspace. link and linkErr are the answer to ShowLink.
@@ -62,7 +62,11 @@ func (c *fakeCluster) Keyspaces(context.Context) (list []protocol.KeyspaceStatus
 		if _, done := c.switched[name]; done {
 			l.State = "switched"
 		}
-		list = append(list, protocol.KeyspaceStatus{Name: name, Group: c.group, Measured: true, Link: l})
+		k := protocol.KeyspaceStatus{Name: name, Group: c.group, Measured: true, Link: l}
+		if slices.Contains(c.suspended, name) {
+			k.State = protocol.GroupSuspended
+		}
+		list = append(list, k)
 	}
 	return append(list, protocol.KeyspaceStatus{Name: "own", Measured: true}), nil
 }
@@ -368,4 +372,29 @@ func TestPlannedFailoverNamesAKeyspaceThatWasCreatedMeanwhile(t *testing.T) {
 			t.Errorf("switched %v, failed %q: %v", cluster.switched, failed, err)
 		}
 	})
+}
+
+// A restore that was given up leaves its keyspace behind for a while, with the link that the backup
+// had. A tenant's name may look the same.
+func TestAnAbandonedRestoreIsNoPartOfTheSite(t *testing.T) {
+	cluster := newFakeCluster("a", "a-restoring-abcdef", "db-restoring-backup", "off-restoring-backup")
+	cluster.suspended = []string{"a-restoring-abcdef", "off-restoring-backup"}
+	cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan {
+		return ops.StandbyPlan{
+			Declared: catalog.Standby{Of: []string{siteA}},
+			Current:  []string{"a", "db-restoring-backup", "off-restoring-backup"},
+		}
+	}
+	for want, choice := range map[string]Choice{
+		"a db-restoring-backup":                      {Following: []string{siteA}},
+		"a db-restoring-backup off-restoring-backup": {},
+	} {
+		site, err := Find(t.Context(), cluster, choice)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := namesOf(site.Tenants); got != want {
+			t.Errorf("the site has %q, want %q", got, want)
+		}
+	}
 }

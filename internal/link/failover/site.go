@@ -14,11 +14,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -173,9 +173,9 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 // copy whose settings are out of date, Copy ones have no complete copy yet, and Conflicts cannot
 // get one. Orphans are copies whose original was deleted. Without a declaration the plan is empty.
 func (s *Site) addKeyspace(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, copies []string) {
-	// Leave out a copy that a newer one has replaced. It keeps its link, but has no clients and
-	// cannot switch.
-	if catalog.IsReplaced(k.Name, k.Group) {
+	// Leave out a copy that a newer one has replaced, and what an unfinished restore has built. They
+	// have a link, but have no clients and cannot switch. The plan lists only true tenants.
+	if serving.IsSetAside(k) && !slices.Contains(copies, k.Name) {
 		return
 	}
 	if k.Link != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"time"
 
@@ -153,10 +154,28 @@ func (v damageVerdict) check() (err error) {
 
 	err = errors.Join(differences, checkVerifications(v.damaged, refusals))
 	all, latest := v.damaged.of(verifyAll).err, v.damaged.of(verifyLatest).err
-	if all != nil && latest == nil && slices.Equal(v.whole.spans, v.damaged.spans) {
+	if all != nil && latest == nil && slices.Equal(v.whole.spans, v.damaged.spans) && !v.lostEndOfDeletedGroup() {
 		err = errors.Join(err, fmt.Errorf("every moment is still there, and %s fails: %w", verifyAll.name, all))
 	}
 	return err
+}
+
+// lostEndOfDeletedGroup reports whether the lost object is the last snapshot of a deleted group that
+// is not a keyspace. The moments before the deletion need it, and no span stands for them.
+func (v damageVerdict) lostEndOfDeletedGroup() bool {
+	if v.w.kindOfObject(v.lost) != "groups/snapshot" {
+		return false
+	}
+	folder := path.Dir(v.lost)
+	for g := range v.w.lastView.Live() {
+		if path.Base(folder) == g.ID.String() {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(v.w.objectKeys(), func(key string) bool {
+		isSibling := path.Dir(key) == folder && v.w.kindOfObject(key) == "groups/snapshot"
+		return isSibling && timeOfObject(key).After(timeOfObject(v.lost))
+	})
 }
 
 // checkVerifications fails if a verification or a dry run disagrees with the restores of the latest

@@ -171,6 +171,26 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 	})
 }
 
+func TestLatestStateNeedsNoSnapshotOfADeletedGroup(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		ctx, s := t.Context(), c.nodes[1]
+		kv, _ := s.host.View().FindGroup(1)
+		id, err := s.host.Admin().CreateGroup(ctx, kv.Kind, nil)
+		check(t, err)
+		c.wait(2 * shipInterval)
+		newest, err := s.saveGroup(ctx, c.openTarget(), id)
+		check(t, err)
+		check(t, s.host.Admin().DeleteGroup(ctx, id))
+		c.wait(2 * shipInterval)
+		c.killAll()
+
+		check(t, os.Truncate(filepath.Join(c.source.URL, newest), 10))
+		c.expectLoss(g, true, "verify")
+		check(t, c.reader().VerifyLatest(ctx, "", nil, func(v Verdict) { check(t, v.Err) }))
+	})
+}
+
 // sortAndLoseThePart sorts the packs, and leaves the inventory as it was before, with its stamps.
 func (c *cluster) sortAndLoseThePart() {
 	c.remove(c.added("inventory/*", func() {

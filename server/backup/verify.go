@@ -101,7 +101,7 @@ func (x *verification) run(ctx context.Context) error {
 	q := question{names: []string{x.name}, allGroups: x.name == "", need: wholeHistory, waits: true}
 	err := x.consult(ctx, q, func(read *account) (err error) {
 		a = read
-		ofGroups, err = a.verifyGroups(ctx)
+		ofGroups, err = x.verifyGroups(ctx, a)
 		if err == nil && hasFault(ofGroups) {
 			return errInDoubt
 		}
@@ -148,7 +148,7 @@ func (x *verification) awaitCatalog(ctx context.Context) error {
 
 // verifyGroups returns the verdicts on the groups that are not keyspaces. An
 // error that concerns only one snapshot becomes its verdict. Any other ends the verification.
-func (a *account) verifyGroups(ctx context.Context) (results []Verdict, _ error) {
+func (x *verification) verifyGroups(ctx context.Context, a *account) (results []Verdict, _ error) {
 	if a.noCatalog != nil && !isPieceError(a.noCatalog) && !errors.Is(a.noCatalog, errNoCatalog) {
 		return nil, a.noCatalog
 	}
@@ -171,6 +171,10 @@ func (a *account) verifyGroups(ctx context.Context) (results []Verdict, _ error)
 			if g.Name == "" {
 				exists[g.ID] = true
 			}
+		}
+		// Only the restore of an earlier moment reads a deleted group.
+		if x.latest {
+			maps.DeleteFunc(exists, func(id wire.GroupID, _ bool) bool { return isDeleted(a.newest.View, id) })
 		}
 	}
 

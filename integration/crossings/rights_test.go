@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"slices"
+	"time"
 
 	"flotilla"
 	"flotilla/internal/testutil/etcdcaller"
@@ -47,6 +48,15 @@ type modelConn struct {
 	node flotilla.NodeID
 	// interrupted says that a step since its last use may have ended it, or its login.
 	interrupted bool
+	// used is when its last use began.
+	used time.Time
+}
+
+// tokenLife is how long a token outlasts its last use, by docs/reference/access.md.
+const tokenLife = 5 * time.Minute
+
+func (c *modelConn) tokenMayHaveExpired() bool {
+	return c.Token != "" && time.Since(c.used) > tokenLife
 }
 
 // certificate returns nil for a client without one.
@@ -192,8 +202,8 @@ func (w *crossing) checkClients() {
 }
 
 // checkConnection first uses the connection and the token that the client has. Those must never
-// give more than is due, and may give less only if a step may have interrupted the client. A new
-// connection must give exactly what is due.
+// give more than is due, and may give less only if a step may have interrupted the client, or its
+// token has expired. A new connection must give exactly what is due.
 func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) {
 	k := w.tenant(c.keyspace)
 	want := c.expected(k, k.auth)
@@ -202,12 +212,14 @@ func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) 
 			c.keyspace, c.credential, c.host, c.login, connection, etcdcaller.Protocols[way].Name, got, want, err)
 	}
 	if old := c.conns[way]; old != nil && w.nodes[old.node] == up {
+		began := time.Now()
 		got, err := old.ProbeAccess()
+		hasExpired := got == etcdcaller.Access{} && old.tokenMayHaveExpired()
 		// a client with a password logs in again when it is refused
 		if got == want && (c.login == "" || want != etcdcaller.Access{}) {
-			old.interrupted = false
+			old.interrupted, old.used = false, began
 			return
-		} else if got != want && (!got.Within(want) || !old.interrupted) {
+		} else if got != want && !hasExpired && (!got.Within(want) || !old.interrupted) {
 			fail("its old", got, err)
 		}
 	}
@@ -216,9 +228,10 @@ func (w *crossing) checkConnection(c *modelClient, id flotilla.NodeID, way int) 
 	var got etcdcaller.Access
 	_, port := w.portFor(c, id)
 	conn := etcdcaller.Protocols[way].Connect(w.t, port, c.host)
+	began := time.Now()
 	err := conn.LogIn(c.login)
 	if err == nil {
-		c.conns[way] = &modelConn{Conn: conn, node: id}
+		c.conns[way] = &modelConn{Conn: conn, node: id, used: began}
 		got, err = conn.ProbeAccess()
 	} else {
 		conn.Close()

@@ -171,9 +171,12 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	var stranded []flotilla.GroupID
 	for _, g := range result.Groups {
 		w.logRestore(g)
+		// A node that has missed a deletion still knows of the uploads, and cannot tell their purge
+		// from a loss.
+		isInBackup := g.From == ops.FromBackup && !slices.Contains(w.purged, g.Backup.Group)
 		if !g.Done && w.isOnDisk(g.Group) {
 			stranded = append(stranded, g.Group)
-		} else if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || g.From == ops.FromBackup) {
+		} else if !g.Done && (len(g.Survivors) > 0 || g.Group == kv || isInBackup) {
 			w.failf("%s is not back, although the recovery has all that it needs: %s", g.Name(), g.Problem)
 		}
 	}

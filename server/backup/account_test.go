@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/saved"
 	testprobe "flotilla/internal/testutil/probe"
@@ -336,6 +337,57 @@ func TestMomentOfALostKeyspaceIsNotThatOfTheOneBefore(t *testing.T) {
 		c.remove(c.files(fmt.Sprint("keyspaces/a/", g))...)
 		if _, err := c.restored("a", Moment{Time: early.time}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("the restore gives %v", err)
+		}
+	})
+}
+
+// A keyspace that is created again has the same revisions as the one before it.
+func TestLostRevisionIsNotThatOfTheKeyspaceBefore(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		earlier := c.createBackedUp("a")
+		var beyond recordedState
+		for range 4 {
+			beyond = c.putAndShip(earlier, "of the earlier keyspace")
+		}
+		c.delete("a")
+		g := c.create("a")
+		c.wait(2 * shipInterval)
+		c.putAndShip(g, "v")
+		c.sort()
+		folder := fmt.Sprint("keyspaces/a/", g)
+		var last recordedState
+		end := c.added(folder+"/*", func() {
+			last = c.putAndShip(g, "last")
+			c.sort()
+		})
+		c.killAll()
+		c.expect("a", Moment{Revision: beyond.revision}, beyond)
+
+		for _, loss := range []struct {
+			files    []string
+			revision int64
+		}{
+			{c.files(folder + "/base-*"), 1},
+			{end, last.revision},
+		} {
+			away := loss.files[0] + ".away"
+			check(t, os.Rename(loss.files[0], away))
+			if _, err := c.restored("a", Moment{Revision: loss.revision}); !errors.Is(err, ErrNoMoment) {
+				t.Errorf("without %s, the restore of revision %d gives %v", loss.files[0], loss.revision, err)
+			}
+			c.expect("a", Moment{Time: beyond.time}, beyond)
+			check(t, os.Rename(away, loss.files[0]))
+		}
+
+		// The records of a keyspace that has lost everything go back only to its last base.
+		c.startAll()
+		c.configure(catalog.Backup{Series: 1})
+		c.wait(2 * shipInterval)
+		c.sort()
+		c.killAll()
+		c.remove(c.files(folder)...)
+		if _, err := c.restored("a", Moment{Revision: 2}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("without all objects, the restore gives %v", err)
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"flotilla"
@@ -171,8 +172,47 @@ func (a *account) planKeyspace(ctx context.Context, histories []*keyspaceHistory
 	if err != nil {
 		return keyspaceSource{}, errors.Join(a.unreadableSince(c.end.Last), explainTimes(histories, m, err))
 	}
+	if err := a.checkLostRevision(histories, c, m); err != nil {
+		return keyspaceSource{}, err
+	}
 	// Refuse a time at which the name may already have belonged to a later group.
 	return a.sourceOf(histories, c), checkSuccessors(histories, c, m.Time)
+}
+
+// checkLostRevision fails if m is a revision, and a later keyspace than that of c may have had it in
+// objects that are lost. A revision stands for the last keyspace of the name that has had it, and
+// one that is created again goes through the same revisions.
+func (a *account) checkLostRevision(histories []*keyspaceHistory, c chain, m Moment) error {
+	if !m.Time.IsZero() || m.Revision == 0 {
+		return nil
+	}
+	for _, later := range slices.Backward(histories) {
+		if later.id().Group == c.base.Group {
+			break
+		}
+		if a.mayHaveLostRevision(later, m.Revision) {
+			return fmt.Errorf("%w: revision %d may be in the missing objects of group %d, which got the name later; "+
+				"--at gives a moment of group %d", ErrNoMoment, m.Revision, later.id().Group, c.base.Group)
+		}
+	}
+	return nil
+}
+
+// mayHaveLostRevision reports whether a history that does not reach a revision has lost objects on
+// that side.
+func (a *account) mayHaveLostRevision(history *keyspaceHistory, revision int64) bool {
+	bases, changes := history.ofKind(kindBase), history.ofKind(kindChanges)
+	switch {
+	case a.vanished[history.id()]:
+		return true
+	case len(bases) > 0 && bases[0].Revision <= revision:
+		return a.lostEnd(history) != nil
+	case len(changes) == 0 || len(history.ofKind(kindBegan)) > 0:
+		// The marker of an expired first base says at which revision the keyspace began.
+		return false
+	}
+	// Changes are shipped only after a base, and do not say at which revision they begin.
+	return len(bases) == 0 || changes[0].From < bases[0].To
 }
 
 // replayExactly replays the chain of source up to m. If the result is not certainly the state at m,

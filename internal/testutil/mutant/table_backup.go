@@ -258,4 +258,14 @@ var backupFaults = []Mutant{
 			`; !before.isZero() && !FAULT {`,
 		}},
 	},
+	{
+		Name:   "lost-revision-of-the-one-before",
+		Breaks: "a revision whose objects are lost gives the keyspace that had the name before",
+		Killer: "server/backup TestLostRevisionIsNotThatOfTheKeyspaceBefore",
+		Edits: []Edit{{
+			"server/backup/replay.go",
+			`if a.mayHaveLostRevision(later, m.Revision) {`,
+			`if a.mayHaveLostRevision(later, m.Revision) && !FAULT {`,
+		}},
+	},
 }

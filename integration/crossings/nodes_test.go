@@ -117,7 +117,7 @@ var memberSteps = []crossingStep{
 			w.must(w.give(callFor((*client.Client).UndrainNode, w.drawNode(w.draining()))))
 		},
 	},
-	// A node registers its real address when it starts.
+	// The node later starts at its old address, against the manual. It then dials the others.
 	{
 		"member replace-address",
 		rows(ops.MoveNode),
@@ -161,6 +161,11 @@ var memberSteps = []crossingStep{
 	{"group snapshot", rows(ops.Snapshot), onCluster(3, always), func(w *crossing, _ *tenant) {
 		group := w.anyGroupWithQuorum()
 		at, _ := w.furthest(group)
+		// A client sends this request to the node's registered address.
+		if id := at.Host.NodeID(); w.member(id).Addr == unusedAddress(1000+id) {
+			w.note("(node %d does not listen at its address)", id)
+			return
+		}
 		request := protocol.Admin{Op: protocol.OpSnapshot, Node: at.Host.NodeID(), Group: group}
 		w.must(w.giveAt(w.nativeClient, brief, func(ctx context.Context, c *client.Client) error {
 			return errOf(c.Administer(ctx, request))

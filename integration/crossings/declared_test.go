@@ -115,15 +115,22 @@ func (w *crossing) failOver(request ops.SwitchRequest) {
 		expected[k], allPass = e, allPass && (e.mustPass || sourceLost)
 	}
 
-	switched := map[string]bool{}
+	switched, runs := map[string]bool{}, 0
 	err := w.giveAt(w.operator, drawnOut, func(ctx context.Context, c *client.Client) error {
+		runs++
 		return switchSite(ctx, loggingClient{c, w}, choice, request, switched)
 	})
 	w.awaitCatalog()
 	for _, k := range standbys {
 		e := expected[k]
 		e.mustPass = e.mustPass && allPass
-		if said := switched[k.name]; w.noteSwitch(k, e, err) != said {
+		said, is := switched[k.name], w.noteSwitch(k, e, err)
+		// A link ends by itself once the former source follows. If the first run has lost the answer,
+		// the second then finds no link.
+		if is && runs > 1 && w.other.covers(k.name) && w.stored(k.group).link.State == linkwire.None {
+			continue
+		}
+		if is != said {
 			w.failf("the failover says that %s has switched: %t, and that is not so (%v)", k.name, said, err)
 		}
 	}

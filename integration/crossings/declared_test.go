@@ -125,8 +125,8 @@ func (w *crossing) failOver(request ops.SwitchRequest) {
 		e := expected[k]
 		e.mustPass = e.mustPass && allPass
 		said, is := switched[k.name], w.noteSwitch(k, e, err)
-		// A link ends by itself once the former source follows. If the first run has lost the answer,
-		// the second then finds no link.
+		// A link ends by itself once the former source follows. If the first run has lost the
+		// answer, the second then finds no link.
 		if is && runs > 1 && w.other.covers(k.name) && w.stored(k.group).link.State == linkwire.None {
 			continue
 		}

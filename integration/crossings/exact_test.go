@@ -160,8 +160,8 @@ func (v damageVerdict) check() (err error) {
 	return err
 }
 
-// lostEndOfDeletedGroup reports whether the lost object is the last snapshot of a deleted group that
-// is not a keyspace. The moments before the deletion need it, and no span stands for them.
+// lostEndOfDeletedGroup reports whether the lost object is the last snapshot of a deleted group
+// that is not a keyspace. The moments before the deletion need it, and no span stands for them.
 func (v damageVerdict) lostEndOfDeletedGroup() bool {
 	if v.w.kindOfObject(v.lost) != "groups/snapshot" {
 		return false

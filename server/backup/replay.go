@@ -179,9 +179,9 @@ func (a *account) planKeyspace(ctx context.Context, histories []*keyspaceHistory
 	return a.sourceOf(histories, c), checkSuccessors(histories, c, m.Time)
 }
 
-// checkLostRevision fails if m is a revision, and a later keyspace than that of c may have had it in
-// objects that are lost. A revision stands for the last keyspace of the name that has had it, and
-// one that is created again goes through the same revisions.
+// checkLostRevision fails if m is a revision, and a later keyspace than that of c may have had it
+// in objects that are lost. A revision stands for the last keyspace of the name that has had it,
+// and one that is created again goes through the same revisions.
 func (a *account) checkLostRevision(histories []*keyspaceHistory, c chain, m Moment) error {
 	if !m.Time.IsZero() || m.Revision == 0 {
 		return nil

@@ -173,8 +173,8 @@ func Find(ctx context.Context, c Cluster, choice Choice) (*Site, error) {
 // copy whose settings are out of date, Copy ones have no complete copy yet, and Conflicts cannot
 // get one. Orphans are copies whose original was deleted. Without a declaration the plan is empty.
 func (s *Site) addKeyspace(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, copies []string) {
-	// Leave out a copy that a newer one has replaced, and what an unfinished restore has built. They
-	// have a link, but have no clients and cannot switch. The plan lists only true tenants.
+	// Leave out a copy that a newer one has replaced, and what an unfinished restore has built.
+	// They have a link, but have no clients and cannot switch. The plan lists only true tenants.
 	if serving.IsSetAside(k) && !slices.Contains(copies, k.Name) {
 		return
 	}

@@ -11,10 +11,10 @@
 // harness_test.go has the cluster that all tests use, and cgroup_test.go a cap on a test's memory.
 // Each other file is named after its subject:
 //
-//	starting and stopping   host, identity, datadir, certificate, upgrade, status, cutoff
+//	starting and stopping   host, identity, datadir, certificate, upgrade, status, cutoff, restart
 //	groups and requests     group, leader, handover, call, monotonic, cost, closegroup, crowd
 //	state machines          machine, porting, reopen, snapshots
-//	group 0 and the epoch   metadata, epoch, splitbrain, reverted
+//	group 0 and the epoch   metadata, epoch, splitbrain, reverted, wiped
 //	members and placement   admin, churn, balance, load, zone, lastvoter
 //	keyspaces               keyspace, keyspacefile, etcdfiles, diskspace
 //	backup and import       backup, import, importrate

@@ -140,7 +140,8 @@ type Config struct {
 
 	// NewMachine creates the state machine of a data group. OpenMachine does the same, but can
 	// return an error. Exactly one of them is required. It is called for each group, and must
-	// return a separate machine for each, unless the machine implements Shared.
+	// return a separate machine for each, unless the machine implements Shared. Calls for different
+	// groups may run at the same time.
 	//
 	// If it fails, panics or returns nil, the group is out of service on this node until the node's
 	// next start. The group's data is kept. The exception is a temporary error (see ErrReopen),

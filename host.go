@@ -126,6 +126,8 @@ type Host struct {
 	// initialStates has, by group, a copy of what the state machine held before its first command.
 	// An entry stays until it has been compared with those of the peers.
 	initialStates sync.Map
+	// waitingMachines has, by group, the waitingMachine that Open has refused with errMayBeOwn.
+	waitingMachines sync.Map
 	// allowedLeaders has the argument of Group.LimitLeaders, by group.
 	allowedLeaders sync.Map
 	// statusWaiters has a channel for each group whose status is awaited (Group.awaitStatus). The

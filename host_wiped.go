@@ -23,7 +23,7 @@ import (
 //
 //  1. It marks the directory as superseded. After a crash or an error in a later step, the next
 //     Open therefore empties the directory and joins.
-//  2. It ends the replicas that it has bootstrapped, so that none of them ever votes.
+//  2. It ends the replicas that it has bootstrapped, so that no peer ever gets their vote.
 //  3. It asks a member to admit this directory, as any joining node does.
 //  4. It starts group 0 from the member's catalog, and removes the mark.
 //
@@ -36,6 +36,25 @@ var errJoiningAgain = errors.New("this node has lost its disk, and is joining it
 
 // maxRemovals bounds the replicas that step 2 removes at once. Their commits of the log are shared.
 const maxRemovals = 64
+
+// waitingMachine is a machine whose state may have outlived the node's data directory, with the
+// index that it has reported. It was refused and not closed, so it may still hold a lock on its
+// files, for which a second call of the constructor would wait forever. The group's next replica
+// therefore gets this machine.
+type waitingMachine struct {
+	machine Durable
+	applied Index
+}
+
+// machineWaitingFor returns the machine for the next replica of group id, if this node has lost its
+// disk and has kept one.
+func (h *Host) machineWaitingFor(id GroupID) (_ waitingMachine, found bool) {
+	kept, found := h.waitingMachines.Load(id)
+	if !found || !h.lostDisk.Load() {
+		return waitingMachine{}, false
+	}
+	return kept.(waitingMachine), true
+}
 
 // isUndecided reports whether the node has yet to learn whether its cluster is a new one.
 func (h *Host) isUndecided() bool {

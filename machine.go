@@ -187,8 +187,11 @@ func (h *Host) createMachine(c *multiraft.GroupConfig, kind string, construct co
 	return nil
 }
 
-// constructorOf returns a function that calls callConstructor.
+// constructorOf returns a function that calls callConstructor, unless a machine waits for group id.
 func (h *Host) constructorOf(id GroupID, kind string) constructor {
+	if waiting, found := h.machineWaitingFor(id); found {
+		return func() (StateMachine, error) { return waiting.machine, nil }
+	}
 	return func() (StateMachine, error) { return h.callConstructor(id, kind) }
 }
 
@@ -238,12 +241,12 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	shared := !keyspace && h.registerMachine(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
-		err = h.callMachine(c.ID, "Applied", func() error {
-			applied = d.Applied()
-			return nil
-		})
+		applied, err = h.appliedOf(c.ID, d)
 		if err == nil && !keyspace {
 			err = h.takeOwnership(c.ID, d, applied, shared)
+		}
+		if errors.Is(err, errMayBeOwn) {
+			h.waitingMachines.Store(c.ID, waitingMachine{machine: d, applied: applied})
 		}
 	}
 	if multiraft.Obstacle(err) {
@@ -255,6 +258,20 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	// takeOwnership may have noted that the snapshot is to replace the state.
 	c.Machine, c.Applied, c.Restored = m, applied, h.restores.Of(c.ID)
 	return nil
+}
+
+// appliedOf returns the applied index of m, the new machine of group id. A machine that has waited
+// was asked before, and waits no longer.
+func (h *Host) appliedOf(id GroupID, m Durable) (applied Index, err error) {
+	if waiting, found := h.machineWaitingFor(id); found {
+		h.waitingMachines.Delete(id)
+		return waiting.applied, nil
+	}
+	err = h.callMachine(id, "Applied", func() error {
+		applied = m.Applied()
+		return nil
+	})
+	return applied, err
 }
 
 // callMachine runs f, which calls the given method of a machine that the engine does not have yet.

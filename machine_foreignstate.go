@@ -18,7 +18,8 @@ import (
 // state that this node did not write. The node leaves that state untouched: it does not call the
 // machine again, not even to close it, and the group is out of service on this node. When a cluster
 // is bootstrapped, Open returns the error if the machine is a StateReporter or the node is the only
-// one. To bring existing state into a cluster, use Admin.FoundGroup.
+// one. Any other machine is checked again if the node turns out to have lost its data directory.
+// To bring existing state into a cluster, use Admin.FoundGroup.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
 
 // errMayBeOwn is added to ErrForeignState at a node that is bootstrapping a cluster, but may really

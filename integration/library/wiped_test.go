@@ -7,7 +7,9 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,6 +81,49 @@ func TestWipedNodeIsKilledWhileItJoins(t *testing.T) {
 			}
 		})
 	}
+}
+
+// lockedCounter is a Durable machine that holds a lock on its file until it is closed.
+type lockedCounter struct {
+	*persistentCounter
+	locked *atomic.Bool
+}
+
+func (l lockedCounter) Close() error {
+	*l.persistentCounter = persistentCounter{}
+	l.locked.Store(false)
+	return nil
+}
+
+// The machine's file outlives the data directory. The machine that Open has refused still has it.
+func TestWipedNodeOpensNoFileTwice(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		file := lockedCounter{&persistentCounter{}, new(atomic.Bool)}
+		c.change = func(cfg *flotilla.Config) {
+			cfg.NewMachine = func(g flotilla.GroupID) flotilla.StateMachine {
+				if cfg.NodeID != 3 || g != 1 {
+					return &persistentCounter{}
+				}
+				if file.locked.Swap(true) {
+					t.Error("the constructor is called while an earlier machine holds the file")
+				}
+				return file
+			}
+		}
+		c.openAll()
+		add(t, c.hosts[3], 1, 5)
+		sum(t, c.hosts[3], 1)
+		c.wipe(3)
+		file.locked.Store(false) // the process has ended
+
+		c.reopenWiped(3)
+		sum(t, c.hosts[3], 1)
+		c.close(3)
+		copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+		if file.sum != 5 || len(copies) == 0 {
+			t.Errorf("the sum is %d, want 5; the copies of the earlier state are %v", file.sum, copies)
+		}
+	})
 }
 
 // If the node cannot store the catalog, it stops, says so, and joins when it is opened again.

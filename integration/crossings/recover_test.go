@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -19,10 +20,12 @@ import (
 	"flotilla/catalog"
 	catalogrestore "flotilla/catalog/restore"
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/status/findings"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup"
@@ -163,7 +166,8 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		result, err = run(disaster.Request{WithoutBackup: true})
 	}
 
-	if _, incomplete := errors.AsType[*disaster.IncompleteError](err); !incomplete {
+	_, said.incomplete = errors.AsType[*disaster.IncompleteError](err)
+	if !said.incomplete {
 		w.must(err)
 	}
 	w.listen(&said, result, kv)
@@ -326,6 +330,8 @@ type announcement struct {
 	keyspaces map[string]bool
 	all, kv   bool
 	notes     []string
+	// incomplete says that some group is not back.
+	incomplete bool
 }
 
 func (a announcement) says(words string) bool {
@@ -398,6 +404,11 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	group, _ := w.view().Keyspace(k.name)
 	back, named := said.keyspaces[k.name]
 	superseded := said.says("keyspace " + k.name + " goes on as the survivors have it")
+	// An incomplete recovery names the lost successor, and leaves the rest to its repetition.
+	if said.incomplete && said.says("keyspace "+k.name+" has kept its quorum") {
+		w.awaitLeftBehind()
+		superseded = true
+	}
 	switch {
 	case known && !named && !said.all && w.covers(k.name) && !k.follows && group > k.group:
 		// noteDeclared judges this
@@ -441,6 +452,18 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	if k.quota == 0 && w.works(k) {
 		w.setQuota(k)
 	}
+}
+
+// awaitLeftBehind fails unless the status warns that the backup has what a recovery has lost.
+func (w *crossing) awaitLeftBehind() {
+	isWarning := func(f protocol.Finding) bool { return f.Code == findings.BackupLeftBehind.Code }
+	w.eventually(shipRound, func() error {
+		st, err := w.operator().Survey(w.ctx())
+		if err == nil && !slices.ContainsFunc(st.Findings, isWarning) {
+			return fmt.Errorf("the status does not warn of the lost successor: %+v", st.Findings)
+		}
+		return err
+	})
 }
 
 // accountLostSuccessor is for a name that has gone back to an earlier keyspace, which has kept its

@@ -145,6 +145,7 @@ func (v damageVerdict) check() (err error) {
 		case want.err != nil, y.reader == verifyAll, y.reader == verifyLatest:
 		case got.err != nil && !y.past:
 			refusals = errors.Join(refusals, fmt.Errorf("%v refuses: %w", y, got.err))
+		case got.err == nil && y.past && v.isPurgedAndBack(got.keyspaces[y.query.keyspace]):
 		case got.err == nil && !got.warns:
 			if different := v.compare(want, got); different != nil {
 				differences = errors.Join(differences, fmt.Errorf("%v succeeds, but %w", y, different))
@@ -158,6 +159,16 @@ func (v damageVerdict) check() (err error) {
 		err = errors.Join(err, fmt.Errorf("every moment is still there, and %s fails: %w", verifyAll.name, all))
 	}
 	return err
+}
+
+// isPurgedAndBack reports whether k is a true state of a purged keyspace whose objects may have
+// returned. A purge leaves no record, so the keyspace then has its place among those of its name.
+func (v damageVerdict) isPurgedAndBack(k readKeyspace) bool {
+	had := v.w.contents[k.group]
+	if v.lost != "" || !slices.Contains(v.w.purged, k.group) || had == nil || k.state == nil {
+		return false
+	}
+	return had.compare(k.state.keys, k.state.lastWrite()) == nil
 }
 
 // lostEndOfDeletedGroup reports whether the lost object is the last snapshot of a deleted group

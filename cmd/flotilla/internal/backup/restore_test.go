@@ -13,15 +13,19 @@ import (
 )
 
 func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
-	for name, want := range map[string]bool{
-		"a":                  true,
-		"a-replaced-6":       true,
-		"a-replaced-7":       false,
-		"a-restoring-x2y3z4": false,
+	for _, c := range []struct {
+		name, state string
+		want        bool
+	}{
+		{"a", protocol.GroupOK, true},
+		{"a-replaced-6", protocol.GroupOK, true},
+		{"a-replaced-7", protocol.GroupOK, false},
+		{"a-restoring-x2y3z4", protocol.GroupSuspended, false},
+		{"db-restoring-backup", protocol.GroupOK, true},
 	} {
-		got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now())
-		if got != want {
-			t.Errorf("waiting for %s: %v", name, got)
+		got := willShip(protocol.KeyspaceStatus{Name: c.name, Group: 7, State: c.state}, time.Now())
+		if got != c.want {
+			t.Errorf("waiting for %s: %v", c.name, got)
 		}
 	}
 }

@@ -150,7 +150,8 @@ type Config struct {
 	OpenMachine func(GroupID) (StateMachine, error)
 	// MachineWorkers bounds how many machines of data groups run at the same time, and how many
 	// write a snapshot at the same time. Goroutines are started as they are needed. As long as
-	// fewer machines than that block, they delay no other group. Default 256.
+	// fewer machines than that block, they delay no other group. Default 256. If it is set, Open
+	// also calls that many constructors at a time, as far as they take over 50 ms.
 	MachineWorkers int
 	// NoGoexit promises that no machine and no Vet (the command validator below) calls
 	// runtime.Goexit, as testing.T.Fatal does. That saves a goroutine per call of Vet. Panics are

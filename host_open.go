@@ -361,7 +361,7 @@ func (h *Host) addStoredGroups(ctx context.Context) error {
 	constructors := make([]constructor, len(groups))
 	overlapped := overlap.Calls[StateMachine]{
 		Patience: slowConstructor,
-		Limit:    cmp.Or(h.cfg.MachineWorkers, defaultMachineWorkers),
+		Limit:    max(h.cfg.MachineWorkers, 1),
 	}
 	defer overlapped.Wait()
 	for i, g := range groups {

@@ -412,12 +412,9 @@ func (h *Host) registerMachine(id GroupID, m StateMachine) bool {
 }
 
 // slowConstructor is how long Open waits for a constructor before it calls the next one beside it.
-// Quick constructors so run one after another, and a program whose groups never change can record
-// its machines in a map without a lock.
+// It does that only if Config.MachineWorkers is set. A program whose groups never change may record
+// its machines in a map without a lock, and must keep working.
 const slowConstructor = 50 * time.Millisecond
-
-// defaultMachineWorkers is the engine's default for Config.MachineWorkers.
-const defaultMachineWorkers = 256
 
 // constructor makes the machine of one group.
 type constructor func() (StateMachine, error)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"reflect"
 	"slices"
+	"strings"
 )
 
 // optionalMethod is an interface that a machine may implement, as warnOfMethods checks it.
@@ -52,15 +53,15 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 	}
 
 	for _, optional := range optionalMethods {
-		found := slices.IndexFunc(optional.names, func(name string) bool {
+		found := slices.DeleteFunc(slices.Clone(optional.names), func(name string) bool {
 			_, has := t.MethodByName(name)
-			return has
+			return !has
 		})
-		if found < 0 || optional.implemented(m) {
+		if len(found) == 0 || optional.implemented(m) {
 			continue
 		}
 		message := fmt.Sprintf("a state machine has the method %s but does not implement %s: %s",
-			optional.names[found], optional.iface, optional.effect)
+			strings.Join(found, " and "), optional.iface, optional.effect)
 		next := fmt.Sprintf("if it is meant to, assert `var _ %s = machine`, and the compiler says what differs",
 			optional.iface)
 		h.log.Warn(message, "group", id, "type", fmt.Sprintf("%T", m), "next", next)

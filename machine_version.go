@@ -91,6 +91,10 @@ func (h *Host) vetWithVersion(vet func([]byte) error) func([]byte) error {
 		if !marked {
 			return err
 		}
+		if uint32(needed) > h.cfg.MachineVersion {
+			// No finalization can help, so the proposer must not wait for one.
+			return fmt.Errorf("%w, but Config.MachineVersion is %d at the leader", needed, h.cfg.MachineVersion)
+		}
 		if uint32(needed) > h.MachineVersion() {
 			return multiraft.NotYet(h.untilFinalized(needed.Error()))
 		}
@@ -145,7 +149,8 @@ func (h *Host) versionNeededBy(kind string, command []byte) NeedsVersion {
 
 // untilFinalized completes the refusal of something that needs a higher machine version.
 func (h *Host) untilFinalized(refusal string) string {
-	return fmt.Sprintf("%s, and the cluster is at %d: once all nodes are upgraded, run `%s`",
+	return fmt.Sprintf("%s, and the cluster is at %d: "+
+		"once all nodes are upgraded, call Admin.FinalizeUpgrade or run `%s`",
 		refusal, h.MachineVersion(), level.FinalizeCommand)
 }
 

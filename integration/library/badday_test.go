@@ -254,12 +254,21 @@ func TestMethodWithAnotherSignatureGetsAWarning(t *testing.T) {
 }
 
 func TestOnlySlowConstructorsOverlap(t *testing.T) {
-	for _, takes := range []time.Duration{10 * time.Millisecond, time.Second} {
+	for _, want := range []struct {
+		takes, open time.Duration
+		workers     int
+		overlap     bool
+	}{
+		{10 * time.Millisecond, 2 * time.Second, 16, false},
+		{time.Second, 2 * time.Second, 16, true},
+		{time.Second, 17 * time.Second, 0, false}, // as in version 0.6
+	} {
+		takes := want.takes
 		simulated(t, 1, func(t *testing.T, c *testCluster) {
 			var running, calls atomic.Int64
 			var overlapped atomic.Bool
 			c.change = func(cfg *flotilla.Config) {
-				cfg.Groups = 16
+				cfg.Groups, cfg.MachineWorkers = 16, want.workers
 				cfg.NewMachine = func(id flotilla.GroupID) flotilla.StateMachine {
 					calls.Add(1)
 					if running.Add(1) > 1 {
@@ -272,7 +281,7 @@ func TestOnlySlowConstructorsOverlap(t *testing.T) {
 			}
 			began := time.Now()
 			h := c.open(1)
-			if took := time.Since(began); took > 2*time.Second || overlapped.Load() != (takes == time.Second) {
+			if took := time.Since(began); took > want.open || overlapped.Load() != want.overlap {
 				t.Errorf("with constructors of %v, Open took %v; they overlapped: %v", takes, took, overlapped.Load())
 			}
 			if got := sum(t, h, 7); got != 7 || calls.Load() != 16 {

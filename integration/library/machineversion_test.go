@@ -310,3 +310,17 @@ func TestNodeThatWasGivenUpCannotFailASurvivor(t *testing.T) {
 		}
 	})
 }
+
+func TestForgottenMachineVersionIsNamedAtOnce(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.play(2)
+		declare := c.change
+		c.change = func(cfg *flotilla.Config) {
+			declare(cfg)
+			cfg.MachineVersion = 0
+		}
+		c.openAll()
+		_, err := c.hosts[1].Group(1).ProposeWait(testenv.Context(t, time.Minute), []byte(newCommand))
+		wantRefusal(t, err, flotilla.CodeBadRequest, "Config.MachineVersion is 0")
+	})
+}

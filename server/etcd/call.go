@@ -405,7 +405,7 @@ func (c *call) serveLongLived(m *method) error {
 			return c.run(m)
 		})
 	})
-	// A stream ends as soon as Close begins, because its client resumes it at another node.
+	// A stream ends as soon as Close begins, so that its client turns to another node.
 	var closing <-chan struct{}
 	if m.stream != nil {
 		closing = c.server.closing

@@ -191,6 +191,12 @@ func (r *request) handleLeader(leader *remoteLeader) {
 	}
 }
 
+// awaitsRemoteSuccessor is awaitsSuccessor for a remote request. It waits for the two election
+// timeouts that a stopping leader has to hand over, and uses up no retry meanwhile.
+func (r *request) awaitsRemoteSuccessor() bool {
+	return r.setback != nil && r.setback.Code == wire.CodeStopped && r.pauses < 2*r.e.cfg.electionTicks()
+}
+
 // mayWorkAtOnce reports whether the same leader may take the command at once, as after it has
 // withdrawn it. One that is stopping or out of reach needs time.
 func (r *request) mayWorkAtOnce() bool {

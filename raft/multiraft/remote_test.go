@@ -425,3 +425,19 @@ func TestCommandIsNotSentAgainBehindAnUnknownOutcome(t *testing.T) {
 		c.wantApplied(successor, "first", "second")
 	})
 }
+
+// A leader that stops has two election timeouts to hand over, and needs more than one if its first
+// try is lost. It refuses commands meanwhile.
+func TestRemoteProposalOutlastsASlowHandOver(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withTags(newCluster(t, 3, 1))
+		leader, origin := startWithOutsider(c)
+		began := time.Now()
+		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
+			return m.Type == wire.MsgTimeoutNow && time.Since(began) < 1500*time.Millisecond
+		})
+		go func() { _ = leader.engine.Close(context.Background()) }()
+		time.Sleep(time.Millisecond)
+		mustPropose(t, origin.engine, 1, "once")
+	})
+}

@@ -206,12 +206,17 @@ func (tr *trial) inject(f fault, victim *node) map[wire.GroupID]wire.NodeID {
 		w.hurry(writesAroundFault)
 	}
 
+	began := time.Now()
 	if f.brief {
 		time.Sleep(rand.N(longestBlip))
 	} else {
 		tr.await(wentOn)
 	}
 	must(tr.t, end())
+	if f.brief {
+		// The victim may still close its connections for the silence, and look settled until then.
+		time.Sleep(time.Until(began.Add(longestBlip)))
+	}
 	return tr.settle()
 }
 

@@ -240,9 +240,9 @@ func TestMethodWithAnotherSignatureGetsAWarning(t *testing.T) {
 		c.open(1)
 		c.close(1)
 
-		names := strings.Fields("Restore Applied StateSize HasState Close QueryConcurrent QueryContext " +
+		names := strings.FieldsSeq("Restore Applied StateSize HasState Close QueryConcurrent QueryContext " +
 			"FreezeToCompare Progress SharedByGroups")
-		for _, name := range names {
+		for name := range names {
 			if n := strings.Count(logged(), fmt.Sprintf("has the method %s but", name)); n != 1 {
 				t.Errorf("%d warnings about %s", n, name)
 			}

@@ -79,7 +79,8 @@ func (w *crossing) noteCopy(k *tenant) error {
 		k.group, k.content, w.contents[group] = group, &again, &again
 		w.interrupt(func(*modelClient) bool { return true })
 	}
-	if w.covers(k.name) {
+	// Without a quorum, the nodes that are up may have an older catalog than the model has seen.
+	if w.covers(k.name) && w.administrable() {
 		k.terms = w.termsOf(k.group)
 	}
 	if !w.hasQuorum(k.group) {

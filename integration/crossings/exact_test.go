@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/server/backup"
@@ -155,7 +156,9 @@ func (v damageVerdict) check() (err error) {
 
 	err = errors.Join(differences, checkVerifications(v.damaged, refusals))
 	all, latest := v.damaged.of(verifyAll).err, v.damaged.of(verifyLatest).err
-	if all != nil && latest == nil && slices.Equal(v.whole.spans, v.damaged.spans) && !v.lostEndOfDeletedGroup() {
+	hasAllMoments := slices.Equal(v.whole.spans, v.damaged.spans) && !v.lostEndOfDeletedGroup() &&
+		!v.lostCatalogBesideDeletion()
+	if all != nil && latest == nil && hasAllMoments {
 		err = errors.Join(err, fmt.Errorf("every moment is still there, and %s fails: %w", verifyAll.name, all))
 	}
 	return err
@@ -187,6 +190,20 @@ func (v damageVerdict) lostEndOfDeletedGroup() bool {
 		isSibling := path.Dir(key) == folder && v.w.kindOfObject(key) == "groups/snapshot"
 		return isSibling && timeOfObject(key).After(timeOfObject(v.lost))
 	})
+}
+
+// lostCatalogBesideDeletion reports whether the lost object is a catalog beside a deletion. No span
+// stands for the trust of a deleted keyspace, which only the catalogs on both sides prove.
+func (v damageVerdict) lostCatalogBesideDeletion() bool {
+	if v.w.kindOfObject(v.lost) != "catalog" {
+		return false
+	}
+	deletions := func(key string) string { return strings.Split(path.Base(key), "-")[3] }
+	catalogs := filtered(v.w.objectKeys(), func(key string) bool { return v.w.kindOfObject(key) == "catalog" })
+	catalogs = append(catalogs, v.lost)
+	slices.SortFunc(catalogs, func(a, b string) int { return timeOfObject(a).Compare(timeOfObject(b)) })
+	i := slices.Index(catalogs, v.lost)
+	return deletions(catalogs[max(i-1, 0)]) != deletions(catalogs[min(i+1, len(catalogs)-1)])
 }
 
 // checkVerifications fails if a verification or a dry run disagrees with the restores of the latest

@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/format/level"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -300,7 +301,9 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	now := time.Now().UnixMilli()
 	e := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
 	after := position{Group: id, Shipped: now, BaseAt: now}
+	var parent parentHash
 	if id == wire.MetadataGroup {
+		parent = s.parentOfCatalog()
 		// A catalog has no revision, so the field carries its count of deleted groups. The removal
 		// of expired objects from the backup needs that count.
 		e.Revision = deletionCount(s.host.View())
@@ -308,7 +311,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	}
 
 	err := t.putPiece(ctx, e, func(w *objectWriter) error {
-		return w.add(e, parentHash{}, func(to io.Writer) error {
+		return w.add(e, parent, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)
 			after.Index = header.Index
 			return err
@@ -320,6 +323,16 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	s.audits.clearWork(id)
 	s.announce(ctx, t, []position{after})
 	return e.key(t.lifeID), nil
+}
+
+// parentOfCatalog returns the parent hash for the next catalog. Below level 7 there is none, because
+// the retention of an older coordinator may leave a gap that would then look like a loss.
+func (s *Shipper) parentOfCatalog() parentHash {
+	if s.host.View().Level() < level.Version07 {
+		return parentHash{}
+	}
+	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	return parentHashAfterCatalog(saved.Index)
 }
 
 // catalogIndex returns the index for the key of a catalog, given the one that group 0 has applied.

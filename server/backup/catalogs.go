@@ -11,10 +11,14 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
-var errNoCatalog = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
+var (
+	errNoCatalog   = fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
+	errCatalogLost = errors.New("the last catalog before a deletion is missing from the backup")
+)
 
 // savedCatalog is the cluster's catalog (the state of group 0), as read from a snapshot in the
 // backup. It says which groups existed, and has their names, access rules and settings.
@@ -27,6 +31,8 @@ type savedCatalog struct {
 	state snapshotstream.State
 	// savedAt is when the snapshot was taken, in Unix milliseconds.
 	savedAt int64
+	// previous is the index of the catalog that was saved before this one, or 0 if that is unknown.
+	previous wire.Index
 }
 
 // deletionCount returns how many groups were ever deleted in the catalog v. If two catalogs give
@@ -60,6 +66,7 @@ func deletionCount(v *catalog.View) int64 {
 func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err error) {
 	var saved []byte
 	err = r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) (err error) {
+		c.previous = parentHashIn(content).previousCatalog()
 		saved, err = io.ReadAll(io.LimitReader(content, 2*catalog.MaxState))
 		return err
 	})
@@ -72,6 +79,18 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 		c.View, err = catalog.ReadState(c.state.Index, d)
 	}
 	return c, err
+}
+
+// checkNoneLostBetween fails if a group was deleted between two catalogs that are neighbours in the
+// bucket, and another was saved between them. Only that one had the last trust and settings of the
+// deleted keyspace. Without a deletion a gap proves nothing, because the retention makes such gaps.
+func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
+	if after.previous <= before.state.Index || deletionCount(before.View) == deletionCount(after.View) {
+		return nil
+	}
+	cause := fmt.Errorf("%w; it was saved between %s and %s",
+		errCatalogLost, formatTime(before.savedAt), formatTime(after.savedAt))
+	return &pieceError{error: &ObjectError{snapshotsFolder(r.lifeID, wire.MetadataGroup), cause}}
 }
 
 // lastCatalog returns the newest usable catalog among the snapshots, and the errors of the newer
@@ -114,10 +133,17 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	before, faults, err := r.lastCatalog(ctx, snapshots[:i])
 	if isPieceError(err) {
 		return after, []error{err}, nil
-	} else if err == nil && deletionCount(before.View) == deletionCount(after.View) {
+	} else if err != nil {
+		return before, faults, err
+	}
+	if deletionCount(before.View) == deletionCount(after.View) {
 		return after, nil, nil
 	}
-	return before, faults, err
+	// A catalog that was skipped already explains a gap.
+	if lost := r.checkNoneLostBetween(before, after); lost != nil && len(faults) == 0 {
+		faults = append(faults, lost)
+	}
+	return before, faults, nil
 }
 
 // countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for

@@ -52,6 +52,56 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 	return found, nil
 }
 
+// lostPolicies returns the faults of the older catalogs from which a restore takes the trust and
+// settings of deleted keyspaces. Any other error ends the verification.
+func (x *verification) lostPolicies(ctx context.Context, a *account) (results []Verdict, _ error) {
+	note := func(err error) error {
+		if !isPieceError(err) {
+			return err
+		}
+		results = append(results, Verdict{Err: err})
+		return nil
+	}
+	if a.catalogFault() != nil {
+		return nil, nil
+	}
+	if x.name != "" {
+		for _, history := range x.historiesToVerify(a, x.name) {
+			// Another verdict tells of a keyspace that no catalog has.
+			_, err := a.lastPolicy(ctx, a.catalogs, a.newest, x.name, history.id().Group)
+			if !errors.Is(err, ErrNoMoment) && note(err) != nil {
+				return nil, err
+			}
+		}
+		return results, nil
+	}
+
+	// Reading the catalogs around each deletion costs less than a search for each keyspace.
+	for i := 1; i < len(a.catalogs) && !x.latest; i++ {
+		before, after := a.catalogs[i-1], a.catalogs[i]
+		if before.Revision == after.Revision {
+			continue
+		}
+		if err := note(a.checkDeletion(ctx, before, after)); err != nil {
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// checkDeletion reads the catalogs on both sides of a deletion.
+func (r *Reader) checkDeletion(ctx context.Context, before, after piece) error {
+	last, err := r.readCatalog(ctx, before)
+	if err != nil {
+		return err
+	}
+	next, err := r.readCatalog(ctx, after)
+	if err != nil {
+		return err
+	}
+	return r.checkNoneLostBetween(last, next)
+}
+
 // baselessKeyspaces returns the keyspaces of the saved catalog that have no data in the backup.
 func (a *account) baselessKeyspaces() (ids []historyID) {
 	if a.newest.View == nil {

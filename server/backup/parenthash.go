@@ -26,6 +26,9 @@ import (
 // histories have equal hashes only before they diverge. The zero hash means unknown. It occurs if
 // the entry has no command, if the entry had already been removed from the log, or if version 0.3
 // wrote the section.
+//
+// A snapshot of the catalog continues no commands. In place of a hash it has the index of the
+// catalog that was saved before it (see checkNoneLostBetween).
 type parentHash [16]byte
 
 // parentHashHeader begins a skippable zstd frame that holds a parent hash. It consists of the magic
@@ -54,6 +57,17 @@ func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentH
 		return parentHash{}
 	}
 	return parentHashOf(commands[len(commands)-1])
+}
+
+// parentHashAfterCatalog returns the parent hash of a catalog that follows the one at index.
+func parentHashAfterCatalog(index flotilla.Index) (hash parentHash) {
+	binary.BigEndian.PutUint64(hash[:], uint64(index))
+	return hash
+}
+
+// previousCatalog is the reverse of parentHashAfterCatalog.
+func (hash parentHash) previousCatalog() flotilla.Index {
+	return flotilla.Index(binary.BigEndian.Uint64(hash[:]))
 }
 
 // frame returns the zstd frame with which a section with this parent hash begins. The zero hash has

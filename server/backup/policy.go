@@ -128,23 +128,27 @@ func (r *Reader) lastPolicy(
 // is none. newest is the content of the last catalog, and isGone is true for it.
 //
 // The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
-// fails only if no later catalog turns out to have it.
+// fails only if no later catalog turns out to have it. It also fails if the true last one is lost.
 func (r *Reader) lastCatalogBefore(
 	ctx context.Context,
 	catalogs []piece,
 	newest savedCatalog,
 	isGone func(savedCatalog) bool,
 ) (last savedCatalog, lastErr error) {
-	last = newest
-	// After each false, the search goes on among the later catalogs. So the last one that is kept
-	// here is the result, and need not be read again.
+	last, next := newest, newest
+	// The search goes on among the later catalogs after each false, and among the earlier ones
+	// after each true. So the two that are kept here end up as neighbours.
 	sort.Search(len(catalogs)-1, func(i int) bool {
 		c, err := r.readCatalog(ctx, catalogs[i])
 		if err == nil && isGone(c) {
+			next = c
 			return true
 		}
 		last, lastErr = c, err
 		return false
 	})
-	return last, lastErr
+	if lastErr != nil {
+		return last, lastErr
+	}
+	return last, r.checkNoneLostBetween(last, next)
 }

@@ -187,7 +187,8 @@ func (history *keyspaceHistory) safelyExpired(
 //   - A group that is not a keyspace keeps its newest snapshot, and the last one of each day
 //     within keep.
 //   - The catalog's snapshots just before and just after the deletion of a group stay too. The
-//     earlier one has the last trusted CAs and settings of the deleted keyspace.
+//     earlier one has the last trusted CAs and settings of the deleted keyspace, and the later one
+//     proves that it is the last.
 func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	x := expirySearch{now: now, keep: keep}
 	endMarkers := history.ofKind(kindEnded)
@@ -242,12 +243,15 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
 		precedesDeletion := p.Revision != later.Revision
 		deletedKeptUntil := later.Last + keep + markDelay
+		previousKeptUntil := next.Last + keep + markDelay
 		switch {
 		case precedesDeletion && deletedKeptUntil > now:
 			// The deleted keyspace may still be in the backup.
 			x.dueAt(deletedKeptUntil)
-		case p.Last+keep > now && (lastOfDay || followsDeletion):
-			// p is within the retention period, and a rule asks for it.
+		case followsDeletion && previousKeptUntil > now:
+			// Without p, a catalog from before the deletion would seem lost.
+			x.dueAt(previousKeptUntil)
+		case lastOfDay && p.Last+keep > now:
 			x.dueAt(p.Last + keep)
 		default:
 			x.expired = append(x.expired, p)

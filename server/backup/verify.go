@@ -76,7 +76,8 @@ func (r *Reader) VerifyLatest(
 //
 // A verification takes these steps:
 //  1. It reads an account of the backup from a listing, as a restore does after any fault.
-//  2. It reads the newest snapshots of the catalog and of the other groups that are not keyspaces.
+//  2. It reads the newest snapshots of the catalog and of the other groups that are not keyspaces,
+//     and the catalogs that have the last policies of deleted keyspaces.
 //  3. It looks for keyspaces whose data is missing in whole or in part (see losses).
 //  4. It replays each chain in a temporary file, the scratch space. Whenever the replay reaches a
 //     later base, or the index of the running keyspace, it compares the hashes.
@@ -102,6 +103,11 @@ func (x *verification) run(ctx context.Context) error {
 	err := x.consult(ctx, q, func(read *account) (err error) {
 		a = read
 		ofGroups, err = x.verifyGroups(ctx, a)
+		if err != nil {
+			return err
+		}
+		ofPolicies, err := x.lostPolicies(ctx, a)
+		ofGroups = append(ofGroups, ofPolicies...)
 		if err == nil && hasFault(ofGroups) {
 			return errInDoubt
 		}

@@ -177,6 +177,16 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "older-catalog-gives-the-trust",
+		Breaks: "a deleted keyspace gets back a trust that was withdrawn, because its last catalog is lost",
+		Killer: "server/backup TestPolicyOfADeletedKeyspaceIsExactOrRefused",
+		Edits: []Edit{{
+			"server/backup/catalogs.go",
+			`if after.previous <= before.state.Index ||`,
+			`if FAULT || after.previous <= before.state.Index ||`,
+		}},
+	},
+	{
 		Name:   "deleted-end-unrecorded",
 		Breaks: "an audit leaves no record of a deleted keyspace's last pack",
 		Killer: "server/backup TestAuditRecordsTheLastPackOfADeletedKeyspace",

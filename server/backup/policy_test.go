@@ -1,0 +1,94 @@
+package backup
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// closeAndDelete has the backup save the keyspace "a" open, then closed, and then deleted. It
+// returns the file of the only catalog that has it closed, and a time at which it was.
+func (c *cluster) closeAndDelete() (g wire.GroupID, closed string, at time.Time) {
+	g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+	setOpen := func(open bool) {
+		check(c.t, admin.SetKeyspaceOpen(c.t.Context(), "a", open))
+		c.wait(2 * shipInterval)
+	}
+	setOpen(true)
+	closed = c.added("groups/0/*", func() { setOpen(false) })[0]
+	at = time.Now()
+	c.wait(time.Second)
+	c.delete("a")
+	return g, closed, at
+}
+
+func TestPolicyOfADeletedKeyspaceIsExactOrRefused(t *testing.T) {
+	for name, harm := range map[string]func(string) error{
+		"lost":    os.Remove,
+		"damaged": func(file string) error { return os.Truncate(file, 50) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g, closed, at := c.closeAndDelete()
+				c.create("b")
+				c.wait(2 * shipInterval)
+				c.expectPolicyLost(g, at, false)
+				check(t, harm(closed))
+				c.expectPolicyLost(g, at, true)
+			})
+		})
+	}
+}
+
+// expectPolicyLost checks that the restores and the verifications agree about the policy of "a".
+func (c *cluster) expectPolicyLost(g wire.GroupID, at time.Time, lost bool) {
+	c.t.Helper()
+	ctx := c.t.Context()
+	policy, err := c.reader().Terms(ctx, "a", g)
+	if policy.Access.Open || IsUnsound(err) != lost {
+		c.t.Errorf("the policy is %+v: %v", policy.Access, err)
+	}
+	past, err := c.reader().Saved(ctx, at)
+	check(c.t, err)
+	if (len(past.Faults) > 0) != lost {
+		c.t.Errorf("the restore of the cluster has the faults %q", past.Faults)
+	}
+	for _, name := range []string{"", "a"} {
+		var faults error
+		check(c.t, c.reader().Verify(ctx, name, nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
+		if (faults != nil) != lost {
+			c.t.Errorf("the verification of %q finds %v", name, faults)
+		}
+	}
+	check(c.t, c.reader().VerifyLatest(ctx, "", nil, func(v Verdict) { check(c.t, v.Err) }))
+}
+
+// The gap between the two would look like a loss.
+func TestCatalogsAroundADeletionExpireTogether(t *testing.T) {
+	const keep, days = 3 * dayMillis, 20
+	var history keyspaceHistory
+	for day := range int64(days) {
+		now := day * dayMillis
+		for hour := range int64(3) {
+			e := extent{Kind: kindSnapshot, To: wire.Index(3*day + hour), Last: now + hour*time.Hour.Milliseconds()}
+			if e.To > 3 {
+				e.Revision = 1
+			}
+			history.pieces = append(history.pieces, piece{extent: e})
+		}
+		expired, _ := history.expired(false, now+dayMillis/2, keep)
+		history.pieces = slices.DeleteFunc(history.pieces, func(p piece) bool {
+			return slices.ContainsFunc(expired, func(x piece) bool { return x.To == p.To })
+		})
+
+		for i, p := range history.pieces[1:] {
+			if before := history.pieces[i]; before.Revision != p.Revision && before.To+1 != p.To {
+				t.Fatalf("on day %d the deletion lies between the catalogs %d and %d", day, before.To, p.To)
+			}
+		}
+	}
+}

@@ -55,11 +55,12 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 // lostPolicies returns the faults of the older catalogs from which a restore takes the trust and
 // settings of deleted keyspaces. Any other error ends the verification.
 func (x *verification) lostPolicies(ctx context.Context, a *account) (results []Verdict, _ error) {
-	note := func(err error) error {
+	// note turns an unusable catalog into a verdict on the catalog p, which has led to it.
+	note := func(p piece, err error) error {
 		if !isPieceError(err) {
 			return err
 		}
-		results = append(results, Verdict{Err: err})
+		results = append(results, Verdict{Span: Span{To: timeAt(p.Last), Bytes: p.size()}, Err: err})
 		return nil
 	}
 	if a.catalogFault() != nil {
@@ -69,7 +70,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 		for _, history := range x.historiesToVerify(a, x.name) {
 			// Another verdict tells of a keyspace that no catalog has.
 			_, err := a.lastPolicy(ctx, a.catalogs, a.newest, x.name, history.id().Group)
-			if !errors.Is(err, ErrNoMoment) && note(err) != nil {
+			if !errors.Is(err, ErrNoMoment) && note(lastPiece(a.catalogs), err) != nil {
 				return nil, err
 			}
 		}
@@ -82,7 +83,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 		if before.Revision == after.Revision {
 			continue
 		}
-		if err := note(a.checkDeletion(ctx, before, after)); err != nil {
+		if err := note(after, a.checkDeletion(ctx, before, after)); err != nil {
 			return nil, err
 		}
 	}

@@ -322,7 +322,7 @@ func TestQueriesBesideApply(t *testing.T) {
 
 		ask := func(op operation, request string, want wire.Code) {
 			t.Helper()
-			answer, err := e.query(timeoutCtx(time.Second), 1, []byte(request), op)
+			answer, err := e.lookup(1).query(timeoutCtx(time.Second), []byte(request), op)
 			if wire.CodeOf(err) != want || err == nil && string(answer) != request {
 				t.Errorf("%s: %q, %v", request, answer, err)
 			}

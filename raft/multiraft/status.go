@@ -120,6 +120,13 @@ func (e *Engine) GroupStatus(id wire.GroupID) (GroupStatus, bool) {
 	return g.status(), true
 }
 
+// HasApplied reports whether the replica of group id is in service, and has applied index. It costs
+// much less than GroupStatus.
+func (e *Engine) HasApplied(id wire.GroupID, index wire.Index) bool {
+	g := e.lookup(id)
+	return g != nil && g.fault.Load() == nil && wire.Index(g.applied.Load()) >= index
+}
+
 func (g *group) status() GroupStatus {
 	v, leaderSinceTick := g.view.Load(), g.leaderSince.Load()
 	applied := wire.Index(g.applied.Load()) // read before commit, so that Commit >= Applied

@@ -86,6 +86,10 @@ func (o outcome) of(r *reader) reading {
 	return o.readings[slices.IndexFunc(o.ways, func(y way) bool { return y.reader == r })]
 }
 
+// onlyReplayShows reports whether the backup mixes two histories. A dry run replays nothing. So it
+// cannot see that an object fits the one before it by their indexes, but continues another command.
+func (o outcome) onlyReplayShows() bool { return errors.Is(o.of(verifyLatest).err, backup.ErrMixed) }
+
 // liveKeyspaces returns the keyspaces as the cluster has them.
 func (w *crossing) liveKeyspaces() map[string]readKeyspace {
 	all := map[string]readKeyspace{}
@@ -111,7 +115,7 @@ func (w *crossing) checkWhole(o outcome, live map[string]readKeyspace) (err erro
 // checkNoneIsWrong fails if a way succeeds, and gives something else than the live keyspaces.
 func checkNoneIsWrong(o outcome, live map[string]readKeyspace) (err error) {
 	for i, y := range o.ways {
-		if y.past || o.readings[i].err != nil {
+		if y.past || o.readings[i].err != nil || y.reader == planRestoreAll && o.onlyReplayShows() {
 			continue
 		}
 		for _, name := range tenantNames {
@@ -225,10 +229,7 @@ func checkVerifications(o outcome, refusals error) (err error) {
 	}
 	for plan, restore := range map[*reader]*reader{planRestoreAll: restoreAll, planCopies: restoreCopies} {
 		planned, done := o.of(plan).err, o.of(restore).err
-		// A dry run replays nothing. So it cannot see that an object fits the one before it by
-		// their indexes, but continues another command.
-		onlyReplayShows := planned == nil && errors.Is(o.of(verifyLatest).err, backup.ErrMixed)
-		if (planned == nil) != (done == nil) && !onlyReplayShows {
+		if (planned == nil) != (done == nil) && !(planned == nil && o.onlyReplayShows()) {
 			err = errors.Join(err, fmt.Errorf("%s returns %v, but the real run %v", plan.name, planned, done))
 		}
 	}

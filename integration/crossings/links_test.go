@@ -342,8 +342,7 @@ func (w *crossing) carryLink(k *tenant, c *content) {
 // accountLink is account for the link and the fence of a keyspace that a recovery has brought back.
 // was is the model before.
 func (w *crossing) accountLink(k *tenant, was content, keepsFence, clusterRestored bool) {
-	// A declaration may make it a standby as soon as it is back, which ends the link of its twin.
-	w.noteReplaced(k, k.follows == was.follows)
+	w.noteReplaced(k, true)
 	if k.follows != was.follows {
 		k.bond = unknownBond
 	}

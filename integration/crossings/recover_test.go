@@ -412,6 +412,8 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	switch {
 	case known && !named && !said.all && w.covers(k.name) && !k.follows && group > k.group:
 		// noteDeclared judges this
+	case back && w.hasBecomeStandby(k, group):
+		// and this too
 	case known && !named && (!said.all || !k.exists()):
 		copiedAgain := k.follows && group > k.group
 		if !copiedAgain && (group != k.group || k.exists() && !w.hasQuorum(group)) {
@@ -452,6 +454,16 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	if k.quota == 0 && w.works(k) {
 		w.setQuota(k)
 	}
+}
+
+// hasBecomeStandby reports whether the declaration has replaced a fenced keyspace with a copy, as
+// soon as the recovery had brought it back. group has its name now.
+func (w *crossing) hasBecomeStandby(k *tenant, group flotilla.GroupID) bool {
+	if !w.covers(k.name) || k.follows || k.fence == unfenced || group <= k.group {
+		return false
+	}
+	w.awaitQuorum(k.name, group)
+	return w.stored(group).link.Follows()
 }
 
 // awaitLeftBehind fails unless the status warns that the backup has what a recovery has lost.

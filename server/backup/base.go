@@ -325,8 +325,8 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	return e.key(t.lifeID), nil
 }
 
-// parentOfCatalog returns the parent hash for the next catalog. Below level 7 there is none, because
-// the retention of an older coordinator may leave a gap that would then look like a loss.
+// parentOfCatalog returns the parent hash for the next catalog. Below level 7 there is none,
+// because the retention of an older coordinator may leave a gap that would then look like a loss.
 func (s *Shipper) parentOfCatalog() parentHash {
 	if s.host.View().Level() < level.Version07 {
 		return parentHash{}

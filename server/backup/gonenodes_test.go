@@ -150,5 +150,9 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		if _, err := Open(t.Context(), latest); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("the choice of the latest life ends with %v", err)
 		}
+		c.sort()
+		if _, err := Open(t.Context(), latest); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("after a sorting, the choice of the latest life ends with %v", err)
+		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -322,16 +323,40 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 		if !has {
 			continue
 		}
-		// Accept this life, unless an earlier life was still being written to after this one began.
-		ranAlongside := func(l Life) bool {
-			// Only a recovery moves running nodes to the next life. After a revert of the disks, no
-			// node of the cluster writes to the earlier one, so whoever does is the original.
-			if earlier, _ := parseID(l.ID); l.Cluster == last.Cluster && descendsFrom(id, earlier) {
-				return l.Last.After(last.Began.Add(handOverTime))
+		for _, earlier := range lives[:i] {
+			if alongside, err := ranAlongside(ctx, b, earlier, last); alongside || err != nil {
+				return id, false, err
 			}
-			return l.Last.After(last.Began)
 		}
-		return id, !slices.ContainsFunc(lives[:i], ranAlongside), nil
+		return id, true, nil
 	}
 	return id, false, nil
+}
+
+// ranAlongside reports whether the life earlier was still being written to after later began.
+//
+// Only a recovery moves running nodes to the next life, which takes them up to handOverTime. After
+// a revert of the disks, no node of the cluster writes to the earlier one, so whoever does is the
+// original.
+func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Life) (bool, error) {
+	earlierID, _ := parseID(earlier.ID)
+	laterID, _ := parseID(later.ID)
+	// Life.Last lacks the packs that were just sorted, but the inventory has their times.
+	recorded, err := readerOf(b, earlierID).readInventory(ctx)
+	if err != nil && !errors.Is(err, errInventoryUnusable) {
+		return false, err
+	}
+	if sorted := timeAt(recorded.lastChange()); sorted.After(earlier.Last) {
+		earlier.Last = sorted
+	}
+
+	if !earlier.Last.After(later.Began) {
+		return false, nil
+	}
+	isSuccessor := earlier.Cluster == later.Cluster && descendsFrom(laterID, earlierID)
+	if !isSuccessor || earlier.Last.After(later.Began.Add(handOverTime)) {
+		return true, nil
+	}
+	// A cluster that was ever recovered gives the id of a successor also after a revert.
+	return wasLeftAfterRevert(ctx, b, earlierID)
 }

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -253,4 +254,32 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.lifeID)}))
 		}
 	})
+}
+
+// The earlier life has an object from just after the beginning of its successor.
+func TestOnlyARecoveryExcusesALateWriter(t *testing.T) {
+	for name, c := range map[string]struct {
+		markers     []string
+		isAlongside bool
+	}{
+		"recovery of a keyspace":  {[]string{"recoveries/gone-2-1"}, false},
+		"recovery of group 0":     {[]string{"forks/1", "recoveries/left-7"}, false},
+		"revert after a recovery": {[]string{"forks/1", "recoveries/7", "recoveries/left-7"}, true},
+		"revert after a restore":  {[]string{"forks/1"}, true},
+	} {
+		dir := t.TempDir()
+		b, err := bucket.Open(bucket.Location{URL: dir}, nil)
+		check(t, err)
+		defer b.Close()
+		id, now := newLifeID(), time.Now()
+		for _, marker := range c.markers {
+			file := filepath.Join(dir, id.String(), marker)
+			check(t, errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600)))
+		}
+		earlier := Life{ID: id.String(), Last: now.Add(time.Second)}
+		later := Life{ID: nextLifeID(id).String(), Began: now}
+		if got, err := ranAlongside(t.Context(), b, earlier, later); got != c.isAlongside || err != nil {
+			t.Errorf("%s: the lives ran alongside: %t, %v", name, got, err)
+		}
+	}
 }

@@ -121,6 +121,28 @@ func uncheckedForks(
 // folder when it begins another life. The rest of the name is the epoch of the recovery.
 const leftPrefix = "left-"
 
+// wasLeftAfterRevert reports whether a cluster has found another history in the folder of life,
+// although the folder had agreed with its last recovery.
+func wasLeftAfterRevert(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (bool, error) {
+	markers := map[string]bool{}
+	isForked := false
+	for _, folder := range []string{forksFolder(life), recoveriesFolder(life)} {
+		for o, err := range b.List(ctx, folder) {
+			if err != nil {
+				return false, err
+			}
+			markers[strings.TrimPrefix(o.Key, recoveriesFolder(life))] = true
+			isForked = isForked || folder == forksFolder(life)
+		}
+	}
+	for name := range markers {
+		if recovery, isLeft := strings.CutPrefix(name, leftPrefix); isLeft && !markers[recovery] {
+			return false, nil
+		}
+	}
+	return isForked, nil
+}
+
 // checkNotShutOut fails if the folder has a marker which says that the node self is gone (see
 // gonenodes.go), or a marker of either kind above for a recovery that view does not know. The node
 // is then one of the lost nodes, and reaches no survivor. It must not ship into the survivors'

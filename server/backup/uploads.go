@@ -61,6 +61,18 @@ func (v *inventory) end(id historyID) (end wire.Index) {
 	return end
 }
 
+// lastChange returns the time of the latest changes that v has of any keyspace, or 0.
+func (v *inventory) lastChange() (last int64) {
+	for _, entries := range v.entries {
+		for _, e := range entries {
+			if e.Kind == kindChanges {
+				last = max(last, e.Last)
+			}
+		}
+	}
+	return last
+}
+
 func (v *inventory) hasCatalog() bool {
 	return len(v.entries[historyID{Group: wire.MetadataGroup}]) > 0
 }

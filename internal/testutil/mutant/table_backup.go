@@ -187,6 +187,26 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "clone-of-a-recovered-cluster-is-latest",
+		Breaks: "--life latest takes a clone whose original has written beside it",
+		Killer: "server/backup TestOnlyARecoveryExcusesALateWriter",
+		Edits: []Edit{{
+			"server/backup/reconcile.go",
+			`return isForked, nil`,
+			`return isForked && !FAULT, nil`,
+		}},
+	},
+	{
+		Name:   "sorting-hides-the-original",
+		Breaks: "--life latest takes a clone once its original has sorted its last packs",
+		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
+		Edits: []Edit{{
+			"server/backup/lives.go",
+			`sorted.After(earlier.Last) {`,
+			`!FAULT && sorted.After(earlier.Last) {`,
+		}},
+	},
+	{
 		Name:   "deleted-end-unrecorded",
 		Breaks: "an audit leaves no record of a deleted keyspace's last pack",
 		Killer: "server/backup TestAuditRecordsTheLastPackOfADeletedKeyspace",

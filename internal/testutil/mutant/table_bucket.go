@@ -34,8 +34,8 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`return l.Last.After(last.Began)`,
-			`return l.Last.After(last.Began) && !FAULT`,
+			`if !earlier.Last.After(later.Began) {`,
+			`if FAULT || !earlier.Last.After(later.Began) {`,
 		}},
 	},
 	{
@@ -43,8 +43,11 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`descendsFrom(id, earlier) {`,
-			`(FAULT || descendsFrom(id, earlier)) {`,
+			`if !isSuccessor || earlier.Last.After(later.Began.Add(handOverTime)) {`,
+			`if FAULT && !earlier.Last.After(later.Began.Add(handOverTime)) {
+		return false, nil
+	}
+	if !isSuccessor || earlier.Last.After(later.Began.Add(handOverTime)) {`,
 		}},
 	},
 	{

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/sys/dnscache"
+	"flotilla/internal/sys/quicsock"
 	"flotilla/raft/wire"
 )
 
@@ -119,7 +120,7 @@ func newClient(cfg Config) (*Client, error) {
 		endpoints:     cfg.Endpoints,
 		tls:           cfg.TLS.Clone(),
 		socket:        socket,
-		transport:     &quic.Transport{Conn: socket},
+		transport:     &quic.Transport{Conn: quicsock.Wrap(socket, nil)},
 		refreshWanted: make(chan struct{}, 1),
 		otherCluster:  make(chan struct{}, 1),
 	}

@@ -28,10 +28,10 @@ type call struct {
 	reply protocol.Reply
 	err   error
 	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is
-	// the start of the call. Both are set before the call enters a connection's table; other
-	// goroutines read them only while it is there.
-	group wire.GroupID
-	since time.Time
+	// the start of the call, and due the end of its timeout at the node. They are set before the call
+	// enters a connection's table; other goroutines read them only while it is there.
+	group      wire.GroupID
+	since, due time.Time
 }
 
 var callPool = sync.Pool{New: func() any { return &call{done: make(chan struct{}, 1)} }}
@@ -67,6 +67,7 @@ type conn struct {
 		// time.
 		replies, repliesAtCheck uint64
 		quietSince              time.Time
+		stall                   stallWatch
 	}
 }
 
@@ -88,7 +89,8 @@ func (l *link) handshake(ctx context.Context) error {
 		return err
 	}
 
-	frames := protocol.NewFrameReader(stream)
+	l.stream = &meteredStream{Stream: stream}
+	frames := protocol.NewFrameReader(l.stream)
 	body, err := frames.Next()
 	if err != nil {
 		return err
@@ -102,7 +104,6 @@ func (l *link) handshake(ctx context.Context) error {
 		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
 	}
 
-	l.stream = stream
 	l.frames = frames
 	l.version = welcome.Version
 	l.node = welcome.Node
@@ -145,6 +146,7 @@ func (c *conn) deliver(body []byte, reply *protocol.Reply) {
 	pending := c.mu.calls[reply.ID]
 	delete(c.mu.calls, reply.ID)
 	c.mu.replies++
+	c.mu.stall.due = time.Time{}
 	c.mu.Unlock()
 	if pending == nil {
 		return
@@ -191,6 +193,7 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 	pending := callPool.Get().(*call)
 	defer pending.release()
 	pending.group, pending.since = g, time.Now()
+	pending.due = pending.since.Add(q.Timeout)
 	c.mu.Lock()
 	if err := c.mu.err; err != nil {
 		c.mu.Unlock()
@@ -200,6 +203,7 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 	c.mu.lastID++
 	q.ID = c.mu.lastID
 	c.mu.calls[q.ID] = pending
+	c.mu.stall.expect(pending.due)
 	c.mu.Unlock()
 	if err := c.out.Request(q); err != nil {
 		c.abandon(q.ID, pending)

@@ -19,10 +19,6 @@ const (
 	// largest cluster that was tested.
 	maxPeers = 256
 
-	// initialPacketSize is the smallest packet size that QUIC allows. It fits a path with an MTU of
-	// 1,280 bytes, which is common in tunnels.
-	initialPacketSize = 1200
-
 	// minTryTime is the minimum time that must be left until the deadline for a refused change to
 	// be tried again. A try that the deadline cuts off would turn a clear refusal into an unknown
 	// outcome.
@@ -48,9 +44,10 @@ const (
 	// wait doubles with each endpoint, and the earlier dials continue in the background. On most
 	// networks the first endpoint answers within this time.
 	firstTimeout = 250 * time.Millisecond
-	// writeTimeout bounds one write to a connection. A node that accepts no bytes for so long
-	// counts as dead.
+	// writeTimeout is how long a node may accept no bytes before it counts as dead.
 	writeTimeout = 10 * time.Second
+	// stallTimeout is how long nothing may move on a connection after a reply was due.
+	stallTimeout = 5 * time.Second
 	// slowAfter is how long a call waits for its answer before the client asks another node who
 	// leads the call's group. It is far longer than an answer takes, and far shorter than an
 	// election. watchInterval is how often the client looks for such calls.

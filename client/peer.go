@@ -13,6 +13,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/sys/dnscache"
+	"flotilla/internal/sys/quicsock"
 	"flotilla/raft/wire"
 )
 
@@ -215,7 +216,7 @@ func (c *Client) establish(addr string) (*conn, error) {
 // link is a connection on which client and node have exchanged their first messages (the hellos).
 type link struct {
 	qc      *quic.Conn
-	stream  *quic.Stream
+	stream  *meteredStream
 	frames  *protocol.FrameReader
 	version protocol.Version
 	node    wire.NodeID
@@ -300,10 +301,10 @@ func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error
 }
 
 func (c *Client) dialQUIC(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, error) {
-	return c.transport.Dial(ctx, addr, c.tls, &quic.Config{
+	return c.transport.Dial(ctx, addr, c.tls, quicsock.Config(quic.Config{
 		MaxIdleTimeout: idleTimeout, KeepAlivePeriod: keepAlive, HandshakeIdleTimeout: dialTimeout,
-		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1, InitialPacketSize: initialPacketSize,
-	})
+		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1,
+	}))
 }
 
 // greet makes a link of a new connection. It closes the connection if that fails.

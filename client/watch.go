@@ -62,14 +62,19 @@ func (c *Client) redirectSlowCalls() {
 }
 
 // slowConns returns the connections that have slow calls. It also tells the client to avoid those
-// peers for a while, so that it asks other nodes first.
+// peers for a while, so that it asks other nodes first. It ends a connection that has stalled.
 func (c *Client) slowConns(now time.Time) []*conn {
 	c.mu.Lock()
 	peers := slices.Collect(maps.Values(c.mu.peers))
 	c.mu.Unlock()
 	var slow []*conn
 	for _, p := range peers {
-		if cn := p.connected(); cn != nil && cn.slow(now) {
+		cn := p.connected()
+		switch {
+		case cn == nil:
+		case cn.isStalled(now):
+			cn.fail(errStalled)
+		case cn.slow(now):
 			p.avoid() // so that the routes come from another node
 			slow = append(slow, cn)
 		}

@@ -185,7 +185,7 @@ func (c *conn) writeAppends(i int) {
 			// Sealed completes the frame's header with this node's current epochs (Stamp), by which
 			// the receiver recognizes a sender that has missed a change of group 0's leader.
 			frame := out.Sealed(f, c.t.cfg.Fence.Stamp())
-			if !c.write(lane.stream, &lane.stall, frame) {
+			if !c.write(&lane.queuedLane, frame) {
 				return
 			}
 			c.t.counters.lanes[framing.LaneAppend].sent(len(frame))

@@ -21,7 +21,7 @@ func (t *Transport) checkBuffers() {
 
 	granted := receiveBuffer(raw)
 	t.receiveBuffer.Store(int64(granted))
-	if granted > 0 && granted < wantBuffer {
+	if granted > 0 && granted < enoughBuffer {
 		t.emit(Event{Kind: EventSmallBuffer, Peer: t.cfg.Self, Addr: t.Addr().String(), Err: fmt.Errorf(
 			"the kernel allows %d bytes, and QUIC wants %d; to raise the limit, run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%d",
 			granted, wantBuffer, wantBuffer, wantBuffer)})

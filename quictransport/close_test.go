@@ -174,7 +174,7 @@ func TestSmallBufferIsReported(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 
-	if small := granted < wantBuffer; small != (len(reported) == 1) {
+	if small := granted < enoughBuffer; small != (len(reported) == 1) {
 		t.Fatalf("granted %d bytes, reported %v", granted, reported)
 	}
 	for _, e := range reported {

@@ -52,6 +52,8 @@ type conn struct {
 	tail tail
 	// path keeps the recent round trips and losses, for Stats.
 	path pathMeter
+	// progress has what the two sides have received of each other's lanes.
+	progress progress
 
 	// validated and ready are closed when the connection reaches the stage of that name.
 	validated, ready chan struct{}
@@ -71,10 +73,10 @@ type conn struct {
 	// peerLanes holds the kind and index of each lane that the peer has opened; guarded by mu.
 	peerLanes map[[2]uint8]bool
 
-	// aliveAt is when the peer's present silence began. That is when its last frame arrived, or
-	// when this process woke from a pause, during which it could not hear the peer. refusedSince is
-	// when this node began to refuse the peer's frames because they carry an outdated epoch, or 0
-	// while it admits them. Both hold values of type clock.
+	// aliveAt is when the peer's present silence began. That is when its last frame or packet of
+	// data arrived, or when this process woke from a pause, during which it could not hear the peer.
+	// refusedSince is when this node began to refuse the peer's frames because they carry an outdated
+	// epoch, or 0 while it admits them. Both hold values of type clock.
 	aliveAt, refusedSince atomic.Int64
 	// lastFrameAt is when the last frame arrived. Unlike aliveAt, it is not moved forward after a
 	// pause of this process.
@@ -250,6 +252,10 @@ func (c *conn) checkHealth(now clock) {
 		return
 	}
 
+	stats := c.qc.ConnectionStats()
+	if c.progress.receivesData(stats) {
+		c.markAlive()
+	}
 	limits := &c.t.limits
 	if now.since(clock(c.aliveAt.Load())) > limits.Silence {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", limits.Silence))
@@ -263,27 +269,14 @@ func (c *conn) checkHealth(now clock) {
 
 	c.expireInbound(now, context.DeadlineExceeded)
 	timeout := max(stallTimeout, limits.Silence)
-	if c.hasWriteOlderThan(now - clock(timeout)) {
+	if c.isStalled(now, timeout) {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", timeout))
 		return
 	}
-	c.updateLossy(now)
+	c.path.record(now, stats)
+	c.tail.updateLossy(now, stats.PacketsLost)
+	c.sendReceipts(now)
 	_ = c.beacon() // this fails if the lane is full, and its frames then serve as beacons
-}
-
-// hasWriteOlderThan reports whether some lane is still in a write that began before limit.
-func (c *conn) hasWriteOlderThan(limit clock) bool {
-	for i := range c.forward.lanes {
-		if c.forward.lanes[i].stall.stuck(limit) {
-			return true
-		}
-	}
-	for i := range c.appends.lanes {
-		if c.appends.lanes[i].stall.stuck(limit) {
-			return true
-		}
-	}
-	return false
 }
 
 // peerError builds the error of a request to this connection's peer.

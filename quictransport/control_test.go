@@ -7,6 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
+const receiptsPerRound = appendLanes + forwardLanes
+
 func TestMessagesTakeThePlaceOfBeacons(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, _ := w.connectedPair(t)
@@ -17,8 +19,8 @@ func TestMessagesTakeThePlaceOfBeacons(t *testing.T) {
 			after(100 * time.Millisecond)
 		}
 		after(time.Second)
-		if sent := a.Stats().Control.SentFrames - before; sent != 20 {
-			t.Errorf("%d frames, want 10 with messages and then 10 beacons", sent)
+		if sent := a.Stats().Control.SentFrames - before; sent != 10+9+2*receiptsPerRound {
+			t.Errorf("%d frames, want 10 with messages, then 9 beacons, and two rounds of receipts", sent)
 		}
 	})
 }

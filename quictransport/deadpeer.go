@@ -9,7 +9,7 @@ import (
 )
 
 // When a process dies and its machine lives, the machine answers the next datagram with the ICMP
-// report "port unreachable" (icmp_linux.go). Anybody can forge such a report, and it may be about
+// report "port unreachable" (see quicsock). Anybody can forge such a report, and it may be about
 // an earlier process. So a report only makes this node probe the peer. The peer counts as dead if
 // it then fails to acknowledge a frame in time. A peer that is merely paused or hard to reach
 // causes no report, and is given the whole of Limits.Silence.

@@ -219,8 +219,9 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 			t.mu.Lock()
 			t.exemptLocked(to.AddrPort())
 			t.mu.Unlock()
+			p.sendPathTests(to)
 			qc, err := t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
-			return qc, explainTimeout(err, to)
+			return qc, p.explainFailure(err, to)
 		},
 		closeDuplicate,
 	)
@@ -240,6 +241,17 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 		return nil, err
 	}
 	return c, nil
+}
+
+// explainFailure adds to the error of a handshake what the path tests have shown, or else the
+// likely causes.
+func (p *peer) explainFailure(err error, to *net.UDPAddr) error {
+	p.t.mu.Lock()
+	defer p.t.mu.Unlock()
+	if fault := p.pathFaultLocked(); err != nil && fault != 0 {
+		return fmt.Errorf("%w: %v", err, fault)
+	}
+	return explainTimeout(err, to)
 }
 
 // explainTimeout adds the likely causes to the error of a handshake that has timed out, and returns

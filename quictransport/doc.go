@@ -4,7 +4,7 @@
 // that its certificate names.
 //
 // A Transport has one UDP socket and uses one connection per peer. The connection has several
-// streams, called lanes: a control lane that never waits behind bulk data, append lanes, and
+// streams, called lanes: a control lane that goes ahead of queued bulk data, append lanes, and
 // forward lanes for requests and replies. Send never blocks. A slow, dead or hostile peer does not
 // hold up the others.
 //
@@ -28,6 +28,7 @@
 //     (reverted or cloned directories), fence.go (epochs).
 //   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request),
 //     snapshot.go, receive.go, write.go, lane.go (small or bulk), appendorder.go.
-//   - Liveness: clock.go, deadpeer.go and icmp_*.go (closed ports), tail.go (fast loss recovery).
+//   - Liveness: clock.go, progress.go (receipts), deadpeer.go (closed ports), tail.go (fast loss
+//     recovery), pathtest.go (why a dial fails).
 //   - Warnings: errorthrottle.go (repeated errors), buffer*.go (small UDP buffers).
 package quictransport

@@ -74,6 +74,8 @@ func (c *conn) handleNotice(n framing.Notice) {
 		// stores it, so that this node can tell if the peer's data directory later goes back
 		// in time.
 		c.recordStart(n.Seq)
+	case framing.NoticeReceived:
+		c.handleReceipt(n)
 	case framing.NoticeGoodbye:
 		c.t.notifyGoodbye(c)
 		c.fail(ReasonShutdown, "goodbye heard")

@@ -264,7 +264,7 @@ func (c *conn) writeForwards(index int) {
 			// write returns.
 			lane.sent.Keep(lane.lastFrameSeq, count, elements)
 			set.mu.Unlock()
-			if !c.write(lane.stream, &lane.stall, frame) {
+			if !c.write(&lane.queuedLane, frame) {
 				return
 			}
 			c.t.counters.lanes[framing.LaneForward].sent(len(frame))

@@ -15,6 +15,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/internal/sys/dnscache"
+	"flotilla/internal/sys/quicsock"
 	"flotilla/internal/util/byteio"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -115,6 +116,11 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 		closeWithReason(qc, reason, "join: "+err.Error())
 		return
 	}
+	// On a thin path the reply may have outlasted ctx, and its end is then still on the way.
+	rest, cancelRest := context.WithTimeout(qc.Context(), stallTimeout)
+	defer cancelRest()
+	defer context.AfterFunc(t.ctx, cancelRest)()
+	<-rest.Done()
 	<-ctx.Done()
 	closeWithReason(qc, ReasonShutdown, "answered")
 }
@@ -142,7 +148,8 @@ func (t *Transport) respondToJoin(ctx context.Context, qc *quic.Conn, from Joine
 		kind, reply = joinRefusal, wire.AppendError(nil, errorOf(err))
 	}
 
-	if _, err := s.Write(byteio.AppendFrame([]byte{kind}, reply)); err != nil {
+	defer context.AfterFunc(t.ctx, func() { s.CancelWrite(0) })()
+	if err := byteio.WritePatiently(s, byteio.AppendFrame([]byte{kind}, reply), stallTimeout); err != nil {
 		return err
 	}
 	return s.Close()
@@ -208,7 +215,7 @@ func AskJoin(
 		defer func() { err = errors.Join(err, own.Close()) }()
 		conn = own
 	}
-	qt := &quic.Transport{Conn: conn}
+	qt := &quic.Transport{Conn: quicsock.Wrap(conn, nil)}
 	defer func() { err = errors.Join(err, qt.Close(), conn.SetReadDeadline(time.Time{})) }()
 	var names dnscache.Cache
 	defer names.Close()
@@ -232,8 +239,10 @@ func askJoin(
 	if err := checkAddr(addr); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	patience := time.AfterFunc(joinTimeout, func() { cancel(context.DeadlineExceeded) })
+	defer patience.Stop()
 
 	qc, err := dnscache.Dial(
 		ctx,
@@ -251,7 +260,7 @@ func askJoin(
 	}
 	defer closeWithReason(qc, ReasonShutdown, "done")
 
-	reply, err := requestOnce(ctx, qc, request)
+	reply, err := requestOnce(ctx, qc, request, func() { patience.Reset(joinTimeout) })
 	var refused *wire.Error
 	// This is not a refusal. If the connection has ended, report why, in place of the
 	// stream's error.
@@ -268,8 +277,9 @@ func askJoin(
 	return reply, err
 }
 
-// requestOnce sends request on a new stream and reads the reply.
-func requestOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error) {
+// requestOnce sends request on a new stream and reads the reply. It calls moved whenever a part of
+// that has arrived.
+func requestOnce(ctx context.Context, qc *quic.Conn, request []byte, moved func()) ([]byte, error) {
 	s, err := qc.OpenStreamSync(ctx)
 	if err != nil {
 		return nil, err
@@ -284,7 +294,7 @@ func requestOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, er
 	if err := s.Close(); err != nil {
 		return nil, err
 	}
-	return readReply(s)
+	return readReply(observedReader{s, func(int) { moved() }})
 }
 
 // readReply reads the answer of a member, or its refusal as a *wire.Error.

@@ -18,8 +18,8 @@ const (
 type queuedLane struct {
 	stream *quic.SendStream
 	wake   chan struct{}
-	// stall lets the transport notice a write to the stream that hangs.
-	stall stallWatch
+	// progress lets the transport notice that the peer receives nothing of the stream.
+	progress laneProgress
 
 	box framing.Outbox
 	// backlog is the size of the frames that are queued or being written.

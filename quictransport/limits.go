@@ -23,9 +23,9 @@ const (
 //
 // Each snapshot travels on a two-way stream of its own.
 const (
-	// writeStep is the most that is passed to QUIC in one write. Larger data is written in steps,
-	// so that a stalled lane is noticed (stallTimeout).
-	writeStep = 256 << 10
+	// unconfirmedStep is the most that is passed to QUIC in one write to a peer that sends no
+	// receipts. Each such write counts as progress, so that peer needs about 3 KB/s.
+	unconfirmedStep = 16 << 10
 	// appendLanes and forwardLanes count the lanes of each kind: smallLane and bulkLane.
 	appendLanes  = 2
 	forwardLanes = 2
@@ -86,13 +86,10 @@ const (
 	// One is not enough, because the first packets to arrive may have been sent before it died. Nor
 	// can the transport wait for a second report, because machines limit the rate of those.
 	probeRounds = 3
-	// initialPacketBytes is the size of the UDP payloads with which a connection begins. It is the
-	// minimum that QUIC allows, and fits through tunnels whose MTU is 1,280 bytes. QUIC then probes
-	// for larger sizes.
-	initialPacketBytes = 1200
-	// wantBuffer is the size in bytes that QUIC needs for the UDP socket's buffers. With less, the
-	// kernel drops datagrams.
-	wantBuffer = 7 << 20
+	// wantBuffer is the size in bytes that QUIC asks for the UDP socket's buffers. It is content with
+	// enoughBuffer, which Linux doubles. With less, the kernel drops datagrams.
+	wantBuffer   = 7 << 20
+	enoughBuffer = wantBuffer / 2
 )
 
 // Fixed timeouts and intervals. If Limits.Silence is long, it extends idleTimeout, stallTimeout and
@@ -107,12 +104,14 @@ const (
 	idleTimeout = 3 * time.Second
 	keepAlive   = time.Second
 	// anonymousJoinTimeout bounds a request of a joiner without a certificate. joinTimeout bounds
-	// that of any other joiner, and is long enough for several elections.
+	// that of any other joiner, and is long enough for several elections. Neither ends a reply that
+	// is arriving.
 	anonymousJoinTimeout = 10 * time.Second
 	joinTimeout          = 30 * time.Second
-	// stallTimeout is how long a lane may take to write one writeStep. That amounts to a minimum
-	// rate of about 50 KB/s.
-	stallTimeout = 5 * time.Second
+	// stallTimeout is how long the peer may receive nothing of what waits in a lane. It learns that
+	// from receipts, which come once in receiptInterval.
+	stallTimeout    = 5 * time.Second
+	receiptInterval = time.Second
 	// staleEpochTimeout is how long a peer may keep sending frames with an outdated epoch (see
 	// package epoch) before its connection is closed. Each refusal tells the peer the current
 	// epoch, so an honest peer stops after a round trip.

@@ -26,6 +26,10 @@ const (
 	// higher, so that the advice still holds if the next connection measures a little more.
 	silenceRoundTrips = 10
 	advisedRoundTrips = 12
+	// heavyLoss is the share of lost packets from which a path counts as bad, once it rests on
+	// minLossPackets. A sender that fills a healthy path loses far less.
+	heavyLoss      = 0.05
+	minLossPackets = 200
 )
 
 // PathStats describes the network path to a connected peer, as QUIC measures it.
@@ -41,6 +45,8 @@ type PathStats struct {
 	// AdvisedSilence is 0, unless Limits.Silence is less than ten of the path's shortest round
 	// trips. It is then a value that would be enough, in whole seconds.
 	AdvisedSilence time.Duration
+	// HeavyLoss says that Loss is at least 5 %, and rests on enough packets to be believed.
+	HeavyLoss bool
 }
 
 // pathMeter turns QUIC's statistics, which cover a connection's whole life, into recent ones. Its
@@ -91,6 +97,14 @@ func (m *pathMeter) loss(s quic.ConnectionStats) float64 {
 	return min(float64(lost)/float64(sent), 1)
 }
 
+// hasHeavyLoss returns the value of PathStats.HeavyLoss.
+func (m *pathMeter) hasHeavyLoss(s quic.ConnectionStats) bool {
+	loss := m.loss(s)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return loss >= heavyLoss && s.PacketsSent-m.previous.sentBefore >= minLossPackets
+}
+
 // length returns the round trip that the path itself takes, or 0 if it is too early to tell. That
 // is the shortest one, because load only ever adds to a round trip.
 //
@@ -133,6 +147,7 @@ func (t *Transport) paths() (all []PathStats) {
 			Shortest:       cmp.Or(length, s.MinRTT),
 			Loss:           c.path.loss(s),
 			AdvisedSilence: advisedSilence(length, t.limits.Silence),
+			HeavyLoss:      c.path.hasHeavyLoss(s),
 		})
 	}
 	slices.SortFunc(all, func(a, b PathStats) int { return cmp.Compare(a.Peer, b.Peer) })

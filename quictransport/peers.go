@@ -44,6 +44,8 @@ type peer struct {
 	cancelDial context.CancelCauseFunc
 	// lastPreface is the preface of the latest connection in use, nil before the first.
 	lastPreface *framing.Preface
+	// clues has what the path tests have shown.
+	clues pathClues
 }
 
 // peerNotification is one queued notification for the handler.

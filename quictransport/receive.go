@@ -76,13 +76,15 @@ func (c *conn) serveLane(s *quic.ReceiveStream) error {
 	if err := c.acceptPreface(&p); err != nil {
 		return err
 	}
+	read := &c.progress.read[p.Lane][p.Index]
+	counted := observedReader{s, func(bytes int) { read.Add(uint64(bytes)) }}
 	// The entries of appends are handed on without a copy, so each frame of an append lane needs
 	// memory of its own.
 	r := laneReader{
 		c:      c,
 		kind:   p.Lane,
 		index:  p.Index,
-		frames: framing.NewReader(s, p.Lane == framing.LaneAppend),
+		frames: framing.NewReader(counted, p.Lane == framing.LaneAppend),
 	}
 	return r.serve()
 }

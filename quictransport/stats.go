@@ -57,6 +57,8 @@ type Stats struct {
 	ReceiveBuffer int
 	// Paths has the path to each connected peer, sorted by id.
 	Paths []PathStats
+	// BrokenPaths has the peers that run, but that the network keeps from connecting, sorted by id.
+	BrokenPaths []BrokenPath
 }
 
 // PeerStatus is what the transport knows of one peer.
@@ -138,6 +140,7 @@ func (t *Transport) Stats() Stats {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.Clients = len(t.clients)
+	s.BrokenPaths = t.brokenPathsLocked()
 	for stream := range t.streams {
 		if stream.incoming {
 			s.SnapshotsIn++

@@ -37,14 +37,9 @@ type tail struct {
 
 // updateLossy decides at each tick whether the link counts as lossy. QUIC counts only the losses
 // that a later packet has revealed, so the first loss that is noticed lies within a burst. From
-// then on the empty frames reveal losses at the end of a burst too. The same reading of QUIC's
-// statistics goes to the path's meter.
-func (c *conn) updateLossy(now clock) {
-	stats := c.qc.ConnectionStats()
-	c.path.record(now, stats)
-
-	t := &c.tail
-	if lost := stats.PacketsLost; lost != t.lost {
+// then on the empty frames reveal losses at the end of a burst too.
+func (t *tail) updateLossy(now clock, lost uint64) {
+	if lost != t.lost {
 		t.lost, t.lostAt = lost, now
 	}
 	t.lossy.Store(t.lostAt != never && now.since(t.lostAt) < lossyPeriod)

@@ -60,7 +60,8 @@ func TestLinkThatHasHealedCarriesNoTailFrames(t *testing.T) {
 		w.sim.Heal()
 		after(2 * lossyPeriod)
 		healed := framesSent()
-		if healed > messages+1 || lossy < 2*messages || lossy > (1+tailFrames)*messages+1 {
+		const others = 1 + receiptsPerRound
+		if healed > messages+others || lossy < 2*messages || lossy > (1+tailFrames)*messages+others {
 			t.Errorf("%d messages take %d frames under loss, and %d afterwards", messages, lossy, healed)
 		}
 	})

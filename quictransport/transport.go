@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/internal/sys/dnscache"
+	"flotilla/internal/sys/quicsock"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -134,7 +135,7 @@ func New(cfg Config) (*Transport, error) {
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
 	var unvalidated rateMeter
 	t.qt = &quic.Transport{
-		Conn:        withICMPErrors(cfg.Conn, t.portClosed),
+		Conn:        quicsock.Wrap(cfg.Conn, t.portClosed),
 		ConnContext: t.connContext,
 		// Above a certain rate of handshakes, make callers prove their source address with a QUIC
 		// Retry packet. unvalidated measures that rate.
@@ -178,6 +179,7 @@ func (t *Transport) listen(h Handler) error {
 	t.listener, t.handler = ln, h
 	t.wg.Go(t.accept)
 	t.wg.Go(t.tick)
+	t.wg.Go(t.readPathTests)
 	t.wg.Go(t.deliverNotifications)
 	for _, p := range t.peers {
 		p.startDialing()
@@ -198,8 +200,7 @@ func (t *Transport) peerConfig() *quic.Config {
 
 // quicConfig returns the settings that all connections share, dialled or accepted.
 func quicConfig() *quic.Config {
-	return &quic.Config{
-		InitialPacketSize:              initialPacketBytes,
+	return quicsock.Config(quic.Config{
 		HandshakeIdleTimeout:           handshakeIdle,
 		MaxIdleTimeout:                 idleTimeout,
 		KeepAlivePeriod:                keepAlive,
@@ -209,7 +210,7 @@ func quicConfig() *quic.Config {
 		MaxConnectionReceiveWindow:     connWindow,
 		MaxIncomingStreams:             maxBidiStreams,
 		MaxIncomingUniStreams:          maxUniStreams,
-	}
+	})
 }
 
 // Addr returns the socket's address.

@@ -1,35 +1,18 @@
 package quictransport
 
-import (
-	"sync/atomic"
-
-	"github.com/quic-go/quic-go"
-)
-
-// stallWatch detects that a lane, one of the QUIC streams to a peer, has stopped taking data. It
-// needs no timer per write: the writer records when it begins each chunk of at most writeStep
-// bytes, and the transport's ticker checks that time.
-type stallWatch struct {
-	since atomic.Int64 // clock at which the chunk in flight began; 0 when none is
-}
-
-// stuck reports whether a chunk is being written that began before the time limit. A clock is a
-// coarse time, in nanoseconds since the transport was made.
-func (w *stallWatch) stuck(limit clock) bool {
-	since := clock(w.since.Load())
-	return since != 0 && since < limit
-}
-
-// write writes b in chunks to the stream s, and records the start of each chunk in w. It reports
-// whether QUIC has taken all of b.
-func (c *conn) write(s *quic.SendStream, w *stallWatch, b []byte) bool {
-	defer w.since.Store(0)
+// write writes b to the lane's stream. It reports whether QUIC has taken all of b.
+func (c *conn) write(lane *queuedLane, b []byte) bool {
+	lane.progress.written.Add(uint64(len(b)))
 	for len(b) > 0 {
-		w.since.Store(int64(c.t.now()))
-		n, err := s.Write(b[:min(len(b), writeStep)])
+		step := len(b)
+		if !c.progress.hasReceipts.Load() {
+			step = min(step, unconfirmedStep)
+		}
+		n, err := lane.stream.Write(b[:step])
 		if err != nil {
 			return false // the connection is ending; its context says why
 		}
+		lane.progress.taken.Add(uint64(n))
 		b = b[n:]
 	}
 	// If the connection has lost packets lately, wake the goroutine that sends empty frames after

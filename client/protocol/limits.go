@@ -39,9 +39,6 @@ const (
 	readBufferBytes = 64 << 10
 	// growBytes is how much memory a longer frame gets at a time, as its bytes really arrive.
 	growBytes = 256 << 10
-	// writeStep bounds one Write to the stream. Each has its own timeout, because a slow link could
-	// not take a whole batch in time.
-	writeStep = 1 << 20
 	// maxReusedBytes bounds the buffers a Writer keeps for the next batch.
 	maxReusedBytes = 1 << 20
 )

@@ -21,7 +21,10 @@ func (s *slowStream) SetWriteDeadline(t time.Time) error {
 }
 
 func (s *slowStream) Write(p []byte) (int, error) {
-	took, left := time.Duration(len(p))*time.Second/time.Duration(s.rate), time.Until(s.deadline)
+	took, left := time.Hour, time.Until(s.deadline)
+	if s.rate > 0 {
+		took = time.Duration(len(p)) * time.Second / time.Duration(s.rate)
+	}
 	<-time.After(min(took, left))
 	n := len(p)
 	if took > left {
@@ -35,9 +38,9 @@ func (s *slowStream) Write(p []byte) (int, error) {
 }
 
 // The write timeout is for a reader that takes nothing. A reader on a slow link receives the whole
-// backlog, however large. One that has nearly stopped reading does not.
+// backlog, however large.
 func TestSlowReaderIsServed(t *testing.T) {
-	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: os.ErrDeadlineExceeded} {
+	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: nil, 0: os.ErrDeadlineExceeded} {
 		testenv.Bubble(t, func(t *testing.T) {
 			w := NewWriter(16<<20, 10*time.Second)
 			total := 0

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
+	"flotilla/internal/util/byteio"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -53,8 +53,8 @@ type Writer struct {
 	}
 }
 
-// NewWriter returns a Writer that accepts frames until limitBytes are waiting. It ends if one write
-// takes longer than timeout.
+// NewWriter returns a Writer that accepts frames until limitBytes are waiting. It ends if the
+// stream takes nothing for the duration timeout.
 func NewWriter(limitBytes int, timeout time.Duration) *Writer {
 	return &Writer{limit: limitBytes, timeout: timeout, wake: make(chan struct{}, 1)}
 }
@@ -131,17 +131,9 @@ func (w *Writer) notify() {
 func (w *Writer) Run(s Stream) error {
 	for range w.wake {
 		batch, closed := w.take()
-		// Write the batch in chunks, each with its own deadline, because a slow link could not take
-		// a whole batch in time.
-		for chunk := range slices.Chunk(batch, writeStep) {
-			err := s.SetWriteDeadline(time.Now().Add(w.timeout))
-			if err == nil {
-				_, err = s.Write(chunk)
-			}
-			if err != nil {
-				w.Close()
-				return err
-			}
+		if err := byteio.WritePatiently(s, batch, w.timeout); err != nil {
+			w.Close()
+			return err
 		}
 		w.finishBatch(batch)
 		if closed {

@@ -26,7 +26,7 @@ var foreignMatches = map[string]string{
 	"internal/util/yamlflags/yamlflags.go explain":           "the YAML parser's errors",
 	"internal/util/yamlflags/yamlflags.go failingLine":       "the YAML parser's errors",
 	"mvcc/damage.go hidePath":                                "the paths that package os puts into its errors",
-	"quictransport/icmp_linux.go ReadBatch":                  "an error that internal/poll does not export",
+	"internal/sys/quicsock/socket_linux.go ReadBatch":        "an error that internal/poll does not export",
 	"server/backup/bucket/addressing.go do":                  "the errors of object stores",
 	"server/etcd/clients.go failureOf":                       "etcd's errors",
 	"server/etcd/overload.go withoutEtcdPrefix":              "etcd's errors",

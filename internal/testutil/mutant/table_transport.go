@@ -76,4 +76,24 @@ var transportFaults = []Mutant{
 		Killer: "quictransport TestFalseReportsOfAClosedPort",
 		Edits:  []Edit{{"quictransport/deadpeer.go", "if !c.probe() {", "if FAULT || !c.probe() {"}},
 	},
+	{
+		Name:   "packets-grow",
+		Breaks: "a path that shrinks stops all appends",
+		Killer: "quictransport TestPathThatShrinksStopsNothing",
+		Edits: []Edit{{
+			"internal/sys/quicsock/packetsize.go",
+			`conf.DisablePathMTUDiscovery = true`,
+			`conf.DisablePathMTUDiscovery = !FAULT`,
+		}},
+	},
+	{
+		Name:   "receipts-ignored",
+		Breaks: "a connection whose large packets are all lost is kept",
+		Killer: "quictransport TestPathBelowTheLeastMTUIsGivenUpAndNamed",
+		Edits: []Edit{{
+			"quictransport/progress.go",
+			`c.progress.hasReceipts.Store(true)`,
+			`c.progress.hasReceipts.Store(!FAULT)`,
+		}},
+	},
 }

@@ -1,4 +1,4 @@
-package quictransport
+package quicsock
 
 import (
 	"context"
@@ -33,7 +33,7 @@ const (
 	maxReportsPerDrain = 64
 )
 
-// icmpSocket is a UDP socket that notices when a datagram has met a closed port. That shows that a
+// socket is a UDP socket that notices when a datagram has met a closed port. That shows that a
 // peer's process has died, long before a timeout would.
 //
 // The peer's kernel answers such a datagram with an ICMP error. With the socket option IP_RECVERR,
@@ -42,17 +42,17 @@ const (
 //
 // The option has a price: each ICMP error, about whichever address, also makes the socket's next
 // read or write fail. QUIC would then close the transport, or a connection to a healthy peer. So
-// when a read or write fails with such an error, icmpSocket takes the reports off the queue and
+// when a read or write fails with such an error, socket takes the reports off the queue and
 // tries again.
 //
 // The same error codes can also mean that the call itself has failed. To tell the two apart,
-// icmpSocket counts the reports. If a call keeps failing and the count does not rise, no ICMP error
-// is the cause, and the error is returned to QUIC.
-type icmpSocket struct {
+// socket counts the reports. If a call keeps failing and the count does not rise, no ICMP error
+// is the cause, and sendErrors says what follows.
+type socket struct {
 	udpSocket
 	raw     syscall.RawConn
 	batches batchReader
-	// closed is called with each address that is reported to have no listener.
+	// closed, unless nil, is called with each address that is reported to have no listener.
 	closed func(netip.AddrPort)
 
 	// mu is held while the error queue is emptied, so that every report has been counted when
@@ -73,10 +73,11 @@ type batchReader interface {
 	ReadBatch(ms []ipv4.Message, flags int) (int, error)
 }
 
-// withICMPErrors returns the socket for QUIC to use in place of conn. The socket calls closed,
-// which must not block, with each address for which an ICMP error reports a closed port. If conn is
-// not a real UDP socket, or refuses the option, conn itself is returned.
-func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
+// Wrap returns the socket for QUIC to use in place of conn, or conn itself if that is not a real
+// UDP socket. Unless closed is nil, it is called with each address for which an ICMP error reports
+// a closed port, and must not block. That sets an option of conn, after which conn can be read
+// only through a wrapper.
+func Wrap(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
 	var udp udpSocket
 	var batches batchReader
 	switch c := conn.(type) {
@@ -93,22 +94,20 @@ func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.Packet
 		return conn
 	}
 
-	var v4, v6 error
-	err = raw.Control(func(fd uintptr) { // a dual-stack socket needs both options
-		v4 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_RECVERR, 1)
-		v6 = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
-	})
-	// Give up only if both options have failed, since a socket for only IPv4 or only IPv6 may
-	// refuse the other one.
-	if err != nil || (v4 != nil && v6 != nil) {
-		return conn
+	if closed != nil {
+		// A dual-stack socket needs both options, and any other refuses one. Without them, a death
+		// is only noticed later.
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_RECVERR, 1)
+			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IPV6, unix.IPV6_RECVERR, 1)
+		})
 	}
-	return &icmpSocket{udpSocket: udp, raw: raw, batches: batches, closed: closed}
+	return &socket{udpSocket: udp, raw: raw, batches: batches, closed: closed}
 }
 
 // ReadBatch reads datagrams for QUIC. It tries again after a failure that an ICMP error may
 // have caused.
-func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
+func (s *socket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	// unexplained counts the consecutive failed reads for which no ICMP report was found.
 	unexplained := 0
 	for {
@@ -117,7 +116,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 		switch {
 		case err == nil:
 			return n, nil
-		case mayBeICMP(err):
+		case classify(err).byICMP:
 			s.drainErrorQueue()
 			if s.reports.Load() != before {
 				unexplained = 0
@@ -139,47 +138,43 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	}
 }
 
-// WriteMsgUDP sends a datagram for QUIC. It returns only the errors that a socket without
-// IP_RECVERR would return.
-func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
+// WriteMsgUDP sends a datagram for QUIC, which ends a connection at any error. So it returns only
+// the fatal ones, and those that explain why a connection cannot begin.
+func (s *socket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
+	clearInterface(oob)
 	before := s.reports.Load()
 	for range sendTries {
 		n, oobn, err = s.udpSocket.WriteMsgUDP(b, oob, to)
-		switch {
-		case err == nil:
+		if err == nil {
 			return n, oobn, nil
-		case errors.Is(err, unix.ENOBUFS):
-			// the device has dropped it, which counts as ordinary packet loss
-			return len(b), len(oob), nil
-		case !mayBeICMP(err):
-			return n, oobn, err
+		}
+		if !classify(err).byICMP {
+			break
 		}
 		s.drainErrorQueue()
 	}
-	// Every try has failed. If ICMP errors about other datagrams were the cause, report this one as
-	// sent. That is the case if reports have arrived, or if the error is ECONNREFUSED, which only
-	// an ICMP error produces. QUIC then treats the datagram as lost, and sends its content again.
-	if s.reports.Load() != before || errors.Is(err, unix.ECONNREFUSED) {
-		return len(b), len(oob), nil
+
+	// The error may be about another datagram if reports have arrived, and a full queue says
+	// nothing about the way to this address.
+	meaning := classify(err).meaning
+	isOfThisPath := meaning == loss && s.reports.Load() == before && !errors.Is(err, unix.ENOBUFS)
+	if meaning == fatal || (isOfThisPath && beginsConnection(b)) {
+		return n, oobn, err
 	}
-	return n, oobn, err // the write itself fails, for example because the datagram is too large
+	return len(b), len(oob), nil
 }
 
-// mayBeICMP reports whether err is one of those into which Linux translates ICMP and ICMPv6 errors.
-func mayBeICMP(err error) bool {
-	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
-	case unix.ECONNREFUSED, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EHOSTDOWN, unix.ENONET,
-		unix.ENOPROTOOPT, unix.EPROTO,
-		unix.EMSGSIZE, unix.EOPNOTSUPP, unix.EACCES:
-		return true
-	}
-	return false
+// beginsConnection reports whether a datagram starts with one of QUIC's Initial packets. A dial
+// then fails at once with the error of the socket, as TCP's connect does.
+func beginsConnection(datagram []byte) bool {
+	const formAndType, initial = 0xf0, 0xc0 // RFC 9000, section 17.2.2
+	return len(datagram) > 0 && datagram[0]&formAndType == initial
 }
 
 // drainErrorQueue takes the reports off the error queue, counts them, and calls s.closed for those
 // of a closed port. Reports that stayed would take space from incoming datagrams, because both
 // share the receive buffer.
-func (s *icmpSocket) drainErrorQueue() {
+func (s *socket) drainErrorQueue() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.raw.Control(func(fd uintptr) { // if the socket is closed, the caller's next try fails
@@ -196,7 +191,7 @@ func (s *icmpSocket) drainErrorQueue() {
 			if ok {
 				s.reports.Add(1)
 			}
-			if errno == unix.ECONNREFUSED {
+			if sendErrors[errno].meaning == deadPeer && s.closed != nil {
 				s.closed(addrPortOf(to))
 			}
 		}

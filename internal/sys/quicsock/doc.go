@@ -1,0 +1,10 @@
+// Package quicsock stands between quic-go and the network, and does there what the kernel does for
+// a user of TCP (ADR 0063). Nodes, clients and joiners all use it.
+//
+//   - Packets keep one size, so a path whose MTU falls loses none of them (Config).
+//   - A datagram that cannot be sent is lost like any other, and ends no connection (Wrap).
+//   - An answer follows the routing table, on whichever interface the question came.
+//   - A closed port is reported, so that a peer's death is noticed at once.
+//
+// All but the first need Linux.
+package quicsock

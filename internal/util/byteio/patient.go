@@ -1,0 +1,37 @@
+package byteio
+
+import (
+	"errors"
+	"io"
+	"os"
+	"time"
+)
+
+// patienceSteps is how often within its patience WritePatiently looks for progress.
+const patienceSteps = 10
+
+// DeadlineWriter is a stream that can be written to again after a write has met its deadline.
+type DeadlineWriter interface {
+	io.Writer
+	SetWriteDeadline(time.Time) error
+}
+
+// WritePatiently writes b, however long that takes. It fails with the stream's timeout once the
+// stream has taken nothing for the duration patience.
+func WritePatiently(to DeadlineWriter, b []byte, patience time.Duration) error {
+	for stillSteps := 0; len(b) > 0; {
+		if err := to.SetWriteDeadline(time.Now().Add(patience / patienceSteps)); err != nil {
+			return err
+		}
+		n, err := to.Write(b)
+		b = b[n:]
+		stillSteps++
+		if n > 0 {
+			stillSteps = 0
+		}
+		if err != nil && (stillSteps == patienceSteps || !errors.Is(err, os.ErrDeadlineExceeded)) {
+			return err
+		}
+	}
+	return nil
+}

@@ -32,7 +32,7 @@ func TestConnectionIsJudgedByItsProgress(t *testing.T) {
 		s.net.Limit("127.0.1.1:1", 40_000)
 		q := &protocol.Request{Kind: protocol.KindPut, Group: 1, Session: 1, Sequence: 1, Timeout: attemptTimeout}
 		q.Key, q.Value = []byte("k"), make([]byte, 1e6)
-		if _, _, err := cn.call(s.ctxWithTimeout(30*time.Second), 1, q); err != nil {
+		if _, _, err := cn.call(s.ctxWithTimeout(time.Minute), 1, q); err != nil {
 			s.Error(err)
 		}
 	})

@@ -55,6 +55,7 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 				// The short form needs a verdict. A node that has not surveyed the cluster gives
 				// none.
 				form := statusForm{json: json, short: st.Verdict != "" && (short || shortByDefault)}
+				form.fullGiven = full
 				return form.print(sh, st)
 			})
 		}),
@@ -62,11 +63,15 @@ func StatusCommand(sh *shell.Shell) *cli.Command {
 }
 
 // statusForm is one of the four ways to print the status: short or full, as JSON or as text.
-type statusForm struct{ short, json bool }
+type statusForm struct {
+	short, json bool
+	// fullGiven says that the user has asked for everything, with --full.
+	fullGiven bool
+}
 
 func (f statusForm) print(sh *shell.Shell, st client.Status) error {
-	// Scripts read the text in a pipe by its lines, so it gains none. They find the paths in JSON.
-	if !sh.Terminal && !f.json {
+	// Scripts read the text in a pipe by its lines, so by default it gains none for the paths.
+	if !sh.Terminal && !f.json && !f.fullGiven {
 		st.Paths = nil
 	}
 

@@ -33,6 +33,10 @@ func TestPathsAreShownExceptInPipedText(t *testing.T) {
 		}
 	}
 
+	if got := show(statusForm{fullGiven: true}, false, somePaths); !strings.Contains(got, "80.4 ms") {
+		t.Errorf("--full lacks the paths in a pipe: %s", got)
+	}
+
 	const want = `{"from":"2","to":"3","round_trip_us":300,"loss_ppm":12500}`
 	if got := show(statusForm{json: true}, false, somePaths); !strings.Contains(got, want) {
 		t.Errorf("JSON lacks %s: %s", want, got)

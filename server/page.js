@@ -122,6 +122,18 @@ function node(n, s) {
     el("div", "spread", el("h3", "", name), badge(n.state, lost ? "bad" : undefined)), el("p", "soft", n.address), facts);
 }
 
+// pathFaults has the words for the findings that say why two running nodes cannot connect.
+const pathFaults = { path_one_way: "packets do not arrive", path_too_narrow: "only small packets" };
+const runsFromTo = (f, from, to) => f.from === from.id_text && f.to === to.id_text;
+
+// faultOf returns the words for what keeps one node from connecting to another, if a finding names it.
+function faultOf(from, to, findings) {
+  const forth = findings.find(f => pathFaults[f.code] && runsFromTo(f, from, to));
+  if (forth) return pathFaults[forth.code];
+  const back = findings.find(f => pathFaults[f.code] && runsFromTo(f, to, from));
+  return back?.code === "path_one_way" ? "no way back" : pathFaults[back?.code];
+}
+
 // isBroken reports whether two nodes are known to have no connection. Of two that are both out of reach, nothing is known.
 function isBroken(from, to, findings) {
   const ends = [from.id_text, to.id_text];
@@ -132,10 +144,14 @@ function isBroken(from, to, findings) {
 // pathCell shows the path between two nodes. It is missing if they are not connected, or the first has not reported it.
 function pathCell(from, to, path, findings) {
   if (from === to) return el("td", "soft", "–");
-  if (!path) return isBroken(from, to, findings) ? el("td", "", badge("no connection", "bad")) : el("td", "soft", "not known");
+  if (!path) {
+    const fault = faultOf(from, to, findings) ?? (isBroken(from, to, findings) && "no connection");
+    return fault ? el("td", "", badge(fault, "bad")) : el("td", "soft", "not known");
+  }
   const roundTrip = el("span", path.advised_timeout_ms ? "badge warn" : "", duration(path.round_trip_us));
   const percent = +(path.loss_ppm / 1e4).toPrecision(2);
-  return el("td", "", roundTrip, el("span", "soft", ` · ${percent}% lost`));
+  const isLossy = findings.some(f => f.code === "path_lossy" && runsFromTo(f, from, to));
+  return el("td", "", roundTrip, el("span", "soft", " · "), el("span", isLossy ? "badge warn" : "soft", `${percent}% lost`));
 }
 
 // network has a row for the paths from each member, and a column for those to it.
@@ -144,7 +160,7 @@ function network(members, paths, findings) {
   const cells = from => members.map(to => pathCell(from, to, byEnds.get(`${from.id} ${to.id}`), findings));
   fill("peers", el("th", "", "From"), ...members.map(to => el("th", "", `To node ${to.id}`)));
   fill("paths", ...members.map(from => el("tr", "", el("td", "", `Node ${from.id}`), ...cells(from))));
-  $("network").hidden = paths.length === 0;
+  $("network").hidden = paths.length === 0 && !findings.some(f => pathFaults[f.code]);
 }
 
 const roleOf = (r, g) => r.node === String(g.leader) ? "leads" : g.learners.map(String).includes(r.node) ? "learner" : "";

@@ -61,7 +61,9 @@
 // Status and health:
 //
 //	status.go        collecting the reports of all nodes
+//	fetchreports.go  asking the peers for theirs
 //	report.go        this node's report and findings
+//	pathfindings.go  findings about the network between nodes
 //	placement.go     findings about zones and redundancy
 //	zonefindings.go  findings about zones that are missing or misspelt
 //	newreplicas.go   the finding about new replicas that do not catch up

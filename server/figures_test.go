@@ -26,7 +26,7 @@ type keyspaceHost struct {
 	keyspaces []protocol.KeyspaceStatus
 }
 
-func (l keyspaceHost) fetchReports(context.Context, []string) ([]client.Report, error) {
+func (l keyspaceHost) fetchReports(context.Context, []wire.NodeID, []string) ([]client.Report, error) {
 	return nil, nil
 }
 

@@ -30,7 +30,7 @@ type peersHost struct {
 	upgrading bool
 }
 
-func (h peersHost) fetchReports(ctx context.Context, _ []string) ([]client.Report, error) {
+func (h peersHost) fetchReports(ctx context.Context, _ []wire.NodeID, _ []string) ([]client.Report, error) {
 	<-ctx.Done()
 	return nil, context.Cause(ctx)
 }

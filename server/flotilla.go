@@ -25,12 +25,15 @@ func New(host *flotilla.Host, cfg Config) *Server {
 		kv:           new(kvGroups),
 		startCheck:   started,
 		newReplicas:  new(newReplicas),
+		loss:         new(lossWatch),
 		clientSocket: cfg.clientSocket,
 	}
 	s := Over(n, cfg)
 	s.bundle = s.newBundleSource(host)
+	reportService.Serve(host, s.serveReport)
 	s.goroutines.Go(func() { started.run(s.ctx, host.Ready()) })
 	s.goroutines.Go(func() { n.newReplicas.run(s.ctx, host) })
+	s.goroutines.Go(func() { n.loss.run(s.ctx, host) })
 	return s
 }
 
@@ -47,6 +50,8 @@ type node struct {
 	startCheck *startCheck
 	// newReplicas tracks for how long each new replica has been catching up, for the status.
 	newReplicas *newReplicas
+	// loss tracks which paths to peers keep losing packets, for the status.
+	loss *lossWatch
 	// clientSocket is Config.clientSocket. If it is set, it makes the sockets with which the node
 	// dials others as a client.
 	clientSocket func() net.PacketConn

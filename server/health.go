@@ -119,7 +119,7 @@ func (s *Server) checkWhole(exceptSelf bool) error {
 // or a connection between nodes is missing, or may be.
 var missingNodeCodes = []string{
 	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code,
-	findings.NodeSilent.Code, findings.NodeFailed.Code,
+	findings.NodeSilent.Code, findings.NodeFailed.Code, findings.PathOneWay.Code, findings.PathTooNarrow.Code,
 	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
 }
 

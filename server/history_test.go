@@ -20,7 +20,7 @@ import (
 func TestHistoriesAreLinearizable(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
-			if result := history.Check(record(t, seed, 6, 120), 30*time.Second); result.Err != nil {
+			if result := history.Check(recordHistory(t, seed, 6, 120), 30*time.Second); result.Err != nil {
 				path := t.TempDir() + "/history.html"
 				_ = result.Visualize(path)
 				t.Errorf("%v; see %s", result.Err, path)
@@ -29,8 +29,8 @@ func TestHistoriesAreLinearizable(t *testing.T) {
 	}
 }
 
-// record runs clients against a faulty cluster and returns their history.
-func record(t *testing.T, seed uint64, clients, ops int) []history.Op {
+// recordHistory runs clients against a faulty cluster and returns their history.
+func recordHistory(t *testing.T, seed uint64, clients, ops int) []history.Op {
 	b := newBackend(2)
 	var mu sync.Mutex
 	faults := rand.New(rand.NewPCG(seed, 1))

@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/format/level"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/findings"
@@ -56,13 +54,16 @@ func (n node) report() *protocol.Status {
 	health := n.host.Health()
 	disk := n.host.DiskUsage()
 	expiry := n.host.TLS().Current().Expiry()
+	transport := n.host.Stats().Transport
 	s := n.statusOf(hostStatus)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now(), keyspaceNamesIn(view))
-	// Add the findings on the placement of replicas, on peers that keep failing, and on new
-	// replicas that are slow to catch up.
+	// Add the findings on the placement of replicas, on the network, on peers that keep failing,
+	// and on new replicas that are slow to catch up.
 	s.Findings = slices.Concat(
 		s.Findings,
 		placementFindings(view, reached),
+		brokenPathFindings(s.Node, transport.BrokenPaths),
+		n.loss.findings(s.Node, transport.Paths),
 		flappingFindings(health.Flapping),
 		n.newReplicas.findings(reached, time.Now(), keyspaceNamesIn(view)),
 	)
@@ -83,7 +84,7 @@ func (n node) report() *protocol.Status {
 		DiskFreeBytes:      disk.Free,
 	})
 	addGroupDetails(s, view, reached, hostStatus.Groups, &health)
-	s.Paths = pathsFrom(s.Node, n.host.Stats().Transport.Paths)
+	s.Paths = pathsFrom(s.Node, transport.Paths)
 	return s
 }
 
@@ -404,17 +405,6 @@ func httpAddress(listener, peer string) string {
 		return net.JoinHostPort(peerHost, port)
 	}
 	return listener
-}
-
-// fetchReports implements reporter. It asks the nodes at addrs for their reports. It dials them as
-// a client, with this node's certificate, and does not use the protocol between peers. Nodes of
-// every version answer a client, even if their epoch differs from this node's.
-func (n node) fetchReports(ctx context.Context, addrs []string) ([]client.Report, error) {
-	cfg, err := n.asClient(addrs)
-	if err != nil {
-		return nil, err
-	}
-	return client.Reports(peeraddr.WithPeerAddresses(ctx, n.host, n.host.NodeID()), cfg)
 }
 
 // asClient returns the configuration with which a node dials others as a client. The configuration

@@ -45,8 +45,8 @@ const settleTime = 1500 * time.Millisecond
 type reporter interface {
 	// report returns a status with everything that the node knows without asking other nodes.
 	report() *protocol.Status
-	// fetchReports returns the reports of the nodes at addrs.
-	fetchReports(ctx context.Context, addrs []string) ([]client.Report, error)
+	// fetchReports returns the reports of the nodes ids, whose addresses are addrs.
+	fetchReports(ctx context.Context, ids []wire.NodeID, addrs []string) ([]client.Report, error)
 }
 
 // surveys lets concurrent requests share a survey. A request never gets a survey that began before
@@ -222,7 +222,7 @@ func gather(
 	}
 
 	failures = map[wire.NodeID]error{}
-	reports, err := host.fetchReports(ctx, addrs)
+	reports, err := host.fetchReports(ctx, ids, addrs)
 	for i, id := range ids {
 		switch {
 		case err != nil:

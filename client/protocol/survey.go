@@ -104,8 +104,9 @@ type Finding struct {
 	Next  string `json:"next" cut:"text"`
 	// Node is set if the finding is a node's report about itself.
 	Node wire.NodeID `json:"node,string,omitzero"`
-	// From and To are two nodes whose connection is down, the lower id first. They are sent only in
-	// protocol versions from VersionAccess on.
+	// From and To are two nodes whose connection is down or bad. The lower id comes first, unless
+	// the finding is about one direction. They are sent only in protocol versions from
+	// VersionAccess on.
 	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
 	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
 	// Facts lets flotilla merge, group and shorten findings without reading Text and Next. It is

@@ -101,6 +101,7 @@ func (m *merger) evaluate() {
 	m.checkKeyspaces()
 	m.checkGroups(nameOf)
 	m.adviseFirstStart()
+	m.adviseMendingPaths()
 
 	// Some texts, and the errors that they quote, name groups only by id. Put in the
 	// keyspaces' names.
@@ -217,6 +218,8 @@ func (m *merger) checkNodes() {
 			continue
 		case m.hasFinding(findings.NodeForeign, n.ID), m.hasFinding(findings.NodeReverted, n.ID):
 			// The node is out of reach, but it has not stopped, and a finding already says why.
+		case !n.Reached && m.hasBrokenPath(n.ID):
+			// Likewise: its packets arrive, so it runs.
 		case !n.Reached && n.State == "listed":
 			// A listed node was added to the cluster, but has never started.
 			neverStarted = append(neverStarted, n.ID)

@@ -5,7 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -34,4 +36,34 @@ func (m *merger) checkPaths() {
 		phrase.Of("the election timeout of %s is less than ten round trips to a peer", phrase.Nodes(nodes)),
 		phrase.Next("raise_election_timeout", advice),
 	)
+}
+
+// hasBrokenPath reports whether a finding says that the node runs, and that the network keeps it
+// from connecting to another.
+func (m *merger) hasBrokenPath(id wire.NodeID) bool {
+	return slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool {
+		isBroken := f.Code == findings.PathOneWay.Code || f.Code == findings.PathTooNarrow.Code
+		return isBroken && (f.From == id || f.To == id)
+	})
+}
+
+// adviseMendingPaths replaces the advice to start nodes or to give them up, if all that are out of
+// reach are known to run.
+func (m *merger) adviseMendingPaths() {
+	missing := slices.DeleteFunc(slices.Clone(m.view.Nodes), func(n protocol.NodeStatus) bool {
+		return n.Reached || n.State == "removed"
+	})
+	mayBeOff := func(n protocol.NodeStatus) bool { return !m.hasBrokenPath(n.ID) }
+	if len(missing) == 0 || slices.ContainsFunc(missing, mayBeOff) {
+		return
+	}
+
+	mend := phrase.Next("mend_paths", "the nodes run, but cannot connect: mend the network between them")
+	for i := range m.view.Findings {
+		f := &m.view.Findings[i]
+		advisesStart := f.Facts.Step == findings.StartOrRecover || f.Facts.Step == findings.StartFounders.Name
+		if advisesStart || f.Code == findings.ReplacementHeld.Code {
+			emit.SetNext(f, mend)
+		}
+	}
 }

@@ -285,10 +285,15 @@ var consequences = []struct {
 }{
 	{cause: findings.NodeDown, results: kinds{findings.ReplacementHeld}},
 	{cause: findings.NodeDown, results: kinds{findings.NodeCutOff, findings.BackupBehind}, inOutage: true},
+	{cause: findings.PathTooNarrow, results: ofLostContact, inOutage: true},
+	{cause: findings.PathOneWay, results: ofLostContact, inOutage: true},
 	{cause: findings.Disk, results: kinds{findings.GrowthRefused}},
 	{cause: findings.GrowthRefused, results: kinds{findings.DiskLow, findings.DiskFilling}},
 	{cause: findings.BackupFailing, results: kinds{findings.BackupBehind}},
 	{cause: findings.Versions, results: kinds{findings.UpgradePending}},
 }
+
+// ofLostContact are the findings that follow if broken paths have cost a quorum.
+var ofLostContact = kinds{findings.ReplacementHeld, findings.NodeCutOff, findings.BackupBehind}
 
 type kinds = []*findings.Kind

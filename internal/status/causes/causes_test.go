@@ -20,6 +20,11 @@ func TestCauses(t *testing.T) {
 	on := func(id wire.NodeID, kind *findings.Kind) protocol.Finding {
 		return emit.OnNode(id, kind, phrase.Of("node %d: %s", id, kind.Code), act)
 	}
+	between := func(from, to wire.NodeID, kind *findings.Kind) protocol.Finding {
+		f := emit.Finding(kind, phrase.Of("%d to %d", from, to), act)
+		f.From, f.To = from, to
+		return f
+	}
 	type found = []protocol.Finding
 	for name, c := range map[string]struct {
 		found
@@ -40,6 +45,21 @@ func TestCauses(t *testing.T) {
 		"a foreign node that the survey also calls down": {
 			found{on(3, findings.NodeForeign), emit.Finding(findings.NodeDown, phrase.Words("no contact with node 3"), act)},
 			[]string{"node_foreign 2"},
+		},
+		"a broken path to a node that an older survey calls down": {
+			found{between(1, 3, findings.PathOneWay), on(0, findings.NodeDown), on(3, findings.NodeFlapping)},
+			[]string{"path_one_way 3"},
+		},
+		"loss explains what is slow at its ends": {
+			found{
+				between(1, 3, findings.PathLossy), between(3, 1, findings.PathLossy),
+				on(3, findings.ReplicaLagging), on(3, findings.NodeSilent), on(2, findings.ReplicaLagging),
+			},
+			[]string{"path_lossy 4", "replica_lagging 1"},
+		},
+		"a path explains no damage": {
+			found{between(1, 3, findings.PathTooNarrow), on(1, findings.ReplicaOutOfService)},
+			[]string{"path_too_narrow 1", "replica_out_of_service 1"},
 		},
 		"different steps stay apart": {
 			found{

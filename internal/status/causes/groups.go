@@ -302,5 +302,6 @@ func hasQuorumWithout(g *protocol.GroupStatus, replicas []protocol.ReplicaStatus
 }
 
 func (f *grouper) isDown(id wire.NodeID) bool {
-	return f.faultExplaining(findings.NodeDown.Code, id) != nil
+	d := f.faultExplaining(findings.NodeDown.Code, id)
+	return d != nil && !d.isBrokenPath()
 }

@@ -35,6 +35,10 @@ var (
 		findings.NodeDown, findings.NodeSilent, findings.LinkDown, findings.NodeFlapping,
 	})
 	ofDisk = kinds{findings.NodeFailed, findings.DiskLow, findings.DiskFilling, findings.DiskSlow}
+	// These follow from a path that loses packets, and from one that allows no connection. Such a
+	// fault has two nodes, so it must not explain what only a node itself can cause.
+	ofLoss       = kinds{findings.NodeSilent, findings.LinkDown, findings.NodeFlapping, findings.ReplicaLagging}
+	ofBrokenPath = kinds{findings.NodeDown, findings.LinkDown, findings.NodeFlapping, findings.ReplicaLagging}
 )
 
 // nodeFaults lists the faults in the order in which they are tried. Each comes before those that it
@@ -46,10 +50,13 @@ var nodeFaults = []nodeFault{
 		sentence{"%s runs on an older copy of its data directory", "%s run on older copies of their data directories"},
 		slices.Concat(ofAbsence, kinds{findings.Disk}),
 	},
+	{findings.PathTooNarrow, sentence{}, ofBrokenPath},
+	{findings.PathOneWay, sentence{}, ofBrokenPath},
 	{findings.NodeDown, sentence{"%s is down", "%s are down"}, ofAbsence},
 	{findings.Disk, sentence{"%s cannot write to its disk", "%s cannot write to their disks"}, slices.Concat(ofReplicas, ofDisk)},
 	{findings.NodeFailed, sentence{"%s has failed", "%s have failed"}, ofReplicas},
 	{findings.CertificateExpired, sentence{}, kinds{findings.CertificateRefused, findings.LinkDown}},
+	{findings.PathLossy, sentence{}, ofLoss},
 	{findings.NodeSilent, sentence{"%s does not answer", "%s do not answer"}, kinds{findings.LinkDown, findings.ReplicaLagging}},
 	{findings.LeftClosed, sentence{"%s runs with --leave-closed", "%s run with --leave-closed"}, nil},
 	{findings.DiskSlow, sentence{"%s has a slow disk", "%s have slow disks"}, kinds{findings.ReplicaStuck, findings.ReplicaLagging}},
@@ -145,10 +152,15 @@ func (f *grouper) foldDown(fault *nodeFault) {
 	}
 	if len(down) == 0 {
 		// No node is down, but there may be a finding that says so. The node that made the survey
-		// may have mistaken a node of another cluster (foreign), or one with an older copy of its
-		// directory (reverted), for one that is down. That can happen if its version differs from
-		// that of the node that reported them.
-		if d := cmp.Or(f.draftOfKind(findings.NodeForeign), f.draftOfKind(findings.NodeReverted)); d != nil {
+		// may have mistaken a node of another cluster (foreign), one with an older copy of its
+		// directory (reverted), or one behind a broken path for one that is down. That can happen
+		// if its version differs from that of the node that reported them.
+		d := cmp.Or(
+			f.draftOfKind(findings.NodeForeign),
+			f.draftOfKind(findings.NodeReverted),
+			f.find((*draft).isBrokenPath),
+		)
+		if d != nil {
 			d.fold(f.take(fault.kind)...)
 		}
 		return
@@ -182,10 +194,18 @@ func (f *grouper) faultExplaining(code string, nodes ...wire.NodeID) *draft {
 	})
 }
 
+// isBrokenPath reports whether d says that the network keeps running nodes from connecting.
+func (d *draft) isBrokenPath() bool {
+	return d.Code == findings.PathOneWay.Code || d.Code == findings.PathTooNarrow.Code
+}
+
 // nodesOf returns the nodes that a finding is about.
 func nodesOf(x protocol.Finding) []wire.NodeID {
 	if a, b, isLink := survey.LinkOf(x); isLink {
 		return []wire.NodeID{a, b}
+	}
+	if x.From != wire.NoNode {
+		return []wire.NodeID{x.From, x.To}
 	}
 	if id := emit.Subject(x); id != wire.NoNode {
 		return []wire.NodeID{id}

@@ -27,6 +27,10 @@ var (
 	NodeForeign = fault("node_foreign")
 	// NodeReverted means that a node's data contradicts what it stored before.
 	NodeReverted = fault("node_reverted")
+	// PathOneWay and PathTooNarrow mean that the network keeps two running nodes from connecting.
+	// It passes packets in only one direction, or only small ones.
+	PathOneWay    = fault("path_one_way")
+	PathTooNarrow = fault("path_too_narrow")
 	// NodeSilent means that a connected node has not reported in time.
 	NodeSilent = fault("node_silent")
 	NodeFailed = fault(NodeFailedCode)
@@ -111,6 +115,8 @@ var (
 	ZoneAtRisk             = warning("zone_at_risk")
 	// ZoneUnclear means that only some nodes have a zone, or that zones differ only in case.
 	ZoneUnclear = warning("zone_unclear")
+	// PathLossy means that the network keeps losing many of the packets from one node to another.
+	PathLossy = warning("path_lossy")
 	// ElectionTimeoutShort means that a peer is too far away for a node's election timeout.
 	ElectionTimeoutShort = warning("election_timeout_short")
 	// WishUnmet means that too few nodes are available for the settings replication, read-replicas

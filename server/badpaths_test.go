@@ -1,0 +1,255 @@
+//go:build integration
+
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/status/causes"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/kv"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+	"flotilla/raft/wire"
+)
+
+// pathCluster has three real nodes on a simulated network.
+type pathCluster struct {
+	*realCluster
+	sim  *quictest.Network
+	dirs map[wire.NodeID]string
+	// sockets counts those with which the nodes have dialled as clients. firewalled is a node that
+	// none of them reaches.
+	sockets, firewalled atomic.Uint64
+}
+
+func onSimulatedPaths(t *testing.T, test func(*testing.T, *pathCluster)) {
+	emptyPools()
+	defer emptyPools()
+	testenv.Bubble(t, func(t *testing.T) {
+		c := &pathCluster{
+			realCluster: newRealCluster(t),
+			sim:         quictest.NewNetwork(time.Millisecond),
+			dirs:        map[wire.NodeID]string{},
+		}
+		t.Cleanup(c.sim.Close)
+		for id := wire.NodeID(1); id <= 3; id++ {
+			c.peers[id] = fmt.Sprintf("127.0.0.%d:7400", id)
+			c.dirs[id] = t.TempDir()
+		}
+		test(t, c)
+	})
+}
+
+func (c *pathCluster) clientSocket() net.PacketConn {
+	addr := fmt.Sprint("127.0.1.1:", c.sockets.Add(1))
+	c.sim.CutOneWay(addr, c.peers[wire.NodeID(c.firewalled.Load())])
+	return c.sim.Listen(c.t, addr)
+}
+
+func (c *pathCluster) start(ids ...wire.NodeID) {
+	for _, id := range ids {
+		n, serverReady := new(realNode), make(chan struct{})
+		n.socket = c.sim.Listen(c.t, c.peers[id])
+		var err error
+		n.host, err = flotilla.Open(c.t.Context(), flotilla.Config{
+			Dir:            c.dirs[id],
+			NodeID:         id,
+			Cluster:        "harbour",
+			InitialCluster: c.peers,
+			Groups:         1,
+			Conn:           n.socket,
+			TLS:            pki.NewSource(c.credentials(id, 90)),
+			Logger:         slog.New(slog.DiscardHandler),
+			NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+			ClientConn: func(qc *quic.Conn) {
+				<-serverReady
+				n.server.ServeClientConn(qc)
+			},
+		})
+		orFatal(c.t, err)
+		n.server = New(n.host, Config{clientSocket: c.clientSocket})
+		close(serverReady)
+		n.kill = sync.OnceFunc(func() {
+			orFatal(c.t, errors.Join(n.host.Kill(), n.server.Close(context.Background())))
+			_ = n.socket.Close()
+		})
+		c.t.Cleanup(n.kill)
+		c.nodes[id] = n
+	}
+}
+
+func (c *pathCluster) startAll() {
+	c.start(1, 2, 3)
+	time.Sleep(5 * time.Second)
+	c.wantCauses(1)
+}
+
+// wantCauses checks the codes of the causes that a node gives, and returns the causes.
+func (c *pathCluster) wantCauses(at wire.NodeID, want ...string) []causes.Cause {
+	c.t.Helper()
+	found := causes.Of(c.nodes[at].server.survey()).Causes
+	var codes []string
+	for _, cause := range found {
+		if cause.Code != "disk_low" { // the test's own disk is real
+			codes = append(codes, cause.Code)
+		}
+	}
+	if !slices.Equal(codes, want) {
+		c.t.Fatalf("node %d gives the causes %q, want %q: %+v", at, codes, want, found)
+	}
+	return found
+}
+
+// wantNetworkBlamed checks that a cause has the words, and that no finding of any cause takes the
+// nodes for stopped.
+func wantNetworkBlamed(t *testing.T, found []causes.Cause, words string) {
+	t.Helper()
+	if !slices.ContainsFunc(found, func(c causes.Cause) bool { return strings.Contains(c.Text+c.Next, words) }) {
+		t.Errorf("no cause says %q: %+v", words, found)
+	}
+	for _, cause := range found {
+		for _, f := range cause.Findings {
+			if f.Code == "node_down" || strings.HasPrefix(f.Next, "start") {
+				t.Errorf("%s advises: %s", f.Code, f.Next)
+			}
+		}
+	}
+}
+
+func TestStatusNamesAPathInOneDirection(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.startAll()
+		c.sim.CutOneWay(c.peers[3], c.peers[1])
+		time.Sleep(20 * time.Second)
+		for _, at := range []wire.NodeID{2, 3} {
+			wantNetworkBlamed(t, c.wantCauses(at, "path_one_way"), "from node 3 do not reach node 1")
+		}
+
+		c.sim.CutOneWay(c.peers[3], c.peers[2])
+		time.Sleep(20 * time.Second)
+		wantNetworkBlamed(t, c.wantCauses(3, "path_one_way"), "no writes")
+		if c.nodes[3].server.checkWhole(false) == nil {
+			t.Error("the cluster counts as whole")
+		}
+		c.wantCauses(1, "node_down") // it hears nothing of node 3
+
+		c.sim.Heal()
+		time.Sleep(5 * time.Second)
+		c.wantCauses(3)
+	})
+}
+
+func TestStatusNamesAPathThatIsTooNarrow(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.startAll()
+		c.sim.DropAbove(1100)
+		// A connection that has only small packets to carry would go on.
+		c.sim.Lose(1, 1)
+		time.Sleep(2 * time.Second)
+		c.sim.Heal()
+		time.Sleep(20 * time.Second)
+		wantNetworkBlamed(t, c.wantCauses(1, "path_too_narrow"), "1,228 bytes for IPv4, or 1,248")
+
+		c.sim.DropAbove(0)
+		time.Sleep(5 * time.Second)
+		c.wantCauses(1)
+	})
+}
+
+func TestFirstStartOverANarrowPathBlamesIt(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.sim.DropAbove(1100)
+		c.start(1, 2, 3)
+		time.Sleep(20 * time.Second)
+		wantNetworkBlamed(t, c.wantCauses(1, "founders_awaited", "path_too_narrow"), "1,228")
+	})
+}
+
+func TestStatusNamesHeavyLoss(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.startAll()
+		c.sim.Lose(0.2, 1)
+		time.Sleep(45 * time.Second)
+		c.sim.Heal() // so that no report is lost
+		wantNetworkBlamed(t, c.wantCauses(1, "path_lossy"), "% of the packets from node")
+
+		time.Sleep(time.Minute)
+		c.wantCauses(1)
+	})
+}
+
+func TestAnOutageIsNoHeavyLoss(t *testing.T) {
+	cut := func(d time.Duration) func(*pathCluster) {
+		return func(c *pathCluster) {
+			c.sim.Lose(1, 1)
+			time.AfterFunc(d, c.sim.Heal)
+			// A large call loses enough packets for the transport to call the loss heavy.
+			large := make([]byte, 100<<10)
+			_, _ = rand.Read(large)
+			_, _ = c.nodes[1].host.Call(c.t.Context(), 2, "no such service", large)
+			time.Sleep(d)
+		}
+	}
+	for name, outage := range map[string]func(*pathCluster){
+		"that the connections survive": cut(700 * time.Millisecond),
+		"that ends them":               cut(5 * time.Second),
+		"of a node": func(c *pathCluster) {
+			c.nodes[3].kill()
+			c.start(3)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+				c.startAll()
+				outage(c)
+				for range 40 {
+					time.Sleep(time.Second)
+					for id, n := range c.nodes {
+						isOfPath := func(f protocol.Finding) bool { return strings.HasPrefix(f.Code, "path_") }
+						if found := n.server.report().Findings; slices.ContainsFunc(found, isOfPath) {
+							t.Fatalf("node %d finds %+v", id, found)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestNodeThatCannotBeDialledReports(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.startAll()
+		c.firewalled.Store(3)
+		began := time.Now()
+		c.wantCauses(1)
+		if took := time.Since(began); took > reportTimeout/4 {
+			t.Errorf("the survey took %v", took)
+		}
+		if c.nodes[1].server.survey().Nodes[2].Report == nil {
+			t.Error("node 3 has not reported")
+		}
+
+		// A node that answers in neither way is still silent.
+		c.nodes[3].host.Handle("flotilla.report", func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		c.wantCauses(1, "node_silent")
+	})
+}

@@ -28,8 +28,8 @@ type call struct {
 	reply protocol.Reply
 	err   error
 	// group is the group whose leader is asked, or MetadataGroup if any node can answer. since is
-	// the start of the call, and due the end of its timeout at the node. They are set before the call
-	// enters a connection's table; other goroutines read them only while it is there.
+	// the start of the call, and due the end of its timeout at the node. They are set before the
+	// call enters a connection's table; other goroutines read them only while it is there.
 	group      wire.GroupID
 	since, due time.Time
 }

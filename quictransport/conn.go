@@ -74,9 +74,9 @@ type conn struct {
 	peerLanes map[[2]uint8]bool
 
 	// aliveAt is when the peer's present silence began. That is when its last frame or packet of
-	// data arrived, or when this process woke from a pause, during which it could not hear the peer.
-	// refusedSince is when this node began to refuse the peer's frames because they carry an outdated
-	// epoch, or 0 while it admits them. Both hold values of type clock.
+	// data arrived, or when this process woke from a pause, during which it could not hear the
+	// peer. refusedSince is when this node began to refuse the peer's frames because they carry an
+	// outdated epoch, or 0 while it admits them. Both hold values of type clock.
 	aliveAt, refusedSince atomic.Int64
 	// lastFrameAt is when the last frame arrived. Unlike aliveAt, it is not moved forward after a
 	// pause of this process.

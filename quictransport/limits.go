@@ -86,8 +86,8 @@ const (
 	// One is not enough, because the first packets to arrive may have been sent before it died. Nor
 	// can the transport wait for a second report, because machines limit the rate of those.
 	probeRounds = 3
-	// wantBuffer is the size in bytes that QUIC asks for the UDP socket's buffers. It is content with
-	// enoughBuffer, which Linux doubles. With less, the kernel drops datagrams.
+	// wantBuffer is the size in bytes that QUIC asks for the UDP socket's buffers. It is content
+	// with enoughBuffer, which Linux doubles. With less, the kernel drops datagrams.
 	wantBuffer   = 7 << 20
 	enoughBuffer = wantBuffer / 2
 )

@@ -51,8 +51,8 @@ type laneProgress struct {
 	confirmed, receipts atomic.Uint64
 
 	// The remaining fields belong to the transport's ticker. The peer has received the first seen
-	// bytes. movedAt is when that last rose or nothing was waiting, and receiptsAtMove was the number
-	// of receipts then.
+	// bytes. movedAt is when that last rose or nothing was waiting, and receiptsAtMove was the
+	// number of receipts then.
 	seen, receiptsAtMove uint64
 	movedAt              clock
 	// The first mark bytes had been written at markedAt. The mark moves on when they are received.

@@ -22,8 +22,8 @@ const (
 	// sent after frame Seq of the other append lane, which may have an earlier message of the same
 	// group.
 	NoticeAfter NoticeKind = 4
-	// NoticeReceived is a receipt. It tells, in Seq, how many bytes the sender of the notice has read
-	// from the lane that Lane and Index name, not counting the preface.
+	// NoticeReceived is a receipt. It tells, in Seq, how many bytes the sender of the notice has
+	// read from the lane that Lane and Index name, not counting the preface.
 	NoticeReceived NoticeKind = 5
 )
 
@@ -31,8 +31,8 @@ const (
 // called lanes, and most notices travel on the control lane.
 type Notice struct {
 	Kind NoticeKind
-	// Lane and Index are set for NoticeRefused and NoticeReceived. Lane is the kind of lane that the
-	// notice is about, and Index tells the lanes of that kind apart.
+	// Lane and Index are set for NoticeRefused and NoticeReceived. Lane is the kind of lane that
+	// the notice is about, and Index tells the lanes of that kind apart.
 	Lane  Lane
 	Index uint8
 	// Seq is a count of commits for NoticeCommits, and of bytes for NoticeReceived. Otherwise it is

@@ -5,8 +5,16 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"time"
+)
+
+const (
+	// Under a rate limit, bytes arrive packetBytes at a time, and a write waits while more than
+	// sendBuffer bytes have yet to leave.
+	packetBytes = 1460
+	sendBuffer  = 64 << 10
 )
 
 // stream is one direction of a connection.
@@ -14,22 +22,27 @@ type stream struct {
 	delay time.Duration
 
 	mu sync.Mutex
-	// changed wakes the reader when a field below changes, or when a time that it waits for
-	// has come.
+	// changed wakes the reader and the writer when a field below changes, or when a time that they
+	// wait for has come.
 	changed                     sync.Cond
 	segments                    []segment
 	readDeadline, writeDeadline time.Time
 	readerClosed, writerClosed  bool
+	// rate is in bytes a second, or 0 for no limit. sentAt is when the last byte will have left.
+	rate   int
+	sentAt time.Time
+	// stalled says that nothing arrives any more, not even the end of the stream.
+	stalled bool
 }
 
-// segment is the unread part of one write.
+// segment is the unread part of one write, or of one packet.
 type segment struct {
 	data    []byte
 	arrives time.Time
 }
 
-func newStream(delay time.Duration) *stream {
-	s := &stream{delay: delay}
+func newStream(delay time.Duration, rate int) *stream {
+	s := &stream{delay: delay, rate: rate}
 	s.changed.L = &s.mu
 	return s
 }
@@ -41,11 +54,19 @@ func (s *stream) change(f func()) {
 	s.changed.Broadcast()
 }
 
-// wait returns after a change, the next arrival or the read deadline. The caller holds mu.
-func (s *stream) wait() {
-	until := s.readDeadline
-	if len(s.segments) > 0 && (until.IsZero() || s.segments[0].arrives.Before(until)) {
-		until = s.segments[0].arrives
+// awaitArrival returns after a change, the next arrival or the read deadline. The caller holds mu.
+func (s *stream) awaitArrival() {
+	var next time.Time
+	if len(s.segments) > 0 {
+		next = s.segments[0].arrives
+	}
+	s.wait(next, s.readDeadline)
+}
+
+// wait returns after a change, or at the earlier of the times that are set. The caller holds mu.
+func (s *stream) wait(until, deadline time.Time) {
+	if until.IsZero() || (!deadline.IsZero() && deadline.Before(until)) {
+		until = deadline
 	}
 	if !until.IsZero() {
 		wake := func() { s.change(func() {}) }
@@ -53,6 +74,38 @@ func (s *stream) wait() {
 		defer timer.Stop()
 	}
 	s.changed.Wait()
+}
+
+// roomAt returns when the send buffer takes another write, or the zero time if it does now.
+func (s *stream) roomAt() time.Time {
+	if s.rate == 0 {
+		return time.Time{}
+	}
+	at := s.sentAt.Add(-s.timeToSend(sendBuffer))
+	if !at.After(time.Now()) {
+		return time.Time{}
+	}
+	return at
+}
+
+func (s *stream) timeToSend(size int) time.Duration {
+	return time.Duration(size) * time.Second / time.Duration(s.rate)
+}
+
+// send puts data on its way. The caller holds mu.
+func (s *stream) send(data []byte) {
+	defer s.changed.Broadcast()
+	if s.rate == 0 {
+		s.segments = append(s.segments, segment{data, time.Now().Add(s.delay)})
+		return
+	}
+	if s.sentAt.Before(time.Now()) {
+		s.sentAt = time.Now()
+	}
+	for packet := range slices.Chunk(data, packetBytes) {
+		s.sentAt = s.sentAt.Add(s.timeToSend(len(packet)))
+		s.segments = append(s.segments, segment{packet, s.sentAt.Add(s.delay)})
+	}
 }
 
 // reached reports whether t is set and has come.
@@ -68,13 +121,13 @@ func (c *conn) Read(p []byte) (int, error) {
 	s := c.in
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for ; ; s.wait() {
+	for ; ; s.awaitArrival() {
 		switch {
 		case s.readerClosed:
 			return 0, net.ErrClosed
 		case reached(s.readDeadline):
 			return 0, os.ErrDeadlineExceeded
-		case len(s.segments) == 0 && s.writerClosed:
+		case len(s.segments) == 0 && s.writerClosed && !s.stalled:
 			return 0, io.EOF
 		case len(s.segments) > 0 && reached(s.segments[0].arrives):
 			first := &s.segments[0]
@@ -94,16 +147,21 @@ func (c *conn) Write(p []byte) (int, error) {
 	s := c.out
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case s.writerClosed:
-		return 0, net.ErrClosed
-	case reached(s.writeDeadline):
-		return 0, os.ErrDeadlineExceeded
-	case len(p) > 0 && !s.readerClosed:
-		s.segments = append(s.segments, segment{bytes.Clone(p), time.Now().Add(s.delay)})
-		s.changed.Broadcast()
+	for {
+		switch roomAt := s.roomAt(); {
+		case s.writerClosed:
+			return 0, net.ErrClosed
+		case reached(s.writeDeadline):
+			return 0, os.ErrDeadlineExceeded
+		case len(p) == 0, s.readerClosed, s.stalled:
+			return len(p), nil
+		case roomAt.IsZero():
+			s.send(bytes.Clone(p))
+			return len(p), nil
+		default:
+			s.wait(roomAt, s.writeDeadline)
+		}
 	}
-	return len(p), nil
 }
 
 // Close lets the peer read what was written before.

@@ -4,8 +4,8 @@
 //
 // Connections support deadlines. They also have TCP addresses, because the servers decide some
 // things by a caller's address. Bytes take time to arrive, so a client that polls without a pause
-// still lets the clock advance. A write never blocks, so tests of TCP's back pressure need real
-// sockets.
+// still lets the clock advance. A write waits only for a rate limit, and never for the reader, so
+// tests of a reader's back pressure need real sockets.
 package simtcp
 
 import (
@@ -66,7 +66,7 @@ func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	from := &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: n.lastPort}
 	n.mu.Unlock()
 	if l != nil {
-		up, down := newStream(n.delay), newStream(n.delay)
+		up, down := l.newStreams()
 		select {
 		case l.conns <- &conn{in: up, out: down, local: l.addr, remote: from}:
 			return &conn{in: down, out: up, local: from, remote: l.addr}, nil
@@ -78,11 +78,49 @@ func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nil, fmt.Errorf("dial simulated %s: %w", addr, syscall.ECONNREFUSED)
 }
 
+// Limit lets each connection to a simulated listener carry bytesPerSecond in each direction. It
+// holds for present and future connections, which do not share the rate.
+func Limit(to net.Listener, bytesPerSecond int) {
+	l := to.(*listener)
+	l.network.mu.Lock()
+	defer l.network.mu.Unlock()
+	l.rate = bytesPerSecond
+	for _, s := range l.streams {
+		s.change(func() { s.rate = bytesPerSecond })
+	}
+}
+
+// Stall lets nothing more arrive on the present connections to a simulated listener, as when a
+// firewall has forgotten them. Neither end gets an error, and new connections work.
+func Stall(to net.Listener) {
+	l := to.(*listener)
+	l.network.mu.Lock()
+	defer l.network.mu.Unlock()
+	for _, s := range l.streams {
+		s.change(func() { s.stalled, s.segments = true, nil })
+	}
+}
+
 type listener struct {
 	network *Network
 	addr    *net.TCPAddr
 	conns   chan net.Conn
 	closed  chan struct{}
+
+	// rate is that of new connections, and streams has both directions of all connections so far.
+	// Network.mu guards them.
+	rate    int
+	streams []*stream
+}
+
+// newStreams returns the two directions of a new connection.
+func (l *listener) newStreams() (up, down *stream) {
+	n := l.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	up, down = newStream(n.delay, l.rate), newStream(n.delay, l.rate)
+	l.streams = append(l.streams, up, down)
+	return up, down
 }
 
 func (l *listener) Addr() net.Addr { return l.addr }

@@ -25,15 +25,24 @@ func wantError(t *testing.T, got, want error) {
 }
 
 func connect(t *testing.T) (client, server net.Conn) {
+	network, l := listen(t)
+	return dial(t, network, l)
+}
+
+func listen(t *testing.T) (*simtcp.Network, net.Listener) {
 	network := simtcp.NewNetwork(delay)
 	l, err := network.Listen("127.0.0.1:0")
 	wantError(t, err, nil)
+	return network, l
+}
+
+func dial(t *testing.T, network *simtcp.Network, l net.Listener) (client, server net.Conn) {
 	accepted := make(chan net.Conn)
 	go func() {
 		c, _ := l.Accept() // it fails only after Close
 		accepted <- c
 	}()
-	client, err = network.Dial(t.Context(), l.Addr().String())
+	client, err := network.Dial(t.Context(), l.Addr().String())
 	wantError(t, err, nil)
 	return client, <-accepted
 }
@@ -76,4 +85,39 @@ func TestAPortIsTakenUntilItIsClosed(t *testing.T) {
 		wantError(t, errOf(l.Accept()), net.ErrClosed)
 		wantError(t, errOf(network.Dial(t.Context(), addr)), syscall.ECONNREFUSED)
 	}
+}
+
+func TestALimitSpreadsTheBytesAndHoldsUpTheWriter(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const rate = 64 << 10
+		network, l := listen(t)
+		client, server := dial(t, network, l)
+		simtcp.Limit(l, rate)
+		began := time.Now()
+		wantError(t, errOf(client.Write(make([]byte, 3*rate))), nil)
+		wantError(t, errOf(client.Write(make([]byte, rate))), nil)
+		if took := time.Since(began).Round(time.Millisecond); took != 2*time.Second {
+			t.Errorf("the writes took %v", took)
+		}
+		wantError(t, errOf(io.ReadFull(server, make([]byte, 4*rate))), nil)
+		if took := time.Since(began).Round(time.Millisecond); took != 4*time.Second+delay {
+			t.Errorf("the bytes took %v", took)
+		}
+	})
+}
+
+func TestAStallSilencesOnlyThePresentConnections(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		network, l := listen(t)
+		client, server := dial(t, network, l)
+		wantError(t, errOf(client.Write([]byte("under way"))), nil)
+		simtcp.Stall(l)
+		wantError(t, errors.Join(errOf(client.Write([]byte("later"))), client.Close()), nil)
+		wantError(t, server.SetDeadline(time.Now().Add(time.Hour)), nil)
+		wantError(t, errOf(server.Read(make([]byte, 1))), os.ErrDeadlineExceeded)
+
+		client, server = dial(t, network, l)
+		wantError(t, errOf(client.Write([]byte("new"))), nil)
+		wantError(t, errOf(server.Read(make([]byte, 1))), nil)
+	})
 }

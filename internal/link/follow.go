@@ -126,7 +126,7 @@ func (f *followLoop) handleFailure(ctx context.Context, err error) {
 		// The source has compacted a revision that the session asked for. That is not reported as a
 		// problem, because the next session finds out whether the copy needs a snapshot.
 	case errors.Is(err, errSilentWatch):
-		// The watch may only be slow, so give the next one more time.
+		// The source may only be slow to read the backlog, so give the next watch more time.
 		f.setProblem(replaying, err)
 		f.watchTimeout = min(2*f.watchTimeout, maxWatchIdleTimeout)
 	case problem.Kind == Restored:

@@ -27,7 +27,7 @@ type lagMeter struct {
 	// latest is the last probe that was answered. Before the first answer, its time is that at
 	// which the meter was started.
 	latest observation
-	// lastContact is when the source last answered anything.
+	// lastContact is when the source last answered anything, or sent part of an answer.
 	lastContact time.Time
 	// connected says that no connection has failed since the last answered probe. confirmed says
 	// that the copy has reached some probe's revision, so it has caught up with the source at

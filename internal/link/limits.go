@@ -14,15 +14,16 @@ const (
 	// idle link.
 	busyProbeInterval = 250 * time.Millisecond
 	idleProbeInterval = 2 * time.Second
-	// probeTimeout is how long a member may take to answer before the runner tries the others.
+	// probeTimeout is how long a member may take to answer before the runner tries the others. For
+	// a session's probes, it stands still while the answer may be queued behind other bytes.
 	probeTimeout = 2500 * time.Millisecond
 	// unreachableAfter is how long a source may be silent before status reports it as unreachable.
 	// It is longer than an election at the source, and than it takes to switch away from a
 	// hung member.
 	unreachableAfter = 7 * time.Second
-	// watchIdleTimeout is how long a watch may deliver nothing although the source is ahead, before
-	// it is started again. The timeout doubles each time, up to maxWatchIdleTimeout, because a
-	// large response on a slow network looks the same.
+	// watchIdleTimeout is how long no byte of a watch may arrive although the source is ahead,
+	// before it is started again. The timeout doubles each time, up to maxWatchIdleTimeout, because
+	// etcd sends nothing until it has read the whole backlog of a watch.
 	watchIdleTimeout    = 5 * time.Second
 	maxWatchIdleTimeout = 10 * time.Minute
 

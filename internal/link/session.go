@@ -42,6 +42,8 @@ type session struct {
 	historyChecked chan struct{}
 	queue          *eventQueue
 
+	// watch is nil until receive has opened it.
+	watch atomic.Pointer[source.Watch]
 	// responses counts the watch's responses. deliveredThrough is the last revision that the watch
 	// has delivered.
 	responses, deliveredThrough atomic.Int64
@@ -134,10 +136,11 @@ func (s *session) publishAndPoll(ctx context.Context) error {
 func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbeInterval)
 	defer idle.Stop()
-	// progressed is when the watch was last known not to be stuck, and responses is the value that
-	// s.responses had then.
-	responses, progressed := int64(0), time.Now()
+	member := s.member.WithTimeout(probeTimeout)
+	// silence is how long the watch has seemed to be stuck.
+	var silence time.Duration
 	for {
+		began := time.Now()
 		idle.Reset(untilNext(idleProbeInterval))
 		select {
 		case <-idle.C:
@@ -148,20 +151,22 @@ func (s *session) probeLoop(ctx context.Context, timeout time.Duration) error {
 		}
 
 		before := s.responses.Load()
-		limited, cancel := context.WithTimeout(ctx, probeTimeout)
-		revision, err := s.r.probe(limited, s.member)
-		cancel()
+		revision, err := s.r.probe(ctx, member)
 		after := s.responses.Load()
 		// End the session if the probe fails. But if it only got no answer while the watch was
-		// delivering, the answer may be stuck behind many events.
-		mayBeBehindEvents := after != before && source.KindOf(err) == source.Unreachable
-		if err != nil && !mayBeBehindEvents {
+		// delivering, the member is merely slow at reads, and still worth following.
+		onlySlow := after != before && source.KindOf(err) == source.Unreachable
+		if err != nil && !onlySlow {
 			return err
 		}
-		hasDelivered := after != responses
-		if hasDelivered || !s.awaitsEvents(revision) {
-			responses, progressed = after, time.Now()
-		} else if time.Since(progressed) > timeout {
+
+		if watch := s.watch.Load(); watch == nil || watch.Advanced() || !s.awaitsEvents(revision) {
+			silence = 0
+			continue
+		}
+		// If the probe had to wait behind other bytes, so had the watch. That time does not count.
+		silence += min(time.Since(began), idleProbeInterval)
+		if silence > timeout {
 			return errSilentWatch
 		}
 	}

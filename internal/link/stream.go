@@ -85,6 +85,9 @@ func (s *session) watchAndRelay(ctx context.Context, known []mvcc.Event, last, c
 		return err
 	}
 	defer watch.Close()
+	// A source that is in the middle of a large response is neither unreachable nor lost.
+	watch.OnBytes(func() { s.r.lag.recordContact(time.Now()) })
+	s.watch.Store(watch)
 
 	var events []*mvccpb.Event
 	if len(known) > 0 {

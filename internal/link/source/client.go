@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -45,6 +46,8 @@ type Config struct {
 type Client struct {
 	cluster *cluster
 	members []*member // all members of the source, or one in a view
+	// timeout, if set, takes the place of lastTimeout.
+	timeout time.Duration
 }
 
 // cluster is the state that a Client shares with its views.
@@ -110,6 +113,13 @@ func (c *Client) Members() []*Client {
 	return views
 }
 
+// WithTimeout returns a client that shares c's connections, and gives the last member that it tries
+// this long for a small request. Unlike a context's deadline, that limit stands still while the
+// answer may be queued on a slow path. It must exceed two seconds for that.
+func (c *Client) WithTimeout(timeout time.Duration) *Client {
+	return &Client{cluster: c.cluster, members: c.members, timeout: timeout}
+}
+
 // Pin makes a linearizable read at any member. It returns a view of the member that has answered,
 // and the revision of the read.
 func (c *Client) Pin(ctx context.Context) (view *Client, revision int64, err error) {
@@ -143,7 +153,7 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 		s := &session{member: c.members[(first+i)%len(c.members)], timeout: failoverTimeout}
 		// The last member gets more time, since there is none left to fail over to.
 		if i == len(c.members)-1 {
-			s.timeout = lastTimeout
+			s.timeout = cmp.Or(c.timeout, lastTimeout)
 		}
 
 		began := time.Now()

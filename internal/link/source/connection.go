@@ -30,6 +30,11 @@ import (
 type connection struct {
 	grpc *grpc.ClientConn
 	tcp  net.Conn
+	flow *flow
+	// retired ends when retire is called for a connection that has stalled. It then gets no new
+	// calls. It is not closed, so that the writes on it keep their chance of an answer.
+	retired context.Context
+	retire  context.CancelFunc
 	// secrets are the credentials with which the connection was made.
 	secrets *secrets
 	// answeredAt is the time of the member's last answer. It is nil before the first answer, and
@@ -50,7 +55,9 @@ type connection struct {
 	identified, isFlotilla bool
 }
 
-func (c *connection) usable() bool { return c.grpc.GetState() == connectivity.Ready }
+func (c *connection) usable() bool {
+	return c.retired.Err() == nil && c.grpc.GetState() == connectivity.Ready
+}
 
 func (c *connection) close() {
 	// Close the socket first. Otherwise gRPC and TLS would wait for a hung member to accept their
@@ -65,6 +72,9 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	if err != nil {
 		return nil, m.errorf(Unreachable, "%w", err)
 	}
+
+	arrivals := new(flow)
+	tcp = countedConn{tcp, arrivals}
 
 	name := cmp.Or(s.serverName, m.url.Hostname())
 	security := insecure.NewCredentials()
@@ -81,10 +91,12 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 
 	c := &connection{
 		tcp:         tcp,
+		flow:        arrivals,
 		secrets:     s,
 		handshakeMu: newCtxMutex(),
 		authCache:   authCache{mu: newCtxMutex()},
 	}
+	c.retired, c.retire = context.WithCancel(context.Background())
 	// The target's name does not matter, because takeOnce ignores the address. The interceptors put
 	// the path of the member's URL before the name of each method.
 	c.grpc, err = grpc.NewClient("passthrough:///source",
@@ -95,7 +107,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 		grpc.WithChainUnaryInterceptor(m.prefixUnary), grpc.WithChainStreamInterceptor(m.prefixStream),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
-		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{}), grpc.MaxCallRecvMsgSize(m.cluster.maxMessage())),
+		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{arrivals}), grpc.MaxCallRecvMsgSize(m.cluster.maxMessage())),
 	)
 	if err != nil {
 		_ = tcp.Close()
@@ -204,8 +216,8 @@ func (establishedTLS) ClientHandshake(
 }
 
 // codec encodes messages with protobuf. A message that is given or requested as a byte slice is
-// passed through unchanged.
-type codec struct{}
+// passed through unchanged. It sees every message that arrives, and so records them in flow.
+type codec struct{ flow *flow }
 
 func (codec) Name() string { return "proto" }
 
@@ -216,7 +228,8 @@ func (codec) Marshal(v any) ([]byte, error) {
 	return proto.Marshal(v.(proto.Message))
 }
 
-func (codec) Unmarshal(data []byte, v any) error {
+func (c codec) Unmarshal(data []byte, v any) error {
+	c.flow.recordMessage(len(data))
 	if encoded, ok := v.(*[]byte); ok {
 		*encoded = data // data is safe to keep: gRPC gives this kind of codec a copy
 		return nil

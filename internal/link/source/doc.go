@@ -28,6 +28,7 @@
 //	credentials.go  the directory of credentials, and noticing its renewal
 //	member.go       one member, and the replacement of its connection
 //	connection.go   one TCP connection with TLS and gRPC
+//	flow.go         whether a connection moves, and time limits that stand still while it does
 //	login.go        the token of a connection
 //	session.go      one attempt at one member: timeouts, streams, the cluster id
 //	errors.go       Error, and the classification of failures

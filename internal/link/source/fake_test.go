@@ -3,6 +3,7 @@ package source_test
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"path"
 	"path/filepath"
@@ -23,7 +24,8 @@ const fakeClusterID = 7
 
 // fake is a member that answers every call with only a header, unless a test has set a handler.
 type fake struct {
-	server *grpc.Server
+	server   *grpc.Server
+	listener net.Listener
 
 	mu       sync.Mutex
 	handlers map[string]handler // by the method's last name; "" stands for all others
@@ -58,6 +60,10 @@ func (f *fake) on(method string, h handler) {
 	f.handlers[method] = h
 }
 
+func (f *fake) limit(bytesPerSecond int) { simtcp.Limit(f.listener, bytesPerSecond) }
+
+func (f *fake) stall() { simtcp.Stall(f.listener) }
+
 func (f *fake) count(method string) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +94,8 @@ func fakeSource(
 		listener, err := network.Listen(fmt.Sprintf("127.0.0.1:%d", 3000+i))
 		check(t, err)
 		f := &fake{
-			calls: map[string]int{},
+			listener: listener,
+			calls:    map[string]int{},
 			handlers: map[string]handler{
 				"":       answerAs(fakeClusterID),
 				"Status": answer(&pb.StatusResponse{Version: "3.5.21"}),

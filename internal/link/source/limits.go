@@ -11,6 +11,14 @@ const (
 	// members. The limit exists because a call may have to try every address.
 	maxEndpoints = 16
 
+	// minProgress is the number of bytes by which a connection moves (see flow). Most time limits
+	// below stand still while it does (see isPatient). It is less than a full packet of TCP.
+	minProgress = 1 << 10
+	// framingBytes is more than gRPC, HTTP/2 and TLS add to a small message.
+	framingBytes = 256
+	// stallAfter is how long a connection may neither answer nor move before it is replaced.
+	stallAfter = 5 * time.Second
+
 	// failoverTimeout is the time limit for a small request if another member is left to try.
 	// lastTimeout is the limit at the last member.
 	failoverTimeout = 2 * time.Second
@@ -27,7 +35,7 @@ const (
 	// fails a request itself.
 	writeTimeout = 15 * time.Second
 	// transferTimeout is the time limit for a large answer or a chunk of a snapshot. It allows for
-	// a slow network.
+	// a member that needs time to read it.
 	transferTimeout = 20 * time.Second
 	// siteTimeout is the time limit for asking a flotilla cluster to describe itself
 	// (ops.SiteMethod). It exceeds the 7 s after which a node answers that it has no quorum.

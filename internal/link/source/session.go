@@ -77,7 +77,7 @@ func (s *session) run(ctx context.Context, work func(*session) error) (err error
 // handshake logs in, and finds out whether the server is etcd or flotilla. It skips each step that
 // has been done on this connection already.
 func (s *session) handshake(ctx context.Context) error {
-	waiting, cancel := context.WithTimeout(ctx, s.timeout)
+	waiting, cancel := s.conn.flow.withLimit(ctx, s.timeout)
 	defer cancel()
 	if err := s.conn.handshakeMu.lock(waiting); err != nil {
 		return s.wrapError(waiting, err)
@@ -123,7 +123,17 @@ func (s *session) outgoing(ctx context.Context) context.Context {
 
 // call sends a request that is safe to repeat.
 func (s *session) call(ctx context.Context, method string, request proto.Message, into response) error {
-	ctx, cancel := context.WithTimeout(s.outgoing(ctx), s.timeout)
+	if err := s.invoke(s.outgoing(ctx), method, request, into); err != nil {
+		return err
+	}
+	return s.checkCluster(into.GetHeader().GetClusterId())
+}
+
+// invoke sends a request that is safe to repeat, and waits for its answer within the session's time
+// limit. If it finds that the connection has stalled, it retires the connection.
+func (s *session) invoke(ctx context.Context, method string, request, into any) error {
+	sentAt := s.conn.flow.recordRequest()
+	ctx, cancel := s.conn.flow.withLimit(ctx, s.timeout)
 	defer cancel()
 	err := s.conn.grpc.Invoke(ctx, method, request, into)
 	// An election at the source has interrupted the request. That is no fault of this member, so
@@ -131,10 +141,17 @@ func (s *session) call(ctx context.Context, method string, request proto.Message
 	if errors.Is(err, rpctypes.ErrGRPCLeaderChanged) {
 		err = s.conn.grpc.Invoke(ctx, method, request, into)
 	}
+
+	switch canceled := errors.Is(context.Cause(ctx), context.Canceled); {
+	case !ended(ctx):
+		s.conn.flow.recordAnswer(sentAt)
+	case !canceled && s.conn.flow.stalled():
+		s.conn.retire()
+	}
 	if err != nil {
 		return s.wrapError(ctx, err)
 	}
-	return s.checkCluster(into.GetHeader().GetClusterId())
+	return nil
 }
 
 // checkCluster fails if id, the cluster id in an answer, is not the source's. Another cluster then
@@ -193,7 +210,7 @@ func (s *session) open(
 		s.member.release(s.conn)
 	})
 	// Bound the time for opening and sending, but not the life of the stream.
-	defer st.cancelAfter(s.timeout).Stop()
+	defer st.cancelAfter(s.timeout)()
 
 	st.grpc, err = s.conn.grpc.NewStream(st.ctx, &kind, method)
 	if err != nil {
@@ -210,14 +227,22 @@ func (s *session) open(
 	return st, nil
 }
 
-// cancelAfter cancels the stream after timeout, unless the caller stops the returned timer first.
-func (st *stream) cancelAfter(timeout time.Duration) *time.Timer {
-	return time.AfterFunc(timeout, func() { st.cancel(context.DeadlineExceeded) })
+// cancelAfter cancels the stream at a time limit (see isPatient), unless the caller calls stop
+// first.
+func (st *stream) cancelAfter(timeout time.Duration) (stop func()) {
+	if isPatient(st.ctx, timeout) {
+		return st.session.conn.flow.whenOverdue(timeout, st.expire)
+	}
+	timer := time.AfterFunc(timeout, st.expire)
+	return func() { timer.Stop() }
 }
+
+// expire ends the stream because the member has not answered in time.
+func (st *stream) expire() { st.cancel(context.DeadlineExceeded) }
 
 // receive reads the next message. At the regular end of the stream it returns io.EOF.
 func (st *stream) receive(into response, timeout time.Duration) error {
-	defer st.cancelAfter(timeout).Stop()
+	defer st.cancelAfter(timeout)()
 	if err := st.grpc.RecvMsg(into); errors.Is(err, io.EOF) {
 		return io.EOF
 	} else if err != nil {

@@ -112,11 +112,8 @@ func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err erro
 	}
 	defer s.member.release(s.conn)
 
-	ctx, cancel = context.WithTimeout(ctx, siteTimeout)
-	defer cancel()
 	var encoded []byte
-	if err := s.conn.grpc.Invoke(ctx, ops.SiteMethod, known, &encoded); err != nil {
-		err = s.wrapError(ctx, err)
+	if err := s.withTimeout(siteTimeout).invoke(ctx, ops.SiteMethod, known, &encoded); err != nil {
 		if statusIn(err).Code() == codes.Unimplemented {
 			err = s.member.errorf(Unsupported, "it is not the etcd port of flotilla 0.5 or later: follow an etcd with `flotilla keyspace follow`")
 		}

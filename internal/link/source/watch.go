@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -32,6 +33,13 @@ type Watch struct {
 	stream      *stream
 	reservation *budget.Reservation
 	err         error
+	// detach undoes the tie by which a retired connection ends the watch.
+	detach func() bool
+
+	// delivered is set by each response or fragment with events, and cleared by Advanced. partial
+	// is the flowState.partial from which Advanced measures growth.
+	delivered atomic.Bool
+	partial   int64
 }
 
 // Watch starts to watch all keys, beginning with the events of revision from. The watch lasts until
@@ -57,8 +65,30 @@ func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &Watch{stream: st, reservation: c.cluster.cfg.Account.Reservation()}, nil
+		return &Watch{
+			stream:      st,
+			reservation: c.cluster.cfg.Account.Reservation(),
+			// The caller trusts the member for as long as the watch lasts. The next connection may
+			// reach a server with another history, so the watch must not outlast this one.
+			detach: context.AfterFunc(s.conn.retired, st.expire),
+		}, nil
 	})
+}
+
+// OnBytes has heard called whenever bytes keep arriving on the watch's connection, even if they
+// complete no response. It lasts until Close. heard must not block, or call this package.
+func (w *Watch) OnBytes(heard func()) { w.stream.session.conn.flow.setOnMove(heard) }
+
+// Advanced reports whether events have arrived since its last call, or more of a large response.
+// The answers to small requests on the same connection do not count. One goroutine may call it,
+// which need not be that of Next.
+func (w *Watch) Advanced() bool {
+	partial := w.stream.session.conn.flow.read().partial
+	grown := partial-w.partial >= minProgress
+	if grown || partial < w.partial {
+		w.partial = partial
+	}
+	return w.delivered.Swap(false) || grown
 }
 
 // openWatch opens a stream, requests the watch, and waits until the member has confirmed it.
@@ -144,6 +174,9 @@ func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
 		if err != nil {
 			return nil, err
 		}
+		if len(r.Events) > 0 {
+			w.delivered.Store(true)
+		}
 		events = append(events, r.Events...)
 		if len(events) > 0 && !r.Fragment {
 			return events, nil
@@ -191,6 +224,8 @@ func (w *Watch) receive() (*pb.WatchResponse, error) {
 
 // Close ends the watch and frees its memory. It may be called again.
 func (w *Watch) Close() {
+	w.detach()
+	w.OnBytes(nil)
 	w.stream.close()
 	w.reservation.Close()
 }

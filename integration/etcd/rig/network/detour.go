@@ -167,6 +167,7 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	copies, delay := d.drawDelivery(link, len(packet), now)
 	switch {
 	case copies == 0 || (delay > 0 && len(d.held) >= maxHeld):
+		d.reportTooBig(link, packet, now)
 		d.dropped.Add(1)
 		return
 	case copies > 1:
@@ -189,6 +190,17 @@ func (d *detour) receive(packet []byte, now time.Time) {
 	at := sort.Search(len(d.held), func(i int) bool { return d.held[i].due.After(held.due) })
 	for range copies {
 		d.held = slices.Insert(d.held, at, held)
+	}
+}
+
+// reportTooBig tells the sender of a dropped packet the link's MTU, if the packet exceeds it and
+// the fault says so.
+func (d *detour) reportTooBig(link Link, packet []byte, now time.Time) {
+	for _, i := range *d.injections.Load() {
+		if i.ICMP && len(packet) > i.MTU && i.actsOn(link, now) {
+			_, _ = d.device.Write(tooBig(packet, i.MTU)) // ICMP may be lost too.
+			return
+		}
 	}
 }
 

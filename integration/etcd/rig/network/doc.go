@@ -12,11 +12,13 @@
 //
 // The kernel forwards the packets of a healthy link. A routing rule sends those of a faulty link to
 // a TUN device, where this process drops, queues, delays or doubles them. They have left the sender
-// by then, so it never gets an error. The clients run in the router's namespace, and no rule
-// matches their packets or the answers to them.
+// by then, so it gets no error, unless the fault answers by ICMP. The clients run in the router's
+// namespace, and no rule matches their packets or the answers to them.
 //
-// The only outside program is ip(8). Without it, or without root, nodes get loopback addresses and
-// there are no faults.
+// Node.DropLocally and Node.RemoveRoute act in a node's own namespace, where they make sends fail.
+//
+// Without ip(8), or without root, nodes get loopback addresses and there are no faults.
+// DropLocally also needs nft(8).
 //
 //	isolation := network.Isolate()
 //	n, err := network.New(isolation, seed)

@@ -40,10 +40,12 @@ type Fault struct {
 	// which is twice the Delay, but at least 20 ms. A packet that finds it full is lost.
 	Mbit int
 
-	// If MTU is not 0, a packet of more bytes, headers included, is lost. No ICMP message tells the
-	// sender, as in a tunnel behind a firewall. So a TCP connection stalls at its first full
-	// segment. A healthy link carries 1,500 bytes.
+	// If MTU is not 0, a packet of more bytes, headers included, is lost. A healthy link carries
+	// 1,500 bytes.
 	MTU int
+	// ICMP tells the sender of such a packet the MTU. Without it the link is like a tunnel behind a
+	// firewall, where a TCP connection stalls at its first full segment.
+	ICMP bool
 
 	// If Flap is not 0, the fault acts for this long, is off for as long, and so on until it
 	// is healed.
@@ -62,6 +64,9 @@ func (f Fault) Validate() error {
 	}
 	if min(f.MTU, f.Mbit) < 0 {
 		errs = append(errs, fmt.Errorf("MTU %d and %d Mbit/s must not be negative", f.MTU, f.Mbit))
+	}
+	if f.ICMP && f.MTU == 0 {
+		errs = append(errs, errors.New("ICMP needs an MTU"))
 	}
 	return errors.Join(errs...)
 }

@@ -228,9 +228,29 @@ func (n *Network) enforce(injections []*injection) error {
 			return err
 		}
 	}
+	ended := slices.DeleteFunc(slices.Clone(n.mu.injections), func(i *injection) bool {
+		return slices.Contains(injections, i)
+	})
 	n.mu.injections, n.mu.diverted = injections, wanted
 	n.detour.injections.Store(&injections)
-	return n.detour.err()
+	return errors.Join(n.forgetMTUs(ended), n.detour.err())
+}
+
+// forgetMTUs makes the nodes forget what ICMP has told them during the ended faults. Their kernels
+// would keep to it for ten minutes. The caller holds mu.
+func (n *Network) forgetMTUs(ended []*injection) (err error) {
+	told := map[int]bool{}
+	for _, i := range ended {
+		for link := range i.links {
+			if i.ICMP {
+				told[link.From] = true
+			}
+		}
+	}
+	for id := range told {
+		err = errors.Join(err, n.mu.nodes[id].Do(func() error { return ip("route flush cache") }))
+	}
+	return err
 }
 
 // rule returns the routing rule that diverts a link to the detour. It matches by the incoming wire

@@ -330,6 +330,22 @@ func TestSmallMTU(t *testing.T) {
 	b.wantHealthy()
 }
 
+func TestICMPTellsTheMTUUntilItIsHealed(t *testing.T) {
+	b := needFaults(t)
+	out, in := b.stream(1, 2)
+	heal := b.inject(Fault{MTU: 1280, ICMP: true}, Between(all, all))
+	if !b.begin(out, in, 100_000)(timeout) || b.Counts().Dropped == 0 {
+		t.Fatalf("TCP did not go on with smaller packets, or lost none: %+v", b.Counts())
+	}
+	heal()
+
+	// A sender that remembered the MTU would split the datagram into parts that pass.
+	b.inject(Fault{MTU: 1400}, []Link{{1, 2}})
+	if got := b.send(1, 2, 1, 1500); len(got) > 0 {
+		t.Error("the sender still keeps to the smaller MTU")
+	}
+}
+
 func TestFlapping(t *testing.T) {
 	b := needFaults(t)
 	heal := b.inject(Fault{Cut: true, Flap: 150 * time.Millisecond}, []Link{{1, 2}})
@@ -402,7 +418,7 @@ func TestCommandsStartInTheirNode(t *testing.T) {
 
 func TestBadFaultsAreRefused(t *testing.T) {
 	b := needFaults(t)
-	for _, f := range []Fault{{Loss: 20}, {Duplicate: math.NaN()}, {Delay: -1}, {MTU: -1}, {Mbit: -1}} {
+	for _, f := range []Fault{{Loss: 20}, {Duplicate: math.NaN()}, {Delay: -1}, {MTU: -1}, {Mbit: -1}, {ICMP: true}} {
 		if _, err := b.Inject(f, []Link{{1, 2}}); err == nil {
 			t.Errorf("%+v was accepted", f)
 		}

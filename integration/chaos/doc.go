@@ -27,6 +27,7 @@
 //	step.go      one step: ranks, sleep, and the record of its faults
 //	process.go   kills, pauses, upgrades and crash points
 //	links.go     faults of the network, also between the sites
+//	paths.go     a smaller MTU, local drops and a missing route, and their judge
 //	machine.go   faults of disks and clocks
 //	members.go   nodes that join, drain and leave
 //	outages.go   threats to all tenants: group 0 down, dead name servers, a crash loop

@@ -112,6 +112,21 @@ func TestLongAndThinPathsLieBetweenRegions(t *testing.T) {
 	}
 }
 
+func TestTheMTUShrinksOnThePathsOfOneNode(t *testing.T) {
+	for variant, want := range map[string]network.Fault{
+		schedule.Tunnel:         {MTU: 1420},
+		schedule.TunnelWithICMP: {MTU: 1420, ICMP: true},
+		schedule.Least:          {MTU: 1280},
+		schedule.LeastWithICMP:  {MTU: 1280, ICMP: true},
+	} {
+		x := &activeFault{Fault: schedule.Fault{Kind: schedule.ShrinkMTU, Variant: variant}}
+		fault, links := linkFault(x, []int{1}, []int{2, 3})
+		if fault != want || !slices.Equal(links, network.Between([]int{1}, []int{2, 3})) {
+			t.Errorf("%s: %+v on %v, want %+v to and from node 1", x.Name(), fault, links, want)
+		}
+	}
+}
+
 func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 	nodes := []*cluster.Node{testNode(1), testNode(2), testNode(3), testNode(4), testNode(5)}
 	group := func(voters ...wire.NodeID) protocol.GroupStatus { return protocol.GroupStatus{Voters: voters} }

@@ -31,7 +31,7 @@ var removingKinds = []schedule.Kind{
 // impairingKinds are the faults that harm their nodes in another way, or at a moment that is not
 // known, and leave the other nodes alone.
 var impairingKinds = []schedule.Kind{
-	schedule.OneWay, schedule.Bridge, schedule.Flap,
+	schedule.OneWay, schedule.Bridge, schedule.Flap, schedule.ShrinkMTU,
 	schedule.SlowDisk, schedule.HungDisk, schedule.FullDisk, schedule.EIO, schedule.FlipBit, schedule.CutFile,
 	schedule.CrashJournal, schedule.CrashFlush, schedule.CrashSweep, schedule.CrashRewrite, schedule.CrashImport,
 	schedule.CrashSwitch, schedule.SourceKilled, schedule.ClockJump, schedule.ClockDrift, schedule.Leave,
@@ -42,7 +42,7 @@ var impairingKinds = []schedule.Kind{
 var harmlessKinds = []schedule.Kind{
 	schedule.Duplicate, schedule.CreateKeyspace, schedule.DeleteKeyspace, schedule.ImportKeyspace,
 	schedule.LargeWrite, schedule.BucketDown, schedule.Switch, schedule.CutSites, schedule.SourceCutOff,
-	schedule.Join, schedule.Drain,
+	schedule.Join, schedule.Drain, schedule.LocalDrops, schedule.MissingRoute,
 }
 
 // The patient writers rush from rushBefore before the loss of a single node until rushAfter

@@ -56,6 +56,8 @@ func describeNetworkFault(f network.Fault) string {
 		return fmt.Sprint("packets are delayed by about ", f.Delay)
 	case f.Duplicate > 0:
 		return fmt.Sprintf("%.0f%% of the packets come twice", 100*f.Duplicate)
+	case f.ICMP:
+		return fmt.Sprintf("packets above %d bytes are answered by ICMP", f.MTU)
 	case f.MTU > 0:
 		return fmt.Sprintf("packets above %d bytes are lost", f.MTU)
 	}
@@ -158,6 +160,8 @@ func linkFault(active *activeFault, side, others []int) (network.Fault, []networ
 		return network.Fault{Duplicate: float64(randomIn(10, 50)) / 100}, everywhere
 	case schedule.SmallMTU: // The MTU ranges from IPv6's minimum to that of a typical tunnel.
 		return network.Fault{MTU: randomIn(1280, 1420)}, everywhere
+	case schedule.ShrinkMTU:
+		return smallerPath(active.Variant), network.Between(side, others)
 	}
 	// The remaining kinds, and Flap, cut the links between the two sides in both directions.
 	return cut, network.Between(side, others)

@@ -44,7 +44,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
 
 The faults, by family:
 %s
-Faults of the network, between the sites and of name servers need root and ip(8).
+Faults of the network, between the sites and of name servers need root and ip(8), and local-drops also nft(8).
 Power cuts, rot and slow, hung, full or failing disks need root and /dev/fuse.
 CRASHPOINTS_BIN may name a build with crash points, for runs without false clocks, --plant and --cover.
 A run names what it leaves out. It ends at the first rejection, and then keeps histories, logs and data in its folder.

@@ -36,6 +36,7 @@ const (
 	judgeFiles     judge.Name = "offline verify is clean"
 	judgeTenants   judge.Name = "keyspaces come and go whole"
 	judgePlacement judge.Name = "zones and dead nodes are survived"
+	judgePaths     judge.Name = "a path that TCP survives is survived"
 	judgeMajority  judge.Name = "a keyspace needs only its own majority"
 	judgeLogins    judge.Name = "password clients survive a cold start"
 	judgeBackup    judge.Name = "the backup brings back what was"
@@ -184,6 +185,9 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 				k == schedule.CutSites ||
 				k == schedule.SourceCutOff
 		})
+	}
+	if why := network.LacksFirewall(); why != "" {
+		r.leaveOut(why, func(k schedule.Kind) bool { return k == schedule.LocalDrops })
 	}
 
 	if err := r.prepareCoverage(); err != nil {

@@ -66,6 +66,10 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 	schedule.Duplicate: (*run).injectNetworkFault,
 	schedule.SmallMTU:  (*run).injectNetworkFault,
 
+	schedule.ShrinkMTU:    (*run).shrinkMTU,
+	schedule.LocalDrops:   (*run).dropLocally,
+	schedule.MissingRoute: (*run).removeRoute,
+
 	schedule.PowerCut:    (*run).cutPower,
 	schedule.PowerCutAll: (*run).cutPower,
 	schedule.SlowDisk:    (*run).slowDisk,

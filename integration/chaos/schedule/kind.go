@@ -43,6 +43,12 @@ const (
 	Delay     Kind = "delay"
 	Duplicate Kind = "duplicate"
 	SmallMTU  Kind = "small-mtu"
+	// These strike the path of one node in ways that TCP survives. ShrinkMTU lowers its MTU. With
+	// LocalDrops its own firewall drops some packets, and with MissingRoute it has no route for
+	// moments, so that its sends fail.
+	ShrinkMTU    Kind = "shrink-mtu"
+	LocalDrops   Kind = "local-drops"
+	MissingRoute Kind = "missing-route"
 
 	PowerCut    Kind = "power-cut"
 	PowerCutAll Kind = "power-cut-all"
@@ -135,6 +141,14 @@ const (
 	ThinPath = "thin path" // a bottleneck, which a snapshot or a large write fills
 )
 
+// The variants of ShrinkMTU say to what the MTU falls, and whether ICMP tells the senders.
+const (
+	Tunnel         = "1420" // that of WireGuard
+	TunnelWithICMP = "1420, ICMP"
+	Least          = "1280" // the least that IPv6 allows
+	LeastWithICMP  = "1280, ICMP"
+)
+
 // The variants of DamageAll say in which state the nodes are when their files are damaged.
 const (
 	Running = "running"
@@ -218,16 +232,16 @@ var files = []string{CatalogFile, LogFile, JournalFile, SnapshotFile, KeyspaceFi
 // table has the traits of all kinds. Its columns are kind, family, class, weight, shortest and
 // longest duration, and variants.
 //
-// For example, the first row says that Kill belongs to the family "process", stops a node, has 30
+// For example, the first row says that Kill belongs to the family "process", stops a node, has 31
 // cards in the planner's deck, lasts 0.1 to 3 seconds, and has no variants.
 var table = []traits{
-	{Kill, "process", stopsNode, 30, 0.1, 3, nil},
+	{Kill, "process", stopsNode, 31, 0.1, 3, nil},
 	{KillMajority, "process", stopsNode, 4, 0.1, 2, nil},
 	{KillAll, "process", stopsNode, 3, 0.1, 1, nil},
 	{Pause, "process", stopsNode, 4, 1.5, 5, nil},
 	{Upgrade, "process", stopsNode, 0, 0, 0, nil},
 
-	{Partition, "network", cutsLinks, 8, 3, 6, nil},
+	{Partition, "network", cutsLinks, 9, 3, 6, nil},
 	{OneWay, "network", cutsLinks, 6, 2, 5, []string{"deaf", "mute"}},
 	{Bridge, "network", cutsLinks, 5, 2, 5, nil},
 	{Flap, "network", cutsLinks, 2, 4, 6, nil},
@@ -236,6 +250,9 @@ var table = []traits{
 	{Delay, "network", mild, 2, 3, 5, []string{Jitter, LongPath, ThinPath}},
 	{Duplicate, "network", mild, 1, 3, 5, nil},
 	{SmallMTU, "network", mild, 1, 3, 5, nil},
+	{ShrinkMTU, "network", mild, 1, 2, 3, []string{Tunnel, LeastWithICMP, TunnelWithICMP, Least}},
+	{LocalDrops, "network", mild, 1, 2, 3, nil},
+	{MissingRoute, "network", mild, 1, 2, 3, nil},
 
 	{PowerCut, "disk", stopsNode, 7, 0.1, 2, nil},
 	{PowerCutAll, "disk", stopsNode, 3, 0.1, 1, nil},

@@ -13,6 +13,10 @@ var mustBeReported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 // for the cluster to repair itself, which another fault could delay or make unnecessary.
 var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
+// badPaths lists the kinds of fault that strike the path of one node. They share a step only with
+// each other, because they must break no connection and stop no write, which other faults may do.
+var badPaths = []Kind{ShrinkMTU, LocalDrops, MissingRoute}
+
 // planner makes the steps of a schedule, one after the other. A step is a set of faults that strike
 // the cluster together. The driver, which is the program that runs the schedule, injects them and
 // then checks how the cluster has coped.
@@ -231,6 +235,8 @@ func kindsClash(a, b Kind) bool {
 		return true
 	case slices.Contains(runAlone, a), slices.Contains(runAlone, b):
 		return true
+	case slices.Contains(badPaths, a) != slices.Contains(badPaths, b):
+		return true
 	case (a == ImportKeyspace || a.Switches()) && classB == losesData, b == ImportKeyspace && classA == losesData:
 		// An imported keyspace or a new standby has only one copy for a moment, and a fault that
 		// destroys data could hit that copy.
@@ -284,7 +290,7 @@ func (p *planner) chooseRanks(s *Step, f Fault) ([]int, bool) {
 	case class == cutsLinks, f.Kind == CutSites:
 		// A minority of random size.
 		return all[:1+p.rand.IntN((s.Members-1)/2)], true
-	case class == mild && f.Kind.Family() == "network":
+	case class == mild && f.Kind.Family() == "network" && !slices.Contains(badPaths, f.Kind):
 		return all, true
 	case class == mild:
 		return all[:1], true

@@ -72,8 +72,9 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 		}
 
 		for _, row := range table {
-			// with five replicas, a drain needs a sixth node just then
-			if row.kind != Sleep && row.kind != Drain {
+			// with five replicas, a drain or a dead node needs a sixth node just then
+			needsLuck := row.kind == Drain || (row.kind == DeadNode && c.Replication == 5)
+			if row.kind != Sleep && !needsLuck {
 				atLeast(1, row.kind)
 			}
 			for _, v := range row.variants {
@@ -152,6 +153,20 @@ func TestFaultsOfASwitchHitTheRightSite(t *testing.T) {
 				t.Errorf("seed %d: the tenant is at the other site: %v, and the step is: %v", seed, away, s)
 			}
 			away = away != f.Kind.Switches()
+		}
+	}
+}
+
+func TestBadPathsStrikeOneNodeAndMeetNoOtherFault(t *testing.T) {
+	for seed := range uint64(20) {
+		for _, s := range Plan(hour(seed)) {
+			beginsBad := slices.Contains(badPaths, s.Faults[0].Kind)
+			for _, f := range s.Faults {
+				isBad := slices.Contains(badPaths, f.Kind)
+				if isBad != beginsBad || (isBad && len(f.Ranks) != 1) {
+					t.Errorf("seed %d: %v", seed, s)
+				}
+			}
 		}
 	}
 }

@@ -5,8 +5,8 @@
 //	go run ./bench [flags] [SCENARIO]...
 //
 // A scenario is one kind of measurement, and docs/reference/performance.md describes each. If none
-// is named, bench runs all except fleets, sizing, loss, regions, large, growth, replace, print and
-// chart. The figures for CPU and memory are the sums over all nodes.
+// is named, bench runs all except fleets, sizing, beside, loss, regions, large, growth, replace,
+// print and chart. The figures for CPU and memory are the sums over all nodes.
 package main
 
 import (
@@ -46,6 +46,7 @@ var scenarios = []scenario{
 	{"fleets", fleets},
 	{"sizing", sizing},
 	{"noisy", onFlotilla(noisy)},
+	{besideName, beside},
 	{"guesses", onFlotilla(guesses)},
 	{"create", onFlotilla(create)},
 	{"import", onFlotilla(importFile)},
@@ -60,15 +61,17 @@ var scenarios = []scenario{
 }
 
 // onlyByName lists the scenarios that run only if the command line names them. They need root, much
-// disk space, or the results of other runs.
-var onlyByName = []string{"fleets", "sizing", "loss", regionsName, "large", "growth", "replace", "print", "chart"}
+// time or disk space, or the results of other runs.
+var onlyByName = []string{
+	"fleets", "sizing", besideName, "loss", regionsName, "large", "growth", "replace", "print", "chart",
+}
 
 func main() {
 	log.SetFlags(0)
 	chosen := parseArguments()
-	// The scenarios "noisy" and "guesses" need a client that keeps the cluster busy. For that they
-	// start this program again, with the environment variable noiseVariable set. Such a process
-	// only runs makeNoise.
+	// The scenarios "noisy", "beside" and "guesses" need a client that keeps the cluster busy. For
+	// that they start this program again, with the environment variable noiseVariable set. Such a
+	// process only runs makeNoise.
 	noiseSpec := os.Getenv(noiseVariable)
 	// The scenarios "loss" and "regions" and the flag -cloud need a network of their own. isolate
 	// starts this program again in new namespaces, and returns only in that process.
@@ -137,6 +140,9 @@ func parseArguments() (chosen []scenario) {
 	}
 	if *withAuth && slices.Contains(flag.Args(), regionsName) {
 		log.Fatal("regions works only without -auth")
+	}
+	if (*withTLS || *withAuth) && slices.Contains(flag.Args(), besideName) {
+		log.Fatal("beside works only without -tls and -auth")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool {

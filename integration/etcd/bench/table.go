@@ -16,9 +16,9 @@ import (
 )
 
 var (
-	only  = flag.String("only", "", "table, loss, regions: `regexp` for the names of the loads")
+	only  = flag.String("only", "", "table, beside, loss, regions: `regexp` for the names of the loads")
 	scale = flag.Float64("scale", 1, "table, loss, regions: factor for the requests of a round; below 1 it also shrinks the data")
-	older = flag.String("older", "", "table, loss, regions: another `program` of flotilla, which is measured as a third system")
+	older = flag.String("older", "", "table, beside, loss, regions: another `program` of flotilla, which is measured as a third system")
 )
 
 // olderName is the name of the third system in the table, the program that the flag -older names.
@@ -43,6 +43,8 @@ type tableLoad struct {
 	long bool
 	// withoutEtcd measures only flotilla. Loads that share their data must agree in it.
 	withoutEtcd bool
+	// withFloor also measures the floor, which takes only plain puts. Such a load has no data.
+	withFloor bool
 }
 
 type (
@@ -97,7 +99,11 @@ func tableSystems(places []rig.Place) (all []system) {
 
 // table measures each load on each system, and prints the table of docs/reference/performance.md.
 func table(ctx context.Context) error {
-	return (&comparison{systems: tableSystems(nil), setting: setting()}).run(ctx, tableLoads(), *only)
+	comp := &comparison{systems: tableSystems(nil), setting: setting()}
+	if !*withTLS && !*withAuth { // The floor has neither.
+		comp.systems = append(comp.systems, floorSystem())
+	}
+	return comp.run(ctx, tableLoads(), *only)
 }
 
 // comparison is one run of the table.
@@ -161,6 +167,9 @@ func (comp *comparison) subject(l tableLoad, system string) subject {
 // present ones hold the data that the load asks for.
 func (comp *comparison) measure(ctx context.Context, l tableLoad) error {
 	comp.sides = slices.DeleteFunc(slices.Clone(comp.systems), func(s system) bool {
+		if s.name == floorName {
+			return !l.withFloor
+		}
 		return l.withoutEtcd && s.Server == rig.Etcd
 	})
 	if l.data == nil || l.data != comp.data {

@@ -149,7 +149,7 @@ func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Contex
 		r.All = r.Events
 	}
 	m.setLatencies(inMs(r.All.P50), inMs(r.All.P99), inMs(r.All.Max))
-	if err == nil && m.isLastRound {
+	if err == nil && m.isLastRound && !m.storesNothing() {
 		_, err = l.Check(ctx)
 	}
 	return err
@@ -160,7 +160,13 @@ func (m *meter) play(ctx context.Context, l *load, meanwhile func(context.Contex
 func workloadRounds(n int, build func(context.Context, pool) (*load, error)) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		l, err := build(ctx, c.pool)
-		if err == nil {
+		switch {
+		case err != nil:
+		case c.storesNothing():
+			// The clients' first puts open their connections, as storing the keys does elsewhere.
+			context.AfterFunc(ctx, l.Close)
+			_, err = l.play(ctx, l.untilSucceeded(ctx, scaled(n)/10))
+		default:
 			err = l.warmUp(ctx, scaled(n)/10)
 		}
 		return func(ctx context.Context, m *meter) error {

@@ -16,7 +16,7 @@ import (
 const markAbove = 1.1
 
 // printTables runs the scenario "print". It measures nothing, and prints the results that the
-// scenarios "table" and "regions" have stored in the file of the flag -json.
+// scenarios "table", "beside" and "regions" have stored in the file of the flag -json.
 //
 // That file is a list of rows. A row has the figures of one system, such as flotilla or etcd, under
 // one load and one setting. A setting says what differs from the defaults. The row's Samples hold
@@ -30,6 +30,9 @@ func printTables(context.Context) error {
 	var text string
 	for _, setting := range settingsOf(rows, "table") {
 		text += tablesOf(rows, setting)
+	}
+	for _, setting := range settingsOf(rows, besideName) {
+		text += besideTable(rows, setting)
 	}
 	for _, setting := range settingsOf(rows, regionsName) {
 		text += regionTables(rows, setting)
@@ -54,18 +57,23 @@ func settingsOf(rows []row, scenario string) (settings []string) {
 
 func (comp *comparison) print() error {
 	rows, err := readRows(*jsonFile)
-	if comp.scenario == regionsName {
+	switch comp.scenario {
+	case regionsName:
 		fmt.Print(regionTables(rows, comp.setting))
-	} else {
+	case besideName:
+		fmt.Print(besideTable(rows, comp.setting))
+	default:
 		fmt.Print(tablesOf(rows, comp.setting))
 	}
 	return err
 }
 
-// tablesOf returns the table that compares flotilla with etcd. If the flag -older has named another
-// flotilla program to measure, a second table compares with that program.
+// tablesOf returns the table that compares flotilla with etcd. Further tables compare it with the
+// floor and with the program of the flag -older, if those were measured.
 func tablesOf(rows []row, setting string) string {
-	return markdown(rows, setting, rig.Etcd.Name) + markdown(rows, setting, olderName)
+	return markdown(rows, setting, rig.Etcd.Name) +
+		markdown(rows, setting, floorName) +
+		markdown(rows, setting, olderName)
 }
 
 // markdown returns the table that compares flotilla with the other system: a line for each load

@@ -40,6 +40,20 @@ func TestTableGoesOnAfterAFailureAndReusesKeptData(t *testing.T) {
 	}
 }
 
+// The clients check that a key's revision rises, at whichever node they put it.
+func TestFloorIsMeasuredOnlyForPlainPuts(t *testing.T) {
+	home := t.TempDir()
+	setFlags(t, map[string]string{"dir": home, "json": filepath.Join(home, "json"), "scale": "0.02", "rounds": "1"})
+	floor := comparison{systems: []system{floorSystem()}}
+	must(t, floor.run(t.Context(), writeLoads(), "^(put-1000|stm)$"))
+
+	rows, err := readRows(*jsonFile)
+	must(t, err)
+	if len(rows) != 1 || rows[0].Load != "put-1000" || min(rows[0].Median[cpuName], rows[0].Median[rateName]) <= 0 {
+		t.Errorf("got the rows %+v, want only the figures of put-1000", rows)
+	}
+}
+
 func TestTableMarksWhatCostsMore(t *testing.T) {
 	of := func(load, system string, samples ...sample) row {
 		return newRow(subject{Scenario: "table", Load: load, System: system}, samples)

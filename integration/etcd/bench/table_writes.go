@@ -36,9 +36,9 @@ const sweepDelay = 2300 * time.Millisecond
 // call checks that the system has answered correctly.
 func writeLoads() []tableLoad {
 	return []tableLoad{
-		{name: "put-1", title: "put, 1 client", prepare: puts(1, 500, 1000, 0)},
-		{name: "put-100", title: "put, 100 clients", prepare: puts(100, 7000, 10_000, 0)},
-		{name: "put-1000", title: "put, 1,000 clients", prepare: puts(1000, 12_000, 10_000, 0)},
+		{name: "put-1", title: "put, 1 client", prepare: puts(1, 500, 1000, 0), withFloor: true},
+		{name: "put-100", title: "put, 100 clients", prepare: puts(100, 7000, 10_000, 0), withFloor: true},
+		{name: "put-1000", title: "put, 1,000 clients", prepare: puts(1000, 12_000, 10_000, 0), withFloor: true},
 		{
 			name:        "saturated",
 			title:       "put, 1,000 clients, with compactions",

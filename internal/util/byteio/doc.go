@@ -1,4 +1,4 @@
-// Package byteio counts, frames, pipes and copies bytes.
+// Package byteio counts, frames, pipes, pools and copies bytes.
 //
 // A frame is a big-endian uint32, then that many bytes. Each protocol checks the length against its
 // own limit before it reads the body.

@@ -26,11 +26,14 @@ func FrameLength(frame []byte) uint32 { return binary.BigEndian.Uint32(frame) }
 // allocates step bytes at first, and doubles the buffer each time that it is full. So a prefix that
 // claims a huge body which never arrives costs little memory. step must be positive. On failure it
 // returns the bytes read so far and the error of io.ReadFull.
+//
+// The buffers that it outgrows are borrowed, so that a large body is allocated only once.
 func ReadFrameBody(r io.Reader, buf []byte, n, step int) ([]byte, error) {
 	buf = buf[:0]
+	borrowed := false
 	for len(buf) < n {
 		if len(buf) == cap(buf) {
-			buf = append(make([]byte, 0, min(n, max(step, 2*len(buf)))), buf...)
+			buf, borrowed = grow(buf, borrowed, min(n, max(step, 2*len(buf))), n)
 		}
 		got, err := io.ReadFull(r, buf[len(buf):min(n, cap(buf))])
 		buf = buf[:len(buf)+got]
@@ -39,4 +42,21 @@ func ReadFrameBody(r io.Reader, buf []byte, n, step int) ([]byte, error) {
 		}
 	}
 	return buf, nil
+}
+
+// grow moves the start of a body of n bytes from buf to a buffer of size bytes. borrowed says
+// whether buf is from Borrow, and the second result says so of the new buffer.
+func grow(buf []byte, borrowed bool, size, n int) (grown []byte, _ bool) {
+	// The last buffer is the caller's to keep. Borrow would round up any size but a power of two.
+	borrow := size < n && size&(size-1) == 0
+	if borrow {
+		grown = Borrow(size)
+	} else {
+		grown = make([]byte, 0, size)
+	}
+	grown = append(grown, buf...)
+	if borrowed {
+		Recycle(buf)
+	}
+	return grown, borrow
 }

@@ -1,7 +1,6 @@
 package logstore
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
@@ -42,6 +42,7 @@ import (
 //   - The journal keeps each blob of the backlog, so the journal's size bounds the
 //     backlog's memory.
 //   - Only the holder of txLock writes to bbolt.
+//   - Only withBlobs and flush read the bytes of the backlog's blobs, whose memory is reused.
 type activeSegment struct {
 	num           uint32
 	path          string
@@ -56,6 +57,8 @@ type activeSegment struct {
 	// flushQueued is set while a background flush is running or about to start.
 	txLock      chan struct{}
 	flushQueued atomic.Bool
+	// readers counts the calls of withBlobs. Each is counted before it looks at the backlog.
+	readers atomic.Int32
 
 	mu struct {
 		sync.Mutex
@@ -206,7 +209,7 @@ func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	crashpoint.Here(crashpoint.JournalSynced)
 	a.stats.journalled.Add(1)
 	// Copy the blob, because the caller reuses its buffer.
-	blob = bytes.Clone(blob)
+	blob = append(byteio.Borrow(len(blob)), blob...)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.blobs = append(a.mu.blobs, blob)
@@ -286,6 +289,14 @@ func (a *activeSegment) flush(extras txExtras) error {
 	a.mu.bytes -= pending.bytes
 	a.mu.journalSpace -= pending.journalSpace
 	a.mu.fileBytes = size
+
+	// A reader that begins from now on does not see the flushed blobs. If an earlier one may still
+	// have them, they are left to the garbage collector.
+	if a.readers.Load() == 0 {
+		for _, blob := range pending.blobs {
+			byteio.Recycle(blob)
+		}
+	}
 	return nil
 }
 
@@ -346,6 +357,8 @@ func (a *activeSegment) finish() error {
 // minSeq on. The blobs are valid until use returns. If all of them are in the backlog, the bbolt
 // file is not touched.
 func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
+	a.readers.Add(1)
+	defer a.readers.Add(-1)
 	b := a.backlog() // read it first, so that the transaction below has every blob before b.next
 	var flushed *bolt.Bucket
 	get := func(seq uint64) ([]byte, error) {

@@ -166,13 +166,12 @@ func (c *call) auditUsers(action string, which mvccwire.AuthCall, request []byte
 	c.audit(audit.Event{Kind: audit.Users, Action: action, Target: target}, err)
 }
 
-// auditWrite logs a command and its result, if the keyspace has its writes audited. command is the
-// op's byte followed by the client's request, without the field that names the caller.
-func (c *call) auditWrite(command, result []byte, err error) {
+// auditWrite logs a command and its result, if the keyspace has its writes audited. message is the
+// client's request, without the field that names the caller.
+func (c *call) auditWrite(op mvccwire.Op, message, result []byte, err error) {
 	if c.server.cfg.Audit == nil || !c.server.host.View().AuditsWrites(c.keyspace.id) {
 		return
 	}
-	op, message := mvccwire.Op(command[0]), command[1:]
 	e := audit.Event{Kind: audit.Write, Action: auditedWrites[op]}
 	if e.Action == "" {
 		return

@@ -135,7 +135,7 @@ func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < le
 // 3 (level.Tenants), and raises the level first. Raising it cannot be undone. So if the command
 // would fail or change nothing, firstAuthCommand answers it directly, and leaves the level alone.
 func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
-	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
+	if err := c.mayWrite(mvccwire.OpAuth, message); err != nil {
 		return mvccwire.Answer{}, err
 	}
 	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), linearizableRead, noExtraTime))

@@ -52,13 +52,23 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 		}
 	}
 
-	request := mvccwire.Request(op, message)
+	// What may be a write is encoded with its caller at once, which spares its values a copy. The
+	// check skips the caller, as it does every field that etcd's requests lack.
+	var request []byte
+	hasCaller := op != mvccwire.OpRange && c.caller != nil
+	if hasCaller {
+		request = c.requestOf(op, message)
+	} else {
+		request = mvccwire.Request(op, message)
+	}
 	traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
 	switch {
 	case err != nil:
 		return nil, err
 	case !traits.ReadOnly:
-		return c.reply(answerOf(c.write(request)))
+		return c.reply(answerOf(c.write(op, message, request)))
+	case hasCaller:
+		request = mvccwire.Request(op, message) // A query gets its caller later.
 	}
 	defer c.countRead(time.Now())
 

@@ -22,17 +22,26 @@ import (
 //     off, no password is checked, so it is admitted only if the keyspace is open.
 
 // withCaller adds the identity of c's caller to an encoded command or query, whose first byte is
-// its op. Everything that call.write and call.query send to a keyspace goes through it.
+// its op. Everything that call.write and call.query send to a keyspace comes from it or from
+// requestOf.
 func (c *call) withCaller(request []byte) []byte {
 	if c.caller == nil {
 		return request
+	}
+	return c.requestOf(mvccwire.Op(request[0]), request[1:])
+}
+
+// requestOf encodes a command or query on behalf of c's caller.
+func (c *call) requestOf(op mvccwire.Op, message []byte) []byte {
+	if c.caller == nil {
+		return mvccwire.Request(op, message)
 	}
 	caller := *c.caller
 	// NeedsAuth tells the keyspace to refuse the caller while Auth is off. It is set for an
 	// anonymous caller if the keyspace is not open. Check that again for each request, because the
 	// keyspace may have stopped being open since the caller's stream began.
 	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace)
-	return mvccwire.RequestAs(mvccwire.Op(request[0]), caller, request[1:])
+	return mvccwire.RequestAs(op, caller, message)
 }
 
 // loginIsUnknown reports whether a replica's answer refuses the caller's token although this node

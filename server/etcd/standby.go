@@ -88,8 +88,7 @@ func standbyMayCall(m *method) bool { return m.name == pb.Lease_LeaseKeepAlive_F
 // propose only the two kinds that a standby needs to take over a keyspace:
 //   - An alarm command raises or lifts the alarm that stops the keyspace's writes at the source.
 //   - A renewal keeps a lease alive before that alarm is raised.
-func standbyMayWrite(command []byte) bool {
-	op := mvccwire.Op(command[0])
+func standbyMayWrite(op mvccwire.Op) bool {
 	return op == mvccwire.OpAlarm || op == mvccwire.OpLeaseRenew
 }
 

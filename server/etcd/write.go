@@ -14,15 +14,14 @@ import (
 // propose has the keyspace apply a command, at most once, and returns its answer. The command is
 // the operation op with message, the client's encoded request. Errors are gRPC statuses.
 func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) {
-	return answerOf(c.write(mvccwire.Request(op, message)))
+	return answerOf(c.write(op, message, c.requestOf(op, message)))
 }
 
-// write proposes command on behalf of the client that has made the call c. Every write of a client
-// goes through it. It returns the state machine's response once a majority has the command on disk
-// and it has been applied. These are the steps:
+// write proposes command, which requestOf has made of op and message, and which so has the identity
+// of c's caller. Every write of a client goes through it. It returns the state machine's response
+// once a majority has the command on disk and it has been applied. These are the steps:
 //
-//  1. mayWrite checks the caller's rights and the size, and withCaller adds the caller's identity
-//     to the command.
+//  1. mayWrite checks the caller's rights and the size.
 //  2. retry runs steps 3 and 4. It repeats them only after a failure that has had no effect, so the
 //     command is applied at most once.
 //  3. If the keyspace follows another cluster, its source, and forwards writes to it,
@@ -31,12 +30,10 @@ func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) 
 //     permission to be one of the keyspace's writes in progress. The writes of leases, locks and
 //     compactions need no slot, so that they never wait behind a flood of puts.
 //  5. The write is counted and audited, whatever its outcome.
-func (c *call) write(command []byte) ([]byte, error) {
-	if err := c.mayWrite(command); err != nil {
+func (c *call) write(op mvccwire.Op, message, command []byte) ([]byte, error) {
+	if err := c.mayWrite(op, message); err != nil {
 		return nil, err
 	}
-	withoutCaller := command
-	command = c.withCaller(command)
 	began := time.Now()
 	timeout := c.server.cfg.requestTimeout()
 	// proposing counts the writes in progress. The call of proposed below takes this one off again.
@@ -54,7 +51,7 @@ func (c *call) write(command []byte) ([]byte, error) {
 	})
 	c.keyspace.traffic.proposed(err)
 	c.keyspace.tenant.Meter.Wrote(time.Since(began))
-	c.auditWrite(withoutCaller, answer, err)
+	c.auditWrite(op, message, answer, err)
 	if wrote := c.server.cfg.Wrote; wrote != nil {
 		wrote(began, err)
 	}
@@ -64,12 +61,11 @@ func (c *call) write(command []byte) ([]byte, error) {
 // mayWrite refuses a command that is too large, and a command of a caller who may only read. There
 // is one exception. A standby cluster, which copies this keyspace, connects as a reader, but may
 // send the few commands that it needs to take the keyspace over.
-func (c *call) mayWrite(command []byte) error {
+func (c *call) mayWrite(op mvccwire.Op, message []byte) error {
 	switch {
-	case c.readOnly && !(c.conn.isStandby() && standbyMayWrite(command)):
+	case c.readOnly && !(c.conn.isStandby() && standbyMayWrite(op)):
 		return rpctypes.ErrGRPCPermissionDenied
-	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
-		// The first byte of a command is its operation, and no part of the client's request.
+	case len(message) > c.server.cfg.Limits.RequestBytes:
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
 	return nil

@@ -17,7 +17,8 @@ import (
 // size. They say which of the peer's own tests have arrived. Nobody answers them.
 //
 // The tests are not part of QUIC, and anybody who knows the cluster's id can forge them. So they
-// decide nothing, and only explain why a peer is not connected. Releases up to 0.6 ignore them.
+// only explain why a peer is not connected, and no connection or group acts on them. Releases up
+// to 0.6 ignore them.
 
 // PathFault says how the network keeps two running nodes from connecting.
 type PathFault uint8

@@ -152,7 +152,8 @@ func (c *conn) handleReceipt(n framing.Notice) {
 func (p *progress) receivesData(s quic.ConnectionStats) bool {
 	bytes, packets := s.BytesReceived-p.bytesReceived, s.PacketsReceived-p.packetsReceived
 	p.bytesReceived, p.packetsReceived = s.BytesReceived, s.PacketsReceived
-	return bytes >= packets*maxAckBytes+quicsock.PacketBytes/2
+	// QUIC counts the bytes of a datagram that it cannot decrypt, but no packet.
+	return packets > 0 && bytes >= packets*maxAckBytes+quicsock.PacketBytes/2
 }
 
 // observedReader tells of each read how many bytes it has brought.

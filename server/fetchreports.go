@@ -3,6 +3,8 @@ package server
 import (
 	"context"
 	"errors"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -69,10 +71,12 @@ func (n node) fetchReports(ctx context.Context, ids []wire.NodeID, addrs []strin
 	ctx, stop := context.WithCancelCause(ctx)
 	var called map[wire.NodeID]*protocol.Status
 	var calling sync.WaitGroup
+	callNow := make(chan struct{})
 	calling.Go(func() {
 		select {
 		case <-ctx.Done():
 			return
+		case <-callNow:
 		case <-time.After(dialPatience):
 		}
 		called = reportService.Gather(ctx, n.host, ids, reportRequest{protocol.VersionMax})
@@ -81,13 +85,21 @@ func (n node) fetchReports(ctx context.Context, ids []wire.NodeID, addrs []strin
 		}
 	})
 	reports, err := client.Reports(peeraddr.WithPeerAddresses(ctx, n.host, n.host.NodeID()), cfg)
+	if slices.ContainsFunc(reports, couldNotSend) {
+		close(callNow)
+		calling.Wait()
+	}
 	stop(nil)
 	calling.Wait()
 
 	for i, r := range reports {
-		if st := called[ids[i]]; st != nil && errors.Is(r.Err, survey.ErrNoAnswer) {
+		if st := called[ids[i]]; st != nil && (errors.Is(r.Err, survey.ErrNoAnswer) || couldNotSend(r)) {
 			reports[i] = client.Report{Status: st}
 		}
 	}
 	return reports, err
 }
+
+// couldNotSend reports whether the dial has failed at this node's own socket, as when there is no
+// route to the address, or the firewall rejects it.
+func couldNotSend(r client.Report) bool { return errors.As(r.Err, new(*os.SyscallError)) }

@@ -78,8 +78,7 @@ func defaultLimits() limits {
 		// How long a new connection may take to send its first message. It occupies a goroutine
 		// meanwhile.
 		helloTimeout: 5 * time.Second,
-		// The time limit for one write to a client. A client that reads nothing for this long is
-		// disconnected.
+		// A client that reads next to nothing of its replies for this long is disconnected.
 		writeTimeout: 10 * time.Second,
 		// The default of Config.LeaderWait: three default election timeouts.
 		leaderWait: 3 * time.Second,

@@ -38,9 +38,9 @@ func (s *slowStream) Write(p []byte) (int, error) {
 }
 
 // The write timeout is for a reader that takes nothing. A reader on a slow link receives the whole
-// backlog, however large.
+// backlog, however large. One that has nearly stopped reading does not.
 func TestSlowReaderIsServed(t *testing.T) {
-	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: nil, 0: os.ErrDeadlineExceeded} {
+	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: nil, 100: os.ErrDeadlineExceeded, 0: os.ErrDeadlineExceeded} {
 		testenv.Bubble(t, func(t *testing.T) {
 			w := NewWriter(16<<20, 10*time.Second)
 			total := 0

@@ -70,7 +70,7 @@ func (f *flow) recordBytes(n int) {
 func (f *flow) recordMessage(size int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.state.partial = max(f.state.partial-int64(size)-framingBytes, 0)
+	f.state.partial = max(f.state.partial-int64(size+size/framingShare+framingBytes), 0)
 }
 
 // recordRequest records that a request is sent now, and returns that time.

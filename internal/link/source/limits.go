@@ -14,8 +14,10 @@ const (
 	// minProgress is the number of bytes by which a connection moves (see flow). Most time limits
 	// below stand still while it does (see isPatient). It is less than a full packet of TCP.
 	minProgress = 1 << 10
-	// framingBytes is more than gRPC, HTTP/2 and TLS add to a small message.
+	// framingBytes is more than gRPC, HTTP/2 and TLS add to a small message. To a large one they
+	// add less than one byte in framingShare.
 	framingBytes = 256
+	framingShare = 256
 	// stallAfter is how long a connection may neither answer nor move before it is replaced.
 	stallAfter = 5 * time.Second
 

@@ -81,11 +81,12 @@ type Engine struct {
 	// bytes and sendSlots count the use of the limits that all groups share. Any goroutine writes
 	// them. To reserve bytes, it adds first, and subtracts again if the sum is over the limit.
 	// Each request writes bytes, so it shares no cache line with what each request reads.
-	_         cpu.CacheLinePad
-	bytes     atomic.Int64 // bytes of waiting requests, at most nodeCapacity
-	_         cpu.CacheLinePad
-	sendSlots *sendSlots   // outgoing snapshot transfers
-	copySlots *sendSlots   // copies that are written for the next transfers (copyslots.go)
+	_     cpu.CacheLinePad
+	bytes atomic.Int64 // bytes of waiting requests, at most nodeCapacity
+	_     cpu.CacheLinePad
+
+	sendSlots *sendSlots // outgoing snapshot transfers
+	copySlots *sendSlots // copies that are written for the next transfers (copyslots.go)
 	stats     counters
 	// workCounts lists the groups that have had requests, for the measurement of load.
 	workCounts workTracker

@@ -258,9 +258,29 @@ func (r *replay) checkAndCompact() {
 	r.checked = last
 }
 
+// awaitShortLeases waits until the source has only leases that outlast the test. Any other could
+// expire between two lists that are compared.
+func (r *replay) awaitShortLeases() {
+	client := r.source.client()
+	r.within(rig.Timeout, "the end of the short leases", func(ctx context.Context) error {
+		all, err := client.Leases(ctx)
+		if err != nil {
+			return err
+		}
+		for _, lease := range all.Leases {
+			left, err := client.TimeToLive(ctx, lease.ID)
+			if err != nil || left.GrantedTTL < longTTL {
+				return errors.Join(fmt.Errorf("lease %x is left", lease.ID), err)
+			}
+		}
+		return nil
+	})
+}
+
 // switchAndCheck changes a password at the last moment. With etcd 3.4, nothing but a snapshot shows
 // that change.
 func (r *replay) switchAndCheck(lastRound int) {
+	r.awaitShortLeases()
 	r.requireEqual()
 	r.target.admin("keyspace", "compare", name, "--hash")
 	user := roundUser(lastRound)

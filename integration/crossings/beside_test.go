@@ -88,7 +88,8 @@ func (w *crossing) runningNodes() (all []*etcdtest.Node) {
 }
 
 func (w *crossing) beginReader(dice *rand.Rand) *heldReader {
-	possible := filtered(allReaders, func(r *reader) bool { return r.asksCluster || w.isSaved() })
+	isWhole := w.isSaved() && w.checkSnapshots() == nil
+	possible := filtered(allReaders, func(r *reader) bool { return r.asksCluster || isWhole })
 	h := &heldReader{
 		reader:   pick(dice, possible...),
 		query:    w.newQuery(pick(dice, filtered(w.tenants, (*tenant).exists)...).name),
@@ -217,7 +218,10 @@ func (b *besideStep) checkRefusal(h *heldReader) error {
 // keyspaces. A node that was cut off can upload such remains, and the manual says to purge again.
 func (w *crossing) onlyPurgedIsUnsound(got reading) bool {
 	return len(got.unsound) > 0 && !slices.ContainsFunc(got.unsound, func(v backup.Verdict) bool {
-		return !slices.Contains(w.purged, v.Group) || !errors.Is(v.Err, backup.ErrNoMoment)
+		// A recovery brings a purged keyspace back if the survivors have missed its deletion.
+		g, known := w.view().FindGroup(v.Group)
+		isPurged := slices.Contains(w.purged, v.Group) && (!known || g.Deleted)
+		return !isPurged || !errors.Is(v.Err, backup.ErrNoMoment)
 	})
 }
 

@@ -216,7 +216,7 @@ func (w *crossing) endWithDamage(dice *rand.Rand) {
 	if !w.isSaved() {
 		return
 	}
-	w.awaitSnapshots()
+	w.eventually(shipRound, w.checkSnapshots)
 	w.beginEnding("all nodes stop")
 	live, ways := w.liveKeyspaces(), w.waysToRestore(dice)
 	w.lastView = w.view()
@@ -249,20 +249,18 @@ func (w *crossing) endWithDamage(dice *rand.Rand) {
 	}
 }
 
-// awaitSnapshots waits until the backup has a snapshot of each group that is not a keyspace. A node
+// checkSnapshots fails until the backup has a snapshot of each group that is not a keyspace. A node
 // uploads only a few in each round, and the checks of a step wait only for keyspaces and catalog.
-func (w *crossing) awaitSnapshots() {
-	w.eventually(shipRound, func() error {
-		for g := range w.view().Live() {
-			if g.Name != "" {
-				continue
-			}
-			if saved, _ := os.ReadDir(w.pathOf(fmt.Sprintf("%s/groups/%d", w.life, g.ID))); len(saved) == 0 {
-				return fmt.Errorf("the backup gets no snapshot of group %d", g.ID)
-			}
+func (w *crossing) checkSnapshots() error {
+	for g := range w.view().Live() {
+		if g.Name != "" {
+			continue
 		}
-		return nil
-	})
+		if saved, _ := os.ReadDir(w.pathOf(fmt.Sprintf("%s/groups/%d", w.life, g.ID))); len(saved) == 0 {
+			return fmt.Errorf("the backup gets no snapshot of group %d", g.ID)
+		}
+	}
+	return nil
 }
 
 // leaveOneBehind kills a node in some seeds, and lets the others write on. It returns the node.

@@ -88,7 +88,8 @@ func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
 	if after.previous <= before.state.Index || deletionCount(before.View) == deletionCount(after.View) {
 		return nil
 	}
-	cause := fmt.Errorf("%w; it was saved between %s and %s",
+	cause := fmt.Errorf("%w, so what was deleted comes back without its trust and settings; "+
+		"that catalog was saved between %s and %s",
 		errCatalogLost, formatTime(before.savedAt), formatTime(after.savedAt))
 	return &pieceError{error: &ObjectError{snapshotsFolder(r.lifeID, wire.MetadataGroup), cause}}
 }

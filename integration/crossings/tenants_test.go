@@ -283,6 +283,8 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 func (w *crossing) adoptMissingTerms(k *tenant, group flotilla.GroupID) {
 	w.awaitCatalog()
 	got := w.termsOf(group)
+	// An older catalog has no place for such records, so only the command's error tells of them.
+	canReport := w.view().Level() >= ops.NoteMissing.Level
 	for name, differs := range map[string]bool{
 		property.Open:       got.open != k.open,
 		property.Suspension: got.suspended != k.suspended,
@@ -291,7 +293,7 @@ func (w *crossing) adoptMissingTerms(k *tenant, group flotilla.GroupID) {
 		isReported := slices.ContainsFunc(w.view().Missing(), func(m catalog.Missing) bool {
 			return m.Keyspace == k.name && m.Name == name
 		})
-		if differs && !isReported {
+		if differs && !isReported && canReport {
 			w.failf("%s is restored with %+v, want %+v, and nothing reports the %s", k.name, got, k.terms, name)
 		}
 	}

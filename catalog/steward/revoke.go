@@ -3,6 +3,7 @@ package steward
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -288,8 +289,18 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 // depending on how. It then revokes all certificates that have been issued for its name so far. If
 // only the deletion succeeds, the error has CodeUnknownOutcome, and says so. If there is too little
 // space for the revocation, it deletes nothing, and the error has CodeConflict.
+//
+// An interrupted deletion finishes by itself, but its revocation does not. So if the keyspace is
+// deleted already, and its certificates are not revoked, a repeated call revokes them.
 func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Removal) error {
-	if _, err := a.find(ctx, name, (*catalog.View).NameHolder); err != nil {
+	revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}
+	_, err := a.find(ctx, name, (*catalog.View).NameHolder)
+	if errors.Is(err, ErrNoKeyspace) && a.s.cfg.Meta.View().HadTenant(name) {
+		if err := checkRoomToRevokeName(a.s.cfg.Meta.View(), name); err != nil {
+			return err
+		}
+		return a.Revoke(ctx, revocation)
+	} else if err != nil {
 		return err
 	}
 	if v := a.s.cfg.Meta.View(); !v.Upgraded {
@@ -307,7 +318,7 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	if err := a.deleteKeyspace(ctx, name, how); err != nil {
 		return err
 	}
-	if err := a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}); err != nil {
+	if err := a.Revoke(ctx, revocation); err != nil {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf(
 			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)",
 			name,

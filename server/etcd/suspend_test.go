@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
@@ -85,6 +86,25 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 			"were revoked",
 		)
 		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(next)), "k", "v"), nil)
+	})
+}
+
+// The first attempt has been interrupted after the deletion.
+func TestRepeatedDeletionRevokes(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		admin := c.Node(1).Host.Admin()
+		c.Create("a")
+		old := c.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"})
+		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
+
+		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
+		if err := admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently); !errors.Is(err, steward.ErrNoKeyspace) {
+			t.Errorf("with nothing left to do, it returns %v", err)
+		}
+		c.Create("a")
+		wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(old)), "k", "v"), codes.Unauthenticated, "were revoked")
 	})
 }
 

@@ -176,7 +176,12 @@ var memberSteps = []crossingStep{
 func (w *crossing) removeGently(*tenant) {
 	id := w.drawNode(w.in(up, down, listed))
 	w.ask(nil, "maintenance")
-	err := w.giveAt(w.operator, lengthy, callFor((*client.Client).RemoveNode, id))
+	// After an interrupted attempt, the node itself may have left already.
+	at := w.operator
+	if others := filtered(w.in(up), func(n flotilla.NodeID) bool { return n != id }); w.disturbsNext && len(others) > 0 {
+		at = func() *client.Client { return w.operatorAt(oneOf(w, others...)) }
+	}
+	err := w.giveAt(at, lengthy, callFor((*client.Client).RemoveNode, id))
 	if w.unlessRefused(err, protocol.ClassFenced) {
 		w.awaitRemoval(id)
 	}

@@ -66,6 +66,15 @@ func TestStandbyKnowsItsSourceAfterALostCatalog(t *testing.T) {
 	})
 }
 
+// The first recovery cannot read the backup, which has the keyspace that had replaced prod. The
+// second can, but prod has taken writes since.
+func TestSecondRecoveryKeepsWhatTheFirstHasLetGoOn(t *testing.T) {
+	tell(t, []story{{"lost successor", oneSite, steps(
+		"partition", "restore from the backup", "lose the operator's side", "bucket fails", "cluster recover",
+		"join", "cut off a survivor", "lose the operator's side", "bucket returns", "cluster recover",
+	)}})
+}
+
 // tell runs each story. extra are the steps that they take beside those of the seeds.
 func tell(t *testing.T, stories []story, extra ...crossingStep) {
 	known := slices.Concat(crossingSteps(), extra)

@@ -252,6 +252,7 @@ func planGroup(
 		LastTerm: source.Report.LastTerm,
 		Last:     source.Report.Last,
 		Applied:  source.Applied,
+		Revision: source.Revision,
 	}
 	return p
 }

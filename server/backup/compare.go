@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 )
@@ -87,6 +88,16 @@ type survivors struct {
 	// keptUpTo is used for a node that cannot describe its log, such as one before version 0.5.
 	// Unless it is 0, that node's log is assumed to reach up to this index.
 	keptUpTo wire.Index
+	// revision is the highest that those replicas have, or 0 if that is not known.
+	revision int64
+}
+
+// hasOutlived reports whether an earlier recovery has let the group go on in place of its lost
+// successor, which ends at end. That recovery has raised the group's revision to its clock. The
+// group may have taken writes since, which the successor must not replace.
+func (s survivors) hasOutlived(view *catalog.View, end groupEnd) bool {
+	wasRaised := revisions.FromClock(s.revision) && s.revision >= revisions.Fresh(0, timeAt(end.last.Last))
+	return view.Recovery().Index != 0 && wasRaised && s.revision > end.revision
 }
 
 // comparison is the listing of the backup that a recovery works from. lives has the present life
@@ -105,7 +116,7 @@ type comparison struct {
 func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
 	var list []survivors
 	for _, g := range groups {
-		r := survivors{group: g.Group, name: g.Keyspace}
+		r := survivors{group: g.Group, name: g.Keyspace, revision: g.Revision}
 		if g.Source != wire.NoNode {
 			r.nodes = []wire.NodeID{g.Source}
 		}
@@ -383,7 +394,8 @@ func (s survivors) shippedName(view *catalog.View) string {
 // group's name to a successor, it returns the end of the successor's history instead.
 func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	name := group.shippedName(view)
-	if end, lost := l.lostKeyspace(view, name); lost && name == group.name && end.last.Group != group.group {
+	end, lost := l.lostKeyspace(view, name)
+	if lost && name == group.name && end.last.Group != group.group && !group.hasOutlived(view, end) {
 		return end, true
 	}
 	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool {

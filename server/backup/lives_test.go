@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
@@ -280,6 +281,26 @@ func TestOnlyARecoveryExcusesALateWriter(t *testing.T) {
 		later := Life{ID: nextLifeID(id).String(), Began: now}
 		if got, err := ranAlongside(t.Context(), b, earlier, later); got != c.isAlongside || err != nil {
 			t.Errorf("%s: the lives ran alongside: %t, %v", name, got, err)
+		}
+	}
+}
+
+func TestKeyspaceThatARecoveryHasRaisedOutlivesItsSuccessor(t *testing.T) {
+	lastWrite := time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
+	raisedAt := func(d time.Duration) int64 { return revisions.Fresh(0, lastWrite.Add(d)) }
+	recovered := &catalog.View{Groups: []catalog.Group{{Recovery: catalog.Recovery{Index: 9}}}}
+	for _, c := range []struct {
+		survivor, successor int64
+		want                bool
+	}{
+		{raisedAt(time.Minute), raisedAt(-time.Minute), true},
+		{raisedAt(-time.Hour), raisedAt(-time.Minute), false},
+		{raisedAt(-time.Hour), 5, false}, // the name was deleted and created again
+		{40, 5, false},
+	} {
+		end := groupEnd{last: piece{extent: extent{Last: lastWrite.UnixMilli()}}, revision: c.successor}
+		if got := (survivors{revision: c.survivor}).hasOutlived(recovered, end); got != c.want {
+			t.Errorf("%+v: %t", c, got)
 		}
 	}
 }

@@ -240,7 +240,8 @@ func (s *Shipper) PrepareRecovery(
 		)}
 	}
 	g, _ := s.host.View().FindGroup(id)
-	_, copies, err := s.compare(ctx, []survivors{{id, g.Name, s.reachedMembers(&g), keptUpTo}})
+	left := survivors{group: id, name: g.Name, nodes: s.reachedMembers(&g), keptUpTo: keptUpTo}
+	_, copies, err := s.compare(ctx, []survivors{left})
 	shipped, _, _ := s.tracker.position(id)
 	found := copies[id]
 	// found is the backup's copy of the group, and shipped is how far this node knows the group to

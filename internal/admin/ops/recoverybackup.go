@@ -26,6 +26,8 @@ type Remains struct {
 	Source        wire.NodeID
 	LastTerm      wire.Term
 	Last, Applied wire.Index
+	// Revision is that replica's revision, if the group is a keyspace.
+	Revision int64
 }
 
 // StillListing is the error of a node that could not list the backup's objects within the time of

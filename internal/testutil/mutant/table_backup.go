@@ -207,6 +207,16 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "lost-successor-replaces-later-writes",
+		Breaks: "a second recovery discards the writes that a keyspace has taken since the first",
+		Killer: "server/backup TestKeyspaceThatARecoveryHasRaisedOutlivesItsSuccessor",
+		Edits: []Edit{{
+			"server/backup/compare.go",
+			`return view.Recovery().Index != 0 && wasRaised`,
+			`return !FAULT && view.Recovery().Index != 0 && wasRaised`,
+		}},
+	},
+	{
 		Name:   "deleted-end-unrecorded",
 		Breaks: "an audit leaves no record of a deleted keyspace's last pack",
 		Killer: "server/backup TestAuditRecordsTheLastPackOfADeletedKeyspace",

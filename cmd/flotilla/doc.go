@@ -26,8 +26,7 @@
 //	connect     the connection to a cluster over the native protocol
 //	etcdclient  the client of etcd's API
 //
-// Each of the others has one small job: collect, datacheck, escape, logpipe, manual, progress and
-// timerslack.
+// Each of the others has one small job: collect, datacheck, escape, logpipe, manual and progress.
 //
 // # Adding a command
 //

@@ -16,8 +16,8 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/cmd/flotilla/internal/timerslack"
 	"flotilla/internal/node"
+	"flotilla/internal/sys/timerslack"
 	"flotilla/quictransport/pki"
 
 	"github.com/urfave/cli/v2"

@@ -17,15 +17,12 @@ import (
 	"log"
 	"net"
 	"net/netip"
-	"os"
-	"strconv"
 	"strings"
-	"syscall"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
+
+	"flotilla/internal/sys/timerslack"
 )
 
 func main() {
@@ -46,7 +43,7 @@ func main() {
 	}
 	clientAddr, peerAddr := loopback(*clientURL), forUDP(loopback(*peerURL))
 	leaderAddr := forUDP(loopback(urlOf(leader, *members)))
-	widenTimerSlack()
+	timerslack.Widen() // as a node does, or the floor would pay for wake-ups that flotilla saves
 
 	file, err := createLog(*dir)
 	check(err)
@@ -94,19 +91,4 @@ func loopback(url string) netip.AddrPort {
 // TCP by holding it for UDP, so the address itself is taken.
 func forUDP(addr netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Addr().Next(), addr.Port())
-}
-
-// widenTimerSlack lets Linux end the threads' sleeps as late as flotilla does. Otherwise the Go
-// runtime would wake more often here, and the floor would pay for what flotilla saves.
-func widenTimerSlack() {
-	const slack = 500 * time.Microsecond
-	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(slack), 0)
-	if errno != unix.ENOTSUP {
-		return
-	}
-	// With cgo, each thread has to be set through /proc.
-	threads, _ := os.ReadDir("/proc/self/task")
-	for _, thread := range threads {
-		_ = os.WriteFile("/proc/"+thread.Name()+"/timerslack_ns", []byte(strconv.Itoa(int(slack))), 0)
-	}
 }

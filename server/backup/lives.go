@@ -335,9 +335,9 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 
 // ranAlongside reports whether the life earlier was still being written to after later began.
 //
-// Only a recovery moves running nodes to the next life, which takes them up to handOverTime. After
-// a revert of the disks, no node of the cluster writes to the earlier one, so whoever does is the
-// original.
+// After a recovery, the running nodes may write to the earlier life for up to handOverTime, which
+// does not count. A cluster that starts from reverted or cloned disks writes only to the later
+// life. So any write to the earlier life then shows that the original cluster still runs.
 func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Life) (bool, error) {
 	earlierID, _ := parseID(earlier.ID)
 	laterID, _ := parseID(later.ID)

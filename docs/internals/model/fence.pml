@@ -10,7 +10,8 @@
  *
  * and stamps every frame <observed, applied>. Any frame may be delayed, repeated, lost, or come from an earlier life of
  * its sender; nodes crash at every point; with LIAR a fourth party holds a valid certificate and stamps its frames as it
- * likes, for ever. Raft itself is assumed (one leader in a term, a committed entry stays): raft/rafttest proves that.
+ * likes, for ever. Raft itself is assumed (one leader in a term, a committed entry stays). raft/rafttest tests that,
+ * but does not prove it.
  *
  * Properties, under the names that integration/fencemodel uses for the same ones checked on the real code:
  *

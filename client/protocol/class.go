@@ -92,7 +92,7 @@ var codeKinds = map[wire.Code]struct {
 	wire.CodeUnknownOutcome: {"outcome_unknown", ClassOutcomeUnknown, "read the key to see whether the write happened"},
 	wire.CodeTooLarge:       {"too_large", ClassUsage, "keys have 1 to 4096 bytes, values at most 1 MiB"},
 	wire.CodeUnreachable:    {"unreachable", ClassUnavailable, "check endpoints and network, then try again"},
-	wire.CodeNotApplied:     {"not_applied", ClassUnavailable, "the leader changed: try again"},
+	wire.CodeNotApplied:     {"not_applied", ClassUnavailable, "the request had no effect: try again"},
 	wire.CodeStorage:        {"storage", ClassUnavailable, "the node's disk refuses writes: see its log"},
 	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/reference/node.md lists paths and parameters, and limits.md the limits"},
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},

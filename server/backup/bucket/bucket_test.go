@@ -261,6 +261,33 @@ func TestUnmountedDirectoryIsNoEmptyBackup(t *testing.T) {
 	wantKeys(t, b, "f/", "f/a") // a copy without empty folders can be read
 }
 
+// readerFunc is an empty object, whose function runs while Put reads it.
+type readerFunc func()
+
+func (f readerFunc) Read([]byte) (int, error) {
+	f()
+	return 0, io.EOF
+}
+
+// Folders in a bare mount point would make every object look lost, and not merely out of reach.
+func TestVolumeThatGoesDuringAPutLeavesNoFolders(t *testing.T) {
+	for _, hasMountPoint := range []bool{true, false} {
+		root := filepath.Join(t.TempDir(), "mount")
+		b := open(t, bucket.Location{URL: root})
+		unmount := readerFunc(func() {
+			must(t, os.Rename(root, root+".volume"))
+			if hasMountPoint {
+				must(t, os.Mkdir(root, 0o700))
+			}
+		})
+		wantError(t, "put", b.Put(t.Context(), "c/f/life/a", unmount), root)
+		left, err := os.ReadDir(root)
+		if len(left) > 0 || (err == nil) != hasMountPoint {
+			t.Errorf("mount point %t: the put has left %v, and reading that gives %v", hasMountPoint, left, err)
+		}
+	}
+}
+
 func TestDirectoryRemovesLeftovers(t *testing.T) {
 	root := t.TempDir()
 	b := open(t, bucket.Location{URL: root})

@@ -42,7 +42,7 @@ type directory struct {
 // which must exist already.
 func Prepare(b Bucket) error {
 	if d, ok := b.(directory); ok {
-		return explainReadOnly(makeFolder(d.path(partialFolder)))
+		return explainReadOnly(makeFolderBelow("", d.path(partialFolder)))
 	}
 	return nil
 }
@@ -65,12 +65,15 @@ func (d directory) begin(ctx context.Context, key string) {
 	probe.BeforeBucketRequest(ctx, key)
 }
 
-// makeFolder creates a directory and its missing parents, and syncs the parent of each.
-func makeFolder(path string) error {
-	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+// makeFolderBelow creates a directory and its missing parents, and syncs the parent of each. It
+// fails if the parent root is missing too. An empty root lets it create every parent.
+func makeFolderBelow(root, path string) error {
+	_, err := os.Stat(path)
+	isRoot := root != "" && path == filepath.Clean(root)
+	if isRoot || !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := makeFolder(filepath.Dir(path)); err != nil {
+	if err := makeFolderBelow(root, filepath.Dir(path)); err != nil {
 		return err
 	}
 	if err := fileutil.Mkdir(path); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -113,16 +116,29 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	path := d.path(key)
 	err = errors.Join(err, f.Close(), ctx.Err())
 	if err == nil {
-		err = makeFolder(filepath.Dir(path))
+		err = makeFolderBelow(d.root, filepath.Dir(path))
 	}
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		_ = os.Remove(f.Name()) // If this fails, Delete removes the file later.
+		d.abandon(f.Name(), key)
 		return err
 	}
 	return fileutil.SyncDir(filepath.Dir(path))
+}
+
+// abandon removes the temporary file of a Put that has failed. If that file is gone, so is the
+// volume, and the Put may have made the folders for key in the bare mount point. Those are removed
+// too, because mounted would take them for a backup that has lost its objects.
+func (d directory) abandon(temporary, key string) {
+	// If the removal fails for another reason, Delete removes the file later.
+	if err := os.Remove(temporary); !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	for folder := filepath.Dir(filepath.FromSlash(key)); folder != "."; folder = filepath.Dir(folder) {
+		_ = os.Remove(filepath.Join(d.root, folder)) // This fails unless the folder is empty.
+	}
 }
 
 func (d directory) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {

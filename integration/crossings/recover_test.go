@@ -22,6 +22,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/recovery/disaster"
@@ -165,6 +166,13 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		w.note("--without-backup")
 		result, err = run(disaster.Request{WithoutBackup: true})
 	}
+	if _, isIncomplete := errors.AsType[*disaster.IncompleteError](err); isIncomplete && w.needsLevelForNewLife(result, kv) {
+		w.listen(&said, result, kv)
+		w.note("finalize")
+		w.ask(nil, levelProperty)
+		w.must(errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.nativeClient(), ops.None{})))
+		result, err = run(disaster.Request{WithoutBackup: w.bucketAway})
+	}
 
 	_, said.incomplete = errors.AsType[*disaster.IncompleteError](err)
 	if !said.incomplete {
@@ -192,6 +200,14 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	w.giveUpStranded(stranded)
 	w.account(left, kv, said)
 	return result.Groups
+}
+
+// needsLevelForNewLife reports whether a recovery has left the group of kv because the backup may
+// be ahead of it, and cannot begin a new life at the present level. The recovery finalizes an
+// upgrade only for group 0 or a keyspace, so the operator must.
+func (w *crossing) needsLevelForNewLife(result disaster.Result, kv flotilla.GroupID) bool {
+	isLeft := slices.ContainsFunc(result.Groups, func(g ops.GroupRecovery) bool { return g.Group == kv && !g.Done })
+	return isLeft && !w.view().Backup().IsZero() && w.view().Level() < level.Numbered
 }
 
 // callRecover is `cluster recover --accept-empty`.

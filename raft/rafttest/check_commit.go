@@ -3,6 +3,7 @@ package rafttest
 import (
 	"fmt"
 	"maps"
+	"slices"
 
 	"flotilla/raft/wire"
 )
@@ -47,17 +48,25 @@ func commitMonotonic(m *Model, e *Event) error {
 
 // commitQuorum checks that a leader commits an entry only when a majority of the voters has it on
 // disk (in a joint configuration, a majority of each half). Learners and pending writes
-// never count.
+// never count. The leader of a rescue may commit what all surviving members have instead.
 func commitQuorum(m *Model, e *Event) error {
 	if !leaderAdvancedCommit(m, e) {
 		return nil
 	}
 	r := m.Replica(e.Node)
 	var holders []wire.NodeID
+	holds := func(n wire.NodeID) bool {
+		return m.Replica(n).hasStored(&e.Membership, r.Now.Commit, r.View.At(r.Now.Commit))
+	}
 	for _, v := range e.Membership.AllVoters() {
-		if m.Replica(v).Durable.At(r.Now.Commit) == r.View.At(r.Now.Commit) {
+		if holds(v) {
 			holders = append(holders, v)
 		}
+	}
+	survivors, isRescue := m.rescues[ballot{e.Node, e.Term}]
+	memberLacksIt := func(n wire.NodeID) bool { return e.Membership.Contains(n) && !holds(n) }
+	if isRescue && !slices.ContainsFunc(survivors, memberLacksIt) {
+		return nil
 	}
 	if !isQuorum(&e.Membership, holders) {
 		return fmt.Errorf("leader %s of term %d commits %d, which is on %s of %s",
@@ -85,8 +94,19 @@ func commitTerm(m *Model, e *Event) error {
 //   - the highest commit index of any replica when the read was requested;
 //   - the highest commit index of any replica when it was answered.
 //
-// The map holds the lower bound of each open request.
-type linearizableRead map[readRequest]wire.Index
+// Nor may it come from a term that had ended when the read was requested, because a later one had a
+// leader. Such an answer is right only by luck, if that leader has committed nothing yet.
+type linearizableRead struct {
+	open map[readRequest]readFloor
+	// lastLedTerm is the highest term that has had a leader.
+	lastLedTerm wire.Term
+}
+
+// readFloor has the least index and term with which a read may be answered.
+type readFloor struct {
+	index wire.Index
+	term  wire.Term
+}
 
 // readRequest identifies a read by the node that has asked, and the number that it has chosen.
 type readRequest struct {
@@ -96,28 +116,45 @@ type readRequest struct {
 
 // observe records a request or checks an answer. When a node crashes, its open requests are
 // forgotten.
-func (asked linearizableRead) observe(m *Model, e *Event) error {
-	q := readRequest{e.Node, e.Context}
+func (c *linearizableRead) observe(m *Model, e *Event) error {
 	switch e.Kind {
-	case EventRead:
-		asked[q] = m.MaxCommit()
-	case EventCrash:
-		maps.DeleteFunc(asked, func(old readRequest, _ wire.Index) bool {
-			return old.node == e.Node
-		})
-	case EventReadDone:
-		floor, ok := asked[q]
-		delete(asked, q)
-		switch {
-		case !ok:
-			return fmt.Errorf("%s answers read %d, which nobody waits for", e.Node, e.Context)
-		case e.Err == nil && e.Index < floor:
-			return fmt.Errorf("%s answers read %d with index %d, and %d was committed when it was asked",
-				e.Node, e.Context, e.Index, floor)
-		case e.Err == nil && e.Index > m.MaxCommit():
-			return fmt.Errorf("%s answers read %d with index %d, and only %d is committed",
-				e.Node, e.Context, e.Index, m.MaxCommit())
+	case EventState:
+		if becameLeader(m, e) {
+			c.lastLedTerm = max(c.lastLedTerm, e.Term)
 		}
+	case EventRead:
+		c.open[readRequest{e.Node, e.Context}] = readFloor{m.MaxCommit(), c.lastLedTerm}
+	case EventCrash:
+		maps.DeleteFunc(c.open, func(q readRequest, _ readFloor) bool { return q.node == e.Node })
+	case eventGiveUp:
+		c.lastLedTerm = 0 // the survivors may never have heard of that term
+	case eventDiscard:
+		for q, floor := range c.open {
+			c.open[q] = readFloor{index: min(floor.index, e.Index)}
+		}
+	case EventReadDone:
+		return c.checkAnswer(m, e)
+	}
+	return nil
+}
+
+func (c *linearizableRead) checkAnswer(m *Model, e *Event) error {
+	q := readRequest{e.Node, e.Context}
+	floor, ok := c.open[q]
+	delete(c.open, q)
+	switch term := m.Replica(e.Node).Now.Term; {
+	case !ok:
+		return fmt.Errorf("%s answers read %d, which nobody waits for", e.Node, e.Context)
+	case e.Err != nil:
+	case e.Index < floor.index:
+		return fmt.Errorf("%s answers read %d with index %d, and %d was committed when it was asked",
+			e.Node, e.Context, e.Index, floor.index)
+	case e.Index > m.MaxCommit():
+		return fmt.Errorf("%s answers read %d with index %d, and only %d is committed",
+			e.Node, e.Context, e.Index, m.MaxCommit())
+	case term < floor.term:
+		return fmt.Errorf("%s answers read %d in term %d, and term %d had a leader when it was asked",
+			e.Node, e.Context, term, floor.term)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"fmt"
+	"maps"
 
 	"flotilla/raft/wire"
 )
@@ -47,6 +48,10 @@ type singleVote map[ballot]wire.NodeID
 
 // observe compares a vote that is sent with the one sent before.
 func (votes singleVote) observe(_ *Model, e *Event) error {
+	if e.Kind == eventRebuild {
+		// The new replica has forgotten these votes. The checker rebuiltReplica limits its own.
+		maps.DeleteFunc(votes, func(b ballot, _ wire.NodeID) bool { return b.node == e.Node })
+	}
 	b, candidate, ok := voteIn(e)
 	if !ok {
 		return nil

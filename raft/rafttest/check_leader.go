@@ -41,23 +41,33 @@ func (leaders electionSafety) observe(m *Model, e *Event) error {
 
 // electionQuorum checks that a new leader has the durable votes of a majority of the voters in its
 // own membership. During a joint configuration, it needs a majority of both the old and the new
-// voters. The map's key, a ballot, is a node and a term. Its value is the candidate for which that
-// node's vote in that term is on disk.
-type electionQuorum map[ballot]wire.NodeID
+// voters. The winner of a rescue needs the votes of all survivors. The map is the set of the votes
+// that have reached a disk.
+type electionQuorum map[durableVote]bool
+
+// durableVote is a ballot, which is a node and a term, and the candidate that has got it.
+type durableVote struct {
+	ballot
+	candidate wire.NodeID
+}
 
 // observe records a vote that has become durable. If e makes a node the leader, it counts that
 // node's votes.
 func (votes electionQuorum) observe(m *Model, e *Event) error {
 	if e.Kind == EventDurable && e.Update.SetHardState && e.Update.HardState.Vote != wire.NoNode {
-		votes[ballot{e.Node, e.Update.HardState.Term}] = e.Update.HardState.Vote
+		votes[durableVote{ballot{e.Node, e.Update.HardState.Term}, e.Update.HardState.Vote}] = true
 	}
 	if !becameLeader(m, e) {
 		return nil
 	}
-	// Keep the voters that have voted for the new leader.
-	voters := slices.DeleteFunc(slices.Clone(e.Membership.AllVoters()), func(v wire.NodeID) bool {
-		return votes[ballot{v, e.Term}] != e.Node
-	})
+	hasNotVoted := func(n wire.NodeID) bool { return !votes[durableVote{ballot{n, e.Term}, e.Node}] }
+	if survivors, isRescue := m.rescues[ballot{e.Node, e.Term}]; isRescue {
+		if at := slices.IndexFunc(survivors, hasNotVoted); at >= 0 {
+			return fmt.Errorf("%s leads the rescue in term %d without the vote of %s", e.Node, e.Term, survivors[at])
+		}
+		return nil
+	}
+	voters := slices.DeleteFunc(slices.Clone(e.Membership.AllVoters()), hasNotVoted)
 	if !isQuorum(&e.Membership, voters) {
 		return fmt.Errorf("%s leads term %d with %s of %s",
 			e.Node, e.Term, Plural(len(voters), "durable vote"), FormatMembership(&e.Membership))
@@ -111,14 +121,34 @@ func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 }
 
 // onlyVotersCampaign checks that a node never asks for a vote while it knows that it is not
-// a voter.
+// a voter, except in a rescue.
 func onlyVotersCampaign(m *Model, e *Event) error {
 	if e.Kind != EventSend || (e.Message.Type != wire.MsgVote && e.Message.Type != wire.MsgPreVote) {
+		return nil
+	}
+	if _, isRescue := m.rescues[ballot{e.Node, e.Message.Term}]; isRescue {
 		return nil
 	}
 	if r := m.Replica(e.Node); !r.Membership.IsVoter(e.Node) {
 		return fmt.Errorf("%s asks for a vote in term %d and knows %s",
 			e.Node, e.Message.Term, FormatMembership(&r.Membership))
+	}
+	return nil
+}
+
+// changesAppliedBeforeCampaign checks that a replica neither begins an election nor wins one while
+// its log has a committed change of the membership that it has not applied. With the membership
+// from before that change, it could win by a majority that overlaps no present one.
+func changesAppliedBeforeCampaign(m *Model, e *Event) error {
+	r := m.Replica(e.Node)
+	takesNewRole := r.Now.Role != r.Was.Role || r.Now.Term != r.Was.Term
+	if e.Kind != EventState || e.Role == raft.Follower || !takesNewRole {
+		return nil
+	}
+	for i := e.Membership.Index + 1; i <= r.Now.Commit; i++ {
+		if r.View.At(i).Kind == wire.EntryChange {
+			return fmt.Errorf("%s becomes %s and has not applied the committed change %d", e.Node, e.Role, i)
+		}
 	}
 	return nil
 }

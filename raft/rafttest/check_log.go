@@ -85,6 +85,8 @@ func (c *stateMachineSafety) observe(m *Model, e *Event) error {
 		c.next[e.Node] = e.Index + 1
 	case EventInstalled:
 		c.next[e.Node] = e.Snapshot.Index + 1
+	case eventDiscard:
+		c.applied = c.applied[:min(len(c.applied), int(e.Index))]
 	case EventState:
 		return c.committed(m, e)
 	case EventApply:

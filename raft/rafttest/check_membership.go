@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"flotilla/raft/wire"
@@ -24,6 +25,9 @@ type membershipChain struct {
 // state, or successfully applies a change (EventMembership). The membership must equal the one that
 // other nodes had at its index, and its majorities must overlap those of the membership before it.
 func (c *membershipChain) observe(_ *Model, e *Event) error {
+	if e.Kind == eventDiscard {
+		maps.DeleteFunc(c.known, func(i wire.Index, _ wire.Membership) bool { return i > e.Index })
+	}
 	showsMembership := e.Kind == EventStart || e.Kind == EventState || e.Kind == EventMembership
 	if !showsMembership || e.Err != nil {
 		return nil

@@ -40,8 +40,7 @@ func checkMaySleep(m *Model, n wire.NodeID) error {
 		return fmt.Errorf("leader %s falls asleep with commit %d of %d", n, r.Now.Commit, last)
 	}
 	for _, o := range r.Membership.Members() {
-		other := m.Replica(o)
-		if got, want := other.Durable.At(r.Now.Commit), r.View.At(r.Now.Commit); got != want {
+		if !m.Replica(o).hasStored(&r.Membership, r.Now.Commit, r.View.At(r.Now.Commit)) {
 			return fmt.Errorf("leader %s falls asleep with commit %d, which is not on the disk of %s",
 				n, r.Now.Commit, o)
 		}

@@ -37,6 +37,9 @@ func (c *snapshotSafety) observe(m *Model, e *Event) error {
 		if e.Err == nil {
 			c.recordMembership(e.Membership)
 		}
+	case eventDiscard:
+		c.sums = c.sums[:min(len(c.sums), int(e.Index))]
+		c.memberships = slices.DeleteFunc(c.memberships, func(ms wire.Membership) bool { return ms.Index > e.Index })
 	case EventSnapshot:
 		return c.checkSnapshot(m, e)
 	case EventInstall:

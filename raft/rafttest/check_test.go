@@ -163,6 +163,22 @@ func elected(n wire.NodeID, term wire.Term) []Event {
 	return history(durable(1, vote(term, n)), durable(2, vote(term, n)), state(n, raft.Leader, term, 0))
 }
 
+// rebuiltInTerm2 rebuilds n as a member since entry 2, which has term 2.
+func rebuiltInTerm2(n wire.NodeID) []Event {
+	return history(
+		writes(1, entries(1, 1, 2)),
+		state(1, raft.Follower, 2, 2),
+		crash(n),
+		Event{Kind: eventRebuild, Node: n, Index: 2},
+		start(n),
+	)
+}
+
+// rescueBy gives up node 3, and has n begin a rescue in term 9.
+func rescueBy(n wire.NodeID) []Event {
+	return []Event{{Kind: eventGiveUp, Node: 3}, {Kind: eventRescue, Node: n, Term: 9}}
+}
+
 // TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside
 // it that does not. Only the last event of a bad history is wrong.
 func TestCheckersFindViolations(t *testing.T) {
@@ -534,6 +550,37 @@ func TestCheckersFindViolations(t *testing.T) {
 			"read of what is not committed", "I14 linearizable read",
 			history(all, readRequested(2, 7), readDone(2, 7, 0)),
 			history(all, readRequested(2, 7), readDone(2, 7, 5)), "only 0 is committed",
+		},
+		{
+			"read in a term that has ended", "I14 linearizable read",
+			history(all, elected(1, 1), readRequested(1, 7), elected(2, 2), readDone(1, 7, 0)),
+			history(all, elected(1, 1), elected(2, 2), readRequested(1, 7), readDone(1, 7, 0)), "term 2 had a leader",
+		},
+		{
+			"campaign behind a committed change", "I13 changes applied before a campaign",
+			history(all, writes(1, change(1, 1)), state(1, raft.PreCandidate, 1, 0)),
+			history(all, writes(1, change(1, 1)), state(1, raft.PreCandidate, 1, 1)), "the committed change 1",
+		},
+		{
+			"rebuilt replica votes in an old term", "I21 rebuilt replica",
+			history(all, rebuiltInTerm2(3), voteReply(3, 1, 2)),
+			history(all, rebuiltInTerm2(3), voteReply(3, 1, 1)), "a member since term 2",
+		},
+		{
+			"rebuilt replica campaigns by the first membership", "I21 rebuilt replica",
+			history(all, rebuiltInTerm2(3), withMembers(since(2, initial), state(3, raft.PreCandidate, 2, 0))),
+			history(all, rebuiltInTerm2(3), state(3, raft.PreCandidate, 2, 0)), "is pre-candidate with",
+		},
+		{
+			"rescue loses what a survivor knows", "I22 rescue keeps what survivors know",
+			history(all, committed, Event{Kind: eventGiveUp, Node: 1}, Event{Kind: eventDiscard, Node: 3, Index: 1}),
+			history(all, committed, Event{Kind: eventGiveUp, Node: 2}, Event{Kind: eventDiscard, Node: 3, Index: 1}),
+			"1 knows that 2 is committed",
+		},
+		{
+			"rescue without the vote of a learner", "I1 election quorum",
+			history(all, rescueBy(1), durable(4, vote(9, 1)), elected(1, 9)),
+			history(all, rescueBy(1), elected(1, 9)), "without the vote of 4",
 		},
 		{
 			"learner campaigns", "I13 only voters campaign",

@@ -40,6 +40,8 @@ type Cluster struct {
 	model    *Model
 	checkers []Checker
 	observe  func(*Event)
+	// addedAt has the index of the last applied change that has made each node a member.
+	addedAt map[wire.NodeID]wire.Index
 	// err is the first violation. The cluster does nothing more once it is set.
 	err error
 }
@@ -62,6 +64,8 @@ type node struct {
 	asleep     bool         // whether the core last reported that it sleeps
 	promotable []wire.NodeID
 	seed       uint64
+	// endAtWipe is the highest index that any log had when this node's disk was last lost.
+	endAtWipe wire.Index
 }
 
 // NewCluster returns a cluster without nodes. Each core gets a copy of config, in which the cluster
@@ -78,6 +82,7 @@ func NewCluster(config raft.Config, initial wire.Membership, observe func(*Event
 		model:    NewModel(),
 		checkers: Checkers(),
 		observe:  observe,
+		addedAt:  map[wire.NodeID]wire.Index{},
 	}
 }
 
@@ -161,6 +166,9 @@ func (c *Cluster) Restart(id wire.NodeID) {
 	cfg.Self = id
 	cfg.Log = n.disk
 	cfg.Seed = n.seed
+	if since := c.model.Replica(id).since; since != 0 {
+		cfg.Since = since
+	}
 	cfg.HardState, cfg.Membership = n.disk.Restore()
 	n.machine = nil
 	n.installing = nil
@@ -211,15 +219,18 @@ func (c *Cluster) Call(id wire.NodeID, call func(*raft.Core)) {
 }
 
 // Deliver hands m to its receiver. If that node is down, the message is dropped.
-func (c *Cluster) Deliver(m wire.Message) error {
+func (c *Cluster) Deliver(m wire.Message) error { return c.deliverBy((*raft.Core).Step, m) }
+
+// deliverBy hands m to the method step of its receiver's core.
+func (c *Cluster) deliverBy(step func(*raft.Core, wire.Message) error, m wire.Message) error {
 	n := c.nodes[m.To]
-	if n == nil || n.core == nil {
+	if n == nil || n.core == nil || c.isGivenUp(m.From) {
 		c.Drop(m)
 		return nil
 	}
 	var err error
 	c.emit(&Event{Kind: EventDeliver, Node: m.To, Message: m})
-	c.callCore(n, func() { err = n.core.Step(m) })
+	c.callCore(n, func() { err = step(n.core, m) })
 	return err
 }
 

@@ -3,8 +3,8 @@
 //
 // Cluster drives the cores: it takes each Ready, queues updates on a Disk and applies committed
 // entries. Its driver decides when messages arrive and writes complete. Package script is the
-// driver for the transcripts in raft/testdata. Random schedules are in integration/hostsim (whole
-// hosts) and diff (cores beside go.etcd.io/raft).
+// driver for the transcripts in raft/testdata, and its TestRandomSchedules draws random ones. Other
+// searches are in integration/hostsim (whole hosts) and diff (cores beside go.etcd.io/raft).
 //
 // Everything that happens is an Event. A Model tracks each replica by these events, and one Checker
 // per invariant inspects it after every event. Nothing here is safe for concurrent use or reads

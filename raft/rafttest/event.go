@@ -54,6 +54,18 @@ const (
 	// index.
 	EventAsleep
 	EventAwake
+
+	// eventWipe says that the node's disk is lost.
+	eventWipe
+	// eventRebuild says that a wiped node has got an empty disk. Index is its raft.Config.Since.
+	eventRebuild
+	// eventGiveUp says that the node is lost for ever, and that the others refuse its messages.
+	eventGiveUp
+	// eventRescue says that the node campaigns in Term with all survivors as its quorum.
+	eventRescue
+	// eventDiscard says that the node has won a rescue, and that its log has the committed entries
+	// only up to Index. The later ones, Count of them, are lost.
+	eventDiscard
 )
 
 // Event is one thing that happened to one replica. Slices are shared with the run and must not be

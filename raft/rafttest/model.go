@@ -2,6 +2,7 @@ package rafttest
 
 import (
 	"hash/fnv"
+	"slices"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -20,11 +21,15 @@ type Model struct {
 	// Nodes are the keys of Replicas in the order of their first event.
 	Nodes []wire.NodeID
 	// Committed holds the fingerprints of all entries that any replica has ever regarded as
-	// committed, from index 1 on. Each is taken from the first replica that did so.
+	// committed, from index 1 on. Each is taken from the first replica that did so. Only a rescue
+	// takes entries out again.
 	Committed []Mark
 	// CommittedIn holds, for each entry of Committed, the term that the first replica was in when
 	// it regarded the entry as committed.
 	CommittedIn []wire.Term
+
+	// rescues has the survivors of each rescue, by its candidate and its term.
+	rescues map[ballot][]wire.NodeID
 }
 
 // Mark is the fingerprint of one entry: it identifies the entry without holding its data.
@@ -75,10 +80,43 @@ type Replica struct {
 	Hard    wire.HardState
 	Durable Log
 	View    Log
+
+	// wiped says that the replica's disk is lost, and that it has not been rebuilt yet. The fields
+	// above then still describe the lost replica. givenUp says that it never returns.
+	wiped, givenUp bool
+	// since is the raft.Config.Since of a rebuilt replica, and sinceTerm the term of that entry.
+	since     wire.Index
+	sinceTerm wire.Term
+	// former has the replicas that this node had before it was rebuilt.
+	former []formerReplica
+}
+
+// formerReplica is a replica whose disk is lost. What it has acknowledged may still arrive, and
+// counts for a leader whose membership is older than the index replacedAt.
+type formerReplica struct {
+	durable    Log
+	replacedAt wire.Index
+}
+
+// hasStored reports whether a leader with the membership ms may believe that r has the entry mark
+// at index i on its disk.
+func (r *Replica) hasStored(ms *wire.Membership, i wire.Index, mark Mark) bool {
+	for _, f := range r.former {
+		if ms.Index < f.replacedAt && f.durable.At(i) == mark {
+			return true
+		}
+	}
+	return r.Durable.At(i) == mark
 }
 
 // NewModel returns the model of a run in which nothing has happened.
 func NewModel() *Model { return &Model{Replicas: map[wire.NodeID]*Replica{}} }
+
+// survivors returns the nodes that were not given up, sorted.
+func (m *Model) survivors() []wire.NodeID {
+	nodes := slices.Sorted(slices.Values(m.Nodes))
+	return slices.DeleteFunc(nodes, func(n wire.NodeID) bool { return m.Replicas[n].givenUp })
+}
 
 // Replica returns the replica on node n. It adds one to the model if there is none yet.
 func (m *Model) Replica(n wire.NodeID) *Replica {
@@ -137,6 +175,33 @@ func (m *Model) Observe(e *Event) {
 		if e.Err == nil {
 			r.Membership = e.Membership
 		}
+	default:
+		m.observeLoss(r, e)
+	}
+}
+
+// observeLoss brings the model up to date with the loss of a disk or a node, and with what follows.
+func (m *Model) observeLoss(r *Replica, e *Event) {
+	switch e.Kind {
+	case eventWipe:
+		r.wiped = true
+	case eventRebuild:
+		*r = Replica{
+			Starts:    r.Starts,
+			since:     e.Index,
+			sinceTerm: Log(m.Committed).At(e.Index).Term,
+			former:    append(r.former, formerReplica{durable: r.Durable, replacedAt: e.Index}),
+		}
+	case eventGiveUp:
+		r.givenUp = true
+	case eventRescue:
+		if m.rescues == nil {
+			m.rescues = map[ballot][]wire.NodeID{}
+		}
+		m.rescues[ballot{e.Node, e.Term}] = m.survivors()
+	case eventDiscard:
+		m.Committed = m.Committed[:e.Index]
+		m.CommittedIn = m.CommittedIn[:e.Index]
 	}
 }
 

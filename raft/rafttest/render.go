@@ -59,6 +59,16 @@ func (e *Event) String() string {
 		return fmt.Sprintf("%d falls asleep", e.Node)
 	case EventAwake:
 		return fmt.Sprintf("%d wakes up", e.Node)
+	case eventWipe:
+		return fmt.Sprintf("%d loses its disk", e.Node)
+	case eventRebuild:
+		return fmt.Sprintf("%d is rebuilt, a member since %d", e.Node, e.Index)
+	case eventGiveUp:
+		return fmt.Sprintf("%d is given up", e.Node)
+	case eventRescue:
+		return fmt.Sprintf("%d begins a rescue in term %d", e.Node, e.Term)
+	case eventDiscard:
+		return fmt.Sprintf("%d has won without the %s after %d", e.Node, Plural(e.Count, "commit"), e.Index)
 	case EventRead:
 		return fmt.Sprintf("%d is asked for read %d", e.Node, e.Context)
 	case EventReadDone:

@@ -121,7 +121,11 @@ func (c *Cluster) SendSnapshot(id, to wire.NodeID) (t Transfer, err error) {
 // Receive hands the message of a transfer to its receiver, and reports whether the receiver wants
 // the snapshot's data.
 func (c *Cluster) Receive(t Transfer) (wanted bool, err error) {
-	if err := c.Deliver(t.Message); err != nil {
+	step := (*raft.Core).Step
+	if t.Message.Relayed() {
+		step = (*raft.Core).AnnounceCommitted
+	}
+	if err := c.deliverBy(step, t.Message); err != nil {
 		return false, err
 	}
 	n := c.nodes[t.Message.To]
@@ -135,6 +139,9 @@ func (c *Cluster) BeginInstall(t Transfer) (err error) {
 	n := c.nodes[t.Message.To]
 	if n.core == nil {
 		return fmt.Errorf("%s is down", n.id)
+	}
+	if c.isGivenUp(t.Message.From) {
+		return fmt.Errorf("%s was given up", t.Message.From)
 	}
 
 	for len(n.toApply) > 0 && c.err == nil {

@@ -51,6 +51,9 @@ func (c *Cluster) emitStateChanges(n *node) {
 	if now == n.reported && s.Membership.Index == n.membership.Index {
 		return
 	}
+	if isLeader(now) && !isLeader(n.reported) {
+		c.discardWhatRescueLacks(n.id, now.Term)
+	}
 	n.reported, n.membership = now, cloneMembership(s.Membership)
 	c.emit(&Event{
 		Kind: EventState, Node: n.id, Role: s.Role, Term: s.Term, Leader: s.Leader, Index: s.Commit,
@@ -154,6 +157,8 @@ func (c *Cluster) Apply(id wire.NodeID, limit int) int {
 }
 
 func (c *Cluster) applyChange(n *node, e wire.Entry) {
+	before := n.membership
 	m, err := n.core.ApplyChange(e)
+	c.noteAdded(&before, &m)
 	c.emit(&Event{Kind: EventMembership, Node: n.id, Membership: cloneMembership(m), Err: err})
 }

@@ -115,16 +115,17 @@ func parseNumber(s string) uint64 {
 // and context select by that field of the message, and id selects by the packet's number. A packet
 // must match all that is given.
 func (a arguments) matcher() func(*packet) bool {
+	words, typeName := a.words(), a.text("type", "")
+	wanted := rafttest.MessageNamed(typeName)
 	return func(p *packet) bool {
 		m := &p.m
-		for _, w := range a.words() {
+		if typeName != "" && m.Type != wanted {
+			return false
+		}
+		for _, w := range words {
 			if from, to, ok := strings.Cut(w, "->"); ok && (m.From.String() != from || m.To.String() != to) {
 				return false
 			}
-		}
-		typeName := a.text("type", "")
-		if typeName != "" && rafttest.MessageNamed(typeName) != m.Type {
-			return false
 		}
 		return a.allows("from", uint64(m.From)) &&
 			a.allows("to", uint64(m.To)) &&

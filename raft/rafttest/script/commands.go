@@ -36,6 +36,7 @@ type command struct {
 //
 //	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1]
 //	        [max-append=B] [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]
+//	        [max-committed=B] [apply=manual] [seed=NUMBER]
 //	                      makes a cluster of nodes 1 to 3
 //	join N                adds a node with an empty log and the cluster's initial membership
 //	tick N [COUNT]        ticks N; "tick all" ticks every node in turn
@@ -52,6 +53,8 @@ type command struct {
 //	transfer N M          asks N to hand leadership to M
 //	sleep N               the group goes to sleep, if N leads it and the core agrees
 //	wake N, lost N M      N wakes up; N hears that M has been silent for long
+//	died N M              N hears that the process of M has died
+//	unfit N, fit N        N avoids the leadership, or ceases to
 //	unreachable N M       a send of N to M failed
 //	gone N M              N is told that M has stopped on purpose; "gone" alone tells every node
 //	                      so of its leader, as if no leader had been heard from lately
@@ -70,12 +73,16 @@ type command struct {
 //	compact N INDEX       N's log discards entries up to INDEX, after "snapshot N" if no
 //	                      snapshot reaches that far
 //	send N M              N sends its newest snapshot to M; the snapshot is then in transit
+//	relay N M             the same for an N that need not lead
 //	receive M [keep]      the first snapshot in transit to M arrives (keep: it will arrive again)
 //	lose M                the first snapshot in transit to M is lost
 //	begin M, installed M, abandon M     the steps by which M installs the snapshot that arrived
 //	install M             runs "begin M" and "installed M"
 //	report N M progress|sent|failed     N gets a report on its transfer to M
 //	crash N, restart N [finish]         finish: the log moves to what the machine had installed
+//	wipe N, rebuild N     N loses its disk; N returns empty, once the group has added it again
+//	give-up N             N is lost for ever, and the others refuse its messages
+//	rescue N              N campaigns with all survivors as its quorum
 //	violated              expects that the run has broken an invariant
 //	status [N], log [N], machine N
 //
@@ -95,6 +102,9 @@ var commands = map[string]command{
 	"sleep":       {(*Script).cmdSleep, full},
 	"wake":        {onCore((*raft.Core).Wake), full},
 	"lost":        {aboutPeer((*raft.Core).PeerLost), full},
+	"died":        {aboutPeer((*raft.Core).LeaderDied), full},
+	"unfit":       {onCore(func(c *raft.Core) { c.SetUnfit(true) }), full},
+	"fit":         {onCore(func(c *raft.Core) { c.SetUnfit(false) }), full},
 	"unreachable": {aboutPeer((*raft.Core).Unreachable), full},
 	"gone":        {(*Script).cmdGone, full},
 	"deliver":     {(*Script).cmdDeliver, full},
@@ -117,6 +127,7 @@ var commands = map[string]command{
 	"snapshot":    {(*Script).cmdSnapshot, full},
 	"compact":     {(*Script).cmdCompact, full},
 	"send":        {(*Script).cmdSend, full},
+	"relay":       {(*Script).cmdRelay, full},
 	"receive":     {(*Script).cmdReceive, full},
 	"lose":        {(*Script).cmdLose, full},
 	"begin":       {(*Script).cmdBegin, full},
@@ -126,6 +137,10 @@ var commands = map[string]command{
 	"report":      {(*Script).cmdReport, full},
 	"crash":       {onNode((*rafttest.Cluster).Crash), full},
 	"restart":     {(*Script).cmdRestart, full},
+	"wipe":        {(*Script).cmdWipe, full},
+	"rebuild":     {(*Script).cmdRebuild, full},
+	"give-up":     {(*Script).cmdGiveUp, full},
+	"rescue":      {(*Script).cmdRescue, full},
 	"violated":    {(*Script).cmdViolated, full},
 	"status":      {(*Script).cmdStatus, full},
 	"log":         {(*Script).cmdLog, full},
@@ -177,6 +192,8 @@ func (s *Script) cmdNodes(a arguments) {
 	// keep is the number of entries that a compaction leaves for followers that lag.
 	s.keep = wire.Index(a.number("keep", 10_000))
 	s.autoDiskDefault = a.text("disk", "manual") == "auto"
+	s.manualApplyDefault = a.text("apply", "auto") == "manual"
+	s.seed = a.number("seed", 0)
 	for id := wire.NodeID(1); id <= wire.NodeID(n); id++ {
 		s.add(id)
 	}
@@ -184,9 +201,10 @@ func (s *Script) cmdNodes(a arguments) {
 
 func (s *Script) add(id wire.NodeID) {
 	s.manualDisk[id] = !s.autoDiskDefault
+	s.manualApply[id] = s.manualApplyDefault
 	// The second argument is the node's random seed. It is fixed, so that a transcript always has
 	// the same output.
-	s.cluster.Add(id, uint64(id)*1000)
+	s.cluster.Add(id, s.seed*100_000+uint64(id)*1000)
 }
 
 func (s *Script) cmdJoin(a arguments) {
@@ -356,6 +374,10 @@ func (s *Script) cmdGone(a arguments) {
 func (s *Script) cmdSettle(arguments) { s.settle() }
 
 func (s *Script) cmdRestart(a arguments) {
+	if s.cluster.Up(a.node(0)) || s.lost[a.node(0)] {
+		s.reportError("%s runs, or has no disk", a.node(0))
+		return
+	}
 	if a.flag("finish") && !s.cluster.FinishInstall(a.node(0)) {
 		s.reportError("nothing to finish")
 		return

@@ -30,6 +30,9 @@ type Script struct {
 	// config is the configuration of the cores, as the command "nodes" has set it.
 	config raft.Config
 	keep   wire.Index // the number of entries that a compaction leaves for followers
+	seed   uint64     // varies the random numbers of the cores
+	// watch, if set, gets every event of the cluster.
+	watch func(*rafttest.Event)
 
 	// net holds the messages that have been sent and not yet delivered or dropped.
 	net  []packet
@@ -39,6 +42,10 @@ type Script struct {
 	manualDisk      map[wire.NodeID]bool // nodes that write only on the command "persist"
 	manualApply     map[wire.NodeID]bool // nodes that apply only on the command "apply"
 	autoDiskDefault bool                 // if set, new nodes are not put in manualDisk
+	// manualApplyDefault says that new nodes are put in manualApply.
+	manualApplyDefault bool
+	// lost has the nodes that are wiped or given up.
+	lost map[wire.NodeID]bool
 	// synced holds, for each node, the last write that the command "sync" has made durable. The
 	// node's core learns that the write is durable only with the command "notify".
 	synced map[wire.NodeID]raft.Token
@@ -81,6 +88,7 @@ func New() *Script {
 		cuts:        map[route]bool{},
 		manualDisk:  map[wire.NodeID]bool{},
 		manualApply: map[wire.NodeID]bool{},
+		lost:        map[wire.NodeID]bool{},
 		synced:      map[wire.NodeID]raft.Token{},
 		arrived:     map[wire.NodeID]rafttest.Transfer{},
 	}
@@ -174,6 +182,9 @@ func (s *Script) send(m wire.Message) {
 func (s *Script) observe(e *rafttest.Event) {
 	if e.Kind == rafttest.EventSend && e.Message.Type != wire.MsgSnapshot {
 		s.send(e.Message)
+	}
+	if s.watch != nil {
+		s.watch(e)
 	}
 	s.show(e)
 }
@@ -273,7 +284,7 @@ func (s *Script) deliver(packets []packet) int {
 			s.cluster.Drop(m)
 			continue
 		}
-		if err := s.cluster.Deliver(m); err != nil && s.level != quiet {
+		if err := s.cluster.Deliver(m); err != nil {
 			fmt.Fprintf(&s.out, "%s answers: %v\n", m.To, err)
 		}
 	}

@@ -79,8 +79,8 @@ func wholePackage(pkg string) check {
 }
 
 // searchCheck returns the check for the general search p. That is a replay of the Raft core's
-// scripted tests (transcripts), a comparison of the core with etcd's raft, or a simulation of whole
-// hosts. The arguments limit how long it may search.
+// scripted tests (transcripts), random schedules under the same checkers, a comparison of the core
+// with etcd's raft, or a simulation of whole hosts. The arguments limit how long it may search.
 func searchCheck(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
@@ -90,6 +90,14 @@ func searchCheck(p mutant.Proof) check {
 			source: "raft.test",
 			args:   []string{"-test.run", "^TestTranscripts$"},
 			passed: regexp.MustCompile(`(?m)^PASS$`),
+		}
+	case mutant.BySchedules:
+		return check{
+			name:       "schedules",
+			source:     "raft/rafttest/script.test",
+			args:       []string{"-test.run", "^TestRandomSchedules$", "-schedules", "2000", "-shrink=false"},
+			passed:     regexp.MustCompile(`(?m)^PASS$`),
+			randomized: true,
 		}
 	case mutant.ByComparison:
 		return check{

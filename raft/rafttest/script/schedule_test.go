@@ -1,0 +1,377 @@
+package script
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"flotilla/raft"
+	"flotilla/raft/rafttest"
+	"flotilla/raft/wire"
+)
+
+const (
+	// scheduleSteps is the number of actions in a schedule.
+	scheduleSteps = 3000
+	// phaseSteps is the mean number of actions after which the weights are drawn anew.
+	phaseSteps = 150
+)
+
+// schedule draws the commands of one transcript, and runs each at once, so that the next can depend
+// on the state of the group.
+//
+// With fixed weights, a run would be either too calm for faults to meet, or too wild for anything
+// to be committed. So it has phases. Each leaves out about half of the rare actions, and may stall
+// the clock, the disk or the machine of some nodes.
+type schedule struct {
+	*rand.Rand
+	script *Script
+	nodes  []wire.NodeID
+	// lines are the commands so far. failure is what the last of them has broken, or "".
+	lines   []string
+	failure string
+
+	// weights has the present weight of each of the actions, and total is their sum.
+	weights []int
+	total   int
+	// ticking, writing and applying are the nodes whose clock, disk and machine work in this phase.
+	ticking, writing, applying []wire.NodeID
+	// disasterAt is the number of lines from which on nodes may be given up. hadDisaster says that
+	// some were.
+	disasterAt  int
+	hadDisaster bool
+}
+
+// action is something that can happen next. One that is rare is left out of some phases.
+type action struct {
+	weight int
+	rare   bool
+	do     func(*schedule)
+}
+
+var actions = []action{
+	{400, false, (*schedule).moveMessage},
+	{200, false, (*schedule).persist},
+	{100, false, func(s *schedule) { s.run("apply %d %d", s.oneOf(s.applying), 1+s.IntN(4)) }},
+	{30, false, func(s *schedule) { s.run("tick %d", s.oneOf(s.ticking)) }},
+	{15, false, (*schedule).restart},
+	{30, false, (*schedule).moveSnapshot},
+	{15, false, (*schedule).recoverLosses},
+
+	{30, true, func(s *schedule) { s.run("propose %d x%d", s.leader(), len(s.lines)) }},
+	{30, true, func(s *schedule) { s.run("read %d %d", oneOf(s, s.node(), s.leader()), len(s.lines)) }},
+	{12, true, (*schedule).changeMembers},
+	{10, true, (*schedule).calmDown},
+	{10, true, (*schedule).elect},
+	{30, true, (*schedule).exchange},
+	{4, true, func(s *schedule) { s.run("campaign %d", s.node()) }},
+	{3, true, (*schedule).reportDeath},
+	{4, true, (*schedule).freezeLeader},
+	{3, true, func(s *schedule) { s.run("transfer %d %d", s.leader(), s.node()) }},
+	{3, true, func(s *schedule) { s.run("%s %d", oneOf(s, "unfit", "fit", "fit", "wake"), s.node()) }},
+	{3, true, func(s *schedule) { s.run("unreachable %d %d", s.leader(), s.node()) }},
+	{5, true, func(s *schedule) { s.run("sleep %d", s.leader()) }},
+	{4, true, (*schedule).partition},
+	{4, true, func(s *schedule) { s.run("%s", oneOf(s, "release", "hold "+s.route(), "hold "+s.route())) }},
+	{4, true, func(s *schedule) { s.run("crash %d", oneOf(s, s.node(), s.leader())) }},
+	{8, true, (*schedule).compact},
+	{3, true, func(s *schedule) { s.run("relay %d %d", s.node(), s.node()) }},
+	{1, true, (*schedule).wipe},
+	{2, true, (*schedule).giveUp},
+}
+
+// playSchedule plays the schedule of a seed. It returns its lines, and what has failed or "".
+func playSchedule(seed uint64, seen tally) (lines []string, failure string) {
+	s := &schedule{Rand: rand.New(rand.NewPCG(seed, 1)), script: New()}
+	s.script.watch = seen.watchFor(s.script)
+	voters := oneOf(s, "1", "1,2", "1,2,3", "1,2,3", "1,2,3", "1,2,3,4", "1,2,3,4,5", "1,2,3,4,5")
+	s.run("nodes %d voters=(%s) apply=manual seed=%d election=%d max-append=%d max-committed=%d inflight=%d keep=%d",
+		max(3, strings.Count(voters, ",")+1+s.IntN(3)), voters, seed, 3+s.IntN(3),
+		oneOf(s, 1, 64, 0), oneOf(s, 1, 0), oneOf(s, 2, 0), oneOf(s, 0, 0, 3))
+	s.nodes = s.script.cluster.Nodes()
+	s.disasterAt = s.IntN(2 * scheduleSteps)
+
+	for step := 0; step < scheduleSteps && s.failure == ""; step++ {
+		if step == 0 || s.IntN(phaseSteps) == 0 {
+			s.beginPhase()
+		}
+		i, left := 0, s.IntN(s.total)
+		for ; left >= s.weights[i]; i++ {
+			left -= s.weights[i]
+		}
+		actions[i].do(s)
+	}
+	return s.lines, s.failure
+}
+
+func (s *schedule) beginPhase() {
+	s.weights, s.total = nil, 0
+	for _, a := range actions {
+		weight := a.weight * oneOf(s, 1, 1, 2)
+		if a.rare {
+			weight = a.weight * oneOf(s, 0, 0, 1, 3)
+		}
+		s.weights = append(s.weights, weight)
+		s.total += weight
+	}
+	s.ticking, s.writing, s.applying = s.mostNodes(), s.mostNodes(), s.mostNodes()
+	if s.IntN(2) == 0 {
+		s.run("heal")
+	}
+}
+
+// run adds one command to the schedule and carries it out.
+func (s *schedule) run(format string, args ...any) {
+	if s.failure == "" {
+		line := fmt.Sprintf(format, args...)
+		s.lines = append(s.lines, line)
+		s.failure = runQuietly(s.script, line)
+	}
+}
+
+func oneOf[T any](s *schedule, all ...T) T { return all[s.IntN(len(all))] }
+
+func (s *schedule) oneOf(nodes []wire.NodeID) wire.NodeID { return oneOf(s, nodes...) }
+
+func (s *schedule) node() wire.NodeID { return s.oneOf(s.nodes) }
+
+func (s *schedule) route() string { return fmt.Sprintf("%d->%d", s.node(), s.node()) }
+
+// mostNodes returns some of the nodes, and at least one.
+func (s *schedule) mostNodes() []wire.NodeID {
+	kept := s.node()
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n wire.NodeID) bool { return n != kept && s.IntN(8) == 0 })
+}
+
+func (s *schedule) replica(n wire.NodeID) *rafttest.Replica {
+	return s.script.cluster.Model().Replica(n)
+}
+
+func (s *schedule) leads(n wire.NodeID) bool {
+	return s.replica(n).Alive && s.replica(n).Now.Role == raft.Leader
+}
+
+// leader returns a node that believes that it leads, or any node if there is none.
+func (s *schedule) leader() wire.NodeID {
+	leaders := slices.DeleteFunc(slices.Clone(s.nodes), func(n wire.NodeID) bool { return !s.leads(n) })
+	if len(leaders) == 0 {
+		return s.node()
+	}
+	return s.oneOf(leaders)
+}
+
+// moveMessage delivers, loses or repeats a message, mostly an old one. The command describes the
+// message instead of giving its number, so that it still fits when shrinking removes other lines.
+func (s *schedule) moveMessage() {
+	var moving []*wire.Message
+	for i := range s.script.net {
+		if p := &s.script.net[i]; !p.held {
+			moving = append(moving, &p.m)
+		}
+	}
+	if len(moving) == 0 {
+		return
+	}
+	m := moving[s.IntN(min(len(moving), oneOf(s, 2, 2, 8, 1000)))]
+	verb := "deliver"
+	if s.IntN(15) == 0 {
+		verb = oneOf(s, "drop", "dup")
+	}
+	kind := strings.Fields(rafttest.FormatMessage(&wire.Message{Type: m.Type}))[1]
+	s.run("%s %d->%d type=%s term=%d index=%d n=1", verb, m.From, m.To, kind, m.Term, m.Index)
+}
+
+func (s *schedule) persist() {
+	if n := s.oneOf(s.writing); s.script.cluster.Disk(n).Pending() > 0 {
+		s.run("persist %d 1", n)
+	}
+}
+
+// calmDown lets all messages arrive and all writes end, which takes the group far in few lines.
+func (s *schedule) calmDown() {
+	s.run("settle")
+	for _, n := range s.applying {
+		s.run("apply %d 100", n)
+	}
+}
+
+func (s *schedule) restart() {
+	if n := s.node(); !s.replica(n).Alive && !s.script.lost[n] {
+		s.run("restart %d finish", n) // refused if no install was cut short
+		s.run("restart %d", n)
+	}
+}
+
+// exchange lets a leader and one other node talk for a few rounds, while all others stand still.
+func (s *schedule) exchange() {
+	leader, n := s.leader(), s.node()
+	for range 1 + s.IntN(3) {
+		s.run("persist %d", leader)
+		s.run("deliver %d->%d", leader, n)
+		s.run("persist %d", n)
+		s.run("deliver %d->%d", n, leader)
+	}
+}
+
+// elect has all nodes forget their leader, and lets one after the other campaign until one wins.
+// Now and then it leaves a campaign to the other actions.
+func (s *schedule) elect() {
+	s.run("gone")
+	for _, i := range s.Perm(len(s.nodes)) {
+		if candidate := s.nodes[i]; !s.leads(candidate) {
+			s.run("campaign %d", candidate)
+			if s.IntN(8) > 0 {
+				s.collectVotes(candidate)
+			}
+			if s.leads(candidate) {
+				return
+			}
+		}
+	}
+}
+
+// collectVotes takes a campaign to its end, before anything else can disturb it.
+func (s *schedule) collectVotes(candidate wire.NodeID) {
+	s.run("deliver from=%d type=pre-vote", candidate)
+	s.run("deliver to=%d type=pre-vote-reply", candidate)
+	s.run("persist %d", candidate)
+	for _, n := range s.mostNodes() {
+		s.run("deliver %d->%d type=vote", candidate, n)
+		s.run("persist %d", n)
+		s.run("deliver %d->%d type=vote-reply", n, candidate)
+	}
+}
+
+// reportDeath tells most nodes that a leader has died, truly or not. They then campaign by rank.
+func (s *schedule) reportDeath() {
+	leader, verb := s.leader(), oneOf(s, "died", "lost")
+	if s.IntN(2) == 0 {
+		s.run("crash %d", leader)
+	}
+	for _, n := range s.mostNodes() {
+		s.run("%s %d %d", verb, n, leader)
+	}
+}
+
+// freezeLeader stops the clock of a leader for the rest of the phase, cuts it off from all nodes
+// but one, and lets the others elect. What was on its way to it arrives later.
+func (s *schedule) freezeLeader() {
+	leader, companion := s.leader(), s.node()
+	if len(s.ticking) > 1 {
+		s.ticking = slices.DeleteFunc(s.ticking, func(n wire.NodeID) bool { return n == leader })
+	}
+	s.run("hold to=%d", leader)
+	for _, n := range s.nodes {
+		if n != companion {
+			s.run("cut %d %d", leader, n)
+		}
+	}
+	s.elect()
+}
+
+func (s *schedule) partition() {
+	s.run("heal")
+	for range s.IntN(3) {
+		s.run("cut %s", oneOf(s, s.leader().String(), s.node().String(), s.route()))
+	}
+}
+
+// changeMembers asks a leader for a set of changes that are mostly legal by its membership.
+func (s *schedule) changeMembers() {
+	leader := s.leader()
+	members := &s.replica(leader).Membership
+	line := fmt.Sprint("change ", leader)
+	for _, i := range s.Perm(len(s.nodes))[:oneOf(s, 1, 1, 2, 3)] {
+		kind := oneOf(s, "add-learner", "add-learner", "promote")
+		switch n := s.nodes[i]; {
+		case members.IsLearner(n):
+			kind = oneOf(s, "promote", "promote", "promote", "remove")
+		case members.IsVoter(n) && len(members.Voters) < 3 && s.IntN(4) > 0:
+			continue // most faults need three voters
+		case members.IsVoter(n):
+			kind = oneOf(s, "demote", "remove")
+		}
+		line += fmt.Sprint(" ", kind, " ", s.nodes[i])
+	}
+	s.run("%s", line)
+}
+
+func (s *schedule) compact() {
+	n := oneOf(s, s.node(), s.leader())
+	s.run("compact %d %d", n, s.replica(n).Applied)
+}
+
+// moveSnapshot takes one step of a transfer or an install.
+func (s *schedule) moveSnapshot() {
+	leader, n := s.leader(), s.node()
+	if s.replica(leader).Alive {
+		s.run("send %d %d", leader, n) // refused unless n needs a snapshot
+	}
+	switch {
+	case s.IntN(10) == 0:
+		s.run("report %d %d %s", leader, n, oneOf(s, "progress", "sent", "failed"))
+	case len(s.script.transit) > 0 && s.IntN(2) == 0:
+		to := s.script.transit[0].Message.To
+		s.run("%s %d", oneOf(s, "receive", "receive", "receive", "lose"), to)
+		if s.IntN(4) > 0 {
+			s.run("begin %d", to)
+		}
+	default:
+		s.run("%s %d", oneOf(s, "installed", "installed", "installed", "begin", "abandon"), n)
+		if s.script.cluster.Stored(n) > s.replica(n).Durable.Last() && s.IntN(4) == 0 {
+			s.run("crash %d", n) // the machine has the snapshot, and the log has not moved yet
+		}
+	}
+}
+
+// wipe destroys a disk, unless one is lost already. More would mostly end all progress.
+func (s *schedule) wipe() {
+	n := s.node()
+	members := &s.replica(s.leader()).Membership
+	if len(s.script.lost) == 0 && (len(members.Voters) > 2 || !members.IsVoter(n)) {
+		s.run("wipe %d", n)
+	}
+}
+
+// giveUp loses some nodes for ever, among them a leader and all without a disk. Half of the time
+// the survivors are those whose logs differ from the leader's, since they have most to disagree on.
+func (s *schedule) giveUp() {
+	if len(s.lines) < s.disasterAt {
+		return
+	}
+	s.disasterAt += scheduleSteps / 3
+	s.hadDisaster = true
+	leader, spared, sparesLaggards := s.leader(), s.node(), s.IntN(2) == 0
+	for _, n := range s.nodes {
+		strikes := n == leader || s.IntN(2) == 0
+		if sparesLaggards {
+			strikes = slices.Equal(s.replica(n).View, s.replica(leader).View)
+		}
+		if s.script.lost[n] || n != spared && strikes {
+			s.run("give-up %d", n)
+		}
+	}
+	s.run("heal")
+}
+
+// recoverLosses does what a host does next about a lost majority or a lost disk.
+func (s *schedule) recoverLosses() {
+	n, leader := s.node(), s.leader()
+	switch {
+	case s.hadDisaster && s.replica(n).Alive && (s.IntN(20) == 0 || !s.leads(leader)):
+		s.run("gone")
+		s.run("rescue %d", n)
+		if s.IntN(4) > 0 {
+			s.collectVotes(n)
+		}
+	case s.hadDisaster || !s.script.lost[n]:
+	case !s.replica(leader).Membership.Contains(n):
+		s.run("change %d add-learner %d", leader, n)
+	default:
+		s.run("rebuild %d", n) // refused unless n was removed and added since
+		if s.script.lost[n] {
+			s.run("change %d remove %d", leader, n)
+		}
+	}
+}

@@ -240,10 +240,14 @@ func (c *Core) handleVote(m wire.Message) error {
 	// is known.
 	canVote := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := newMessage(m.From, wire.MsgVoteReply)
+	hasBestLog := c.log.upToDate(m.Index, m.LogTerm)
+	if asksForRescue(&m) {
+		hasBestLog = c.hasBestLogForRescue(&m)
+	}
 	// Besides Raft's rules, two more can refuse the vote. A rebuilt replica votes only for a
 	// candidate that knows of its return (mayVoteFor). And a replica that is installing a snapshot
 	// refuses a candidate that lacks the snapshot's entries (installsBeyond).
-	reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm) || c.installsBeyond(&m))
+	reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !hasBestLog || c.installsBeyond(&m))
 	if reply.Refused() {
 		c.attachCommit(&reply)
 		c.send(reply)

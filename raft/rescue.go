@@ -17,7 +17,8 @@ import (
 //  3. It commits ordinary changes of the membership that remove the lost voters (tickRescue).
 //  4. Then it goes back to majorities.
 //
-// The other replicas follow the usual rules, and nothing about the rescue is stored.
+// The other replicas follow the usual rules, except in how they compare logs (hasBestLogForRescue).
+// Nothing about the rescue is stored.
 //
 // This quorum overlaps every majority that has a survivor in it. So Raft's invariants hold among
 // the survivors: the winner has every entry that any survivor has applied, and two rescues cannot
@@ -86,12 +87,47 @@ func (c *Core) mayRescue() bool {
 	return !(c.diskHangs() || c.unappliedChange() || c.install.active)
 }
 
-// installsBeyond reports whether a snapshot that is being installed here has entries that the
+// asksForRescue reports whether the vote request m is that of a rescue. Only such a request is
+// marked like a transfer, and has a term that far beyond its sender's last entry.
+func asksForRescue(m *wire.Message) bool {
+	return m.Context == transferContext && m.Term >= m.LogTerm+rescueTermLeap
+}
+
+// hasBestLogForRescue reports whether the candidate that sent m may replace this replica's log. The
+// caller has already learned the commit index in m, if this log has that entry.
+//
+// Raft takes the log with the later last term for the better one. That keeps committed entries only
+// because a majority must agree, and a rescue has none. For example:
+//
+//	A  1@1 2@1 3@3   has committed all of these in term 3, and is lost
+//	B  1@1 2@1       was catching up, and has applied entry 2
+//	C  1@1 2@2       has led term 2, and was deposed
+//
+// C's log ends in the later term, but it lacks an entry that B has applied. So commit indexes come
+// first. B refuses C, because C cannot show that it has entry 2. The refusal tells C that entry, so
+// a C that has it wins at its next attempt. C votes for B, because B shows a committed entry that C
+// lacks. Nothing that C has beyond B's log can then have been committed.
+func (c *Core) hasBestLogForRescue(m *wire.Message) bool {
+	if m.Commit < c.commit && m.LogTerm > c.log.lastTerm() {
+		return false
+	}
+	if m.Commit > c.commit && m.HintTerm != 0 {
+		if inLog, err := c.log.matches(m.Commit, m.HintTerm); err == nil && !inLog {
+			return true
+		}
+	}
+	return c.log.upToDate(m.Index, m.LogTerm)
+}
+
+// installsBeyond reports whether a snapshot that is being installed here may have entries that the
 // sender of the vote request m lacks. In an ordinary election a majority would refuse that
 // candidate. In a rescue this replica may be the only one that knows of those entries, so it
-// must refuse.
+// must refuse. As in hasBestLogForRescue, a later last term then proves nothing.
 func (c *Core) installsBeyond(m *wire.Message) bool {
 	s := c.install.snap
+	if s != nil && asksForRescue(m) && m.LogTerm > s.Term && m.Commit < s.Index {
+		return true
+	}
 	return s != nil && (m.LogTerm < s.Term || m.Index < s.Index)
 }
 

@@ -62,3 +62,22 @@ func TestRescueAndASnapshotUnderWay(t *testing.T) {
 		t.Errorf("an install after the vote: %v", err)
 	}
 }
+
+// Only its commit index shows that a candidate with a later last term has a snapshot's entries.
+func TestRescueByALaterTermBesideAnInstall(t *testing.T) {
+	for commit, wantRefusal := range map[wire.Index]bool{2: true, 20: false} {
+		vote := wire.Message{
+			Type:    wire.MsgVote,
+			From:    3,
+			Term:    5 + rescueTermLeap,
+			Index:   25,
+			LogTerm: 4,
+			Commit:  commit,
+			Context: transferContext,
+		}
+		installing := laggingFollower(t).step(snapshotMsg(20, 3)).beginInstall(snapshotAt(20, 3))
+		if got := installing.step(vote).drain().sync().sentOne(wire.MsgVoteReply, 3).Reject; got != wantRefusal {
+			t.Errorf("a candidate with commit %d: refused is %t", commit, got)
+		}
+	}
+}

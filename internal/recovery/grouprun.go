@@ -168,8 +168,8 @@ type rescue struct {
 	// has a quorum. leader is the node that has reported that it leads, or NoNode.
 	latest *groupPlan
 	leader wire.NodeID
-	// sourceEnd is the end of the log of latest.Source in those reports.
-	sourceEnd LogEnd
+	// candidate is the report of the survivor that should campaign. It is mostly latest.Source.
+	candidate Report
 	// refusedSince is the time from which latest has had an error in every round. It is zero if the
 	// last round had none.
 	refusedSince time.Time
@@ -203,8 +203,9 @@ func (gs Groups) runRound(ctx context.Context, rescues []*rescue) {
 // nothing is left to do.
 func (r *rescue) update(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, answers map[wire.NodeID]ReplicaReport) {
 	r.latest = planGroup(v, id, nodes, answers)
-	source := answers[r.latest.Source].Report
-	r.sourceEnd = source.LogEnd()
+	if r.latest.Source != wire.NoNode {
+		r.candidate = groupCandidate(r.latest.Survivors, answers)
+	}
 	r.leader = wire.NoNode
 	for n, a := range answers {
 		if a.Report.Leads {
@@ -224,6 +225,17 @@ func (r *rescue) update(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, a
 	if r.latest.Done && !canCommitBarrier {
 		r.initial.Done = true
 	}
+}
+
+// groupCandidate is nextCandidate for the survivors of a data group.
+func groupCandidate(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) Report {
+	var replicas []Report
+	for _, n := range survivors {
+		replica := answers[n].Report
+		replica.Applied = answers[n].Applied
+		replicas = append(replicas, replica)
+	}
+	return nextCandidate(replicas)
 }
 
 // takeStep takes the next step for one group: it orders a survivor to lead, or, once the group has
@@ -261,11 +273,11 @@ func (gs Groups) takeStep(ctx context.Context, r *rescue) {
 	default:
 		// Order the best survivor to lead. First is the command with which it begins its term. For
 		// a keyspace, that command raises the revision above those that were lost.
-		order := GroupOrder{initial.Group, latest.Survivors, gs.FirstOfKV, r.sourceEnd}
+		order := GroupOrder{initial.Group, latest.Survivors, gs.FirstOfKV, r.candidate.LogEnd()}
 		if initial.Keyspace != "" {
 			order.First = FirstOfKeyspace(initial.Backup.Revision, time.Now())
 		}
-		_, _ = leadGroupService.Call(ctx, gs.At, latest.Source, order)
+		_, _ = leadGroupService.Call(ctx, gs.At, r.candidate.Node, order)
 	}
 }
 

@@ -139,7 +139,7 @@ func nextRescue(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	// leader the highest epoch that any survivor has heard of (Observed), and the groups that have
 	// replicas but are missing from a catalog (Unknown).
 	if len(step.ShutOutAt) == 0 {
-		leader := mostUpToDate(reports)
+		leader := nextCandidate(reports)
 		step.Leader = leader.Node
 		step.Order.For = leader.LogEnd()
 		step.Order.Survivors = survivors
@@ -265,11 +265,31 @@ func mostUpToDate(reports []Report) Report {
 	if i := slices.IndexFunc(reports, func(r Report) bool { return r.Leads }); i >= 0 {
 		return reports[i]
 	}
-	// Compare the ends of the logs as Raft does, by term and then by index. In a tie, the lower id
-	// wins.
+	return slices.MaxFunc(reports, compareLogs)
+}
+
+// nextCandidate returns the report of the node that should campaign now. That is the most
+// up-to-date one, unless a node whose log ends in an earlier term has applied more. The later term
+// may then be that of a deposed leader, whose entries stand in the place of committed ones.
+//
+// The reports cannot tell, but a campaign of the node that has applied most does. If the other log
+// lacks its entries, it wins. Otherwise it loses, and the other node learns that those entries are
+// committed. That node applies them, and is the next candidate.
+func nextCandidate(reports []Report) Report {
+	best := mostUpToDate(reports)
+	castsDoubt := func(r Report) bool { return r.Applied > best.Applied && r.LastTerm < best.LastTerm }
+	if best.Leads || !slices.ContainsFunc(reports, castsDoubt) {
+		return best
+	}
 	return slices.MaxFunc(reports, func(a, b Report) int {
-		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.Last, b.Last), cmp.Compare(b.Node, a.Node))
+		return cmp.Or(cmp.Compare(a.Applied, b.Applied), compareLogs(a, b))
 	})
+}
+
+// compareLogs compares the ends of two logs as Raft does, by term and then by index. In a tie, the
+// lower id wins.
+func compareLogs(a, b Report) int {
+	return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.Last, b.Last), cmp.Compare(b.Node, a.Node))
 }
 
 // isMajority reports whether nodes include a quorum of the voters of m.

@@ -16,8 +16,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestVotesNeedALogAsLong", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm)",
-			"reply.SetRefused(!canVote || !c.mayVoteFor(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !FAULT",
+			"hasBestLog := c.log.upToDate(m.Index, m.LogTerm)",
+			"hasBestLog := c.log.upToDate(m.Index, m.LogTerm) || FAULT",
 		}},
 	},
 	{
@@ -478,6 +478,14 @@ var coreFaults = []Mutant{
 			"if f.State() != progress.Replicate ||\n\t\t\tf.Match() != c.commit ||\n\t\t\tf.Commit() != c.commit ||\n\t\t\tf.Quiet() >= c.cfg.ElectionTicks {",
 			"if f.State() != progress.Replicate || f.Match() != c.commit || f.Commit() != c.commit && !FAULT || f.Quiet() >= c.cfg.ElectionTicks {",
 		}},
+	},
+	{
+		Name:   "rescue-by-last-term",
+		Breaks: "lets a deposed leader win a rescue without an entry that a survivor has applied",
+		Killer: "raft TestTranscripts/rescue_by_a_deposed_leader",
+		Edits: []Edit{
+			{"raft/follower.go", "if asksForRescue(&m) {", "if asksForRescue(&m) && !FAULT {"},
+		},
 	},
 	{
 		Name:   "succession-splits-votes",

@@ -3,11 +3,15 @@
 #   scripts/kubernetes.sh [FLAGS OF GO TEST]
 #   scripts/kubernetes.sh census [-busy]   counts what one asks of its etcd; 12 minutes
 #   scripts/kubernetes.sh restores [-tenants 20] [-orders 50] [-seed 1]   restores the controller's objects in seeded orders
+#   scripts/kubernetes.sh storage [-only REGEXP]   runs Kubernetes' own storage tests on keyspaces; needs no kube-apiserver
 # The first run builds kube-apiserver, which takes about ten minutes of CPU. APISERVER_BIN names a binary to use instead.
 # If scripts/helm.sh has built one into KUBERNETES_BIN, that is used.
 set -euo pipefail
 cd "$(dirname "$0")/../integration"
-case "${1:-}" in --help | -h) sed -n '2,7s/^# //p' ../scripts/kubernetes.sh; exit ;; esac
+case "${1:-}" in --help | -h) sed -n '2,8s/^# //p' ../scripts/kubernetes.sh; exit ;; esac
+if [ "${1:-}" = storage ]; then
+	exec go test -C kubernetes/storage -tags manual -count=1 -v -timeout 1h "${@:2}"
+fi
 bin=$(mktemp -d)
 trap 'rm -rf "$bin"' EXIT
 

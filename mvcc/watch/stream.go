@@ -121,6 +121,8 @@ func (s *Stream) Create(r Request, now Position) {
 		end:     end,
 		start:   r.Start,
 		next:    r.Start,
+
+		compacted: now.Compacted,
 	}
 	if r.Start == 0 {
 		w.next = s.current(now) + 1
@@ -284,7 +286,7 @@ func (s *Stream) replay(e *Event, b Batch, l *Leap) {
 		switch {
 		case w.next < b.From || !w.wants(e) || !l.has(w):
 			// The event is not for this watch.
-		case e.Revision <= b.Compacted && !w.wasLive:
+		case e.Revision <= max(b.Compacted, w.compacted) && !w.wasLive:
 			// Leave out Prev, the key's record before the event. It is compacted, and the response
 			// must not depend on whether a replica happens to have it still.
 			if withoutPrev == nil {

@@ -78,6 +78,14 @@ func TestCompactionKeepsALiveWatch(t *testing.T) {
 	expect(t, s, "0@1 created", "0@2 2(k)")
 }
 
+// A node without a replica may have read the batch just before the compaction.
+func TestWatchAtTheCompactRevisionGetsNoPrevFromAnOlderBatch(t *testing.T) {
+	s := NewHub(2).Open(1<<20, func() {})
+	s.Create(Request{Key: key, Start: 2, Options: Options{PrevKV: true}}, Position{Revision: 2, Compacted: 2})
+	s.CatchUp(put(2, 1))
+	expect(t, s, "0@2 created", "0@2 2()")
+}
+
 func TestProgressWaitsAtALaggingNode(t *testing.T) {
 	s := NewHub(1).Open(1<<20, func() {})
 	s.RequestProgress(Position{})

@@ -58,6 +58,9 @@ type watch struct {
 	stream *Stream
 	id     int64  // the client's name for the watch, which the client may reuse
 	serial uint64 // unique in the hub
+	// compacted is the keyspace's compact revision when the watch was created. A batch may name an
+	// earlier one, if it comes from a cache or from a replica that lags.
+	compacted int64
 	weight int    // from Request.Weight
 	memory int64  // from Request.Memory
 	key    string // the first key of the watched range

@@ -258,6 +258,9 @@ func TestWipedNodeComesBack(t *testing.T) {
 		c.close(2) // what is left has all that was acknowledged
 		c.open(2)
 		// A write that node 3 accepts before it has a majority again may have an unknown outcome.
+		// That can last for three election timeouts. Node 2 waits one for node 1 to answer before
+		// it starts its replicas. Node 3 may step down just then, and node 2 still finds its last
+		// heartbeats. So both wait out a fresh random timeout, of up to two more.
 		c.awaitReady(2)
 		if got := add(t, c.hosts[3], 1, 1); got != 3 {
 			t.Errorf("group 1 adds up to %d, want 3", got)

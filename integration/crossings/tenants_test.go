@@ -119,7 +119,14 @@ func deletion(
 ) crossingStep {
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
 		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
-		w.must(w.give(callFor(remove, k.name)))
+		// A leader that cannot keep the last changes for the bucket refuses, unless it is forced.
+		var refusals []client.Class
+		if w.bucketAway && !strings.Contains(name, "--unsafe-force") {
+			refusals = append(refusals, protocol.ClassPrecondition)
+		}
+		if !w.unlessRefused(w.give(callFor(remove, k.name)), refusals...) {
+			return
+		}
 		w.deleted(k)
 		if strings.Contains(name, "--revoke") {
 			w.noteRevoked(k, true)

@@ -22,6 +22,8 @@ type Mutant struct {
 	// Also is the set of general checks (see Proof) that are known to find the fault too, besides
 	// Killer.
 	Also Proof
+	// Unsearched says why no search finds this fault of the core. It is empty if Also names one.
+	Unsearched string
 }
 
 // Edit replaces one piece of flotilla's source code.
@@ -39,6 +41,7 @@ type Edit struct {
 func All() []Mutant {
 	return slices.Concat(
 		coreFaults,
+		coreRaceFaults,
 		logstoreFaults,
 		catalogFaults,
 		placementFaults,
@@ -64,18 +67,22 @@ func (m *Mutant) Package() string { return path.Dir(m.Edits[0].File) }
 type Proof uint8
 
 // These are the broad proofs. ByTranscripts runs all transcripts, the scripted tests of the Raft
-// core. ByComparison compares the core with go.etcd.io/raft. ByHosts simulates whole hosts.
+// core. BySchedules draws random transcripts. ByComparison compares the core with go.etcd.io/raft.
+// ByStates explores every state of a small group with a rebuilt replica. ByHosts simulates whole
+// hosts.
 const (
 	ByTranscripts Proof = 1 << iota
+	BySchedules
 	ByComparison
+	ByStates
 	ByHosts
 )
 
 // Proofs returns the broad proofs that cover the code in which m is planted, the cheapest first.
 func (m *Mutant) Proofs() []Proof {
 	switch m.Package() {
-	case "raft", "raft/membership":
-		return []Proof{ByTranscripts, ByComparison, ByHosts}
+	case "raft", "raft/membership", "raft/progress", "raft/quorum":
+		return []Proof{ByTranscripts, BySchedules, ByComparison, ByStates, ByHosts}
 	case "raft/multiraft", "epoch", "catalog", "kv", "mvcc", "mvcc/expiry", "mvcc/watch":
 		return []Proof{ByHosts}
 	}

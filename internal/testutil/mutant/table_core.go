@@ -4,7 +4,7 @@ package mutant
 var coreFaults = []Mutant{
 	{
 		Name: "two-votes", Breaks: "gives two votes in a term",
-		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
+		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"reply := newMessage(m.From, wire.MsgVoteReply)",
@@ -22,7 +22,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "vote-before-disk", Breaks: "says its vote before it is on disk",
-		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: ByComparison,
+		Killer: "raft TestTranscripts/vote_reply_after_disk", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"c.setRole(Follower, wire.NoNode)\n\t}\n\tc.elapsed = 0",
@@ -40,7 +40,8 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "removed-raises-term", Breaks: "lets a removed node raise the term",
-		Killer: "raft TestTranscripts/removed_node",
+		Killer:     "raft TestTranscripts/removed_node",
+		Unsearched: "It costs an election, and harms no data.",
 		Edits: []Edit{{
 			"raft/step.go",
 			"if c.membership.Contains(m.From) {",
@@ -49,7 +50,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "ack-uncompared", Breaks: "acknowledges what was not compared with the leader's log",
-		Killer: "raft TestTranscripts/verified_index", Also: ByComparison,
+		Killer: "raft TestTranscripts/verified_index", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"c.acknowledge(m.From, verified)",
@@ -58,7 +59,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "ack-before-disk", Breaks: "acknowledges entries before they are on disk",
-		Killer: "raft TestTranscripts/ack_after_sync", Also: ByComparison,
+		Killer: "raft TestTranscripts/ack_after_sync", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"m := newMessage(leader, wire.MsgAppendReply)",
@@ -67,7 +68,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "truncate-agreed", Breaks: "truncates behind a late append that agrees",
-		Killer: "raft TestLateAppendTakesNothingAway", Also: ByComparison,
+		Killer: "raft TestLateAppendTakesNothingAway", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
 			"if fresh := entries[known:]; len(fresh) > 0 {",
@@ -89,7 +90,7 @@ var coreFaults = []Mutant{
 		Name:   "install-in-parts",
 		Breaks: "an installed snapshot's membership reaches the disk later than its log",
 		Killer: "raft TestInstall",
-		Also:   ByComparison,
+		Also:   BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/persistence.go",
 			"if c.persist.membership {",
@@ -100,6 +101,7 @@ var coreFaults = []Mutant{
 		Name:   "apply-while-installing",
 		Breaks: "hands out entries while a snapshot is being installed",
 		Killer: "raft TestNothingHappensDuringInstall",
+		Also:   BySchedules,
 		Edits: []Edit{{
 			"raft/apply.go",
 			"return !c.install.active &&\n\t\tmin(c.commit, c.log.durable) > a.handedOut &&\n\t\t(a.bytes == 0 || a.bytes < c.cfg.MaxCommittedBytes)",
@@ -107,9 +109,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "held-ack-after-install",
-		Breaks: "says after an installation what was about to be said of the old log",
-		Killer: "raft TestHeldAcknowledgementIsVoidAfterInstall",
+		Name:       "held-ack-after-install",
+		Breaks:     "says after an installation what was about to be said of the old log",
+		Killer:     "raft TestHeldAcknowledgementIsVoidAfterInstall",
+		Unsearched: "The old log is still on the disk when the acknowledgement leaves, so no checker sees anything false.",
 		Edits: []Edit{{
 			"raft/install.go",
 			"c.persist.drop((*wire.Message).IsAck)",
@@ -118,7 +121,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "commit-earlier-term", Breaks: "commits an entry of an earlier term by counting",
-		Killer: "raft TestTranscripts/figure_3_7", Also: ByComparison,
+		Killer: "raft TestTranscripts/figure_3_7", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
 			"if i := wire.Index(c.quorumValue(uint64(c.log.durable), match)); i > c.commit && i >= c.lead.termStart {",
@@ -127,7 +130,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "count-learner", Breaks: "counts a learner in the quorum",
-		Killer: "raft TestLearnersDoNotCount", Also: ByComparison,
+		Killer: "raft TestLearnersDoNotCount", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
 			"c.lead.quorumScratch = values",
@@ -136,7 +139,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "incoming-alone", Breaks: "decides by the incoming half of a joint configuration",
-		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
+		Killer: "raft TestJointCommitNeedsBothHalves", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
 			"return quorum.Joint(values[:voters], values[voters:])",
@@ -147,7 +150,7 @@ var coreFaults = []Mutant{
 		Name:   "elect-by-incoming",
 		Breaks: "elects a leader by the incoming half of a joint configuration",
 		Killer: "raft TestJointElectionNeedsBothHalves",
-		Also:   ByComparison,
+		Also:   BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"c.membership.Outgoing) {",
@@ -173,9 +176,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "take-late-ack",
-		Breaks: "takes the late answer of a replica that was removed for one of the rebuilt replica",
-		Killer: "raft TestLateReplyOfAnEarlierIncarnation",
+		Name:       "take-late-ack",
+		Breaks:     "takes the late answer of a replica that was removed for one of the rebuilt replica",
+		Killer:     "raft TestLateReplyOfAnEarlierIncarnation",
+		Unsearched: "One reply must stay on its way while its sender is removed, rebuilt and made a voter in the same term.",
 		Edits: []Edit{{
 			"raft/replicate.go",
 			"if f == nil || m.Context != f.Life() {",
@@ -186,6 +190,7 @@ var coreFaults = []Mutant{
 		Name:   "stand-before-since",
 		Breaks: "stands for election before it knows that it was made a member again",
 		Killer: "raft TestRebuiltReplicaDoesNotElectItself",
+		Also:   BySchedules,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"if c.membership.Index < c.cfg.Since {",
@@ -196,6 +201,7 @@ var coreFaults = []Mutant{
 		Name:   "help-before-since",
 		Breaks: "a rebuilt replica helps leaders and candidates that do not know that it was rebuilt",
 		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
+		Also:   BySchedules,
 		Edits: []Edit{{
 			"raft/rebuilt.go",
 			"func (c *Core) mayPassForFormerMember() bool { return c.commit < c.cfg.Since }",
@@ -205,6 +211,7 @@ var coreFaults = []Mutant{
 	{
 		Name: "campaign-behind-change", Breaks: "campaigns with a committed change not applied",
 		Killer: "raft TestTranscripts/change_not_applied",
+		Also:   BySchedules,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"return c.membership.IsVoter(c.self) &&\n\t\t!c.diskHangs() &&\n\t\t!c.unappliedChange() &&\n\t\t!c.install.active &&\n\t\tc.term < wire.MaxNumber",
@@ -213,7 +220,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "two-changes", Breaks: "proposes a change while another is under way",
-		Killer: "raft TestOneChangeAtATime", Also: ByComparison,
+		Killer: "raft TestOneChangeAtATime", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/change.go",
 			`why := c.whyChangeMustWait(); why != ""`,
@@ -222,7 +229,8 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "promote-far-behind", Breaks: "promotes a learner 10,000 entries behind",
-		Killer: "raft TestPromotable",
+		Killer:     "raft TestPromotable",
+		Unsearched: "It delays commits, and harms no data.",
 		Edits: []Edit{{
 			"raft/replicate.go",
 			"f.Match()+promotableDistance >= c.log.last()",
@@ -231,7 +239,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-without-quorum", Breaks: "confirms a read without a quorum",
-		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"if confirmed < req.round {",
@@ -240,7 +248,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-asks-nobody", Breaks: "a leader confirms a read without asking its followers",
-		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"c.sendHeartbeats()",
@@ -249,7 +257,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "read-before-own-commit", Breaks: "begins reads before its first commit",
-		Killer: "raft TestTranscripts/read_before_own_commit", Also: ByComparison,
+		Killer: "raft TestTranscripts/read_before_own_commit", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"return c.role == Leader && len(c.reads.waiting) > 0 && c.commit >= c.lead.termStart",
@@ -258,7 +266,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "reuse-read-round", Breaks: "a read joins a round that began before it",
-		Killer: "raft TestTranscripts/late_confirmation", Also: ByComparison,
+		Killer: "raft TestTranscripts/late_confirmation", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"req.round, req.index = r.round+1, c.commit",
@@ -269,6 +277,7 @@ var coreFaults = []Mutant{
 		Name:   "read-counts-rebuilt-asker",
 		Breaks: "lets a rebuilt replica confirm its own read at a deposed leader",
 		Killer: "raft TestOldLeaderIsNotHelpedByARebuiltReplica",
+		Also:   ByStates,
 		Edits: []Edit{
 			{"raft/read.go", "m.SetSenderCounts(c.mayHelpLeader())", "m.SetSenderCounts(FAULT || c.mayHelpLeader())"},
 		},
@@ -286,7 +295,7 @@ var coreFaults = []Mutant{
 		Name:   "read-request-confirms-others",
 		Breaks: "takes a follower's request, however old, for its answer to the latest round",
 		Killer: "raft TestTranscripts/late_read_request",
-		Also:   ByComparison,
+		Also:   BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/read.go",
 			"func (c *Core) handleReadIndex(m wire.Message) error {",
@@ -305,6 +314,7 @@ var coreFaults = []Mutant{
 	{
 		Name: "apply-twice", Breaks: "applies its last entry again after a restart",
 		Killer: "raft TestRestore",
+		Also:   BySchedules,
 		Edits: []Edit{{
 			"raft/core.go",
 			"c.apply = applyTracker{handedOut: c.cfg.Applied, applied: c.cfg.Applied, lastAtStart: last}",
@@ -315,6 +325,7 @@ var coreFaults = []Mutant{
 		Name:   "keep-conflicting-suffix",
 		Breaks: "keeps a suffix that conflicts with an installed snapshot",
 		Killer: "raft TestInstall",
+		Also:   BySchedules,
 		Edits: []Edit{{
 			"raft/install.go",
 			"c.resetLog(&s)",
@@ -323,7 +334,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "forget-installed-membership", Breaks: "installs a snapshot without its membership",
-		Killer: "raft TestInstall", Also: ByComparison,
+		Killer: "raft TestInstall", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/install.go",
 			"if s.Membership.Index > c.membership.Index {",
@@ -331,9 +342,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "compact-membership",
-		Breaks: "lets go of a change of the membership that the disk has nowhere else",
-		Killer: "raft TestCompactionCarriesTheMembership",
+		Name:       "compact-membership",
+		Breaks:     "lets go of a change of the membership that the disk has nowhere else",
+		Killer:     "raft TestCompactionCarriesTheMembership",
+		Unsearched: "It needs a host that takes the membership from a snapshot at the start. The searches take it from the log.",
 		Edits: []Edit{{
 			"raft/compact.go",
 			"c.persist.membership = true",
@@ -364,7 +376,7 @@ var coreFaults = []Mutant{
 		Name:   "ack-snapshot-before-disk",
 		Breaks: "acknowledges a snapshot before the log has moved on disk",
 		Killer: "raft TestInstall",
-		Also:   ByComparison,
+		Also:   BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/log.go",
 			"l.durable, l.submitted = 0, i",
@@ -382,7 +394,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "outgoing-alone", Breaks: "decides by the outgoing half of a joint configuration",
-		Killer: "raft TestJointCommitNeedsBothHalves", Also: ByComparison,
+		Killer: "raft TestJointCommitNeedsBothHalves", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/commit.go",
 			"return quorum.Joint(values[:voters], values[voters:])",
@@ -393,7 +405,7 @@ var coreFaults = []Mutant{
 		Name:   "elect-by-outgoing",
 		Breaks: "elects a leader by the outgoing half of a joint configuration",
 		Killer: "raft TestJointElectionNeedsBothHalves",
-		Also:   ByComparison,
+		Also:   BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/candidate.go",
 			"Verdict(c.membership.Voters,",
@@ -435,7 +447,7 @@ var coreFaults = []Mutant{
 		Name:   "change-before-own-commit",
 		Breaks: "proposes a change before an entry of its term is committed",
 		Killer: "raft TestOneChangeAtATime",
-		Also:   ByComparison,
+		Also:   BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/change.go",
 			"case c.commit < c.lead.termStart:",
@@ -453,7 +465,7 @@ var coreFaults = []Mutant{
 	},
 	{
 		Name: "exchange-in-one-step", Breaks: "exchanges voters in a simple step",
-		Killer: "raft/membership TestQuorumsOfAStepOverlap", Also: ByComparison,
+		Killer: "raft/membership TestQuorumsOfAStepOverlap", Also: BySchedules | ByComparison,
 		Edits: []Edit{{
 			"raft/membership/membership.go",
 			"if moved := Moved(m.Voters, next.Voters); moved > 1 {",
@@ -470,9 +482,10 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "sleep-unconfirmed",
-		Breaks: "puts a group to sleep in which a member may not know what is committed",
-		Killer: "raft TestCanSleep",
+		Name:       "sleep-unconfirmed",
+		Breaks:     "puts a group to sleep in which a member may not know what is committed",
+		Killer:     "raft TestCanSleep",
+		Unsearched: "It lets a follower apply late, and harms no data.",
 		Edits: []Edit{{
 			"raft/sleep.go",
 			"if f.State() != progress.Replicate ||\n\t\t\tf.Match() != c.commit ||\n\t\t\tf.Commit() != c.commit ||\n\t\t\tf.Quiet() >= c.cfg.ElectionTicks {",
@@ -480,25 +493,28 @@ var coreFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "rescue-by-last-term",
-		Breaks: "lets a deposed leader win a rescue without an entry that a survivor has applied",
-		Killer: "raft TestTranscripts/rescue_by_a_deposed_leader",
+		Name:       "rescue-by-last-term",
+		Breaks:     "lets a deposed leader win a rescue without an entry that a survivor has applied",
+		Killer:     "raft TestTranscripts/rescue_by_a_deposed_leader",
+		Unsearched: "It needs three terms that cross, and the disaster in the middle of a catching up. 1,000 schedules miss that.",
 		Edits: []Edit{
 			{"raft/follower.go", "if asksForRescue(&m) {", "if asksForRescue(&m) && !FAULT {"},
 		},
 	},
 	{
-		Name:   "succession-splits-votes",
-		Breaks: "lets the survivors of a dead leader all stand at once",
-		Killer: "raft TestSuccessionNeedsNoTick",
+		Name:       "succession-splits-votes",
+		Breaks:     "lets the survivors of a dead leader all stand at once",
+		Killer:     "raft TestSuccessionNeedsNoTick",
+		Unsearched: "It delays an election, and harms no data.",
 		Edits: []Edit{
 			{"raft/succession.go", "if c.expediteTicks == 0 || c.role != PreCandidate", "if FAULT || c.expediteTicks == 0 || c.role != PreCandidate"},
 		},
 	},
 	{
-		Name:   "succession-without-asking",
-		Breaks: "deposes a leader that one follower takes for dead",
-		Killer: "raft TestFalseDeathDeposesNobody",
+		Name:       "succession-without-asking",
+		Breaks:     "deposes a leader that one follower takes for dead",
+		Killer:     "raft TestFalseDeathDeposesNobody",
+		Unsearched: "It costs an election, and harms no data.",
 		Edits: []Edit{
 			{"raft/succession.go", "c.campaign(byTimeout)\n\treturn true", "if FAULT { c.campaign(byTransfer) } else { c.campaign(byTimeout) }\n\treturn true"},
 		},

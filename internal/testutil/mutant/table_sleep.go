@@ -24,7 +24,7 @@ var sleepFaults = []Mutant{
 	},
 	{
 		Name: "sleep-sleeper-votes", Breaks: "lets a replica vote in its sleep",
-		Killer: "raft/multiraft TestSleeperGrantsNoVote", Also: ByHosts,
+		Killer: "raft/multiraft TestSleeperGrantsNoVote", Also: BySchedules | ByHosts,
 		Edits: []Edit{{
 			"raft/sleep.go",
 			"if !c.asleep || m.Type == wire.MsgSleep",

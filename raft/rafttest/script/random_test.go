@@ -174,6 +174,11 @@ func runLine(s *Script, line string, more ...Arg) string {
 // failure, because shrinking makes many of those. A message that a core refuses is one, since no
 // node lies here. So is a group that never comes to rest.
 func runQuietly(s *Script, line string) (failure string) {
+	defer func() {
+		if p := recover(); p != nil {
+			failure = fmt.Sprint("panic: ", p)
+		}
+	}()
 	out := runLine(s, line, Arg{Key: "quiet"})
 	if err := s.Violation(); err != nil {
 		return err.Error()

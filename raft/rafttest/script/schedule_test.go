@@ -1,6 +1,7 @@
 package script
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -64,7 +65,7 @@ var actions = []action{
 	{12, true, (*schedule).changeMembers},
 	{10, true, (*schedule).calmDown},
 	{10, true, (*schedule).elect},
-	{30, true, (*schedule).exchange},
+	{30, true, func(s *schedule) { s.talk(s.leader(), s.node()) }},
 	{4, true, func(s *schedule) { s.run("campaign %d", s.node()) }},
 	{3, true, (*schedule).reportDeath},
 	{4, true, (*schedule).freezeLeader},
@@ -77,7 +78,7 @@ var actions = []action{
 	{4, true, func(s *schedule) { s.run("crash %d", oneOf(s, s.node(), s.leader())) }},
 	{8, true, (*schedule).compact},
 	{3, true, func(s *schedule) { s.run("relay %d %d", s.node(), s.node()) }},
-	{1, true, (*schedule).wipe},
+	{3, true, (*schedule).wipe},
 	{2, true, (*schedule).giveUp},
 }
 
@@ -152,6 +153,14 @@ func (s *schedule) leads(n wire.NodeID) bool {
 	return s.replica(n).Alive && s.replica(n).Now.Role == raft.Leader
 }
 
+// ledTerm returns the term that n believes it leads, or 0.
+func (s *schedule) ledTerm(n wire.NodeID) wire.Term {
+	if !s.leads(n) {
+		return 0
+	}
+	return s.replica(n).Now.Term
+}
+
 // leader returns a node that believes that it leads, or any node if there is none.
 func (s *schedule) leader() wire.NodeID {
 	leaders := slices.DeleteFunc(slices.Clone(s.nodes), func(n wire.NodeID) bool { return !s.leads(n) })
@@ -203,9 +212,8 @@ func (s *schedule) restart() {
 	}
 }
 
-// exchange lets a leader and one other node talk for a few rounds, while all others stand still.
-func (s *schedule) exchange() {
-	leader, n := s.leader(), s.node()
+// talk lets a leader and one other node talk for a few rounds, while all others stand still.
+func (s *schedule) talk(leader, n wire.NodeID) {
 	for range 1 + s.IntN(3) {
 		s.run("persist %d", leader)
 		s.run("deliver %d->%d", leader, n)
@@ -267,6 +275,9 @@ func (s *schedule) freezeLeader() {
 			s.run("cut %d %d", leader, n)
 		}
 	}
+	// These entries are mostly lost, and conflict with those of the next leader.
+	s.run("propose %d size=1 count=%d", leader, oneOf(s, 0, 1, 8))
+	s.talk(leader, companion)
 	s.elect()
 }
 
@@ -325,12 +336,22 @@ func (s *schedule) moveSnapshot() {
 	}
 }
 
-// wipe destroys a disk, unless one is lost already. More would mostly end all progress.
+// wipe destroys a disk, unless one is lost already. More would mostly end all progress. The replica
+// is often rebuilt at once, while a deposed leader and old messages are still there.
 func (s *schedule) wipe() {
 	n := s.node()
 	members := &s.replica(s.leader()).Membership
 	if len(s.script.lost) == 0 && (len(members.Voters) > 2 || !members.IsVoter(n)) {
 		s.run("wipe %d", n)
+	}
+	if s.script.lost[n] && s.IntN(2) == 0 {
+		s.freezeLeader()
+	}
+	for range oneOf(s, 0, 6, 6) {
+		if s.script.lost[n] {
+			s.bringBack(n)
+			s.calmDown()
+		}
 	}
 }
 
@@ -365,13 +386,31 @@ func (s *schedule) recoverLosses() {
 		if s.IntN(4) > 0 {
 			s.collectVotes(n)
 		}
-	case s.hadDisaster || !s.script.lost[n]:
-	case !s.replica(leader).Membership.Contains(n):
+	case !s.hadDisaster && s.script.lost[n]:
+		s.bringBack(n)
+	}
+}
+
+// bringBack takes the next of the steps by which the wiped node n is removed, added and rebuilt.
+func (s *schedule) bringBack(n wire.NodeID) {
+	leader := slices.MaxFunc(s.nodes, func(a, b wire.NodeID) int { return cmp.Compare(s.ledTerm(a), s.ledTerm(b)) })
+	if !s.replica(leader).Membership.Contains(n) {
 		s.run("change %d add-learner %d", leader, n)
-	default:
-		s.run("rebuild %d", n) // refused unless n was removed and added since
-		if s.script.lost[n] {
-			s.run("change %d remove %d", leader, n)
+		return
+	}
+	s.run("rebuild %d", n) // refused unless n was removed and added since
+	if s.script.lost[n] {
+		s.run("change %d remove %d", leader, n)
+		return
+	}
+	// An empty replica knows no term, so it matters who reaches it first.
+	s.run("heal")
+	for _, i := range s.Perm(len(s.nodes))[:s.IntN(len(s.nodes))] {
+		if first := s.nodes[i]; first != leader {
+			s.run("propose %d x%d", first, len(s.lines))
+			s.run("read %d %d", first, len(s.lines))
+			s.run("%s %d", oneOf(s, "campaign", "tick"), first)
+			s.talk(first, n)
 		}
 	}
 }

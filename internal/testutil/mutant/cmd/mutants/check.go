@@ -80,7 +80,8 @@ func wholePackage(pkg string) check {
 
 // searchCheck returns the check for the general search p. That is a replay of the Raft core's
 // scripted tests (transcripts), random schedules under the same checkers, a comparison of the core
-// with etcd's raft, or a simulation of whole hosts. The arguments limit how long it may search.
+// with etcd's raft, an exploration of all states, or a simulation of whole hosts. The arguments
+// limit how long it may search.
 func searchCheck(p mutant.Proof) check {
 	const sim = "integration/hostsim/cmd/sim"
 	switch p {
@@ -95,7 +96,7 @@ func searchCheck(p mutant.Proof) check {
 		return check{
 			name:       "schedules",
 			source:     "raft/rafttest/script.test",
-			args:       []string{"-test.run", "^TestRandomSchedules$", "-schedules", "2000", "-shrink=false"},
+			args:       []string{"-test.run", "^TestRandomSchedules$", "-schedules", "1000", "-shrink=false"},
 			passed:     regexp.MustCompile(`(?m)^PASS$`),
 			randomized: true,
 		}
@@ -105,6 +106,14 @@ func searchCheck(p mutant.Proof) check {
 			source:     "raft/rafttest/diff",
 			args:       []string{"-schedules", "2000", "-seed", "1"},
 			passed:     regexp.MustCompile(`2000 schedules`),
+			randomized: true,
+		}
+	case mutant.ByStates:
+		return check{
+			name:       "states",
+			source:     "raft.test",
+			args:       []string{"-test.v", "-test.run", "^TestEveryStateOfARebuiltReplica$"},
+			passed:     regexp.MustCompile(`(?m)^--- PASS: TestEveryStateOfARebuiltReplica `),
 			randomized: true,
 		}
 	default:

@@ -61,11 +61,11 @@ type watch struct {
 	// compacted is the keyspace's compact revision when the watch was created. A batch may name an
 	// earlier one, if it comes from a cache or from a replica that lags.
 	compacted int64
-	weight int    // from Request.Weight
-	memory int64  // from Request.Memory
-	key    string // the first key of the watched range
-	end    bound  // the exclusive end of that range
-	start  int64  // Request.Start, which is 0 for a watch that starts at the present
+	weight    int    // from Request.Weight
+	memory    int64  // from Request.Memory
+	key       string // the first key of the watched range
+	end       bound  // the exclusive end of that range
+	start     int64  // Request.Start, which is 0 for a watch that starts at the present
 	// next is the lowest revision whose events the watch may still need. It is not kept up to date
 	// while the watch is live.
 	next int64

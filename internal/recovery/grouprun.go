@@ -231,9 +231,7 @@ func (r *rescue) update(v *catalog.View, id wire.GroupID, nodes []wire.NodeID, a
 func groupCandidate(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) Report {
 	var replicas []Report
 	for _, n := range survivors {
-		replica := answers[n].Report
-		replica.Applied = answers[n].Applied
-		replicas = append(replicas, replica)
+		replicas = append(replicas, answers[n].Report)
 	}
 	return nextCandidate(replicas)
 }

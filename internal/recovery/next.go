@@ -259,39 +259,6 @@ func requiredNodes(gone []wire.NodeID, merged *Report) []wire.NodeID {
 	return without(union(merged.Expected, merged.Connected), union(gone, merged.Removed))
 }
 
-// mostUpToDate returns the report of the leader, or else of the node that all others would
-// vote for.
-func mostUpToDate(reports []Report) Report {
-	if i := slices.IndexFunc(reports, func(r Report) bool { return r.Leads }); i >= 0 {
-		return reports[i]
-	}
-	return slices.MaxFunc(reports, compareLogs)
-}
-
-// nextCandidate returns the report of the node that should campaign now. That is the most
-// up-to-date one, unless a node whose log ends in an earlier term has applied more. The later term
-// may then be that of a deposed leader, whose entries stand in the place of committed ones.
-//
-// The reports cannot tell, but a campaign of the node that has applied most does. If the other log
-// lacks its entries, it wins. Otherwise it loses, and the other node learns that those entries are
-// committed. That node applies them, and is the next candidate.
-func nextCandidate(reports []Report) Report {
-	best := mostUpToDate(reports)
-	castsDoubt := func(r Report) bool { return r.Applied > best.Applied && r.LastTerm < best.LastTerm }
-	if best.Leads || !slices.ContainsFunc(reports, castsDoubt) {
-		return best
-	}
-	return slices.MaxFunc(reports, func(a, b Report) int {
-		return cmp.Or(cmp.Compare(a.Applied, b.Applied), compareLogs(a, b))
-	})
-}
-
-// compareLogs compares the ends of two logs as Raft does, by term and then by index. In a tie, the
-// lower id wins.
-func compareLogs(a, b Report) int {
-	return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.Last, b.Last), cmp.Compare(b.Node, a.Node))
-}
-
 // isMajority reports whether nodes include a quorum of the voters of m.
 func isMajority(nodes []wire.NodeID, m *wire.Membership) bool {
 	return voters.CountMembers(m, func(n wire.NodeID) voters.Facts {

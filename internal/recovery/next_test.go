@@ -62,8 +62,7 @@ func TestFurthestLeadsOnceAllHaveShutOut(t *testing.T) {
 	if err != nil || step.Leader != wire.NoNode || !slices.Equal(step.ShutOutAt, ids{5}) {
 		t.Errorf("while node 5 hears the lost nodes: %+v, %v", step, err)
 	}
-	reports[2].ShutOut, reports[0].Applied, reports[1].Applied, reports[2].Applied = gone, 3, 4, 5
-	reports[2].LastTerm, reports[2].Last = 2, 6
+	reports[2].ShutOut, reports[0].Applied, reports[1].Applied, reports[2].Applied = gone, 5, 4, 3
 	if step, err := Next(gone, reports); err != nil || step.Leader != 4 || step.Done ||
 		step.Order.Command.Applied != 5 {
 		t.Errorf("afterwards: %+v, %v", step, err)
@@ -111,32 +110,6 @@ func TestGroup0WithAQuorumRemovesOnceAllHaveShutOut(t *testing.T) {
 		}
 		if step, err := NextOrRemove(gone, reports); err != nil || !reflect.DeepEqual(step, stage.want) {
 			t.Fatalf("%+v, %v; want %+v", step, err, stage.want)
-		}
-	}
-}
-
-// Node 4 has led term 2 and was deposed. Node 3 has applied entries of term 1 that node 4 may lack.
-func TestWhoHasAppliedMostCampaignsFirst(t *testing.T) {
-	gone, reports := ids{1, 2}, running(3, 4, 5)
-	for i := range reports {
-		reports[i].ShutOut = gone
-	}
-	reports[0].LastTerm, reports[0].Last, reports[0].Applied = 1, 9, 9
-	reports[1].LastTerm, reports[1].Last = 2, 12
-
-	for applied, want := range map[wire.Index]wire.NodeID{7: 3, 9: 4} {
-		reports[1].Applied = applied
-		if step, err := Next(gone, reports); err != nil || step.Leader != want {
-			t.Errorf("group 0, node 4 has applied %d: got %+v and %v, want leader %d", applied, step, err, want)
-		}
-
-		answers := map[wire.NodeID]ReplicaReport{}
-		for _, r := range reports {
-			log := Report{Node: r.Node, LastTerm: r.LastTerm, Last: r.Last}
-			answers[r.Node] = ReplicaReport{Report: log, Applied: r.Applied}
-		}
-		if got := groupCandidate(ids{3, 4, 5}, answers).Node; got != want {
-			t.Errorf("a data group, node 4 has applied %d: got leader %d, want %d", applied, got, want)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
@@ -88,6 +89,9 @@ type Report struct {
 	Connected, ShutOut []wire.NodeID `max:"nodes"`
 	// Unknown lists the groups that have a replica there, although its catalog does not know them.
 	Unknown []wire.GroupID
+	// Terms has the terms of the log's entries from the applied one on (termRuns). It is set from
+	// level 7 on, because an earlier version refuses a report with this field.
+	Terms []TermRun `record:",optional" max:"nodes"`
 }
 
 // Report describes the node as it is now.
@@ -129,7 +133,7 @@ func (s *Survivor) Report() Report {
 	return r
 }
 
-// describeReplica sets the fields of r that are about the replica of a group.
+// describeReplica sets the fields of r that are about the replica of a group. r.Level must be set.
 func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multiraft.GroupStatus) {
 	log, _ := s.Log.State(group)
 	r.Leads = status.Role == raft.Leader
@@ -143,6 +147,9 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	err = cmp.Or(status.Err, s.Engine.DiskErr(), err)
 	if err != nil {
 		r.Fault = err.Error()
+	}
+	if r.Level >= level.Version07 {
+		r.Terms = termRuns(s.Log, group, status.Applied, log.Last)
 	}
 }
 

@@ -41,7 +41,8 @@ func TestRandomSchedules(t *testing.T) {
 		return
 	}
 
-	// A short run from other seeds may miss a rare situation by chance.
+	// A short run from other seeds may miss a rare situation by chance. The rarest happen in about
+	// one of 20 schedules.
 	mustSeeAll := *schedules >= 1000 || *firstSeed == 1 && *schedules >= usualSchedules
 	for _, name := range slices.Sorted(maps.Keys(situations)) {
 		t.Logf("%8d times: %s", seen[name], name)

@@ -116,6 +116,9 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	path := d.path(key)
 	err = errors.Join(err, f.Close(), ctx.Err())
 	if err == nil {
+		_, err = os.Stat(f.Name()) // The file is gone if the volume is.
+	}
+	if err == nil {
 		err = makeFolderBelow(d.root, filepath.Dir(path))
 	}
 	if err == nil {
@@ -129,8 +132,9 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 }
 
 // abandon removes the temporary file of a Put that has failed. If that file is gone, so is the
-// volume, and the Put may have made the folders for key in the bare mount point. Those are removed
-// too, because mounted would take them for a backup that has lost its objects.
+// volume. If it went at the last moment, the Put has made the folders for key in the bare mount
+// point. Those are removed too, because mounted would take them for a backup that has lost its
+// objects.
 func (d directory) abandon(temporary, key string) {
 	// If the removal fails for another reason, Delete removes the file later.
 	if err := os.Remove(temporary); !errors.Is(err, fs.ErrNotExist) {

@@ -56,7 +56,7 @@ build() {
 	simulator) go build -tags invariants -o "$work/$1.bin" ./integration/hostsim/cmd/sim ;;
 	crossings | races) go test -c -tags integration -o "$work/$1.bin" ./integration/crossings ;;
 	fuzzing) FUZZTIME=1x scripts/fuzz.sh >"$work/fuzz.bin" || { cat "$work/fuzz.bin"; exit 1; } ;;
-	chaos) scripts/chaos.sh --help >/dev/null 2>&1 ;;
+	chaos) scripts/chaos.sh --help >"$work/chaos.bin" 2>&1 || { cat "$work/chaos.bin"; exit 1; } ;;
 	esac
 }
 
@@ -103,7 +103,8 @@ run_batch() {
 	set -m
 	for ((i = 0; i < processes; i++)); do
 		describe "$search" "$seed" "$size"
-		"${program[@]}" >"$work/$i.log" 2>&1 </dev/null &
+		# No batch is meant to take a tenth of this time. One that hangs is a failure, and SIGQUIT makes it print where.
+		timeout --foreground --signal QUIT --kill-after 10s 1h "${program[@]}" >"$work/$i.log" 2>&1 </dev/null &
 		running+=($!)
 		repetitions+=("$repetition")
 		seed=$((seed + size))

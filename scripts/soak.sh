@@ -19,12 +19,12 @@ declare -A batch_seconds=([fuzzing]=240 [chaos]=240)
 declare -A used count
 
 case "${1:-}" in --help | -h) usage; exit ;; esac
-[[ ${1:-} =~ ^([0-9]{1,6})([smh])$ ]] || { usage >&2; exit 2; }
+[[ ${1:-} =~ ^([0-9]{1,6})([smh])$ ]] || { echo "give a duration first, such as 90m" >&2; usage >&2; exit 2; }
 declare -A seconds_in=([s]=1 [m]=60 [h]=3600)
 duration=$((10#${BASH_REMATCH[1]} * seconds_in[${BASH_REMATCH[2]}]))
 shift
 for search; do
-	[[ " ${searches[*]} " == *" $search "* ]] || { echo "no search is called $search" >&2; exit 2; }
+	[[ " ${searches[*]} " == *" $search "* ]] || { echo "no search is called $search; there are: ${searches[*]}" >&2; exit 2; }
 done
 [ $# = 0 ] || mapfile -t searches < <(printf '%s\n' "$@" | awk '!seen[$0]++')
 if [[ " ${searches[*]} " == *" chaos "* && $(id -u) != 0 ]]; then
@@ -39,6 +39,16 @@ first_seed=$seed
 work=$(mktemp -d -t flotilla-soak-XXXXXX)
 running=()
 
+# report WORD prints what the finished batches have passed.
+report() {
+	local search
+	printf '\n%s: no fault was found in %d s, with %d processes and the seeds from %d on.\n\n' "$1" "$SECONDS" "$jobs" "$first_seed"
+	printf '| search | passed | seconds |\n|---|--:|--:|\n'
+	for search in "${searches[@]}"; do
+		printf '| %s | %d %s | %d |\n' "$search" "${count[$search]:-0}" "${unit[$search]}" "${used[$search]:-0}"
+	done
+}
+
 # finish ends the batches that still run. Each is a process group of its own.
 finish() {
 	for pid in "${running[@]}"; do kill -TERM -- "-$pid" 2>/dev/null || true; done
@@ -47,7 +57,7 @@ finish() {
 	rmdir "$work" 2>/dev/null || true # it keeps the output of a batch that has failed
 }
 trap finish EXIT
-trap 'exit 130' HUP INT TERM
+trap 'rm -f "$work"/*.log; report Interrupted; exit 130' HUP INT TERM
 
 build() {
 	case $1 in
@@ -149,8 +159,4 @@ SECONDS=0
 for search in "${searches[@]}"; do run_batch "$search"; done
 while ((SECONDS < duration)); do run_batch "$(most_behind)"; done
 
-printf '\nNo search has found a fault in %d s, with %d processes and the seeds from %d on.\n\n' "$SECONDS" "$jobs" "$first_seed"
-printf '| search | passed | seconds |\n|---|--:|--:|\n'
-for search in "${searches[@]}"; do
-	printf '| %s | %d %s | %d |\n' "$search" "${count[$search]}" "${unit[$search]}" "${used[$search]}"
-done
+report Done

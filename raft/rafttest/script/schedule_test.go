@@ -292,7 +292,7 @@ func (s *schedule) partition() {
 func (s *schedule) changeMembers() {
 	leader := s.leader()
 	members := &s.replica(leader).Membership
-	line := fmt.Sprint("change ", leader)
+	var changes []string
 	for _, i := range s.Perm(len(s.nodes))[:oneOf(s, 1, 1, 2, 3)] {
 		kind := oneOf(s, "add-learner", "add-learner", "promote")
 		switch n := s.nodes[i]; {
@@ -303,9 +303,9 @@ func (s *schedule) changeMembers() {
 		case members.IsVoter(n):
 			kind = oneOf(s, "demote", "remove")
 		}
-		line += fmt.Sprint(" ", kind, " ", s.nodes[i])
+		changes = append(changes, kind, s.nodes[i].String())
 	}
-	s.run("%s", line)
+	s.run("change %d %s", leader, strings.Join(changes, " "))
 }
 
 func (s *schedule) compact() {

@@ -38,6 +38,7 @@
 //
 //	survivor.go     what a node reports and does; it has no clock, so the simulator runs it too
 //	next.go         the checks and the next step, as a pure function
+//	bestlog.go      which survivor's log is kept, and who campaigns
 //	orders.go       the orders, and the state that each is planned for
 //	restoreguard.go the same for an order that replaces a group by its backup
 //	freename.go     the same for a keyspace that only the backup has

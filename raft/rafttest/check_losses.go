@@ -11,9 +11,11 @@ import (
 // about groups that have lost their majority (raft/rescue.go).
 
 // rebuiltReplica checks that a rebuilt replica cannot be taken for the former member with its id.
-// Whoever still counts that member is in a term before that of the change which has added the new
-// replica. So the replica must not help anybody in such a term. Nor may it campaign by the group's
-// first membership, which it has until it has applied that change, except in a rescue.
+//
+// Say that the group has added the replica again in term 5. A leader or candidate of term 4 may not
+// know of that, and would count it as the former member. So the replica must help nobody in a term
+// below 5. It also starts with the group's first membership. Except in a rescue, it must not
+// campaign until it has applied the change that added it.
 func rebuiltReplica(m *Model, e *Event) error {
 	r := m.Replica(e.Node)
 	if r.since == 0 {

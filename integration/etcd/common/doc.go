@@ -6,7 +6,7 @@
 // beside one file of ours.
 //
 //	suite_test.go        builds the suite, and runs it in shards
-//	differences_test.go  the tests that do not pass and why; checks a run against that list
+//	differences_test.go  the tests that do not pass and why
 //	modules.go           keeps the suite's dependencies in go.mod
 //	runner/              gives each test a keyspace where it asks for a cluster of etcd
 package common

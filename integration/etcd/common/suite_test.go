@@ -1,7 +1,6 @@
 package common
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -10,12 +9,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/integration/internal/testbed"
+	"flotilla/integration/internal/upstream"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -30,12 +28,6 @@ const (
 	closed = "closed"
 )
 
-// result is the end of one of etcd's tests or subtests.
-type result struct {
-	outcome string // pass, fail or skip; empty if the test never ended
-	output  string
-}
-
 func TestEtcdsOwnSuite(t *testing.T) {
 	s := build(t)
 	kinds := []string{closed, open}
@@ -49,12 +41,7 @@ func TestEtcdsOwnSuite(t *testing.T) {
 			t.Parallel()
 			dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-etcd-")
 			must(t, err)
-			results := s.run(t, kind, dir)
-			counts, mismatches := compare(results, differences, kind)
-			t.Logf("%d passed, %d failed, %d skipped", counts[pass], counts[fail], counts[skip])
-			for _, mismatch := range mismatches {
-				t.Error(mismatch)
-			}
+			judge(t, s.run(t, kind, dir), kind)
 			if t.Failed() {
 				t.Logf("data and logs are kept in %s", dir)
 				return
@@ -62,6 +49,15 @@ func TestEtcdsOwnSuite(t *testing.T) {
 			must(t, os.RemoveAll(dir))
 		})
 	}
+}
+
+// judge holds the results of one kind of keyspace against its list, and logs their counts.
+func judge(t *testing.T, results upstream.Results, kind string) {
+	list := differences
+	if kind == closed {
+		list = closedDifferences
+	}
+	results.Judge(t, list, *only == ".")
 }
 
 // suite is etcd's tests, compiled with our runner.
@@ -74,7 +70,7 @@ type suite struct {
 
 func build(t *testing.T) suite {
 	// Unlike go list -m, this downloads the module if it is missing.
-	source := output(t, "go", "list", "-f", "{{.Dir}}", "go.etcd.io/etcd/tests/v3/common")
+	source := upstream.Output(t, "go", "list", "-f", "{{.Dir}}", "go.etcd.io/etcd/tests/v3/common")
 	files := map[string]string{}
 	for _, dir := range []string{source, filepath.Join(source, "../framework/integration")} {
 		entries, err := os.ReadDir(dir)
@@ -92,11 +88,10 @@ func build(t *testing.T) suite {
 	must(t, os.WriteFile(overlay, text, 0o600))
 
 	s := suite{binary: filepath.Join(t.TempDir(), "common.test"), source: source}
-	output(t, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", s.binary, "./testdata/common")
+	upstream.Output(t, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", s.binary, "./testdata/common")
 	s.flotilla, err = rig.Flotilla.Path()
 	must(t, err)
-	requireListedTests(t, strings.Fields(output(t, s.binary, "-test.list", ".")))
-	s.tests = strings.Fields(output(t, s.binary, "-test.list", *only))
+	s.tests = strings.Fields(upstream.Output(t, s.binary, "-test.list", *only))
 	if len(s.tests) == 0 {
 		t.Fatalf("none of etcd's tests matches %q", *only)
 	}
@@ -104,25 +99,24 @@ func build(t *testing.T) suite {
 }
 
 // run divides the tests among the shards, and returns the results by name.
-func (s suite) run(t *testing.T, kind, dir string) map[string]result {
+func (s suite) run(t *testing.T, kind, dir string) upstream.Results {
 	assigned := make([][]string, min(*shards, len(s.tests)))
 	for i, name := range s.tests {
 		assigned[i%len(assigned)] = append(assigned[i%len(assigned)], name)
 	}
-	parts := make(chan map[string]result)
+	parts := make(chan upstream.Results)
 	for i, tests := range assigned {
 		go func() { parts <- s.runShard(t, kind, filepath.Join(dir, fmt.Sprint("shard-", i)), tests) }()
 	}
-	results := map[string]result{}
+	results := upstream.Results{}
 	for range assigned {
 		maps.Copy(results, <-parts)
 	}
 	return results
 }
 
-// runShard runs tests one after another, in a process with a cluster of its own. A test that never
-// ran has an empty result.
-func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[string]result {
+// runShard runs tests one after another, in a process with a cluster of its own.
+func (s suite) runShard(t *testing.T, kind, dir string, tests []string) upstream.Results {
 	cmd := exec.CommandContext(t.Context(), s.binary, "-test.v=test2json", "-test.timeout=25m",
 		"-test.run=^("+strings.Join(tests, "|")+")$", "-dir="+dir, fmt.Sprint("-closed=", kind == closed))
 	cmd.Dir, cmd.Env = s.source, append(os.Environ(), "FLOTILLA_BIN="+s.flotilla)
@@ -134,39 +128,7 @@ func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[stri
 		t.Errorf("%s: %v; its output ends with:\n%s", dir, err, log[max(0, len(log)-4096):])
 	}
 
-	results := parse(string(log))
-	delete(results, "") // the output outside of tests
-	for _, test := range tests {
-		if _, ran := results[test]; !ran {
-			results[test] = result{}
-		}
-	}
-	return results
-}
-
-// marker matches the lines with which -test.v=test2json begins, resumes and ends a test.
-var marker = regexp.MustCompile(`^\x16(?:=== \w+|--- (\w+):) *(\S*)`)
-
-// parse reads the output of a test process. go tool test2json could do so, but it would have to be
-// compiled first.
-func parse(log string) map[string]result {
-	results, test := map[string]result{}, ""
-	for line := range strings.Lines(log) {
-		if m := marker.FindStringSubmatch(line); m != nil {
-			test = m[2]
-			results[test] = result{cmp.Or(m[1], results[test].outcome), results[test].output}
-		} else {
-			results[test] = result{results[test].outcome, results[test].output + line}
-		}
-	}
-	return results
-}
-
-func output(t *testing.T, program string, args ...string) string {
-	t.Helper()
-	out, err := testbed.Output(exec.CommandContext(t.Context(), program, args...))
-	must(t, err)
-	return strings.TrimSpace(out)
+	return upstream.Parse(string(log), tests)
 }
 
 var must = testenv.Must

@@ -9,7 +9,7 @@
 //
 //	suite_test.go           builds the tests and runs them
 //	cluster_test.go         gives each test a keyspace, and checks where its replicas are
-//	differences_test.go     the tests that do not pass and why; checks a run against that list
+//	differences_test.go     the tests that do not pass and why
 //	modules.go              keeps the tests' dependencies in go.mod
 //	testdata/testserver.go  the file of ours
 package storage

@@ -3,7 +3,6 @@
 package storage
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"flag"
@@ -15,6 +14,7 @@ import (
 	"testing"
 
 	"flotilla/integration/internal/testbed"
+	"flotilla/integration/internal/upstream"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -38,7 +38,7 @@ var suites = []suite{
 
 func TestKubernetesOwnSuites(t *testing.T) {
 	// Unlike go list -m, this downloads the module if it is missing.
-	source := output(t, "go", "list", "-f", "{{.Module.Dir}}", module+"/pkg/storage")
+	source := upstream.Output(t, "go", "list", "-f", "{{.Module.Dir}}", module+"/pkg/storage")
 	overlay := writeOverlay(t, source)
 	ran := false
 	for _, s := range suites {
@@ -54,8 +54,14 @@ func TestKubernetesOwnSuites(t *testing.T) {
 				t.Run(pass, func(t *testing.T) {
 					ran = true
 					c := startCluster(t, s.progress, pass == "replicas")
-					results := run(t, c, binary, filepath.Join(source, "pkg/storage", s.name))
-					s.judge(t, tests, results, c.audit(t))
+					log := run(t, c, binary, filepath.Join(source, "pkg/storage", s.name))
+					upstream.Parse(log, tests).Judge(t, differences[s.name], *only == "")
+
+					used := c.audit(t)
+					t.Logf("%d tests used %d keyspaces, and wrote to %d", used.tests, used.keyspaces, used.written)
+					if used.written == 0 {
+						t.Error("no test has written to a keyspace")
+					}
 				})
 			}
 		})
@@ -97,13 +103,13 @@ func writeOverlay(t *testing.T, source string) string {
 func (s suite) build(t *testing.T, overlay string) string {
 	binary := filepath.Join(t.TempDir(), s.name+".test")
 	pkg := module + "/pkg/storage/" + s.name
-	output(t, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", binary, pkg)
+	upstream.Output(t, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", binary, pkg)
 	return binary
 }
 
 // listTests returns the top-level tests that are to run, without the benchmarks.
 func listTests(t *testing.T, binary string) (tests []string) {
-	for name := range strings.FieldsSeq(output(t, binary, "-test.list", cmp.Or(*only, "."))) {
+	for name := range strings.FieldsSeq(upstream.Output(t, binary, "-test.list", cmp.Or(*only, "."))) {
 		if strings.HasPrefix(name, "Test") {
 			tests = append(tests, name)
 		}
@@ -111,8 +117,8 @@ func listTests(t *testing.T, binary string) (tests []string) {
 	return tests
 }
 
-// run runs the tests in dir, where they find their fixtures, and returns the results by name.
-func run(t *testing.T, c *cluster, binary, dir string) map[string]result {
+// run runs the tests in dir, where they find their fixtures, and returns their output.
+func run(t *testing.T, c *cluster, binary, dir string) string {
 	cmd := exec.CommandContext(t.Context(), binary, "-test.v=test2json", "-test.timeout=10m", "-test.run="+*only)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), c.environment()...)
@@ -122,66 +128,13 @@ func run(t *testing.T, c *cluster, binary, dir string) map[string]result {
 	if err != nil && testbed.ExitCode(err) != 1 {
 		t.Errorf("the tests ended with %v:\n%s", err, log[max(0, len(log)-4096):])
 	}
-
-	convert := exec.CommandContext(t.Context(), "go", "tool", "test2json")
-	convert.Stdin = bytes.NewReader(log)
-	events, err := testbed.Output(convert)
-	must(t, err)
-	return parse(t, events)
-}
-
-// parse collects the events of go tool test2json by test.
-func parse(t *testing.T, events string) map[string]result {
-	results := map[string]result{}
-	for line := range strings.Lines(events) {
-		var event struct{ Action, Test, Output string }
-		must(t, json.Unmarshal([]byte(line), &event))
-		if event.Test == "" {
-			continue
-		}
-		r := results[event.Test]
-		r.output += event.Output
-		if event.Action == pass || event.Action == fail || event.Action == skip {
-			r.outcome = event.Action
-		}
-		results[event.Test] = r
-	}
-	return results
-}
-
-// judge holds one pass against the list of differences, and logs its counts.
-func (s suite) judge(t *testing.T, tests []string, results map[string]result, used usage) {
-	for _, mismatch := range compare(tests, results, differences[s.name], *only == "") {
-		t.Error(mismatch)
-	}
-	if used.written == 0 {
-		t.Error("no test has written to a keyspace")
-	}
-
-	top, sub := map[string]int{}, map[string]int{}
-	for name, r := range results {
-		if strings.Contains(name, "/") {
-			sub[r.outcome]++
-		} else {
-			top[r.outcome]++
-		}
-	}
-	t.Logf("tests: %d passed, %d failed, %d skipped", top[pass], top[fail], top[skip])
-	t.Logf("subtests: %d passed, %d failed, %d skipped", sub[pass], sub[fail], sub[skip])
-	t.Logf("%d tests used %d keyspaces, and wrote to %d", used.tests, used.keyspaces, used.written)
+	return string(log)
 }
 
 func writeFile(t *testing.T, name, text string) string {
 	path := filepath.Join(t.TempDir(), name)
 	must(t, os.WriteFile(path, []byte(text), 0o600))
 	return path
-}
-
-func output(t *testing.T, program string, args ...string) string {
-	t.Helper()
-	out, err := testbed.Output(exec.CommandContext(t.Context(), program, args...))
-	must(t, err)
-	return strings.TrimSpace(out)
 }
 
 var must = testenv.Must

@@ -302,6 +302,37 @@ func TestLongQueryRunsOnce(t *testing.T) {
 	}
 }
 
+// patientMachine works on a query until its context ends, and reports how long that took.
+type patientMachine struct {
+	echoMachine
+	waited chan time.Duration
+}
+
+func (m *patientMachine) QueryConcurrent([]byte) ([]byte, error) { panic("QueryContext replaces it") }
+
+func (m *patientMachine) QueryContext(ctx context.Context, _ []byte) ([]byte, error) {
+	began := time.Now()
+	<-ctx.Done()
+	m.waited <- time.Since(began)
+	return nil, ctx.Err()
+}
+
+func TestContextOfAForwardedQueryEndsAfter30Seconds(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		waited := make(chan time.Duration, 1)
+		c := newCluster(t, 3, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &patientMachine{waited: waited} }
+		c.startAll()
+		leader := c.leader(1)
+
+		_, err := c.other(leader).engine.QueryAt(timeoutCtx(time.Hour), leader.id, 1, nil)
+		wantCode(t, err, wire.CodeTimeout)
+		if got := (<-waited).Round(time.Second); got != 30*time.Second {
+			t.Errorf("the machine's context ended after %v", got)
+		}
+	})
+}
+
 // A query that only waits behind a long one still goes to the leader.
 func TestQueryBehindALongOneFallsBack(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

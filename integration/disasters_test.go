@@ -1,4 +1,4 @@
-//go:build e2e
+//go:build e2e && long
 
 package integration
 
@@ -11,18 +11,16 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/testutil/testenv"
 )
 
 // TestDisasters follows docs/disasters.md through two total losses in a row, with the same
 // settings, CA and bucket. The bucket then has three lives of the cluster, and moments of all three
 // must restore exactly: keys, values and their revisions.
 func TestDisasters(t *testing.T) {
-	ways := map[string]func(*disasters){"cluster": (*disasters).restoreCluster}
-	if !testenv.Quick() {
-		ways["tenants"] = (*disasters).restoreTenants
+	ways := map[string]func(*disasters){
+		"cluster": (*disasters).restoreCluster,
+		"tenants": (*disasters).restoreTenants,
 	}
-
 	for name, restore := range ways {
 		t.Run(name, func(t *testing.T) {
 			d := startDisasters(t)

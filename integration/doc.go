@@ -2,7 +2,7 @@
 // bbolt files, kill -9 and SIGSTOP. Package internal/testbed runs the processes.
 //
 // Each test has a small size and takes flags for the long runs. All but TestLeaderKilled have the
-// build tag e2e:
+// build tag e2e, and the slowest also need the tag long:
 //
 //	go test -tags e2e ./integration -run TestKillAllAtOnce -rounds 50 -timeout 1h -v
 //

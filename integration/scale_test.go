@@ -1,9 +1,8 @@
-//go:build e2e
+//go:build e2e && long
 
 package integration
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
@@ -19,12 +18,11 @@ import (
 
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 var (
-	scaleGroups = flag.Int("scale-groups", 0, "data groups of TestScale (default 60, or 300 with the tag long)")
+	scaleGroups = flag.Int("scale-groups", 300, "data groups of TestScale")
 	scaleIdle   = flag.Duration("scale-idle", time.Second, "how long TestScale watches the idle cluster")
 	scaleStages = flag.String(
 		"scale-stages",
@@ -48,7 +46,6 @@ type fleet struct {
 // TestScale takes a cluster of many groups through creation, restarts and a join, and prints what
 // each stage takes. It fails if a stage does not end.
 func TestScale(t *testing.T) {
-	*scaleGroups = cmp.Or(*scaleGroups, testenv.Rounds(300))
 	if *scaleGroups < keyedGroups {
 		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
 	}

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compares keyspaces with real etcd and its clients, as processes on loopback.
-#   scripts/etcd.sh [short] [FLAG]...   every test at its small size; flags go to go test
+#   scripts/etcd.sh [short] [FLAG]...   the tests without the tag long, at their small size; flags go to go test
 #   scripts/etcd.sh common [FLAG]...    only etcd's own tests/common, on open and closed keyspaces; -only REGEXP chooses among them
 #   scripts/etcd.sh long [FLAG]...      20 new seeds, and ten minutes with a kill every ten seconds, on a real disk
 #   scripts/etcd.sh failover [FLAG]...  160 lost nodes and two rolling restarts, under keyspaces and counters: no write may fail; as root
@@ -20,14 +20,14 @@ short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs
 common) exec go test -C "$module" -count=1 -v ./common "${@:2}" ;;
 long)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 3h -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 3h -tags long -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"
 	;;
 failover)
 	exec go test -C "$module" -count=1 -v -timeout 1h ./failover -groups 10 -kills 100 -freezes 20 -partitions 20 -blips 20 -restarts 10 -pause 1s "${@:2}"
 	;;
 heavy)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 1h . -run '^TestHeavyTenant$' -heavy-keys 1000000 -heavy-mib 1536 "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 1h -tags long . -run '^TestHeavyTenant$' -heavy-keys 1000000 -heavy-mib 1536 "${@:2}"
 	;;
 placement)
 	export TMPDIR=${TMPDIR:-/tmp}

@@ -10,4 +10,4 @@ if [[ ! ${1:-10000} =~ ^[0-9]+$ ]]; then
 	exit 2
 fi
 export TMPDIR=${TMPDIR:-/tmp} # keeps the nodes' data on a real disk
-exec go test -tags e2e ./integration -count=1 -v -timing -timeout 30m -run '^TestScale$' -scale-groups "${1:-10000}" -scale-idle "${2:-10s}" ${3:+-scale-stages "$3"}
+exec go test -tags e2e,long ./integration -count=1 -v -timing -timeout 30m -run '^TestScale$' -scale-groups "${1:-10000}" -scale-idle "${2:-10s}" ${3:+-scale-stages "$3"}

@@ -1,3 +1,5 @@
+//go:build long || manual
+
 package etcd
 
 import (

@@ -308,3 +308,11 @@ func TestServicesSameAsEtcd(t *testing.T) {
 		)
 	}
 }
+
+func hasKeys(ctx context.Context, kv clientv3.KV, prefix string, want int64) error {
+	got, err := kv.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err == nil && got.Count != want {
+		return fmt.Errorf("%d keys begin with %q, want %d", got.Count, prefix, want)
+	}
+	return err
+}

@@ -1,3 +1,5 @@
+//go:build long
+
 package etcd
 
 import (
@@ -364,12 +366,4 @@ func (l *load) outliveLease(ctx context.Context) error {
 		l.t.Errorf("a lease of %d s ended after %v", lease.TTL, lived)
 	}
 	return nil
-}
-
-func hasKeys(ctx context.Context, kv clientv3.KV, prefix string, want int64) error {
-	got, err := kv.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
-	if err == nil && got.Count != want {
-		return fmt.Errorf("%d keys begin with %q, want %d", got.Count, prefix, want)
-	}
-	return err
 }

@@ -29,24 +29,22 @@ func TestSingleNode(t *testing.T) {
 
 // TestProposeAnywhere: each node takes proposals for each group and answers with the result.
 func TestProposeAnywhere(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	// real time: an election would leave an outcome unknown
-	c.change = func(cfg *flotilla.Config) { cfg.ElectionTimeout = 2 * time.Second }
-	c.openAll()
-	want := uint64(0)
-	for range 5 {
-		for id := range c.hosts {
-			want++
-			add(t, c.hosts[id], 2, 1)
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		want := uint64(0)
+		for range 5 {
+			for id := range c.hosts {
+				want++
+				add(t, c.hosts[id], 2, 1)
+			}
 		}
-	}
 
-	for id := range c.hosts {
-		if got := sum(t, c.hosts[id], 2); got != want {
-			t.Fatalf("node %d reads %d, want %d", id, got, want)
+		for id := range c.hosts {
+			if got := sum(t, c.hosts[id], 2); got != want {
+				t.Fatalf("node %d reads %d, want %d", id, got, want)
+			}
 		}
-	}
+	})
 }
 
 // rounds is the size of TestReopen; the promise is demonstrated with 200, and a quick run

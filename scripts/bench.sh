@@ -23,7 +23,7 @@ ln -s "$PWD" "$work/new"
 
 go build -C scripts/tools -o "$work/benchstat" golang.org/x/perf/cmd/benchstat
 for side in old new; do
-	go test -C "$work/$side" -c -o "$work/$side.test" "./$package"
+	go test -C "$work/$side" -tags integration -c -o "$work/$side.test" "./$package"
 done
 
 sides=(old new)

@@ -1,5 +1,3 @@
-//go:build long || manual
-
 package etcd
 
 import (

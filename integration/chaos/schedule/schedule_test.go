@@ -181,6 +181,21 @@ func TestAShortRunHasASwitch(t *testing.T) {
 	}
 }
 
+// The gate leaves its other tests of kills under load to --all, so its run of chaos must have one.
+func TestRunOfTheGateKillsANode(t *testing.T) {
+	kinds, err := Parse("all,-upgrade,-clock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	steps := Plan(Config{Seed: 1, Time: 40 * time.Second, Nodes: 5, Replication: 3, Kinds: kinds})
+	for _, s := range steps {
+		if slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == Kill }) {
+			return
+		}
+	}
+	t.Errorf("no step has a kill: %v", steps)
+}
+
 func TestEachKindMakesAScheduleByItself(t *testing.T) {
 	for _, k := range Kinds() {
 		steps := Plan(Config{Seed: 1, Time: time.Minute, Nodes: 3, Replication: 3, Kinds: []Kind{k}, Alone: true})

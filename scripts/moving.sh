@@ -5,7 +5,7 @@
 #   scripts/moving.sh figures [FLAG]...   lag, cost to the source, and 200 idle standbys; 4 minutes, on a quiet machine
 # Partitions need root. Etcd 3.4 is Debian's, which scripts/programs.sh --ready fetches. A trial that lacks either is skipped.
 # FLOTILLA_BIN, CRASHPOINTS_BIN, ETCD_BIN and DEBIAN_ETCD_BIN name programs that need no building.
-# The flag -tags=long adds rolling upgrades and the cost of catching up, and builds etcd 3.5 and 3.6 (ETCD35_BIN, ETCD36_BIN) for them.
+# The flag -tags=long adds the problems of a source, rolling upgrades and the cost of catching up. It builds etcd 3.5 and 3.6 (ETCD35_BIN, ETCD36_BIN) for them.
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 usage() { sed -n '2,9s/^# //p' "$0"; }

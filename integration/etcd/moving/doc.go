@@ -8,6 +8,7 @@
 //	migration_test.go a source beside a target, partitions, and waiting
 //	site_test.go      one cluster: its clients, and killing and pausing its nodes
 //	commands_test.go  the commands and what they print
+//	require_test.go   checks of a finding, a refused switch and a fence
 //	equal_test.go     a comparison of both sides that does not use keyspace compare
 //	shapes_test.go    random requests for every shape of a revision
 //	writelog_test.go  writers at both sides, and the check of what was acknowledged
@@ -16,7 +17,7 @@
 //
 //	forwarded_test.go switches while clients use the keyspace with --forward
 //	replay_test.go    random revisions under faults at both ends
-//	problems_test.go  a planted difference, and the problems that status must name
+//	problems_test.go  a planted difference, and the problems that status must name; tag long
 //	faults_test.go    the loss of the leader or the quorum during a switch, and the way back
 //	lost_test.go      --source-lost, and a source that returns
 //	upgrade_test.go   a source that is upgraded from etcd 3.4 to 3.7; tag long

@@ -1,3 +1,5 @@
+//go:build long
+
 package moving
 
 import (
@@ -16,13 +18,8 @@ import (
 
 	"flotilla/integration/etcd/rig"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
-
-// reportLimit is how soon status must name a problem. The small trials share their machine, so only
-// the full ones enforce it.
-const reportLimit = 10 * time.Second
 
 // forSmallSource runs a trial with a source of one member that has some keys. At the small size it
 // takes only one kind of source.
@@ -34,26 +31,6 @@ func forSmallSource(t *testing.T, small kind, trial func(*testing.T, *migration)
 	})
 }
 
-// putMany makes n revisions.
-func (s *site) putMany(prefix string, n int) {
-	s.t.Helper()
-	s.retry("puts", func(ctx context.Context, c *clientv3.Client) (err error) {
-		for i := 0; i < n && err == nil; i++ {
-			_, err = c.Put(ctx, fmt.Sprint(prefix, i), "value")
-		}
-		return err
-	})
-}
-
-func (w *migration) requireFinding(code string) {
-	w.t.Helper()
-	took := w.awaitFinding(code)
-	w.t.Logf("%s was reported after %.1f s", code, took.Seconds())
-	if *full && took > reportLimit {
-		w.t.Errorf("the limit is %v", reportLimit)
-	}
-}
-
 func (w *migration) awaitNoProblem() {
 	w.t.Helper()
 	w.within(rig.Timeout/2, "the end of the problem", func(context.Context) error {
@@ -62,29 +39,6 @@ func (w *migration) awaitNoProblem() {
 		}
 		return nil
 	})
-}
-
-// requireRefusedSwitch also checks that the source still takes writes, and that the keyspace
-// does not.
-func (w *migration) requireRefusedSwitch(reason string, flags ...string) {
-	w.t.Helper()
-	const exitRefused = 8
-	result, o := w.trySwitch(flags...)
-	if result.Switched || o.exit != exitRefused || !strings.Contains(o.stdout, reason) {
-		w.t.Fatalf("want a switch that is refused with %q: %v", reason, o)
-	}
-	w.source.put("after", "the refusal")
-	if _, err := w.target.client().Put(w.boundedContext(), "after", "the refusal"); err == nil {
-		w.t.Error("the keyspace takes writes after a refused switch")
-	}
-}
-
-func (w *migration) requireFenced() {
-	w.t.Helper()
-	_, err := w.source.client().Put(w.boundedContext(), "forgotten", "writer")
-	if !errors.Is(err, rpctypes.ErrCorrupt) {
-		w.t.Errorf("a put at the source: %v, want %v", err, rpctypes.ErrCorrupt)
-	}
 }
 
 // offline calls change while the site's only member is stopped, and waits until that serves again.

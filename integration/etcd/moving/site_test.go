@@ -3,6 +3,7 @@ package moving
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"syscall"
@@ -207,4 +208,15 @@ func (s *site) resume(m *rig.Member) {
 func (s *site) crashAt(m *rig.Member, point crashpoint.Point) {
 	s.t.Helper()
 	must(s.t, m.CrashAt(point))
+}
+
+// putMany makes n revisions.
+func (s *site) putMany(prefix string, n int) {
+	s.t.Helper()
+	s.retry("puts", func(ctx context.Context, c *clientv3.Client) (err error) {
+		for i := 0; i < n && err == nil; i++ {
+			_, err = c.Put(ctx, fmt.Sprint(prefix, i), "value")
+		}
+		return err
+	})
 }

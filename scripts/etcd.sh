@@ -17,7 +17,7 @@ case "${1:-short}" in
 --help | -h) usage ;;
 short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs "${@:2}" ;;
 -*) exec go test -C "$module" -count=1 . "$@" ;;
-common) exec go test -C "$module" -count=1 -v ./common "${@:2}" ;;
+common) exec go test -C "$module" -count=1 -v -tags long ./common "${@:2}" ;;
 long)
 	export TMPDIR=${TMPDIR:-/tmp}
 	exec go test -C "$module" -count=1 -v -timeout 3h -tags long -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"

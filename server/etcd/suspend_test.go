@@ -75,6 +75,9 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		}
 
 		wantError(t, sendKeepAlive(unaffected), nil)
+		// a standby goes on copying
+		standby := c.Dial(1, "a", etcdtest.WithTLS(c.ClientTLS(pki.StandbyRights())))
+		wantError(t, errOf(pb.NewKVClient(standby).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), nil)
 
 		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
 		next := c.ClientTLS(tenant)

@@ -98,21 +98,25 @@ var authQueries = map[string]mvccwire.AuthCall{
 	pb.Auth_RoleGet_FullMethodName:  mvccwire.RoleGet,
 }
 
+// readAccess reads a keyspace's users and roles with the same code that reads a source's, by turning
+// its calls of etcd's methods into queries.
+func readAccess(ctx context.Context, query func(context.Context, []byte, proto.Message) error) (source.Access, error) {
+	return source.ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
+		message, err := proto.Marshal(request)
+		if err != nil {
+			return err
+		}
+		return query(ctx, mvccwire.Request(mvccwire.OpAuth, authQueries[method].Message(message)), into)
+	})
+}
+
 // accessDifference returns the first difference between the copy's users and roles and the
 // source's, or nil.
 func (r *runner) accessDifference(ctx context.Context, auth source.Auth, theirs source.Access) (*Difference, error) {
 	if auth.Enabled != r.machine.Summary().AuthEnabled {
 		return &Difference{Kind: "users", Detail: "Auth is enabled on only one side"}, nil
 	}
-	// Read the copy with the same code that reads the source, by turning its calls of etcd's
-	// methods into local queries.
-	ours, err := source.ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
-		message, err := proto.Marshal(request)
-		if err != nil {
-			return err
-		}
-		return r.queryCopy(ctx, mvccwire.Request(mvccwire.OpAuth, authQueries[method].Message(message)), into)
-	})
+	ours, err := readAccess(ctx, r.queryCopy)
 	if err != nil {
 		return nil, err
 	}

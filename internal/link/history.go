@@ -142,23 +142,29 @@ type keyReader func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error
 // keysOfGroup returns a keyReader for the keyspace g.
 func keysOfGroup(g *flotilla.Group) keyReader {
 	return func(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
-		ctx, cancel := context.WithTimeout(ctx, replayTimeout)
-		defer cancel()
 		message, err := proto.Marshal(request)
 		if err != nil {
 			return nil, err
 		}
-		encoded, err := g.Query(ctx, linkwire.Inspect(mvccwire.Request(mvccwire.OpRange, message)))
-		if err != nil {
-			return nil, err
-		}
-		answer, err := mvccwire.ReadAnswer(encoded)
+		answer, err := queryGroup(ctx, g, linkwire.Inspect(mvccwire.Request(mvccwire.OpRange, message)))
 		if err != nil {
 			return nil, err
 		}
 		response := new(pb.RangeResponse)
-		return response, proto.Unmarshal(answer.Message, response)
+		return response, proto.Unmarshal(answer, response)
 	}
+}
+
+// queryGroup puts a linearizable query to the keyspace g, and returns the message of the answer.
+func queryGroup(ctx context.Context, g *flotilla.Group, query []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
+	defer cancel()
+	encoded, err := g.Query(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := mvccwire.ReadAnswer(encoded)
+	return answer.Message, err
 }
 
 // readKeys is the keyReader of the session's member. After a full page it pauses about as long as

@@ -3,9 +3,15 @@ package link
 import (
 	"context"
 	"errors"
+	"maps"
+	"reflect"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	"flotilla"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
@@ -112,11 +118,8 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 	if sameHistory {
 		return false, nil
 	}
-	// The remainders count the real changes to users and roles, without the jumps that recoveries
-	// have added. If the present copy has fewer, some were lost. For example, if the old copy has
-	// the Auth revision 7 and the present one 1,000,005, a recovery has lost two changes.
-	if l.AuthRevision%authBump < old.link.AuthRevision%authBump {
-		return true, nil
+	if lacks, err := r.mayLackUsersOf(ctx, old); lacks || err != nil {
+		return lacks, err
 	}
 
 	// Compare the keys of the two copies. traceLineage checks whether the present copy's keys can
@@ -143,6 +146,62 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 		return true, nil
 	}
 	return false, err
+}
+
+// mayLackUsersOf reports whether the source may have lost a change of users or roles that old has.
+//
+// The Auth revisions cannot tell, because the changes since the loss count as much as the lost
+// ones. So any difference counts, unless old has never had a change.
+func (r *runner) mayLackUsersOf(ctx context.Context, old replacedCopy) (bool, error) {
+	// The remainder leaves out the jumps that recoveries have added. 1, like 0, means no change.
+	if old.link.AuthRevision%authBump <= 1 {
+		return false, nil
+	}
+	before, err := readUsers(ctx, r.m.host.Group(old.id))
+	if err != nil {
+		return false, err
+	}
+	now, err := readUsers(ctx, r.group)
+	if err != nil {
+		return false, err
+	}
+	return !reflect.DeepEqual(before, now), nil
+}
+
+// copiedUsers is all that a copy has of its source's users and roles.
+type copiedUsers struct {
+	access source.Access
+	// credentials has an entry for each user, and one for the empty name, which says whether Auth
+	// is on.
+	credentials map[string]mvccwire.Credentials
+}
+
+func readUsers(ctx context.Context, g *flotilla.Group) (copiedUsers, error) {
+	access, err := readAccess(ctx, func(ctx context.Context, query []byte, into proto.Message) error {
+		answer, err := queryGroup(ctx, g, query)
+		if err != nil {
+			return err
+		}
+		return proto.Unmarshal(answer, into)
+	})
+	if err != nil {
+		return copiedUsers{}, err
+	}
+
+	users := copiedUsers{access, map[string]mvccwire.Credentials{}}
+	for _, name := range slices.AppendSeq([]string{""}, maps.Keys(access.Users)) {
+		answer, err := queryGroup(ctx, g, mvccwire.AskCredentials(name))
+		if err != nil {
+			return copiedUsers{}, err
+		}
+		credentials, err := mvccwire.ReadCredentials(answer)
+		if err != nil {
+			return copiedUsers{}, err
+		}
+		credentials.Revision = 0 // Each copy counts for itself.
+		users.credentials[name] = credentials
+	}
+	return users, nil
 }
 
 // discardSurplus deletes the replaced copies that are empty, and all retired ones except the oldest

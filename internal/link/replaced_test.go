@@ -37,13 +37,24 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 		b := a.standbySite(1)
 		a.put("other", "saved")
 		a.put("k", "saved")
+		a.ok(a.source.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "u", Password: "saved"}))
 		b.follow(link.Options{})
+
+		addRole := func(name string) func() {
+			return func() { a.ok(a.source.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: name})) }
+		}
+		setPassword := func(password string) func() {
+			return func() {
+				a.ok(a.source.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "u", Password: password}))
+			}
+		}
 
 		var kept []flotilla.GroupID
 		for _, c := range []struct {
 			name string
-			// lost is what only the standby gets, and unseen what only the source has.
-			lost, unseen func()
+			// lost is what only the standby gets, and unseen what only the source has. The source
+			// gets later after it has come back, and before the standby looks.
+			lost, unseen, later func()
 		}{
 			{name: "nothing is lost"},
 			{name: "an update", lost: func() { a.put("k", "lost") }},
@@ -51,7 +62,9 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 			{name: "a deletion", lost: func() {
 				a.ok(a.source.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("other")}))
 			}},
-			{name: "a role", lost: func() { a.ok(a.source.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"})) }},
+			{name: "a role", lost: addRole("r")},
+			{name: "a role, and another is added", lost: addRole("lost"), later: addRole("later")},
+			{name: "a password, and another is set", lost: setPassword("lost"), later: setPassword("later")},
 			{name: "the standby has lagged", unseen: func() { a.put("k", "unseen") }},
 		} {
 			var saved bytes.Buffer
@@ -72,6 +85,9 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 				kept = append(kept, old)
 			} else {
 				a.recoverInPlace()
+			}
+			if c.later != nil {
+				c.later()
 			}
 			a.put("k", c.name)
 			b.setProxies(pass)

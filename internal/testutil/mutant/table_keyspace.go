@@ -89,6 +89,16 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "lost-users-unnoticed",
+		Breaks: "retires a standby's old copy although its source has lost a change of users or roles",
+		Killer: "internal/link TestReplacedCopyStaysExactlyIfItHasLostWrites",
+		Edits: []Edit{{
+			"internal/link/replaced.go",
+			"return !reflect.DeepEqual(before, now), nil",
+			"return !reflect.DeepEqual(before, now) && !FAULT, nil",
+		}},
+	},
+	{
 		Name:   "late-finish-obeyed",
 		Breaks: "lets the order to end one link end that of a later copy",
 		Killer: "integration/crossings TestLateOrders/finish",

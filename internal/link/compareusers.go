@@ -98,8 +98,8 @@ var authQueries = map[string]mvccwire.AuthCall{
 	pb.Auth_RoleGet_FullMethodName:  mvccwire.RoleGet,
 }
 
-// readAccess reads a keyspace's users and roles with the same code that reads a source's, by turning
-// its calls of etcd's methods into queries.
+// readAccess reads a keyspace's users and roles with the same code that reads a source's, by
+// turning its calls of etcd's methods into queries.
 func readAccess(ctx context.Context, query func(context.Context, []byte, proto.Message) error) (source.Access, error) {
 	return source.ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
 		message, err := proto.Marshal(request)

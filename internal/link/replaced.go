@@ -35,6 +35,10 @@ import (
 // and roles.
 const authBump = 1_000_000
 
+// errStillEmpty puts off the judging of replaced copies. An empty copy shows no sign of a restore,
+// so it would pass for one that has all their writes.
+var errStillEmpty = errors.New("the present copy is still empty")
+
 // replacedCopy is an earlier copy of the runner's keyspace, with the link and the revision at which
 // it stopped.
 type replacedCopy struct {
@@ -83,6 +87,9 @@ func (r *runner) replacedCopies(ctx context.Context) (copies []replacedCopy, fai
 // others to kept, and does not compare those again. It skips a copy in the state Copying, which is
 // still empty.
 func (r *runner) retireReplaced(ctx context.Context, kept map[flotilla.GroupID]bool) error {
+	if r.link().State == linkwire.Copying {
+		return errStillEmpty
+	}
 	copies, failed := r.replacedCopies(ctx)
 	for _, old := range copies {
 		if old.link.State == linkwire.Copying || kept[old.id] || r.m.node.Retired(ctx, old.id) {

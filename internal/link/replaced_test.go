@@ -29,7 +29,7 @@ func (w *testCluster) recoverInPlace() {
 
 // The source comes back again and again, and its clients overwrite the key before the standby
 // looks.
-func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
+func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		time.Sleep(27 * 365 * 24 * time.Hour) // the clock gives revisions from 2025 on
 		ctx := t.Context()
@@ -66,6 +66,8 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 			{name: "a role, and another is added", lost: addRole("lost"), later: addRole("later")},
 			{name: "a password, and another is set", lost: setPassword("lost"), later: setPassword("later")},
 			{name: "the standby has lagged", unseen: func() { a.put("k", "unseen") }},
+			// This looks like a lost deletion of the role.
+			{name: "a role is added after a recovery", later: addRole("new")},
 		} {
 			var saved bytes.Buffer
 			a.ok(saved.ReadFrom(a.saved("default")))
@@ -82,9 +84,12 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 			}
 			if c.lost != nil {
 				a.restore("default", &saved, false)
-				kept = append(kept, old)
 			} else {
 				a.recoverInPlace()
+			}
+			stays := c.lost != nil || c.later != nil
+			if stays {
+				kept = append(kept, old)
 			}
 			if c.later != nil {
 				c.later()
@@ -94,7 +99,7 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 			b.awaitValue(c.name)
 
 			time.Sleep(17 * time.Second) // until surplus copies are deleted, and status has asked
-			if b.id() == old || b.running().Keyspaces.Retired(ctx, old) != (c.lost == nil) {
+			if b.id() == old || b.running().Keyspaces.Retired(ctx, old) == stays {
 				t.Errorf("%s: group %d has become %d, and the copies are %+v", c.name, old, b.id(), b.replaced())
 			}
 			status, err := b.Client().Survey(ctx)
@@ -107,6 +112,9 @@ func TestReplacedCopyStaysExactlyIfItHasLostWrites(t *testing.T) {
 			}
 		}
 
+		// The runner of a new copy begins while that copy is empty.
+		b.follow(link.Options{Anew: true})
+		time.Sleep(17 * time.Second)
 		for _, id := range kept {
 			if b.running().Host.View().NameOf(id) == "" || b.running().Keyspaces.Retired(ctx, id) {
 				t.Errorf("a later runner has given up group %d", id)

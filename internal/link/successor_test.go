@@ -531,3 +531,29 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 		}
 	})
 }
+
+// A restore takes the count of changes to users and roles back, so a later change need not raise it
+// above the count that the successor has copied.
+func TestWayBackKeepsARoleThatWasAddedAfterARestore(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		addRole := func(name string) {
+			a.ok(a.source.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: name}))
+		}
+		addRole("saved")
+		saved := a.saved("default")
+		addRole("copied")
+		time.Sleep(7 * time.Second) // users are polled
+
+		b.setProxies(refuse)
+		b.wantSwitch(link.SwitchOptions{SourceLost: true})
+		a.restore("default", saved, false)
+		addRole("only at a")
+		b.setProxies(pass)
+		b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
+
+		notes, err := a.tryFollow("default", b.backTo("copy"))
+		if err != nil || !strings.Contains(notes, "until you delete it") {
+			t.Errorf("the way back says %q, %v", notes, err)
+		}
+	})
+}

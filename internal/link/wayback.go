@@ -151,8 +151,10 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 		return false
 	}
 	raisedTheFence := slices.Contains(fencesOf(head), successor.Attempt)
-	// An Auth revision of 1, like 0, means that users and roles have never changed.
-	hasLatestUsers := head.Auth.Revision <= max(successor.AuthRevision, 1)
+	// An Auth revision of 1, like 0, means that users and roles have never changed. A higher one
+	// proves nothing after a restore, which takes it back and raises the revision of the keys.
+	sameUsers := head.Auth.Revision == successor.AuthRevision && head.Revision == successor.Final
+	hasLatestUsers := head.Auth.Revision <= 1 || sameUsers
 	if !raisedTheFence || !hasLatestUsers {
 		return false
 	}

@@ -91,11 +91,21 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "lost-users-unnoticed",
 		Breaks: "retires a standby's old copy although its source has lost a change of users or roles",
-		Killer: "internal/link TestReplacedCopyStaysExactlyIfItHasLostWrites",
+		Killer: "internal/link TestReplacedCopyStaysIfItMayHaveLostWrites",
 		Edits: []Edit{{
 			"internal/link/replaced.go",
 			"return !reflect.DeepEqual(before, now), nil",
 			"return !reflect.DeepEqual(before, now) && !FAULT, nil",
+		}},
+	},
+	{
+		Name:   "way-back-counts-users",
+		Breaks: "lets a restored primary's content expire although it has a role that its successor lacks",
+		Killer: "internal/link TestWayBackKeepsARoleThatWasAddedAfterARestore",
+		Edits: []Edit{{
+			"internal/link/wayback.go",
+			"&& head.Revision == successor.Final",
+			"&& (FAULT || head.Revision == successor.Final)",
 		}},
 	},
 	{

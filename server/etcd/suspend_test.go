@@ -75,9 +75,6 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		}
 
 		wantError(t, sendKeepAlive(unaffected), nil)
-		// a standby goes on copying
-		standby := c.Dial(1, "a", etcdtest.WithTLS(c.ClientTLS(pki.StandbyRights())))
-		wantError(t, errOf(pb.NewKVClient(standby).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), nil)
 
 		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
 		next := c.ClientTLS(tenant)
@@ -133,6 +130,9 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 			rpctypes.ErrGRPCUserEmpty,
 		)
 		wantError(t, sendKeepAlive(unaffected), nil)
+		// a standby goes on copying
+		standby := c.Dial(1, "a", etcdtest.WithTLS(c.ClientTLS(pki.StandbyRights())))
+		wantError(t, errOf(pb.NewKVClient(standby).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), nil)
 
 		// A lease of another keyspace, which began later and is longer, tells when the short one
 		// would have expired.

@@ -323,13 +323,20 @@ func (r *runner) findChange(ctx context.Context, l linkwire.Link, revision int64
 	}
 
 	auth, err := r.source.Auth(ctx)
+	if err != nil {
+		return Problem{}, err
+	}
 	// Each change of users or roles raises the source's Auth revision, and l.AuthRevision is the
 	// one that the keyspace has copied. Known is false if the source could not be asked. An Auth
 	// revision of 1 is no change, because etcd begins to count at 1, and a keyspace at 0.
-	if err == nil && auth.Known && auth.Revision > max(l.AuthRevision, 1) {
+	if auth.Known && auth.Revision > max(l.AuthRevision, 1) {
 		return Problem{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
 	}
-	return Problem{}, err
+	// Turning Auth on is the one change that does not raise the Auth revision.
+	if auth.Enabled && !r.machine.Summary().AuthEnabled {
+		return Problem{Written, "Auth was turned on at the source, and is off in the keyspace"}, nil
+	}
+	return Problem{}, nil
 }
 
 // reportRaisedAgain keeps a fence that was lifted and raised again in the status for a while. The

@@ -20,6 +20,10 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
+// untilCopiesAreJudged covers the 15 s until a runner's next try to retire and delete replaced
+// copies, and the time in which the status learns of it.
+const untilCopiesAreJudged = 17 * time.Second
+
 // recoverInPlace does to the keyspace "default" what a recovery does that loses nothing.
 func (w *testCluster) recoverInPlace() {
 	id, _ := w.running().Host.View().Keyspace("default")
@@ -98,7 +102,7 @@ func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
 			b.setProxies(pass)
 			b.awaitValue(c.name)
 
-			time.Sleep(17 * time.Second) // until surplus copies are deleted, and status has asked
+			time.Sleep(untilCopiesAreJudged)
 			if b.id() == old || b.running().Keyspaces.Retired(ctx, old) == stays {
 				t.Errorf("%s: group %d has become %d, and the copies are %+v", c.name, old, b.id(), b.replaced())
 			}
@@ -114,7 +118,7 @@ func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
 
 		// The runner of a new copy begins while that copy is empty.
 		b.follow(link.Options{Anew: true})
-		time.Sleep(17 * time.Second)
+		time.Sleep(untilCopiesAreJudged)
 		for _, id := range kept {
 			if b.running().Host.View().NameOf(id) == "" || b.running().Keyspaces.Retired(ctx, id) {
 				t.Errorf("a later runner has given up group %d", id)

@@ -557,3 +557,29 @@ func TestWayBackKeepsARoleThatWasAddedAfterARestore(t *testing.T) {
 		}
 	})
 }
+
+// Turning Auth on raises no count of changes to users and roles.
+func TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, a *testCluster) {
+		ctx, dir := t.Context(), t.TempDir()
+		a.ok(a.source.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "root"}))
+		a.ok(a.source.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		for _, file := range []string{"user", "password"} {
+			a.ok(nil, os.WriteFile(filepath.Join(dir, file), []byte("root"), 0o600))
+		}
+		b := a.standbySite(1)
+		b.follow(link.Options{Credentials: dir})
+
+		b.setProxies(refuse)
+		b.wantSwitch(link.SwitchOptions{SourceLost: true})
+		a.ok(a.source.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		b.setProxies(pass)
+		b.awaitProblem(link.Written)
+		b.wantErrorWith("Auth was turned on", b.finish(link.FinishOptions{}))
+
+		notes, err := a.tryFollow("default", b.backTo("copy"))
+		if err != nil || !strings.Contains(notes, "until you delete it") {
+			t.Errorf("the way back says %q, %v", notes, err)
+		}
+	})
+}

@@ -67,7 +67,7 @@ func (m *Manager) turnAround(
 	// tells the operator for how long it stays.
 	keptForText := "until you delete it, because it may have writes that the source lacks"
 	expires := func(ctx context.Context) bool {
-		if !m.nothingLeftBehind(ctx, id, info.Identity) {
+		if !m.nothingLeftBehind(ctx, id, info) {
 			return false
 		}
 		keptForText = "for a day; it has no write that the source lacks"
@@ -145,7 +145,7 @@ func fencesOf(h state.Head) (attempts []uint64) {
 // nothingLeftBehind reports whether the successor, the keyspace that has taken over, is known to
 // have every write of the fenced keyspace id. A successor whose link has ended no longer knows what
 // it has copied, so the result is false then.
-func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor linkwire.Identity) bool {
+func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor source.Info) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil {
 		return false
@@ -156,6 +156,10 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	sameUsers := head.Auth.Revision == successor.AuthRevision && head.Revision == successor.Final
 	hasLatestUsers := head.Auth.Revision <= 1 || sameUsers
 	if !raisedTheFence || !hasLatestUsers {
+		return false
+	}
+	// Turning Auth on does not raise the Auth revision.
+	if head.Auth.Enabled && !successor.TookOverWithAuth {
 		return false
 	}
 	// If the keyspace's revision is below the last one that was copied from it, it has gone back,

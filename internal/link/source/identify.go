@@ -33,6 +33,9 @@ type Info struct {
 	// Identity is what a keyspace of flotilla tells about itself, such as its tenant id. It is zero
 	// for etcd.
 	linkwire.Identity
+	// TookOverWithAuth says that the source has taken over from another (Identity.Attempt), and has
+	// Auth on. Until that link ends, nobody can turn its Auth on or off.
+	TookOverWithAuth bool
 }
 
 // String names the server, as in "etcd 3.4.23".
@@ -101,6 +104,15 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 		return Info{}, err
 	}
 
+	// AuthStatus is sent only to flotilla, because it crashes etcd 3.4 (see authReader.auth).
+	identity := identityIn(status)
+	var auth Auth
+	if s.conn.isFlotilla && identity.Attempt != 0 {
+		if auth, err = authStatus(ctx, s.call); err != nil {
+			return Info{}, err
+		}
+	}
+
 	revision, err := s.revision(ctx)
 	return Info{
 		Flotilla:  s.conn.isFlotilla,
@@ -110,7 +122,9 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 		Size:      status.DbSize,
 		Quota:     max(status.DbSizeQuota, 0),
 		Fenced:    len(fencesIn(status)) > 0,
-		Identity:  identityIn(status),
+		Identity:  identity,
+
+		TookOverWithAuth: auth.Enabled,
 	}, err
 }
 

@@ -109,6 +109,16 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "way-back-ignores-auth",
+		Breaks: "lets an old primary's content expire although only it has Auth on",
+		Killer: "internal/link TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange",
+		Edits: []Edit{{
+			"internal/link/wayback.go",
+			"&& !successor.TookOverWithAuth",
+			"&& !successor.TookOverWithAuth && !FAULT",
+		}},
+	},
+	{
 		Name:   "late-finish-obeyed",
 		Breaks: "lets the order to end one link end that of a later copy",
 		Killer: "integration/crossings TestLateOrders/finish",

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs every fuzz target of the module, one after another. FUZZTIME is the number of new inputs for each (default 10000x), or a duration.
 #   FUZZTIME=100000x scripts/fuzz.sh [FOLDER...]
+# FUZZ_CORPUS names a folder in which the inputs that reach new code are kept, so that the next run goes on from them.
 # A number does the same work on a busy machine. At the end of a duration, go may report its own deadline as a failure,
 # "context deadline exceeded", without an input that fails (golang.org/issue/75804, fixed in Go 1.27).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 fuzztime=${FUZZTIME:-10000x}
 [ $# -gt 0 ] || set -- .
-usage() { sed -n '2,5p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
+usage() { sed -n '2,6p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
 case "$1" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 work=$(mktemp -d)
 said=$work/said
@@ -20,9 +21,11 @@ mapfile -t targets < <(grep -rHoE '^func Fuzz\w+' --include='*_test.go' "${@/#/.
 # Each package is linked once. Only this module is instrumented: with -fuzz, go would compile every dependency again.
 go test -c -o "$work/" -gcflags='flotilla/...=-d=libfuzzer' -ldflags=-s "${targets[@]% *}"
 
-# The corpus of earlier runs counts towards a number of inputs and would soon use it up, so only a run by duration keeps one.
+# Each run first repeats its corpus. So that a number of inputs always costs the same, by default only a run by duration keeps one.
 corpus=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/flotilla-fuzz
 [[ $fuzztime != *x ]] || corpus=$work/corpus
+corpus=${FUZZ_CORPUS:-$corpus}
+[[ $corpus == /* ]] || corpus=$OLDPWD/$corpus
 
 fuzz() { # fuzz NAME PACKAGE TIME
 	(cd "$2" && "$work/$(basename "flotilla${2#.}").test" -test.paniconexit0 -test.run='^$' -test.fuzz="^$1\$" -test.fuzztime="$3" \

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Shares a time among all the searches for unknown faults, with fresh seeds. It stops at the first failure, and prints the command that repeats it.
 #   scripts/soak.sh DURATION [SEARCH...]
-#     DURATION  such as 30s, 90m or 8h. Compiling does not count, and each search runs at least one small batch
+#     DURATION  such as 30s, 90m or 8h. Compiling does not count, except that of chaos's nodes, and each search runs at least one small batch
 #     SEARCH    schedules, comparison, simulator, crossings, races, fuzzing or chaos; the default is all of them
 # Chaos needs root, and an otherwise idle machine. SOAK_SEED names the first seed, and SOAK_JOBS how many processes search at once.
 # shellcheck disable=SC2317 # the functions of the searches are called by name
@@ -11,11 +11,11 @@ usage() { sed -n '2,6s/^# //p' scripts/soak.sh; }
 
 searches=(schedules comparison simulator crossings races fuzzing chaos)
 # Each search has its share of the time in percent, the unit of its count, and the size of its first batch. A batch doubles until it takes
-# batch_seconds, so that short runs end in time and long ones spend little on starting.
+# batch_seconds, so that short runs end in time and long ones spend little on starting. Chaos has a size of its own, below.
 declare -A share=([schedules]=10 [comparison]=8 [simulator]=15 [crossings]=27 [races]=5 [fuzzing]=15 [chaos]=20)
 declare -A unit=([schedules]=schedules [comparison]=schedules [simulator]=seeds [crossings]=seeds [races]=seeds [fuzzing]=inputs [chaos]='seconds of faults')
-declare -A batch=([schedules]=50 [comparison]=50 [simulator]=1 [crossings]=1 [races]=1 [fuzzing]=500 [chaos]=60)
-declare -A batch_seconds=([fuzzing]=240 [chaos]=240)
+declare -A batch=([schedules]=50 [comparison]=50 [simulator]=1 [crossings]=1 [races]=1 [fuzzing]=1000 [chaos]=60)
+declare -A batch_seconds=([fuzzing]=480 [chaos]=0)
 declare -A used count
 
 case "${1:-}" in --help | -h) usage; exit ;; esac
@@ -31,6 +31,12 @@ if [[ " ${searches[*]} " == *" chaos "* && $(id -u) != 0 ]]; then
 	echo "chaos needs root: run this with sudo, or name the other searches" >&2
 	exit 2
 fi
+
+# Only a long run of chaos reaches its outages and its large keyspace. So one batch is its whole share, from one minute up to ten.
+shares=0
+for search in "${searches[@]}"; do shares=$((shares + share[$search])); done
+chaos_seconds=$((duration * share[chaos] / shares))
+batch[chaos]=$((chaos_seconds < 60 ? 60 : chaos_seconds > 600 ? 600 : chaos_seconds))
 
 jobs=${SOAK_JOBS:-$(getconf _NPROCESSORS_ONLN)}
 seed=${SOAK_SEED:-$(($(od -An -N4 -tu4 /dev/urandom) * 1000 + 1))}
@@ -53,7 +59,7 @@ report() {
 finish() {
 	for pid in "${running[@]}"; do kill -TERM -- "-$pid" 2>/dev/null || true; done
 	wait
-	rm -f "$work"/*.bin
+	rm -rf "$work"/*.bin "$work/corpus"
 	rmdir "$work" 2>/dev/null || true # it keeps the output of a batch that has failed
 }
 trap finish EXIT
@@ -95,12 +101,12 @@ describe() {
 		repetition="go test -tags integration ./integration/crossings -run 'Test${1^}\$' ${flags[*]}"
 		;;
 	fuzzing)
-		program=(env "FUZZTIME=$3x" scripts/fuzz.sh)
+		program=(env "FUZZTIME=$3x" "FUZZ_CORPUS=$work/corpus" scripts/fuzz.sh)
 		repetition="go test on the package that the output names, where the failing input now lies in testdata/fuzz"
 		;;
 	chaos)
-		# The upgrade needs a released version, and scripts/upgrade.sh covers it.
-		program=(scripts/chaos.sh --time "$3s" --nodes 5 --faults "all,-upgrade" --seed "$2")
+		# The upgrade needs a released version, and scripts/upgrade.sh covers it. Groups have three and five voters in turn.
+		program=(scripts/chaos.sh --time "$3s" --nodes 5 --replication $((count[chaos] / $3 % 2 ? 5 : 3)) --faults "all,-upgrade" --seed "$2")
 		repetition="sudo ${program[*]}"
 		;;
 	esac
@@ -122,11 +128,17 @@ run_batch() {
 	set +m
 
 	for ((i = 0; i < processes; i++)); do
-		# Chaos passes without the faults that this machine cannot make, and the table must not claim those.
-		if ! wait "${running[i]}" || grep -q '^LEFT OUT' "$work/$i.log"; then
+		if ! wait "${running[i]}"; then
 			tail -n 200 "$work/$i.log" | cut -c1-1000
 			printf '\nThe search %s has failed. Its output is in %s.\nRepeat it: %s\n' "$search" "$work/$i.log" "${repetitions[i]}"
 			exit 1
+		fi
+		# Chaos passes without the faults that this machine cannot make, and the table must not claim those.
+		if grep '^LEFT OUT' "$work/$i.log"; then
+			rm "$work"/*.log
+			report Stopped
+			printf '\nThis machine cannot make all faults of chaos. Provide what is named above, or name only the other searches.\n'
+			exit 2
 		fi
 	done
 	running=()

@@ -282,12 +282,6 @@ func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, erro
 		r.raisedAgainAt = time.Now()
 		revision, err = r.source.Revision(ctx)
 	}
-	if err == nil {
-		// A restore of the source can raise its revision without any write, which is no breach.
-		// lastWritten returns l.Final if such a restore explains the higher revision, and otherwise
-		// returns the revision unchanged.
-		revision, err = r.lastWritten(ctx, l, revision)
-	}
 	if err != nil {
 		return Problem{}, err
 	}
@@ -307,21 +301,34 @@ func splitBrainProblem(l linkwire.Link, revision int64, err error) Problem {
 }
 
 // findChange returns a Problem if the keys or the users of the source have changed since the
-// switch, and otherwise the zero Problem. revision is that of the source's last write, and l.Final
-// is the last revision that the keyspace took from the source.
+// switch, and otherwise the zero Problem. revision is the source's present one, and l.Final is the
+// last revision that the keyspace took from the source.
 func (r *runner) findChange(ctx context.Context, l linkwire.Link, revision int64) (Problem, error) {
+	// A restore of the source can raise its revision without any write, which is no breach.
+	// lastWritten returns l.Final if such a restore explains the higher revision, and otherwise
+	// returns the revision unchanged.
+	written, err := r.lastWritten(ctx, l, revision)
 	switch {
-	case revision > l.Final:
+	case err != nil:
+		return Problem{}, err
+	case written > l.Final:
 		return Problem{Written, fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: "+
-			"`etcdctl watch --prefix '' --rev %[1]d` there lists them", l.Final+1, revision)}, nil
-	case revision < l.Final:
+			"`etcdctl watch --prefix '' --rev %[1]d` there lists them", l.Final+1, written)}, nil
+	case written < l.Final:
 		return Problem{
 			Restored,
 			fmt.Sprintf("the source is fenced, but has gone back from revision %d to %d; the keyspace lacks anything "+
-				"written there after that restore", l.Final, revision),
+				"written there after that restore", l.Final, written),
 		}, nil
 	}
 
+	restored := revision != written
+	return r.findChangeOfUsers(ctx, l, restored)
+}
+
+// findChangeOfUsers is the part of findChange for users and roles. Those of the keyspace cannot
+// change while it has the link. restored says that the source was restored since the switch.
+func (r *runner) findChangeOfUsers(ctx context.Context, l linkwire.Link, restored bool) (Problem, error) {
 	auth, err := r.source.Auth(ctx)
 	if err != nil {
 		return Problem{}, err
@@ -332,11 +339,24 @@ func (r *runner) findChange(ctx context.Context, l linkwire.Link, revision int64
 	if auth.Known && auth.Revision > max(l.AuthRevision, 1) {
 		return Problem{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
 	}
-	// Turning Auth on is the one change that does not raise the Auth revision.
-	if auth.Enabled && !r.machine.Summary().AuthEnabled {
-		return Problem{Written, "Auth was turned on at the source, and is off in the keyspace"}, nil
+	// Turning Auth on does not raise that revision, and with Auth off etcd 3.5 does not show it.
+	if auth.Enabled != r.machine.Summary().AuthEnabled {
+		return Problem{Written, "Auth is on at only one of the source and the keyspace"}, nil
 	}
-	return Problem{}, nil
+	if !restored {
+		return Problem{}, nil
+	}
+
+	// A restore may take the Auth revision back, so only the contents can show a later change.
+	access, err := r.source.Access(ctx)
+	if err != nil {
+		return Problem{}, err
+	}
+	difference, err := r.accessDifference(ctx, auth, access)
+	if difference == nil || err != nil {
+		return Problem{}, err
+	}
+	return Problem{Written, "the source was restored, and " + difference.Detail}, nil
 }
 
 // reportRaisedAgain keeps a fence that was lifted and raised again in the status for a while. The

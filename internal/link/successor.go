@@ -8,6 +8,9 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/recovery/revisions"
@@ -279,6 +282,41 @@ func (r *runner) lastWritten(ctx context.Context, l linkwire.Link, revision int6
 		return revision, nil
 	}
 	return l.Final, nil
+}
+
+// writtenAfter reports whether a fenced source has writes after the revision final. read reads its
+// keys, and revision and compacted are its current and compact revisions.
+//
+// Usually a higher revision proves a write. But a restore raises the revision by at least minBump
+// without any write, and compacts at the new revision. In that case writtenAfter looks for a key
+// that was modified after final. It misses a deletion, which leaves no key behind.
+func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
+	looksRestored := revision > final && compacted == revision && revision-final >= minBump
+	if !looksRestored {
+		return revision > final, nil
+	}
+	// Read all keys in pages, and compare their revisions here. If the request asked the server to
+	// filter by revision, the server would load all keys of the range, whatever the limit.
+	page := &pb.RangeRequest{
+		Key:      []byte{0},
+		RangeEnd: []byte{0},
+		Revision: revision,
+		Limit:    lineagePage,
+		KeysOnly: true,
+	}
+	for {
+		r, err := read(ctx, page)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(r.Kvs, func(kv *mvccpb.KeyValue) bool { return kv.ModRevision > final }) {
+			return true, nil
+		}
+		if !r.More || len(r.Kvs) == 0 {
+			return false, nil
+		}
+		page.Key = keyAfter(r.Kvs)
+	}
 }
 
 // followsThisKeyspace reports whether a comes from a keyspace that follows this one. a.Source is

@@ -532,30 +532,42 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 	})
 }
 
-// A restore takes the count of changes to users and roles back, so a later change need not raise it
-// above the count that the successor has copied.
-func TestWayBackKeepsARoleThatWasAddedAfterARestore(t *testing.T) {
-	twoSites(t, func(t *testing.T, a, b *testCluster) {
-		addRole := func(name string) {
-			a.ok(a.source.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: name}))
-		}
-		addRole("saved")
-		saved := a.saved("default")
-		addRole("copied")
-		time.Sleep(7 * time.Second) // users are polled
+// A restore of the old primary takes its counts back and compacts its history, so neither shows
+// what it has done since the failover.
+func TestRestoreOfTheOldPrimaryHidesNoChange(t *testing.T) {
+	for _, change := range []string{"a role", "a deletion"} {
+		twoSites(t, func(t *testing.T, a, b *testCluster) {
+			addRole := func(name string) {
+				a.ok(a.source.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: name}))
+			}
+			saved := a.saved("default")
+			if change == "a role" {
+				addRole("copied")
+				time.Sleep(7 * time.Second) // users are polled
+			}
 
-		b.setProxies(refuse)
-		b.wantSwitch(link.SwitchOptions{SourceLost: true})
-		a.restore("default", saved, false)
-		addRole("only at a")
-		b.setProxies(pass)
-		b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
+			b.setProxies(refuse)
+			b.wantSwitch(link.SwitchOptions{SourceLost: true})
+			if change == "a deletion" {
+				a.ok(a.source.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("k")}))
+				saved = a.saved("default")
+			}
+			a.restore("default", saved, false)
+			if change == "a role" {
+				addRole("only at a")
+			}
+			b.setProxies(pass)
+			b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
+			if change == "a role" {
+				b.wantErrorWith(`the role "copied"`, b.finish(link.FinishOptions{}))
+			}
 
-		notes, err := a.tryFollow("default", b.backTo("copy"))
-		if err != nil || !strings.Contains(notes, "until you delete it") {
-			t.Errorf("the way back says %q, %v", notes, err)
-		}
-	})
+			notes, err := a.tryFollow("default", b.backTo("copy"))
+			if err != nil || !strings.Contains(notes, "until you delete it") {
+				t.Errorf("after %s, the way back says %q, %v", change, notes, err)
+			}
+		})
+	}
 }
 
 // Turning Auth on raises no count of changes to users and roles.
@@ -575,7 +587,7 @@ func TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange(t *testing.T) {
 		a.ok(a.source.AuthEnable(ctx, &pb.AuthEnableRequest{}))
 		b.setProxies(pass)
 		b.awaitProblem(link.Written)
-		b.wantErrorWith("Auth was turned on", b.finish(link.FinishOptions{}))
+		b.wantErrorWith("Auth is on at only one", b.finish(link.FinishOptions{}))
 
 		notes, err := a.tryFollow("default", b.backTo("copy"))
 		if err != nil || !strings.Contains(notes, "until you delete it") {

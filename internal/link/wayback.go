@@ -7,9 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-
 	"flotilla"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
@@ -151,59 +148,14 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 		return false
 	}
 	raisedTheFence := slices.Contains(fencesOf(head), successor.Attempt)
-	// An Auth revision of 1, like 0, means that users and roles have never changed. A higher one
-	// proves nothing after a restore, which takes it back and raises the revision of the keys.
-	sameUsers := head.Auth.Revision == successor.AuthRevision && head.Revision == successor.Final
-	hasLatestUsers := head.Auth.Revision <= 1 || sameUsers
-	if !raisedTheFence || !hasLatestUsers {
-		return false
-	}
+	// Any other revision means a write or a restore. A restore hides what came before it: a deletion
+	// leaves no key behind, and the Auth revision may have gone back.
+	sameKeys := head.Revision == successor.Final
+	// An Auth revision of 1, like 0, means that users and roles have never changed.
+	sameUsers := max(head.Auth.Revision, 1) == max(successor.AuthRevision, 1)
 	// Turning Auth on does not raise the Auth revision.
-	if head.Auth.Enabled && !successor.TookOverWithAuth {
-		return false
-	}
-	// If the keyspace's revision is below the last one that was copied from it, it has gone back,
-	// as in a restore. Its last revisions may then differ from the copied ones.
-	if head.Revision < successor.Final {
-		return false
-	}
-	written, err := writtenAfter(ctx, keysOfGroup(m.host.Group(id)), successor.Final, head.Revision, head.Compacted)
-	return err == nil && !written
-}
-
-// writtenAfter reports whether a fenced keyspace or etcd has writes after the revision final. read
-// reads its keys, and revision and compacted are its current and compact revisions.
-//
-// Usually a higher revision proves a write. But a restore raises the revision by at least minBump
-// without any write, and compacts at the new revision. In that case writtenAfter looks for a key
-// that was modified after final.
-func writtenAfter(ctx context.Context, read keyReader, final, revision, compacted int64) (bool, error) {
-	looksRestored := revision > final && compacted == revision && revision-final >= minBump
-	if !looksRestored {
-		return revision > final, nil
-	}
-	// Read all keys in pages, and compare their revisions here. If the request asked the server to
-	// filter by revision, the server would load all keys of the range, whatever the limit.
-	page := &pb.RangeRequest{
-		Key:      []byte{0},
-		RangeEnd: []byte{0},
-		Revision: revision,
-		Limit:    lineagePage,
-		KeysOnly: true,
-	}
-	for {
-		r, err := read(ctx, page)
-		if err != nil {
-			return false, err
-		}
-		if slices.ContainsFunc(r.Kvs, func(kv *mvccpb.KeyValue) bool { return kv.ModRevision > final }) {
-			return true, nil
-		}
-		if !r.More || len(r.Kvs) == 0 {
-			return false, nil
-		}
-		page.Key = keyAfter(r.Kvs)
-	}
+	sameAuth := head.Auth.Enabled == successor.TookOverWithAuth
+	return raisedTheFence && sameKeys && sameUsers && sameAuth
 }
 
 // awaitReplacement waits until the group empty, which has taken over the keyspace's name from the

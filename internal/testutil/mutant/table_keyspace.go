@@ -99,13 +99,13 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "way-back-counts-users",
-		Breaks: "lets a restored primary's content expire although it has a role that its successor lacks",
-		Killer: "internal/link TestWayBackKeepsARoleThatWasAddedAfterARestore",
+		Name:   "way-back-trusts-restore",
+		Breaks: "lets a restored primary's content expire although it has a change that its successor lacks",
+		Killer: "internal/link TestRestoreOfTheOldPrimaryHidesNoChange",
 		Edits: []Edit{{
 			"internal/link/wayback.go",
-			"&& head.Revision == successor.Final",
-			"&& (FAULT || head.Revision == successor.Final)",
+			"head.Revision == successor.Final",
+			"head.Revision == successor.Final || FAULT",
 		}},
 	},
 	{
@@ -114,8 +114,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "internal/link TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange",
 		Edits: []Edit{{
 			"internal/link/wayback.go",
-			"&& !successor.TookOverWithAuth",
-			"&& !successor.TookOverWithAuth && !FAULT",
+			"head.Auth.Enabled == successor.TookOverWithAuth",
+			"head.Auth.Enabled == successor.TookOverWithAuth || FAULT",
 		}},
 	},
 	{

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -107,6 +108,8 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 	}
 }
 
+// Every node proposes and reads while the leadership moves. A read must also show each command that
+// was acknowledged before it began.
 func TestHandOverFailsNoCaller(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -115,15 +118,28 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 		leader := c.leader(1)
 		var callers sync.WaitGroup
 		var done atomic.Bool
+		var acknowledged atomic.Int64
+		propose := func(n *node) {
+			_, err := n.engine.Propose(timeoutCtx(time.Minute), 1, nil)
+			if err == nil {
+				acknowledged.Add(1)
+			} else if !done.Swap(true) {
+				t.Errorf("a proposal at node %d: %v", n.id, err)
+			}
+		}
+		read := func(n *node) {
+			least := acknowledged.Load()
+			answer, err := n.engine.Query(timeoutCtx(time.Minute), 1, nil)
+			applied, _ := strconv.ParseInt(string(answer), 10, 64)
+			if (err != nil || applied < least) && !done.Swap(true) {
+				t.Errorf("a read at node %d: %q, %v; want at least %d commands", n.id, answer, err, least)
+			}
+		}
 		for _, n := range c.nodes {
 			callers.Go(func() {
 				for ; !done.Load(); time.Sleep(300 * time.Microsecond) {
-					callers.Go(func() {
-						_, err := n.engine.Propose(timeoutCtx(time.Minute), 1, nil)
-						if err != nil && !done.Swap(true) {
-							t.Errorf("at node %d: %v", n.id, err)
-						}
-					})
+					callers.Go(func() { propose(n) })
+					callers.Go(func() { read(n) })
 				}
 			})
 		}

@@ -78,3 +78,48 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		}
 	})
 }
+
+// All voters crash, and the former leader comes back alone. Its stored commit index lags, so it
+// cannot apply the last command that it has shown. The reads use no handle from Monotonic, whose
+// memory would hide the fault.
+func TestReadDoesNotGoBackWhileTheReplicaReplays(t *testing.T) {
+	simulated(t, 4, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Groups, cfg.Replication = 1, 3 }
+		c.openAll()
+		ctx := t.Context()
+		voters := c.hosts[1].View().Groups[1].Voters
+		away := 1 + 2 + 3 + 4 - voters[0] - voters[1] - voters[2]
+		add(t, c.hosts[voters[0]], 1, 1)
+		leader, err := c.hosts[voters[0]].Group(1).WaitLeader(ctx)
+		check(t, err)
+		shown := add(t, c.hosts[leader], 1, 1)
+		for _, id := range voters {
+			check(t, c.hosts[id].Kill())
+			delete(c.hosts, id)
+		}
+
+		c.open(leader)
+		sleepFor(t, 3*time.Second) // of fake time, until the two nodes are connected
+		stale, err := c.hosts[leader].Group(1).QueryStale(ctx, nil)
+		check(t, err)
+		if binary.BigEndian.Uint64(stale) == shown {
+			t.Fatal("the replica has nothing left to replay")
+		}
+		// The node without a replica passes its read on to the replica that replays.
+		for _, id := range []flotilla.NodeID{leader, away} {
+			if got, err := serializableSum(ctx, c.hosts[id].Group(1)); err == nil && got != shown {
+				t.Errorf("node %d has shown %d, and node %d now reads %d", leader, shown, id, got)
+			}
+		}
+
+		for _, id := range voters {
+			if id != leader {
+				c.open(id)
+			}
+		}
+		eventually(t, "the replica shows its last state again", func() bool {
+			got, _ := serializableSum(ctx, c.hosts[leader].Group(1))
+			return got == shown
+		})
+	})
+}

@@ -1,0 +1,108 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/client"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/kv"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
+)
+
+// The keyspace has one replica. Its node loses the only peer, and with it the majority of group 0.
+// An export that is not stale is left out: a node without peers cannot look up the name for it.
+func TestANodeThatIsCutOffExportsOnlyForAnAdministrator(t *testing.T) {
+	emptyPools()
+	t.Cleanup(emptyPools)
+	testenv.Bubble(t, func(t *testing.T) {
+		const limit = 5 * time.Second
+		ctx := testenv.Context(t, 10*time.Minute)
+		ca := must[*pki.Authority](t)(pki.CreateCA("test"))
+		network := quictest.NewNetwork(time.Millisecond)
+		t.Cleanup(network.Close)
+		addrs := map[wire.NodeID]string{1: "127.0.0.1:7400", 2: "127.0.0.2:7400"}
+		nodes := map[wire.NodeID]*Service{}
+		for id, addr := range addrs {
+			bundle := must[*pki.Bundle](t)(ca.IssueNode("test", id, nil, time.Hour))
+			cfg := flotilla.Config{
+				Dir:            t.TempDir(),
+				NodeID:         id,
+				Cluster:        "test",
+				InitialCluster: addrs,
+				Conn:           network.Listen(t, addr),
+				Groups:         1,
+				Replication:    1,
+				NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+				TLS:            pki.NewSource(must[*pki.Credentials](t)(bundle.Credentials())),
+				Logger:         slog.New(slog.DiscardHandler),
+			}
+			spaces := must[*keyspaces.Node](t)(keyspaces.Open(&cfg, mvcc.Options{}))
+			node := must[*Service](t)(Open(ctx, cfg, Config{CutOffAfter: limit, Keyspaces: spaces.Figures}))
+			spaces.Start(node.Host)
+			t.Cleanup(func() { orFatal(t, errors.Join(node.Close(context.Background()), spaces.Close())) })
+			nodes[id] = node
+		}
+		for _, node := range nodes {
+			<-node.Ready()
+		}
+
+		time.Sleep(time.Second) // Both nodes must have applied the first epoch.
+		host := nodes[1].Host
+		id := must[flotilla.GroupID](t)(host.Admin().CreateKeyspace(ctx, "a"))
+		value := []byte("to be rescued")
+		put := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte("k")), 2, value)
+		must[flotilla.Result](t)(host.Group(id).Propose(ctx, mvccwire.Request(mvccwire.OpPut, put)))
+		entry, _ := host.View().FindGroup(id)
+		holder := entry.Voters[0]
+		other := 1 + 2 - holder
+		network.Cut(addrs[holder], addrs[other])
+		time.Sleep(limit + time.Second)
+
+		dial := func(i int, rights pki.Rights) *client.Client {
+			cfg := restrictedClient(t, ca, rights, addrs[holder])
+			cfg.Conn = network.Listen(t, simulatedClient(i))
+			network.Cut(simulatedClient(i), addrs[other]) // A refused client would go there.
+			c := must[*client.Client](t)(client.Dial(ctx, cfg))
+			t.Cleanup(func() { _ = c.Close() })
+			return c
+		}
+		admin := dial(0, pki.AllRights())
+		reader := dial(1, readOnly)
+		// A client repeats a refused request until its context ends.
+		briefly := func() context.Context { return testenv.Context(t, time.Second) }
+		_, err := admin.Get(briefly(), key(1))
+		wantText(t, fmt.Sprint("an administrator's read: ", err), "no contact with the cluster")
+
+		for name, export := range map[string]func(*client.Client, io.Writer) error{
+			"the stale export": func(as *client.Client, w io.Writer) error {
+				_, err := as.ExportRemains(briefly(), "a", w)
+				return err
+			},
+			"the snapshot": func(as *client.Client, w io.Writer) error {
+				return as.Export(briefly(), id, func(r io.Reader) error {
+					_, err := io.Copy(w, r)
+					return err
+				})
+			},
+		} {
+			var file bytes.Buffer
+			if err := export(admin, &file); err != nil || !bytes.Contains(file.Bytes(), value) {
+				t.Errorf("%s for an administrator lacks the value: %d bytes, %v", name, file.Len(), err)
+			}
+			wantText(t, fmt.Sprint(name, " for a reader: ", export(reader, io.Discard)), "no contact with the cluster")
+		}
+	})
+}

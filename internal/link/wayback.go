@@ -148,8 +148,8 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 		return false
 	}
 	raisedTheFence := slices.Contains(fencesOf(head), successor.Attempt)
-	// Any other revision means a write or a restore. A restore hides what came before it: a deletion
-	// leaves no key behind, and the Auth revision may have gone back.
+	// Any other revision means a write or a restore. A restore hides what came before it: a
+	// deletion leaves no key behind, and the Auth revision may have gone back.
 	sameKeys := head.Revision == successor.Final
 	// An Auth revision of 1, like 0, means that users and roles have never changed.
 	sameUsers := max(head.Auth.Revision, 1) == max(successor.AuthRevision, 1)

@@ -108,7 +108,8 @@ func (s *session) describe(ctx context.Context) (Info, error) {
 	identity := identityIn(status)
 	var auth Auth
 	if s.conn.isFlotilla && identity.Attempt != 0 {
-		if auth, err = authStatus(ctx, s.call); err != nil {
+		auth, err = authStatus(ctx, s.call)
+		if err != nil {
 			return Info{}, err
 		}
 	}

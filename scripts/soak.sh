@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Shares a time among all the searches for unknown faults, with fresh seeds. It stops at the first failure, and prints the command that repeats it.
 #   scripts/soak.sh DURATION [SEARCH...]
-#     DURATION  such as 30s, 90m or 8h. Compiling does not count, except that of chaos's nodes, and each search runs at least one small batch
+#     DURATION  such as 30s, 90m or 8h. Compiling does not count, except that of chaos's nodes, each search runs at least one batch, and the last batch is finished
 #     SEARCH    schedules, comparison, simulator, crossings, races, fuzzing or chaos; the default is all of them
 # Chaos needs root, and an otherwise idle machine. SOAK_SEED names the first seed, and SOAK_JOBS how many processes search at once.
 # shellcheck disable=SC2317 # the functions of the searches are called by name
@@ -106,7 +106,7 @@ describe() {
 		;;
 	chaos)
 		# The upgrade needs a released version, and scripts/upgrade.sh covers it. Groups have three and five voters in turn.
-		program=(scripts/chaos.sh --time "$3s" --nodes 5 --replication $((count[chaos] / $3 % 2 ? 5 : 3)) --faults "all,-upgrade" --seed "$2")
+		program=(scripts/chaos.sh --time "$3s" --nodes 5 --replication $(((first_seed / 1000 + count[chaos] / $3) % 2 ? 5 : 3)) --faults "all,-upgrade" --seed "$2")
 		repetition="sudo ${program[*]}"
 		;;
 	esac
@@ -119,7 +119,7 @@ run_batch() {
 	set -m
 	for ((i = 0; i < processes; i++)); do
 		describe "$search" "$seed" "$size"
-		# No batch is meant to take a tenth of this time. One that hangs is a failure, and SIGQUIT makes it print where.
+		# No batch is meant to take a third of this time. One that hangs is a failure, and SIGQUIT makes it print where.
 		timeout --foreground --signal QUIT --kill-after 10s 1h "${program[@]}" >"$work/$i.log" 2>&1 </dev/null &
 		running+=($!)
 		repetitions+=("$repetition")

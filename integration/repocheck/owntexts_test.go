@@ -72,7 +72,6 @@ var wordlessMatches = map[string]string{
 	"internal/link/compare.go notef":                        "lists a note once",
 	"internal/link/compare.go sameAs":                       "compares two results of one step in one process",
 	"internal/link/failover/canvass.go amend":               "lists a note once",
-	"internal/link/fence.go verifyFence":                    "stores a breach once",
 	"internal/recovery/disaster/recover.go note":            "lists a note once",
 	"internal/status/findings/emit/compare.go Same":         "lists a finding without facts once",
 	"internal/status/findings/emit/compare.go SameStep":     "lists the step of findings without facts once",

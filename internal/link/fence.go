@@ -146,7 +146,7 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	if err != nil {
 		// The source cannot be checked, so report the breach that was recorded last, if any.
 		breach = Problem{Kind(l.Cause), l.Reason}
-	} else if string(breach.Kind) != l.Cause || breach.Detail != l.Reason {
+	} else if !l.HasCause(string(breach.Kind), breach.Detail) {
 		_, err = r.change(ctx, linkwire.Change{
 			Step:    linkwire.Breach,
 			Attempt: l.Attempt,
@@ -326,8 +326,8 @@ func (r *runner) findChange(ctx context.Context, l linkwire.Link, revision int64
 	return r.findChangeOfUsers(ctx, l, restored)
 }
 
-// findChangeOfUsers is the part of findChange for users and roles. Those of the keyspace cannot
-// change while it has the link. restored says that the source was restored since the switch.
+// findChangeOfUsers is the part of findChange for users and roles. Clients cannot change those of
+// the keyspace while it has the link. restored says that the source was restored since the switch.
 func (r *runner) findChangeOfUsers(ctx context.Context, l linkwire.Link, restored bool) (Problem, error) {
 	auth, err := r.source.Auth(ctx)
 	if err != nil {

@@ -570,6 +570,21 @@ func TestRestoreOfTheOldPrimaryHidesNoChange(t *testing.T) {
 	}
 }
 
+// The link survives a restore of the successor, and still says what that had once copied.
+func TestWayBackKeepsWhatARestoreHasTakenFromTheSuccessor(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		saved := a.saved("default")
+		a.put("k", "later")
+		b.wantSwitch(despiteWriters)
+		b.restore("copy", saved, false)
+
+		notes, err := a.tryFollow("default", b.backTo("copy"))
+		if err != nil || !strings.Contains(notes, "until you delete it") {
+			t.Errorf("the way back says %q, %v", notes, err)
+		}
+	})
+}
+
 // Turning Auth on raises no count of changes to users and roles.
 func TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, a *testCluster) {

@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -155,7 +156,9 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	sameUsers := max(head.Auth.Revision, 1) == max(successor.AuthRevision, 1)
 	// Turning Auth on does not raise the Auth revision.
 	sameAuth := head.Auth.Enabled == successor.TookOverWithAuth
-	return raisedTheFence && sameKeys && sameUsers && sameAuth
+	// A restore of the successor keeps its link, although the copied writes may be gone.
+	restored := revisions.Skipped(successor.Final, successor.Revision)
+	return raisedTheFence && sameKeys && sameUsers && sameAuth && !restored
 }
 
 // awaitReplacement waits until the group empty, which has taken over the keyspace's name from the

@@ -13,8 +13,8 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// decideTimeout is the time limit of FollowInPlace's callback expires, which may have to read all
-// keys of the old keyspace.
+// decideTimeout is the time limit of FollowInPlace's callback expires, which needs the old
+// keyspace's quorum.
 const decideTimeout = time.Minute
 
 // FollowInPlace replaces the keyspace g, which has data of its own, by a keyspace of the same name

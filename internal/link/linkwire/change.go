@@ -131,6 +131,11 @@ func cut(text string, size int) string {
 	return strings.ToValidUTF8(text[:min(len(text), size)], "")
 }
 
+// HasCause reports whether the link has this cause and reason, as far as it has room for them.
+func (l Link) HasCause(cause, reason string) bool {
+	return l.Cause == cut(cause, maxCause) && l.Reason == cut(reason, maxReason)
+}
+
 // After returns the link as it is after the change c. revision is the keyspace's present revision.
 // If the link's state does not allow c, the error is mvccwire.ErrLinkChanged.
 func (l Link) After(c Change, revision int64) (Link, error) {

@@ -34,7 +34,7 @@ type Info struct {
 	// for etcd.
 	linkwire.Identity
 	// TookOverWithAuth says that the source has taken over from another (Identity.Attempt), and has
-	// Auth on. Until that link ends, nobody can turn its Auth on or off.
+	// Auth on. Until that link ends, no client can turn its Auth on or off.
 	TookOverWithAuth bool
 }
 

@@ -19,6 +19,7 @@
 //	replay_test.go    random revisions under faults at both ends
 //	problems_test.go  a planted difference, and the problems that status must name; tag long
 //	faults_test.go    the loss of the leader or the quorum during a switch, and the way back
+//	fence_test.go     the fence under NOSPACE, and the flags of etcd that a switch names
 //	lost_test.go      --source-lost, and a source that returns
 //	upgrade_test.go   a source that is upgraded from etcd 3.4 to 3.7; tag long
 //	backlog_test.go   what catching up costs the source; tag long

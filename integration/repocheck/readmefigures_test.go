@@ -44,7 +44,7 @@ var sourcesOfComparison = map[string][]measurement{
 	"regions 80 ms apart: reads a second at a follower, 100 clients": {
 		{[]string{"reads a second"}, "80 ms", 1},
 	},
-	"where it loses: those 1,000 clients beside a quiet tenant (a second etcd)": {
+	"where it loses: puts a second from 1,000 clients beside a quiet tenant (a second etcd)": {
 		{[]string{"beside the quiet tenant"}, "the busy tenant's puts a second", 1},
 	},
 	"where it loses: five tenants (five etcds) put large values; 80 ms, 0.1 % loss": {

@@ -16,6 +16,7 @@ import (
 	"testing/iotest"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
 	"flotilla/raft/wire"
 )
@@ -406,6 +407,7 @@ func FuzzRestore(f *testing.F) {
 	state := stateOf(f, small(f))
 	f.Add(state)
 	f.Add(stateOf(f, New()))
+	f.Add(bytes.Replace(state, []byte{msgpcode.Bin8, 0}, []byte{msgpcode.Nil}, 1))
 	for i := range state {
 		f.Add(append(bytes.Clone(state[:i]), 0xdd, 0xff, 0xff, 0xff, 0xff))
 	}
@@ -419,8 +421,10 @@ func FuzzRestore(f *testing.F) {
 			return
 		}
 
+		// A nil is read as empty bytes, which take one byte more.
+		longest := len(b) + bytes.Count(b, []byte{msgpcode.Nil})
 		again := stateOf(t, m)
-		if len(again) > len(b) || restored(t, again).Hash() != m.Hash() {
+		if len(again) > longest || restored(t, again).Hash() != m.Hash() {
 			t.Fatalf("%x came back as %x", b, again)
 		}
 

@@ -570,16 +570,16 @@ func TestRestoreOfTheOldPrimaryHidesNoChange(t *testing.T) {
 	}
 }
 
-// The link survives a restore of the successor, and still says what that had once copied.
-func TestWayBackKeepsWhatARestoreHasTakenFromTheSuccessor(t *testing.T) {
+// A forced switch raises the successor's revision, which must not be taken for a loss.
+func TestWayBackAfterAFailoverThatLostNothingLetsTheOldContentExpire(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
-		saved := a.saved("default")
-		a.put("k", "later")
-		b.wantSwitch(despiteWriters)
-		b.restore("copy", saved, false)
+		b.setProxies(refuse)
+		b.wantSwitch(link.SwitchOptions{SourceLost: true})
+		b.setProxies(pass)
+		b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
 
 		notes, err := a.tryFollow("default", b.backTo("copy"))
-		if err != nil || !strings.Contains(notes, "until you delete it") {
+		if err != nil || !strings.Contains(notes, "for a day") {
 			t.Errorf("the way back says %q, %v", notes, err)
 		}
 	})

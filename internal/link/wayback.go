@@ -10,7 +10,6 @@ import (
 	"flotilla"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
-	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -142,7 +141,8 @@ func fencesOf(h state.Head) (attempts []uint64) {
 
 // nothingLeftBehind reports whether the successor, the keyspace that has taken over, is known to
 // have every write of the fenced keyspace id. A successor whose link has ended no longer knows what
-// it has copied, so the result is false then.
+// it has copied, so the result is false then. What an operator has since discarded at the
+// successor, by a deletion or a restore, counts as copied.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor source.Info) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil {
@@ -156,9 +156,7 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 	sameUsers := max(head.Auth.Revision, 1) == max(successor.AuthRevision, 1)
 	// Turning Auth on does not raise the Auth revision.
 	sameAuth := head.Auth.Enabled == successor.TookOverWithAuth
-	// A restore of the successor keeps its link, although the copied writes may be gone.
-	restored := revisions.Skipped(successor.Final, successor.Revision)
-	return raisedTheFence && sameKeys && sameUsers && sameAuth && !restored
+	return raisedTheFence && sameKeys && sameUsers && sameAuth
 }
 
 // awaitReplacement waits until the group empty, which has taken over the keyspace's name from the

@@ -111,6 +111,8 @@ func (d *dataset) store(ctx context.Context, s system, home, peersFile string) (
 		return err
 	}
 
+	// The data records the members' addresses, so no other cluster may take these meanwhile.
+	started.KeepPorts()
 	c := &cluster{Cluster: started, keepFiles: true}
 	defer func() { err = errors.Join(err, c.close()) }()
 	// connect makes one client for each keyspace name that it is given, and takes the nodes in

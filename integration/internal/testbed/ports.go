@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"sync"
 
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
@@ -46,4 +47,22 @@ func (c *Cluster) ReservePort(network string) (string, error) {
 		c.mu.ports = append(c.mu.ports, held)
 	}
 	return addr, err
+}
+
+// keptPorts has the reservations that last until the process ends. Without a reference, the garbage
+// collector would close their sockets.
+var keptPorts struct {
+	sync.Mutex
+	held []io.Closer
+}
+
+// KeepPorts makes the cluster's reservations outlast Close, for data that will be opened again at
+// the same addresses.
+func (c *Cluster) KeepPorts() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	keptPorts.Lock()
+	defer keptPorts.Unlock()
+	keptPorts.held = append(keptPorts.held, c.mu.ports...)
+	c.mu.ports = nil
 }

@@ -42,7 +42,7 @@ type Config struct {
 	//
 	// Conn, if set, is used instead of Listen, and is closed by the node. Only a *net.UDPConn
 	// reports that a peer's port has closed. With any other type, it takes an election timeout to
-	// notice that a peer has died.
+	// notice that a peer has died, and a packet that this machine drops can end a connection.
 	Listen string
 	Conn   net.PacketConn
 	// Advertise is the address that other nodes dial to reach this one. The default is this node's

@@ -71,7 +71,7 @@ build() {
 	comparison) go build -C raft/rafttest/diff -o "$work/$1.bin" . ;;
 	simulator) go build -tags invariants -o "$work/$1.bin" ./integration/hostsim/cmd/sim ;;
 	crossings | races) go test -c -tags integration -o "$work/$1.bin" ./integration/crossings ;;
-	fuzzing) FUZZTIME=1x scripts/fuzz.sh >"$work/fuzz.bin" || { cat "$work/fuzz.bin"; exit 1; } ;;
+	fuzzing) FUZZTIME=1x scripts/fuzz.sh >"$work/fuzz.bin" 2>&1 || { cat "$work/fuzz.bin"; exit 1; } ;;
 	chaos) scripts/chaos.sh --help >"$work/chaos.bin" 2>&1 || { cat "$work/chaos.bin"; exit 1; } ;;
 	esac
 }

@@ -43,8 +43,8 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 - After 'cluster restore', the keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost'
   **does not fence the source**. A keyspace that was switching counts as diverged, and one that had switched loses its link.
 
-A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or none of its
-replicas answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.
+A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or no replica
+that has the fence answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.
 
 ## What is missing
 

@@ -143,6 +143,13 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	}, here
 }
 
+// ServesAt returns nil if the node at answers that its replica of a group is in service. The
+// steward finds this method by a type assertion, and asks before it lets a node empty its disk.
+func (h stewardHost) ServesAt(ctx context.Context, at NodeID, id GroupID) error {
+	_, err := positionService.Call(ctx, h.calls, at, id)
+	return err
+}
+
 // stableLeaderElections is how long a leader must have led, in election timeouts, before the
 // steward asks it to hand over to the group's preferred leader. So leaderships move slowly, and
 // never during an election.

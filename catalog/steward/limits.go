@@ -79,6 +79,11 @@ const (
 	// admitTimeout is how long a member works on another node's request to join. It is long enough
 	// for several elections.
 	admitTimeout = 20 * time.Second
+	// askVotersTimeout is how long a member waits for the voters' answers before it decides on the
+	// replacement of a disk. The node that has asked waits for taskTimeout, and the command must be
+	// committed in that time too. maxAsking is how many such questions go to one voter at a time.
+	askVotersTimeout = taskTimeout / 2
+	maxAsking        = 512
 	// joinPoll is how often a member checks on a join that has to wait.
 	joinPoll = LookEvery / 10
 	// alivePeerTimeouts is how many peer timeouts a connection must last to prove that the process

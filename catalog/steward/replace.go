@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
@@ -19,8 +20,8 @@ import (
 //
 // The node asks for this itself (Joiner.Replace), so it may still be connected. All its replicas
 // are discarded, so every group needs a quorum without it. That is checked twice. canReplace checks
-// it here, against the nodes that are connected. Group 0 checks it when it applies the command,
-// against the replicas that the catalog lists as lost.
+// it here, against the voters that say that their replicas are in service. Group 0 checks it when
+// it applies the command, against the replicas that the catalog lists as lost.
 //
 // A refusal with CodeOverloaded is one that may pass, so that the request is worth repeating.
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceRequest) ([]byte, error) {
@@ -55,7 +56,9 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 		}
 	}
 
-	if err := canReplace(view, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica); err != nil {
+	unconfirmed := s.askVoters(ctx, view, req.Node)
+	err := canReplace(view, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica, unconfirmed)
+	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
 	}
 	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: catalog.AdmitNode{
@@ -83,15 +86,84 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 	return reply, nil
 }
 
+// replicaID names the replica that one node has of one group.
+type replicaID struct {
+	node  wire.NodeID
+	group wire.GroupID
+}
+
+// askVoters asks the other voters of each group that would lose a vote with n's disk whether their
+// replicas are in service. It returns the replicas for which that was not confirmed in time.
+//
+// The catalog cannot tell, because it lists neither a replica that waits for a peer's state nor
+// damage that is not reported yet. Nor is it enough that the members with a replica refuse, because
+// n goes on asking until one member agrees.
+func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID) map[replicaID]bool {
+	engine, canAsk := s.cfg.Engine.(replicaAsker)
+	if !canAsk {
+		return nil
+	}
+	groupsOf := map[wire.NodeID][]wire.GroupID{}
+	for g := range v.Live() {
+		if !g.Members.IsVoter(n) || slices.Contains(g.Lost, n) {
+			continue
+		}
+		for _, x := range g.Members.AllVoters() {
+			if x != n {
+				groupsOf[x] = append(groupsOf[x], g.ID)
+			}
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, askVotersTimeout)
+	defer cancel()
+	unconfirmed := map[replicaID]bool{}
+	var mu sync.Mutex
+	ask := func(voter catalog.Node, id wire.GroupID) {
+		err := engine.ServesAt(ctx, voter.ID, id)
+		if err == nil || s.mayLackCalls(voter, err) {
+			return
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		unconfirmed[replicaID{voter.ID, id}] = true
+	}
+	// Each voter has batches of its own, so that a silent one does not use up the others' time.
+	var voters sync.WaitGroup
+	for x, groups := range groupsOf {
+		voter, _ := v.Topology.Find(x)
+		voters.Go(func() {
+			for batch := range slices.Chunk(groups, maxAsking) {
+				var calls sync.WaitGroup
+				for _, id := range batch {
+					calls.Go(func() { ask(voter, id) })
+				}
+				calls.Wait()
+			}
+		})
+	}
+	voters.Wait()
+	return unconfirmed
+}
+
+// mayLackCalls reports whether err, the result of a call to n, may only mean that n runs version
+// 0.1, which knows no calls. Such a voter counts while it is connected, or no disk could be
+// replaced beside it. Version 0.2 looks the same, but is unreachable only while it is disconnected.
+func (s *Steward) mayLackCalls(n catalog.Node, err error) bool {
+	upgraded := s.cfg.Upgraded != nil && s.cfg.Upgraded(n)
+	return !upgraded && wire.CodeOf(err) == wire.CodeUnreachable
+}
+
 // canReplace returns an error if some group would lack a quorum without the replicas of node n. It
-// is placement.CanReplace, but also uses what the node self knows beyond the catalog: which of its
-// own replicas are damaged or lack their state, and which peers answer that they do not serve a
-// group (Refusing).
+// is placement.CanReplace, but also uses what the node self knows beyond the catalog: which
+// replicas are unconfirmed (askVoters), which of its own are damaged or lack their state, and which
+// peers answer that they do not serve a group (Refusing).
 func canReplace(
 	v *catalog.View,
 	n, self wire.NodeID,
 	alive func(wire.NodeID) bool,
 	replica func(wire.GroupID) (Replica, bool),
+	unconfirmed map[replicaID]bool,
 ) error {
 	if err := placement.CanReplace(v, n, alive); err != nil {
 		return err
@@ -99,6 +171,9 @@ func canReplace(
 	var endangered []wire.GroupID
 	for g := range v.Live() {
 		r, here := replica(g.ID)
+		if !here {
+			r = Replica{} // which rules out no voter
+		}
 		// r.Refusing lists the peers that have answered that they do not serve the group. Trust it
 		// only if the local replica is in service (not Out), and leads or has no leader. A follower
 		// of a leader does not talk to the other peers, and so does not learn when a refusal
@@ -107,12 +182,11 @@ func canReplace(
 		serves := func(x wire.NodeID) bool {
 			brokenHere := x == self && (r.Damaged || r.Stateless)
 			refuses := knowsRefusals && slices.Contains(r.Refusing, x)
-			return alive(x) && !brokenHere && !refuses
+			return alive(x) && !brokenHere && !refuses && !unconfirmed[replicaID{x, g.ID}]
 		}
-		// The group is endangered if the replicas that serve are no quorum without n. Only a group
-		// with a replica here can be judged. If n's replica is lost already, replacing n takes
-		// nothing more from the group.
-		if here && !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
+		// The group is endangered if the replicas that serve are no quorum without n. If n's
+		// replica is lost already, replacing n takes nothing more from the group.
+		if !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
 			endangered = append(endangered, g.ID)
 		}
 	}

@@ -1,9 +1,12 @@
 package steward
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -24,9 +27,98 @@ func TestDiskIsKeptWhileAnotherReplicaIsDamaged(t *testing.T) {
 	} {
 		err := canReplace(view, 1, 3, func(wire.NodeID) bool { return true }, func(wire.GroupID) (Replica, bool) {
 			return c.here, true
-		})
+		}, nil)
 		if (err != nil) != c.kept {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+// fakeVoters is the engine of a node without replicas, whose peers answer as answer says.
+type fakeVoters struct {
+	Engine
+	answer func(context.Context, wire.NodeID, wire.GroupID) error
+}
+
+func (fakeVoters) Replica(wire.GroupID) (Replica, bool) { return Replica{}, false }
+
+func (f fakeVoters) ServesAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
+	return f.answer(ctx, at, id)
+}
+
+// Node 1 asks node 6, which has no replica, to let it empty its disk. The voters of the last of
+// 1,000 groups answer as each row says. A silent node is silent in all groups.
+func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
+	const last = 1000
+	const out, silent = wire.CodeQuarantined, wire.CodeTimeout
+	type codes = map[wire.NodeID]wire.Code
+	for name, c := range map[string]struct {
+		voters int
+		says   codes
+		lost   []wire.NodeID
+		old    bool // the peers run a version before 0.3
+		kept   bool
+	}{
+		"all is well":            {voters: 3},
+		"only the asker is out":  {voters: 3, says: codes{1: out}},
+		"both others are out":    {voters: 3, says: codes{2: out, 3: out}, kept: true},
+		"one other is out":       {voters: 3, says: codes{2: out}, kept: true},
+		"one has no replica":     {voters: 3, says: codes{2: wire.CodeUnknownGroup}, kept: true},
+		"one is silent":          {voters: 3, says: codes{2: silent}, kept: true},
+		"one is unreachable":     {voters: 3, says: codes{2: wire.CodeUnreachable}, kept: true},
+		"0.1 lacks the call":     {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true},
+		"one of 0.2 is out":      {voters: 3, says: codes{2: out}, old: true, kept: true},
+		"nothing more to lose":   {voters: 3, says: codes{2: out}, lost: []wire.NodeID{1}},
+		"one of five is out":     {voters: 5, says: codes{2: out}},
+		"one of five is silent":  {voters: 5, says: codes{2: silent}},
+		"one is out, one silent": {voters: 5, says: codes{2: silent, 3: out}, kept: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				m := &fakeMeta{}
+				peers := map[wire.NodeID]wire.Generation{}
+				for id := wire.NodeID(1); id <= 6; id++ {
+					peers[id] = 5
+					n := catalog.Node{ID: id, Addr: "n:" + id.String(), Generation: 5, State: catalog.NodeActive}
+					m.view.Topology.Nodes = append(m.view.Topology.Nodes, n)
+				}
+				voters := []wire.NodeID{1, 2, 3, 4, 5}[:c.voters]
+				for id := wire.GroupID(0); id <= last; id++ {
+					m.view.Groups = append(m.view.Groups, catalog.Group{ID: id, Voters: voters}.Founded())
+				}
+				m.view.Groups[last].Lost = c.lost
+
+				answer := func(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
+					time.Sleep(100 * time.Millisecond)
+					switch code := c.says[at]; {
+					case code == silent:
+						<-ctx.Done()
+					case code != 0 && id == last:
+						return &wire.Error{Code: code}
+					}
+					return ctx.Err()
+				}
+				s := New(Config{
+					Self:          6,
+					Meta:          m,
+					Engine:        fakeVoters{answer: answer},
+					Peers:         func() map[wire.NodeID]wire.Generation { return peers },
+					Administrable: func() error { return nil },
+					Upgraded:      func(catalog.Node) bool { return !c.old },
+				})
+
+				began := time.Now()
+				q := replaceRequest{Node: 1, Generation: 9, Addr: "n:1", Version: "v1"}
+				_, err := s.HandleJoin(t.Context(), 1, q.append(nil))
+				n, _ := m.View().Topology.Find(1)
+				kept := n.Generation == 5
+				if kept != c.kept || kept != (wire.CodeOf(err) == wire.CodeOverloaded) {
+					t.Errorf("the disk is kept: %v, with the error %v", kept, err)
+				}
+				if time.Since(began) >= taskTimeout {
+					t.Error("the answer has come after the node gave up")
+				}
+			})
+		})
 	}
 }

@@ -93,7 +93,8 @@ func (k *largeKeyspace) slowDownTransfers() {
 		)))
 		check(k.t, err)
 	}
-	k.awaitAllKeys(1, 2, 3)
+	g, _ := k.hosts[2].View().FindGroup(k.id)
+	k.awaitAllKeys(g.Voters...)
 	k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
 }
 
@@ -372,6 +373,51 @@ func TestNodeIsUnreadyWhileItFetchesAState(t *testing.T) {
 		if !slices.Contains(k.hosts[1].Health().Rebuilding, k.id) {
 			t.Error("node 1 is ready, though only node 3 has the keyspace")
 		}
+	})
+}
+
+// The node that has the only state wants to empty its disk. Two of the nodes that it asks have no
+// replica from which they could tell. It may go once the others have fetched the state.
+func TestDiskWithTheLastStateIsKept(t *testing.T) {
+	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+		k := &largeKeyspace{testCluster: c, stops: map[flotilla.NodeID]func(){}}
+		for id := flotilla.NodeID(1); id <= 5; id++ {
+			k.start(id)
+			defer func() { k.stops[id]() }()
+		}
+		c.makeMetaLeader(1, 1, 2, 3, 4, 5)
+		var err error
+		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		check(t, err)
+		k.writeManyKeys()
+		k.slowDownTransfers()
+		g, _ := c.hosts[1].View().FindGroup(k.id)
+		donor, waiting := g.Voters[0], g.Voters[1:]
+		k.stops[donor]()
+		k.start(donor)
+		k.restartWithoutFile(waiting...)
+		time.Sleep(5 * time.Second) // of fake time, until group 0 has a leader again
+
+		c.hosts[donor].ReportDamage(0, errors.New("a bad read"))
+		time.Sleep(15 * time.Second)
+		if s, _ := c.hosts[waiting[0]].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+			t.Fatalf("the transfer is over too soon: %v", s.Err)
+		}
+		if err := c.hosts[donor].Err(); err != nil {
+			t.Fatalf("the donor has given up the only state: %v", err)
+		}
+
+		// A donor without group 0 may have missed an epoch, and its snapshots are refused then. The
+		// restart ends the damage, and the limit on the rate too.
+		c.change = nil
+		for _, id := range g.Voters {
+			k.stops[id]()
+			k.start(id)
+		}
+		k.awaitAllKeys(g.Voters...)
+		c.hosts[donor].ReportDamage(0, errors.New("another bad read"))
+		wantFailure(t, c.hosts[donor], flotilla.ErrSuperseded)
 	})
 }
 

@@ -1,6 +1,7 @@
 package steward
 
 import (
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"strconv"
@@ -74,6 +75,36 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 			t.Errorf("with space: %v", err)
 		}
 	}
+}
+
+func TestBindingsLeaveRoomForEmergencies(t *testing.T) {
+	s, m := newTestSteward(t)
+	s.cfg.Keyspaces = someKeyspaces{}
+	var bindings []catalog.Revocation
+	for i := range catalog.MaxRevocations - reservedRevocations - 1 {
+		other := &x509.Certificate{RawSubject: fmt.Append(nil, i)}
+		change := certauth.Move(&catalog.View{}, "other", other)[0]
+		bindings = append(bindings, change.(catalog.Revoke).Revocation)
+	}
+	slices.SortFunc(bindings, catalog.Revocation.Compare)
+	m.view.Upgraded = true
+	m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
+	m.view.Groups[0].Access.Revoked = bindings
+	m.view.Groups[1].Name = "a"
+	last, err := pki.CreateCA("last")
+	must(t, err)
+	tooMany, err := pki.CreateCA("too-many")
+	must(t, err)
+
+	ctx, a := t.Context(), s.Admin()
+	must(t, a.TrustAuthorities(ctx, "a", last.Certificate))
+	err = a.TrustAuthorities(ctx, "a", tooMany.Certificate)
+	if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") {
+		t.Errorf("a trust whose binding would take a reserved place: %v", err)
+	}
+	// A repeated trust needs no place.
+	must(t, a.TrustAuthorities(ctx, "a", last.Certificate))
+	must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
 }
 
 // A cluster that has not finalized its upgrade has only the list of revocations. A later one has

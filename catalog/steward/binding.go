@@ -114,12 +114,22 @@ func (a *Admin) proposeInOrder(ctx context.Context, changes []catalog.Change) er
 	return nil
 }
 
-// bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust.
+// bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust. Once there are many
+// bindings, it refuses one that would take a place that is kept for revoking leaked certificates.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, cas []*x509.Certificate) error {
 	for _, ca := range cas {
-		err := a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
-			return certauth.BeforeTrust(v, name, ca)
-		})
+		v, err := a.viewToPlanFrom(ctx)
+		if err != nil {
+			return err
+		}
+		changes := certauth.BeforeTrust(v, name, ca)
+		if len(changes) > 0 && certauth.HasManyBindings(v) {
+			err = checkSpareRevocations(v)
+			if err != nil {
+				return err
+			}
+		}
+		err = a.proposeInOrder(ctx, changes)
 		if err != nil {
 			return err
 		}

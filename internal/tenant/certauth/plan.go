@@ -1,6 +1,7 @@
 package certauth
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/x509"
 	"fmt"
@@ -35,9 +36,10 @@ import (
 // deletedKey(name), so that IsKeyspaceName still knows them. The records use up the capacity of
 // that list, so their number is limited.
 const (
-	// maxEagerRecords is how many bindings are stored as soon as their CA is trusted. Beyond that,
-	// a CA's binding is stored only when needed: before a second keyspace trusts the CA, or before
-	// one stops doing so.
+	// maxEagerRecords is the number of stored bindings from which space is saved. The binding of a
+	// CA that shares no chain (standsAlone) is then stored only when needed: before a second
+	// keyspace trusts the CA, or before one stops doing so. Any other CA needs its record at once,
+	// because an inherited binding would outrank the older ones in its chain.
 	maxEagerRecords = 2048
 	// maxUnused limits the number of bindings of CAs that no keyspace trusts any more. The same
 	// limit applies separately to the records of deleted names.
@@ -153,14 +155,25 @@ func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catal
 		// The CA has another home. If that binding is inherited, store it, because it could change
 		// once this keyspace trusts the CA too.
 		return storeInherited(v, ca)
-	case len(records(v, caPrefix)) >= maxEagerRecords:
+	case HasManyBindings(v) && standsAlone(ca):
 		// Store nothing, to save space. This keyspace alone trusts the CA, so the inherited binding
-		// leads to it.
+		// leads to it, and its rank meets no other.
 		return nil
 	}
 	b.home = fitToNote(keyspace)
 	b.rank = inheritedRank + v.Topology.Version
 	return store(v, caPrefix+string(IDOf(ca)), b)
+}
+
+// HasManyBindings reports whether so many bindings are stored that further ones could crowd out the
+// real revocations.
+func HasManyBindings(v *catalog.View) bool { return len(records(v, caPrefix)) >= maxEagerRecords }
+
+// standsAlone reports whether a CA is known to share a chain with no other CA. That holds for those
+// that the controller makes: they sign themselves, and allow no intermediates. An operator's CA of
+// that form does not count, because another CA may have signed its key too.
+func standsAlone(ca *x509.Certificate) bool {
+	return MadeByController(ca) && ca.MaxPathLenZero && bytes.Equal(ca.RawSubject, ca.RawIssuer)
 }
 
 // storeInherited returns the changes that store an inherited binding, which is one derived from the

@@ -1,6 +1,8 @@
 package certauth
 
 import (
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"slices"
 	"strings"
@@ -75,6 +77,75 @@ func TestANewBindingIsNotDroppedWhateverItsRank(t *testing.T) {
 		v.Groups = []catalog.Group{{Access: catalog.Access{Revoked: all}}}
 		if got := pruneUnused(&v); !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}
+
+// viewWithBindings returns a catalog that has n bindings of CAs.
+func viewWithBindings(n int) *catalog.View {
+	var all []catalog.Revocation
+	for i := range n {
+		key := caPrefix + string(hash(fmt.Append(nil, i)))
+		all = append(all, nextRecord(key, Binding{home: "other", rank: inheritedRank + 1}))
+	}
+	slices.SortFunc(all, catalog.Revocation.Compare)
+	v := &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: all}}}}
+	v.Topology.Version = 1000
+	return v
+}
+
+// The two CAs stand for a root and its intermediate, in either order. A client of both goes by
+// their merged bindings.
+func TestALaterTrustYieldsHoweverManyBindingsThereAre(t *testing.T) {
+	for _, others := range []int{0, maxEagerRecords - 1, maxEagerRecords} {
+		v := viewWithBindings(others)
+		var cas []*x509.Certificate
+		for _, keyspace := range []string{"prod", "staging"} {
+			ca, err := pki.CreateCA(keyspace)
+			if err != nil {
+				t.Fatal(err)
+			}
+			cas = append(cas, ca.Certificate)
+			cluster := &v.Groups[0].Access
+			for _, change := range BeforeTrust(v, keyspace, ca.Certificate) {
+				cluster.Revoked = append(cluster.Revoked, change.(catalog.Revoke).Revocation)
+			}
+			slices.SortFunc(cluster.Revoked, catalog.Revocation.Compare)
+			g := catalog.Group{ID: v.Groups[len(v.Groups)-1].ID + 1, Name: keyspace}
+			g.Access.Authorities = []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}
+			v.Groups = append(v.Groups, g)
+			v.Topology.Version++
+		}
+
+		first, _ := effectiveBinding(v, cas[0])
+		second, _ := effectiveBinding(v, cas[1])
+		if b := first.Merge(second); !b.LeadsTo("prod") {
+			t.Errorf("with %d other bindings, the clients of prod land in %q", others, b.home)
+		}
+	}
+}
+
+func TestOnlyTheControllersCAsGoWithoutARecord(t *testing.T) {
+	few := viewWithBindings(maxEagerRecords - 1)
+	many := viewWithBindings(maxEagerRecords)
+	for name, c := range map[string]struct {
+		view    *catalog.View
+		edit    func(*x509.Certificate)
+		records int
+	}{
+		"among few":            {few, func(*x509.Certificate) {}, 1},
+		"among many":           {many, func(*x509.Certificate) {}, 0},
+		"of an operator":       {many, func(ca *x509.Certificate) { ca.Subject.Organization = nil }, 1},
+		"with a parent":        {many, func(ca *x509.Certificate) { ca.RawIssuer = []byte("parent") }, 1},
+		"allows intermediates": {many, func(ca *x509.Certificate) { ca.MaxPathLenZero = false }, 1},
+	} {
+		ca := &x509.Certificate{
+			Subject:        pkix.Name{Organization: []string{ControllerOrganization}},
+			MaxPathLenZero: true,
+		}
+		c.edit(ca)
+		if got := len(BeforeTrust(c.view, "a", ca)); got != c.records {
+			t.Errorf("%s: %d records, want %d", name, got, c.records)
 		}
 	}
 }

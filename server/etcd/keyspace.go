@@ -62,10 +62,9 @@ type keyspace struct {
 	// stream makes a new one.
 	strandedCtx    context.Context
 	cancelStranded context.CancelFunc
-	// accessCtx ends the keyspace's streams when its clients are denied access. After cancelAccess
-	// it is nil, until the next stream makes a new one.
-	accessCtx    context.Context
-	cancelAccess context.CancelCauseFunc
+	// clientAccess ends the streams of the keyspace's clients when they are denied access.
+	// standbyAccess does so for the streams of standbys, which outlast a suspension.
+	clientAccess, standbyAccess sharedAccess
 }
 
 // keyspaceOf returns the value for the keyspace with this name and group id, and creates it if

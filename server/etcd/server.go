@@ -98,7 +98,8 @@ type Server struct {
 	// notices holds problems with clients, which Findings reports to the operator.
 	notices notices
 
-	// mu guards the fields below, and each keyspace's strandedCtx and accessCtx.
+	// mu guards the fields below, and each keyspace's strandedCtx, clientAccess and
+	// standbyAccess.
 	mu sync.RWMutex
 	// administrable is host.Administrable, which fails while the node is behind the epoch. Tests
 	// replace it to simulate that.

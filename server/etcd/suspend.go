@@ -21,12 +21,12 @@ import (
 // several keyspaces. A new call is refused by enterKeyspace. A long-running call, such as a watch,
 // is ended as follows:
 //
-//  1. The call registers with endIfDenied, which ties it to k.accessCtx. All such calls of the
-//     keyspace k share that context.
+//  1. The call registers with endIfDenied, which ties it to k.clientAccess. All such calls of the
+//     keyspace k share its context.
 //  2. When access is denied, endDenied cancels the context, which cancels the calls.
 //
 // A standby is another cluster that keeps a copy of this cluster's keyspaces. A suspension does not
-// apply to its calls.
+// apply to its calls, so they share another context, that of k.standbyAccess.
 
 // errSuspended returns the error for the clients of a suspended keyspace. Its code and its text up
 // to "is suspended" must not change. Another cluster that replicates this keyspace recognizes a
@@ -70,17 +70,24 @@ func (s *Server) checkContact() error {
 	return nil
 }
 
-// accessDenied is like Server.accessDenied, but lets a standby cluster into a suspended keyspace.
-// The standby thus keeps its copy up to date during a suspension, as a backup does.
-func (c *call) accessDenied(k *keyspace) error {
-	err := c.server.accessDenied(k)
-	// The code PermissionDenied means a suspension, from which a standby is exempt.
-	// Server.accessDenied has returned before it checked the contact, so that check is
-	// still needed.
-	if err == nil || !c.conn.isStandby() || status.Code(err) != codes.PermissionDenied {
+// standbyDenied is like accessDenied, but lets a standby cluster into a suspended keyspace. The
+// standby thus keeps its copy up to date during a suspension, as a backup does.
+func (s *Server) standbyDenied(k *keyspace) error {
+	err := s.accessDenied(k)
+	// The code PermissionDenied means a suspension, from which a standby is exempt. accessDenied
+	// has returned before it checked the contact, so that check is still needed.
+	if status.Code(err) != codes.PermissionDenied {
 		return err
 	}
-	return c.server.checkContact()
+	return s.checkContact()
+}
+
+// accessDenied returns the reason why this node currently refuses the caller access to k, or nil.
+func (c *call) accessDenied(k *keyspace) error {
+	if c.conn.isStandby() {
+		return c.server.standbyDenied(k)
+	}
+	return c.server.accessDenied(k)
 }
 
 // enterKeyspace is the last check before any call may use k. If the call is allowed, and its
@@ -90,6 +97,25 @@ func (c *call) enterKeyspace(k *keyspace) error {
 		return err
 	}
 	return c.conn.assignToKeyspace(k)
+}
+
+// sharedAccess is the context of those long-running calls of a keyspace that lose their access
+// together. Once cancelled, ctx is nil until the next call makes a new one. Server.mu guards it.
+type sharedAccess struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+}
+
+// endIf ends the calls if denied returns a reason to refuse them access to k.
+func (a *sharedAccess) endIf(denied func(*keyspace) error, k *keyspace) {
+	if a.ctx == nil {
+		return
+	}
+	err := denied(k)
+	if err != nil {
+		a.cancel(err)
+		a.ctx = nil
+	}
 }
 
 // endIfDenied arranges for cancel to be called when access to k is denied. The caller must call
@@ -103,18 +129,15 @@ func (c *call) endIfDenied(k *keyspace, cancel context.CancelCauseFunc) (stop fu
 	if err := c.accessDenied(k); err != nil {
 		cancel(err)
 	}
-	if k.accessCtx == nil {
-		k.accessCtx, k.cancelAccess = context.WithCancelCause(context.Background())
+	access := &k.clientAccess
+	if c.conn.isStandby() {
+		access = &k.standbyAccess
 	}
-	access := k.accessCtx
-	return context.AfterFunc(access, func() {
-		// Do not end a standby's stream for a mere suspension. This function runs only once, so a
-		// later loss of contact does not end that stream either. The standby notices such a loss
-		// anyway, because it also makes short calls, and those fail.
-		if !c.conn.isStandby() || c.accessDenied(k) != nil {
-			cancel(context.Cause(access))
-		}
-	})
+	if access.ctx == nil {
+		access.ctx, access.cancel = context.WithCancelCause(context.Background())
+	}
+	ctx := access.ctx
+	return context.AfterFunc(ctx, func() { cancel(context.Cause(ctx)) })
 }
 
 // endDenied ends the streams and the waiting calls of all keyspaces whose clients are
@@ -123,13 +146,8 @@ func (s *Server) endDenied() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.keyspaces {
-		if k.accessCtx == nil {
-			continue
-		}
-		if err := s.accessDenied(k); err != nil {
-			k.cancelAccess(err)
-			k.accessCtx = nil
-		}
+		k.clientAccess.endIf(s.accessDenied, k)
+		k.standbyAccess.endIf(s.standbyDenied, k)
 	}
 }
 

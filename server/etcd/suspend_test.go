@@ -1,6 +1,7 @@
 package etcd_test
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"os"
@@ -8,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -176,6 +178,50 @@ func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 		c.Restart(2)
 		eventuallyEquals(t, nil, read)
 	})
+}
+
+func TestAStandbysStreamOutlastsSuspensionsButNotTheCutOff(t *testing.T) {
+	for name, suspensions := range map[string][]bool{
+		"suspended":       {true},
+		"resumed":         {true, false},
+		"suspended again": {true, false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				const limit = 4 * time.Second
+				ctx, cancel := context.WithTimeout(t.Context(), 15*limit)
+				defer cancel()
+				c := etcdtest.Simulate(t, etcdtest.Options{
+					Nodes:  2,
+					TLS:    true,
+					Server: func(c *etcd.Config) { c.CutOffAfter = limit },
+				})
+				c.Create("a")
+				standby := c.Dial(1, "a", etcdtest.WithTLS(c.ClientTLS(pki.StandbyRights())))
+				// With split votes, founding the cluster may have taken longer than the limit.
+				eventuallyEquals(t, nil, func() error {
+					return errOf(pb.NewKVClient(standby).Range(ctx, &pb.RangeRequest{Key: []byte("k")}))
+				})
+				stream := mustValue(pb.NewWatchClient(standby).Watch(ctx))
+				addWatch := func() error {
+					create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}
+					_ = stream.Send(&pb.WatchRequest{RequestUnion: create}) // Recv has the error
+					return errOf(stream.Recv())
+				}
+				wantError(t, addWatch(), nil)
+				for _, suspended := range suspensions {
+					wantError(t, c.Node(1).Host.Admin().SetKeyspaceSuspended(ctx, "a", suspended), nil)
+					synctest.Wait()
+					wantError(t, addWatch(), nil)
+				}
+
+				c.Kill(2)
+				time.Sleep(limit)
+				synctest.Wait()
+				wantCode(t, addWatch(), codes.Unavailable, "no contact with the cluster")
+			})
+		})
+	}
 }
 
 func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {

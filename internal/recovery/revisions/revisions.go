@@ -86,11 +86,18 @@ func Bumped(from, to int64) bool {
 // is the revision of its last compaction, because a bump compacts the history at the new revision.
 // Skipped is like Bumped, but takes a distance below 500,000 to come from ordinary writes.
 //
+// Unlike Bumped, it allows for lost writes. A recovery adds safetyMargin to a long revision of the
+// survivors, so one that has lost 3 writes ends at from + safetyMargin - 3. Any distance of half
+// the margin therefore counts, if it leads to a long revision.
+//
 // Packages link and keyspaces use it to notice that the source of a copy was recovered or restored.
 // The threshold is a heuristic, and equals minBump of package link. A bump to the clock reaches it
 // once the keyspace is 5 seconds behind the clock. Ordinary writes can reach it too.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
+	if Long(to) && to-from >= safetyMargin/2 {
+		return true
+	}
 	return to-from >= shortest && Bumped(from, to)
 }
 

@@ -73,3 +73,26 @@ func TestABumpInPlaceDiffersFromARestoreByVersion03(t *testing.T) {
 		}
 	}
 }
+
+// A recovery adds safetyMargin to the revision of the survivors, which a copy may be ahead of.
+func TestARecoveryOfLongRevisionsIsNoticedWhateverItHasLost(t *testing.T) {
+	const long, lastShort = 2e15, 1e14 - 1
+	for name, c := range map[string]struct {
+		copied, compacted int64
+		want              bool
+	}{
+		"nothing is lost":         {long, long + safetyMargin, true},
+		"the copy has lagged":     {long, long + 20_000_000 + safetyMargin, true},
+		"one write is lost":       {long, long - 1 + safetyMargin, true},
+		"many writes are lost":    {long, long - 20_000_000 + safetyMargin, true},
+		"two recoveries":          {long, long - 1 + 2*safetyMargin, true},
+		"it makes revisions long": {lastShort, lastShort - 1 + safetyMargin, true},
+		"a few ordinary writes":   {long, long + 500, false},
+		"many ordinary writes":    {long, long + 20_000_000, false},
+		"an earlier compaction":   {long, long - safetyMargin, false},
+	} {
+		if Skipped(c.copied, c.compacted) != c.want {
+			t.Errorf("%s: want %v", name, c.want)
+		}
+	}
+}

@@ -82,7 +82,7 @@ type Options struct {
 // Switch runs the dry run of each pending keyspace, and then switches those that are ready. It
 // leaves each keyspace's result in the site's Tenants, and returns no error for a keyspace that has
 // failed. The error is ErrNotLost, ErrNotReady, the error of Confirm, or the end of ctx during
-// the checks.
+// the checks. A switch that may have left its source fenced is noted as a change (ops.Changes).
 func (s *Site) Switch(ctx context.Context, o Options) error {
 	pending, q := s.Filter((*Tenant).Pending), o.Request
 	// q.Failover lets a switch go ahead although clients still write to the source. Set it unless
@@ -123,6 +123,10 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	q.Rehearsed = true
 	for range switchRounds {
 		s.runPhase(ctx, phase{progressWord: "switched", op: ops.Switch, parallel: maxSwitches}, q, ready)
+		// Note this after each round, because the next one overwrites the errors.
+		if slices.ContainsFunc(ready, mayHaveLeftFence) {
+			ops.NoteChange(ctx)
+		}
 		ready = slices.DeleteFunc(ready, func(t *Tenant) bool { return t.Switched })
 		if ctx.Err() != nil {
 			break
@@ -135,6 +139,11 @@ func (s *Site) Switch(ctx context.Context, o Options) error {
 	}
 	return nil
 }
+
+// mayHaveLeftFence reports whether the planned switch of t may have been aborted, which can leave
+// the source fenced. Nodes report an abort as a conflict, and only its words tell it from other
+// conflicts, so all count. A failed check is no error, and ops notes an unknown outcome by itself.
+func mayHaveLeftFence(t *Tenant) bool { return wire.CodeOf(t.Err) == wire.CodeConflict }
 
 // promote promotes those of the checked keyspaces that are ready. It first asks the source once
 // more, because the checks and the operator's answer may have taken long enough for it to return.

@@ -36,6 +36,8 @@ type fakeCluster struct {
 	group   wire.GroupID
 	link    ops.Link
 	linkErr error
+	// switchErrs end the first switches, one each. Unless it is nil, later ones fail a check.
+	switchErrs []error
 
 	mu               sync.Mutex
 	switched         map[string]time.Time
@@ -118,6 +120,11 @@ func (c *fakeCluster) Command(ctx context.Context, command string, request []byt
 	case is("unchecked") && strings.HasSuffix(command, "--dry-run"):
 		return nil, errors.New("no leader")
 	case strings.HasSuffix(command, "--dry-run"):
+	case len(c.switchErrs) > 0:
+		err, c.switchErrs = c.switchErrs[0], c.switchErrs[1:]
+		return nil, err
+	case c.switchErrs != nil:
+		r.Checks = []ops.Check{{Name: "source", Verdict: "failed"}}
 	case is("flaky") && !c.aborted:
 		c.aborted = true
 		return nil, errors.New("aborted")
@@ -187,6 +194,33 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 						switched, reported, failed, c.switched, c.failed)
 				}
 			})
+		})
+	}
+}
+
+// The program exits with 8 only if no change is noted.
+func TestASwitchThatMayHaveLeftAFenceCountsAsAChange(t *testing.T) {
+	aborted := &wire.Error{Code: wire.CodeConflict, Detail: "the source may still be fenced"}
+	noLeader := &wire.Error{Code: wire.CodeNoLeader}
+	for name, c := range map[string]struct {
+		errs    []error
+		changed bool
+	}{
+		"aborted, and then refused": {[]error{aborted}, true},
+		"aborted in the last round": {[]error{noLeader, noLeader, aborted}, true},
+		"refused by a check":        {[]error{}, false},
+		"without a leader":          {[]error{noLeader, noLeader, noLeader}, false},
+		"forbidden":                 {[]error{&wire.Error{Code: wire.CodeForbidden}}, false},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			cluster := newFakeCluster("a")
+			cluster.switchErrs = c.errs
+			ctx, changes := ops.TrackChanges(t.Context())
+			site, err := cluster.failOver(ctx, Options{})
+			testenv.Must(t, err)
+			if a := site.Tenants[0]; !a.Failed() || changes.Made() != c.changed {
+				t.Errorf("%s: a change is noted: %t, after %+v", name, changes.Made(), a)
+			}
 		})
 	}
 }

@@ -225,15 +225,20 @@ func (s *Shipper) watchGone(view *catalog.View) {
 
 // checkCatalogsOfGone records a fork if a catalog is announced that group 0 has not reached. Gone
 // nodes that are a majority of the old group 0 can change their catalog without shipping a pack,
-// and a restore would take that catalog for the newest.
+// and a restore would take that catalog for the newest. If group 0 has reached all announced
+// catalogs, it is enough that the survivors' own is the last.
 func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
 	intents, err := listIntents(ctx, t.bucket, t.lifeID, groupsFolder(t.lifeID))
 	isAhead := func(e extent) bool {
 		meta, _ := s.host.Replica(wire.MetadataGroup)
 		return e.Group == wire.MetadataGroup && e.To > meta.Applied
 	}
-	if err != nil || !s.leads(wire.MetadataGroup) || !slices.ContainsFunc(intents, isAhead) {
+	if err != nil || !s.leads(wire.MetadataGroup) {
 		return err
+	}
+	if !slices.ContainsFunc(intents, isAhead) {
+		s.keepOwnCatalogNewest(intents)
+		return nil
 	}
 
 	// This node may have been deposed. Reading the settings brings its catalog up to date.
@@ -243,4 +248,23 @@ func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
 		s.noteFork(t.settings, "a node that was given up has saved its catalog")
 	}
 	return nil
+}
+
+// keepOwnCatalogNewest makes the next round check the newest saved catalog, if the last that is
+// announced is not the one that the survivors have saved last. The round saves theirs again unless
+// the two are equal (see saveCatalog).
+//
+// The time identifies the survivors' catalog, because the index in its key is below the saved
+// position. If the new key still sorts too early (see catalogIndex), the next search repeats this.
+func (s *Shipper) keepOwnCatalogNewest(intents []extent) {
+	catalogs := slices.DeleteFunc(slices.Clone(intents), func(e extent) bool {
+		return e.Group != wire.MetadataGroup
+	})
+	if len(catalogs) == 0 {
+		return
+	}
+	saved, _, _ := s.tracker.position(wire.MetadataGroup)
+	if slices.MaxFunc(catalogs, compareExtents).Last != saved.Shipped {
+		s.jobs.setLastCatalog(nil, 0)
+	}
 }

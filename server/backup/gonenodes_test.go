@@ -4,6 +4,7 @@ package backup
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery"
+	"flotilla/raft/wire"
 )
 
 // giveUpRunning recovers node 1 and all its groups without nodes 2 and 3, which go on as a cluster
@@ -44,6 +46,10 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 func (c *cluster) ignoreMarkers() {
 	for _, s := range c.nodes {
 		s.fence.turn <- struct{}{}
+		// A node that has not uploaded anything yet would list the markers once.
+		view := s.host.View()
+		s.fence.location = backupLocationOf(view.Backup())
+		s.fence.members = membersOf(view)
 		s.fence.checkedAt = time.Now().Add(time.Hour)
 		<-s.fence.turn
 	}
@@ -119,6 +125,68 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 				if _, faults := c.verify(); faults != nil || c.findings() != nil {
 					t.Errorf("verify finds %v, and status %v", faults, c.findings())
 				}
+			})
+		})
+	}
+}
+
+// growCatalogLog adds empty entries to group 0, as each export does, until it has the index to.
+func (c *cluster) growCatalogLog(to wire.Index) {
+	s := c.leader(wire.MetadataGroup)
+	for meta, _ := s.host.Replica(wire.MetadataGroup); meta.Applied < to; {
+		header, err := s.host.Group(wire.MetadataGroup).Export(c.t.Context(), io.Discard)
+		check(c.t, err)
+		meta.Applied = header.Index
+	}
+}
+
+// The lost nodes open a keyspace, and save that at an index which the survivors have reached. All
+// indexes count from the survivors' saved position, which is one above the key of their catalog.
+func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
+	for name, at := range map[string]struct {
+		// commands of the survivors leave nothing to save, and empty entries follow them.
+		commands int
+		// lost is the index of the lost nodes' catalog.
+		lost wire.Index
+	}{
+		"at the saved position":   {0, 0},
+		"before the last command": {4, 2},
+		"after the last command":  {4, 8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+				_, lost := c.giveUpRunning()
+				defer lost.killAll()
+				lost.ignoreMarkers()
+				s, ctx := c.nodes[1], t.Context()
+				saved, _, _ := s.tracker.position(wire.MetadataGroup)
+				for i := range at.commands {
+					check(t, s.host.Admin().SetKeyspaceOpen(ctx, "a", i%2 == 0))
+				}
+				c.growCatalogLog(saved.Index + 10)
+				lost.growCatalogLog(saved.Index + at.lost - 1)
+				check(t, lost.nodes[2].host.Admin().SetKeyspaceOpen(ctx, "a", true))
+				c.wait(6 * shipInterval)
+
+				r := c.reader()
+				catalogs, err := r.findSnapshots(ctx, wire.MetadataGroup, wholeHistory)
+				check(t, err)
+				if !slices.ContainsFunc(catalogs, func(p piece) bool { return p.To == saved.Index+at.lost }) {
+					t.Fatalf("the lost nodes have saved nothing: %+v", catalogs)
+				}
+				newest, _, err := r.lastCatalog(ctx, catalogs)
+				check(t, err)
+				if len(newest.Recovery().Gone) == 0 {
+					t.Errorf("the newest catalog, at index %d, is that of the lost nodes", newest.state.Index)
+				}
+
+				c.wait(6 * shipInterval)
+				later, err := c.reader().findSnapshots(ctx, wire.MetadataGroup, wholeHistory)
+				check(t, err)
+				if len(later) != len(catalogs) {
+					t.Errorf("the survivors keep saving: %d catalogs after %d", len(later), len(catalogs))
+				}
+				c.lives(1)
 			})
 		})
 	}

@@ -54,8 +54,8 @@ const (
 
 	// snapshotTimeout is the number of election timeouts for which a leader waits for a progress
 	// report on a snapshot transfer. It then assumes that the transfer has ended. The sender
-	// reports after every chunk. If the follower merely takes longer to install the snapshot, the
-	// snapshot is offered again, which costs one message.
+	// reports while its bytes move, even amid a chunk. If the follower merely takes longer to
+	// install the snapshot, the snapshot is offered again, which costs one message.
 	snapshotTimeout = 10
 
 	// maxExpediteTicks is the maximum number of ticks in an expedited election, which replicas hold

@@ -21,6 +21,8 @@ import (
 type Stream interface {
 	// Close ends both directions. Bytes already written still arrive.
 	io.ReadWriteCloser
+	// SetDeadline interrupts reads and writes, which then return how far they have come and
+	// os.ErrDeadlineExceeded. They must be able to go on under a later deadline.
 	SetDeadline(t time.Time) error
 	// Reset aborts both directions and tells the peer why.
 	Reset(why quictransport.Reason)
@@ -62,7 +64,7 @@ type Config struct {
 	// block. A failure before both sides have agreed on a snapshot is only counted, and causes no
 	// event, because a peer could flood the log with such failures.
 	Events func(Event)
-	// Patience is how long a peer may take for one step of a transfer; 0 means 30 s.
+	// Patience is how long a transfer may stand still; 0 means 30 s.
 	Patience time.Duration
 	// Go runs f, which sends or installs a snapshot, in the background. If Go is nil, f runs in a
 	// new goroutine. A simulator sets Go to its scheduler.

@@ -35,7 +35,9 @@ func (e *farEnd) Write(b []byte) (int, error) {
 		if previous != nil {
 			<-previous
 		}
-		_, _ = e.pipe.Write(response)
+		// The response has left already, so the deadline of this end does not apply to it.
+		path := pipe{mu: e.mu, moved: e.moved, out: e.out}
+		_, _ = path.Write(response)
 		close(arrived)
 	})
 	return len(b), nil

@@ -5,6 +5,7 @@ package courier
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"sync"
@@ -50,6 +51,12 @@ func newCluster(t *testing.T, n int) *cluster {
 	t.Helper()
 	running := leak.Running()
 	t.Cleanup(func() { running.Check(t, 5*time.Second) })
+	return newClusterOn(t, n, func(wire.NodeID) net.PacketConn { return quictest.Loopback(t) })
+}
+
+// newClusterOn starts n members on the sockets that listen returns.
+func newClusterOn(t *testing.T, n int, listen func(wire.NodeID) net.PacketConn) *cluster {
+	t.Helper()
 	ca, err := pki.CreateCA("alpha")
 	must(t, err)
 	c := &cluster{t: t}
@@ -67,7 +74,7 @@ func newCluster(t *testing.T, n int) *cluster {
 			up:   make(chan struct{}, 1),
 		}
 		c.members = append(c.members, m)
-		m.boot(quictest.Loopback(t))
+		m.boot(listen(id))
 	}
 
 	t.Cleanup(func() {
@@ -401,4 +408,38 @@ func TestRefusedMidTransferOverQUIC(t *testing.T) {
 	}
 	receiver.waitInstalled(10)
 	receiver.check(10, 1<<20)
+}
+
+// Two transfers share 320 kbit/s, or a quarter of that. QUIC's reads and writes are interrupted
+// many times in each chunk, and must go on without losing a byte.
+func TestTwoSnapshotsShareAThinPathOverQUIC(t *testing.T) {
+	const size = 2*snapshotstream.DefaultChunk + 1
+	for _, rate := range []int{40_000, 10_000} {
+		testenv.Bubble(t, func(t *testing.T) {
+			sim := quictest.NewNetwork(50 * time.Millisecond)
+			t.Cleanup(sim.Close)
+			c := newClusterOn(t, 2, func(id wire.NodeID) net.PacketConn {
+				return sim.Listen(t, fmt.Sprintf("10.0.0.%d:7000", id))
+			})
+			a, b := c.members[0], c.members[1]
+			a.useChunks(snapshotstream.DefaultChunk)
+			<-a.up
+			sim.Limit(a.addr, rate)
+
+			var transfers sync.WaitGroup
+			for _, g := range []wire.GroupID{group, group + 1} {
+				a.makeOf(g, 20, size)
+				m := announce(1, 2, 20)
+				m.Group = g
+				transfers.Go(func() {
+					silence, err := a.sendAndWatch(m)
+					if err != nil || silence > 5*time.Second {
+						t.Errorf("at %d B/s: no progress for %v, and the result is %v", rate, silence, err)
+					}
+				})
+			}
+			transfers.Wait()
+			b.check(20, size)
+		})
+	}
 }

@@ -279,6 +279,7 @@ type sending struct {
 	sent     sentRange
 	// The receiver has confirmed the body up to confirmed, and must confirm windowEnd next.
 	confirmed, windowEnd uint64
+	reportedAt           time.Time // when report was last called
 }
 
 // run sends the header, the chunks from the offset that the receiver names, and the trailer.
@@ -298,6 +299,7 @@ func (s *sending) run() error {
 
 	s.sent.From, s.offset = resp.offset, resp.offset
 	s.beginWindow(resp)
+	s.onSlowWrite = s.report
 	if err := s.sendBody(); err != nil {
 		return err
 	}
@@ -341,6 +343,12 @@ func (s *sending) beginWindow(resp response) {
 	chunks := (size + chunkSize - 1) / chunkSize
 	s.confirmed = resp.offset
 	s.windowEnd = min(resp.offset+chunks*chunkSize, s.header.BodyLength)
+	s.report()
+}
+
+// report tells the engine that the transfer moves.
+func (s *sending) report() {
+	s.reportedAt = timeAt(s.conn)
 	s.cfg.Progress(s.confirmed)
 }
 
@@ -361,9 +369,11 @@ func (s *sending) sendUpTo(end uint64) error {
 		s.offset += uint64(n)
 		s.sent.Bytes += uint64(n)
 		s.cfg.Duty.Record(s.ctx, n)
-		// While the sender runs ahead it reads no confirmation, and must not seem to have stalled.
-		if s.offset >= s.windowEnd && s.offset < end {
-			s.cfg.Progress(s.confirmed)
+		// While the sender runs ahead or writes a long window, it reads no confirmation, and must
+		// not seem to have stalled.
+		isDue := s.offset >= s.windowEnd || timeAt(s.conn).Sub(s.reportedAt) >= reportInterval
+		if isDue && s.offset < end {
+			s.report()
 		}
 	}
 	return nil
@@ -405,7 +415,7 @@ func (s *sending) keepReporting() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for syncutil.Sleep(ctx, verifyReportInterval) == nil {
+		for syncutil.Sleep(ctx, reportInterval) == nil {
 			s.cfg.Progress(s.offset)
 		}
 	})

@@ -65,7 +65,7 @@ func (g *group) progressCount() uint64 {
 }
 
 // These are the values of machineCall.method for the calls that run concurrently with a group's
-// applier. The last two are made by a saver.
+// applier. The last two are made by a saver, or in its place (closeFrozenBeside).
 const (
 	methodValidate        = "Vet"
 	methodQueryConcurrent = "QueryConcurrent"

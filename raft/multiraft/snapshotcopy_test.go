@@ -64,6 +64,13 @@ const largeState = 2000
 
 // startSized starts three nodes whose machines say that they have size bytes.
 func startSized(t testing.TB, size int64, groups ...wire.GroupID) (_ *cluster, closeFails *atomic.Bool) {
+	c, closeFails := newSized(t, size, groups...)
+	c.startAll()
+	return c, closeFails
+}
+
+// newSized is startSized without the start.
+func newSized(t testing.TB, size int64, groups ...wire.GroupID) (_ *cluster, closeFails *atomic.Bool) {
 	c := withSnapshots(newCluster(t, 3, groups...), 4000)
 	c.mayRefer, closeFails = true, new(atomic.Bool)
 	c.machines = func(id wire.NodeID, g wire.GroupID) StateMachine {
@@ -75,7 +82,6 @@ func startSized(t testing.TB, size int64, groups ...wire.GroupID) (_ *cluster, c
 		cfg.Snapshots = &shelvedSnaps{memSnaps: c.nodes[cfg.Self].snaps}
 		cfg.MayRefer = func(wire.GroupID) bool { return true }
 	}
-	c.startAll()
 	return c, closeFails
 }
 
@@ -171,4 +177,66 @@ func (s *sendSlots) unused() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.free
+}
+
+// gatedRecorder is a large sizedMachine whose views wait in Close until gate is closed.
+type gatedRecorder struct {
+	*recordingMachine
+	gate <-chan struct{}
+}
+
+func (m gatedRecorder) StateSize() int64 { return largeState }
+
+func (m gatedRecorder) Freeze() (Frozen, error) {
+	frozen, err := m.recordingMachine.Freeze()
+	return gatedView{Frozen: frozen, gate: m.gate}, err
+}
+
+type gatedView struct {
+	Frozen
+	gate <-chan struct{}
+}
+
+func (v gatedView) Close() error {
+	<-v.gate
+	return nil
+}
+
+func TestBlockedCloseOfAViewDelaysOnlyItsOwnReference(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const blocked, removed, healthy = 1, 2, 3
+		c, _ := newSized(t, largeState, blocked, removed, healthy)
+		gate := make(chan struct{})
+		open := sync.OnceFunc(func() { close(gate) })
+		defer open()
+		usual := c.machines
+		c.machines = func(id wire.NodeID, g wire.GroupID) StateMachine {
+			if g == healthy {
+				return usual(id, g)
+			}
+			return gatedRecorder{recordingMachine: c.nodes[id].machines[g], gate: gate}
+		}
+		c.startAll()
+		e := c.nodes[1].engine
+		hasReference := func(g wire.GroupID) bool {
+			_, source := e.newestReference(g)
+			return source != nil
+		}
+
+		for _, g := range c.groups {
+			proposeMany(t, c.leader(g).engine, g, 50)
+		}
+		waitFor(t, "the healthy group's reference", func() bool { return hasReference(healthy) })
+		must(t, e.RemoveGroup(timeoutCtx(time.Second), removed))
+		if hasReference(blocked) {
+			t.Error("a reference was made before its view was closed")
+		}
+
+		open()
+		waitFor(t, "the delayed reference", func() bool { return hasReference(blocked) })
+		time.Sleep(time.Second)
+		if hasReference(removed) {
+			t.Error("a reference of the removed replica is left behind")
+		}
+	})
 }

@@ -99,12 +99,13 @@ func sourceOf(req *freezeRequest, frozen Frozen) (source snapshotstream.Source, 
 	return source, size, errors.Unwrap(err)
 }
 
-// saveReference queues a job that stores a reference to frozen, if the state is large. It reports
-// whether it has queued the job.
+// saveReference has frozen closed and then queues a job that stores a reference to it, if the state
+// is large. It reports whether it has taken frozen over.
 //
 // The job's only work on the disk is to remove older snapshot files. So the job goes to e.remover,
 // the queue for removing snapshots. In the queue for saving them it could wait behind the copy of
-// another group's state.
+// another group's state. All groups share the remover's one goroutine, so it must not call Close,
+// which may block.
 func (e *Engine) saveReference(g *group, req *freezeRequest, frozen Frozen) bool {
 	source, size, err := sourceOf(req, frozen)
 	if err != nil {
@@ -115,24 +116,30 @@ func (e *Engine) saveReference(g *group, req *freezeRequest, frozen Frozen) bool
 		return false
 	}
 
-	e.remover.put(saverJob{
-		do: func() {
-			// The reference removes copies and lets the log be compacted, so the machine gets its
-			// last chance to report a failure first.
-			err := e.closeFrozen(g, frozen)
-			// Store nothing if the replica has been stopped. If it was removed, its snapshots have
-			// been dropped, and this one would be left behind.
-			if err == nil {
-				err = e.stopReason(g)
-			}
-			if err == nil {
-				e.cfg.Snapshots.(referenceStore).Refer(g.id, req.state, source)
-			}
+	// The reference removes copies and lets the log be compacted, so the machine gets its last
+	// chance to report a failure first.
+	e.closeFrozenBeside(g, frozen, func(err error) {
+		if err != nil {
 			e.endSave(g, req, err)
-		},
-		refuse: func() { e.discard(g, frozen) },
+			return
+		}
+		e.remover.put(saverJob{
+			do:     func() { e.endSave(g, req, e.storeReference(g, req.state, source)) },
+			refuse: func() {},
+		})
 	})
 	return true
+}
+
+// storeReference stores a reference, unless the replica has been stopped. If it was removed, its
+// snapshots have been dropped, and this one would be left behind. Only e.remover calls it, so no
+// drop comes between the check and the store.
+func (e *Engine) storeReference(g *group, state wire.Snapshot, source snapshotstream.Source) error {
+	err := e.stopReason(g)
+	if err == nil {
+		e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
+	}
+	return err
 }
 
 // lacksOwnCopy reports whether g needs a snapshot file from which to rebuild its machine, and has

@@ -278,16 +278,21 @@ func (e *Engine) closeFrozen(g *group, f Frozen) error {
 	return e.callIsolated(g.id, methodCloseFrozen, func(*machineCall) error { return f.Close() })
 }
 
-// discard closes a state that is not written because the engine stops.
-// That happens in another goroutine, so that Close keeps its deadline if the machine blocks.
-func (e *Engine) discard(g *group, f Frozen) {
-	drop := func() { _ = e.closeFrozen(g, f) }
+// closeFrozenBeside closes f and calls onDone with the result. That happens in a goroutine of its
+// own, so that a machine that blocks holds up nobody else. A group makes one snapshot at a time,
+// which bounds these goroutines. An engine that was not started must start none.
+func (e *Engine) closeFrozenBeside(g *group, f Frozen, onDone func(error)) {
+	run := func() { onDone(e.closeFrozen(g, f)) }
 	if e.started.Load() {
-		e.running.Go(drop)
+		e.running.Go(run)
 	} else {
-		drop()
+		run()
 	}
 }
+
+// discard closes a state that is not written because the engine stops. It does not wait, so that
+// Close keeps its deadline if the machine blocks.
+func (e *Engine) discard(g *group, f Frozen) { e.closeFrozenBeside(g, f, func(error) {}) }
 
 // saverOf returns the saver that writes g's snapshots.
 func (e *Engine) saverOf(g *group) *saver {

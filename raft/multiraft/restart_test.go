@@ -138,3 +138,34 @@ func TestFailedReadOfTheLogIsTransient(t *testing.T) {
 		t.Error("a machine with Close would get a successor while it is open")
 	}
 }
+
+// The machine's files are from another history, so the index that they claim proves nothing.
+func TestWaitFailsAtAReplicaThatHasNotStarted(t *testing.T) {
+	for name, change := range map[string]func(*GroupConfig){
+		"Restore fails": func(cfg *GroupConfig) {
+			cfg.Restored = RestoreNote{Index: cfg.Applied, Term: 1, Partial: true}
+			cfg.Machine = &recordingMachine{onRestore: func(wire.Index) error { return errors.New("cannot") }}
+		},
+		"the program reports a fault":     func(cfg *GroupConfig) { cfg.Fault = errors.New("diverged") },
+		"the machine is ahead of the log": func(*GroupConfig) {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := withSnapshots(newCluster(t, 1, 1), 1<<30)
+				e := c.startSingle()
+				last := mustPropose(t, e, 1, "x").Index
+				_, err := e.MakeSnapshot(timeoutCtx(time.Second), 1)
+				must(t, err)
+
+				cfg := GroupConfig{ID: 1, Machine: &recordingMachine{}, Applied: last + 100}
+				change(&cfg)
+				e.Quarantine(1, ErrReopen)
+				restart := Restart{Config: func(*GroupConfig) GroupConfig { return cfg }}
+				must(t, e.RestartGroup(timeoutCtx(time.Second), 1, restart))
+				w, err := e.Watch(1)
+				must(t, err)
+				wantCode(t, w.Wait(timeoutCtx(time.Second), last+3), wire.CodeQuarantined)
+			})
+		})
+	}
+}

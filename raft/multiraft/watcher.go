@@ -25,7 +25,8 @@ func (w *Watcher) Applied() wire.Index { return wire.Index(w.g.applied.Load()) }
 
 // Wait blocks until Applied has reached index, and then returns nil. Any error is a *wire.Error.
 // Its code is CodeTimeout or CodeNoLeader if ctx has ended first, and CodeQuarantined or
-// CodeStopped if the replica is out of service or has stopped.
+// CodeStopped if the replica is out of service or has stopped. A replica that has failed to start
+// has reached no index, whatever Applied says.
 func (w *Watcher) Wait(ctx context.Context, index wire.Index) error {
 	_, err := w.g.e.do(ctx, &request{group: w.g.id, g: w.g, op: opWait, index: index})
 	return err
@@ -34,7 +35,7 @@ func (w *Watcher) Wait(ctx context.Context, index wire.Index) error {
 // beginWait starts the request of Watcher.Wait. If r.index is not applied yet, it queues r as a
 // read that has no query. Such a read only waits until the machine has applied r.index.
 func (r *request) beginWait() error {
-	if wire.Index(r.g.applied.Load()) >= r.index {
+	if !r.g.failedToStart && wire.Index(r.g.applied.Load()) >= r.index {
 		return nil
 	}
 	if fault := r.g.fault.Load(); fault != nil {

@@ -151,7 +151,7 @@ func (w *worker) quarantineOnPanic(g *group) {
 
 // addGroup makes g one of the worker's groups.
 func (w *worker) addGroup(g *group) {
-	g.position = len(w.groups)
+	g.position = int32(len(w.groups))
 	w.groups = append(w.groups, g)
 	// Tell the beacons, which nodes exchange in place of the heartbeats of sleeping groups, about
 	// the group's members. Then let the replica campaign without waiting if it is configured to,
@@ -168,7 +168,8 @@ func (w *worker) removeGroup(g *group) {
 	w.e.awake.Delete(g)
 	w.e.outOfSpaceGroups.Delete(g)
 	// If g is in the list, move the last group into its place.
-	if n := len(w.groups) - 1; g.position <= n && w.groups[g.position] == g {
+	n := len(w.groups) - 1
+	if int(g.position) <= n && w.groups[g.position] == g {
 		last := w.groups[n]
 		w.groups[g.position], last.position = last, g.position
 		w.groups[n] = nil

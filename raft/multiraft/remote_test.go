@@ -441,3 +441,63 @@ func TestRemoteProposalOutlastsASlowHandOver(t *testing.T) {
 		mustPropose(t, origin.engine, 1, "once")
 	})
 }
+
+// addLearner makes n a member of group 1, and returns a function that creates its replica. As in a
+// cluster, that comes after the change.
+func addLearner(t *testing.T, leader, n *node) (create func()) {
+	must(t, leader.engine.Change(timeoutCtx(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, n.id)))
+	s, _ := leader.engine.GroupStatus(1)
+	return func() {
+		n.machines[1] = &recordingMachine{}
+		cfg := GroupConfig{ID: 1, Machine: n.machines[1], Since: s.Applied}
+		origin := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
+		must(t, n.engine.CreateGroup(timeoutCtx(time.Second), cfg, origin))
+	}
+}
+
+func TestPipelineGoesOnWhenItsNodeGainsAReplica(t *testing.T) {
+	for _, delay := range []time.Duration{0, 3 * time.Millisecond} {
+		t.Run(delay.String(), func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := withTags(newCluster(t, 3, 1))
+				c.net.delay = delay
+				leader, origin := startWithOutsider(c)
+				commands := submitAll(t, origin.engine, addLearner(t, leader, origin))
+				c.wantApplied(origin, slices.Insert(commands, 0, "first")...)
+			})
+		})
+	}
+}
+
+func TestAddedReplicaWaitsOnlyBrieflyForItsFirstLeader(t *testing.T) {
+	for name, tc := range map[string]struct {
+		disconnected []wire.NodeID
+		within       time.Duration
+	}{
+		"its peers are silent":       {nil, lostLeaderElections*time.Second + 200*time.Millisecond},
+		"its peers are disconnected": {[]wire.NodeID{1, 2}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := withTags(newCluster(t, 3, 1))
+				leader, origin := startWithOutsider(c)
+				create := addLearner(t, leader, origin)
+				c.net.isolate(origin.id, true)
+				create()
+				for _, id := range tc.disconnected {
+					origin.engine.HandlePeer(id, wire.PeerDown)
+				}
+
+				for _, within := range []time.Duration{tc.within, 0} {
+					began := time.Now()
+					_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x"))
+					wantCode(t, err, wire.CodeNoLeader)
+					took := time.Since(began)
+					if took > within {
+						t.Errorf("it took %v, want %v at most", took, within)
+					}
+				}
+			})
+		})
+	}
+}

@@ -143,6 +143,8 @@ func (h *Host) versionNeededBy(kind string, command []byte) NeedsVersion {
 	if h.cfg.NoGoexit {
 		call = guard.Catch
 	}
+	// Vet may keep the command, while the proposer may reuse its buffer.
+	command = bytes.Clone(command)
 	needed, _ := errors.AsType[NeedsVersion](call(func() error { return k.Vet(command) }))
 	return needed
 }

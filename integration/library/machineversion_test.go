@@ -324,3 +324,40 @@ func TestForgottenMachineVersionIsNamedAtOnce(t *testing.T) {
 		wantRefusal(t, err, flotilla.CodeBadRequest, "Config.MachineVersion is 0")
 	})
 }
+
+// During an upgrade the proposer's node calls Vet too, which may keep the command.
+func TestVetKeepsNoBufferOfTheCallerDuringAnUpgrade(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.play(1)
+		c.openAll()
+		sleepFor(t, time.Second)
+		c.close(1)
+		kept := make(chan []byte, 100)
+		c.play(2)
+		upgraded := c.change
+		c.change = func(cfg *flotilla.Config) {
+			upgraded(cfg)
+			cfg.Vet = func(command []byte) error {
+				kept <- command
+				return nil
+			}
+		}
+		g := c.open(1).Group(1)
+		c.awaitReady(1)
+
+		buffer := []byte("inc")
+		_, err := g.ProposeWait(t.Context(), buffer)
+		check(t, err)
+		_, err = g.ProposeAsync(t.Context(), buffer).Result()
+		check(t, err)
+		clear(buffer)
+		if len(kept) < 2 {
+			t.Fatalf("Vet was called %d times at the proposer", len(kept))
+		}
+		for range len(kept) {
+			if command := <-kept; string(command) != "inc" {
+				t.Errorf("the command that Vet has kept has become %q", command)
+			}
+		}
+	})
+}

@@ -139,10 +139,10 @@ type Host struct {
 
 	// firstStart is set if this start has bootstrapped or joined the cluster. At any other start,
 	// the node first asks its peers whether it is still a member (host_splitbrain.go).
-	// replicasStarted is set when that is done and the replicas run. presence notices long pauses
-	// of the process, after which the node asks again.
+	// replicasStarted is closed when that is done and the replicas run. presence notices long
+	// pauses of the process, after which the node asks again.
 	firstStart      bool
-	replicasStarted atomic.Bool
+	replicasStarted chan struct{}
 	presence        *rollcall.Presence
 	// awaitedAnswers has the peers that have yet to say whether this node is still a member. A
 	// peer's refusal may name further nodes that are banned too. toNotify has those of them that
@@ -152,6 +152,8 @@ type Host struct {
 	removalReports    birth.Verdict
 	lastRemovalReport atomic.Pointer[quictransport.Event]
 	refusedOnce       sync.Once
+	// refused is set once the node has accepted that it was shut out or removed.
+	refused atomic.Bool
 
 	abandonOnce sync.Once
 	// nextGeneration is the generation (the id of a data directory) that the node asks for if it

@@ -3,7 +3,6 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/budget"
@@ -83,27 +82,29 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 }
 
 // outbound wraps the transport through which the engine forwards requests. If a reply is a ticket,
-// outbound fetches the parked reply, and returns that.
+// outbound fetches the parked reply, and returns that. It also holds writes back while the node may
+// have been shut out.
 type outbound struct {
 	*quictransport.Transport
-	calls   *peerrpc.Exchange
-	catalog *catalog.Catalog
+	host *Host
 }
 
 // PeersReadTags tells the engine whether the upgrade level allows the tags by which a forwarded
 // command survives its leader, and the replies that carry a machine's error.
 func (out outbound) PeersReadTags() bool {
-	return out.catalog.View().Level() >= level.Version06
+	return out.host.catalog.View().Level() >= level.Version06
 }
 
 // PeersKeepResults tells the engine whether the upgrade level lets a command survive its leader at
 // a node without a replica.
 func (out outbound) PeersKeepResults() bool {
-	return out.catalog.View().Level() >= level.Version07
+	return out.host.catalog.View().Level() >= level.Version07
 }
 
 // OtherMembers tells the engine whom to ask if this node has no replica of the group in service.
-func (out outbound) OtherMembers(id GroupID) []NodeID { return otherReplicas(out.catalog.View(), id) }
+func (out outbound) OtherMembers(id GroupID) []NodeID {
+	return otherReplicas(out.host.catalog.View(), id)
+}
 
 func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
 	return out.ForwardUntil(ctx, context.Background(), to, request)
@@ -111,12 +112,15 @@ func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]b
 
 // ForwardUntil forwards a request. It stops waiting for the answer when either ctx or until ends.
 func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request []byte) ([]byte, error) {
+	if err := out.host.awaitRightToForward(ctx, until, request); err != nil {
+		return nil, err
+	}
 	reply, err := out.Transport.ForwardUntil(ctx, until, to, request)
 	if peerrpc.IsTicket(reply) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
 		defer context.AfterFunc(until, func() { cancel(context.Cause(until)) })()
-		return out.calls.Fetch(ctx, to, reply)
+		return out.host.calls.Fetch(ctx, to, reply)
 	}
 	return reply, err
 }

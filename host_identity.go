@@ -187,10 +187,10 @@ const firstStartAdvice = "if one was wrong and the cluster has never served, cor
 //   - The process was paused for long, and has not yet asked its peers whether it is still a member
 //     (membershipInDoubt).
 //
-// membershipInDoubt is also true after a restart, before h.replicasStarted is set. Those messages
+// membershipInDoubt is also true after a restart, before the replicas have started. Those messages
 // are passed on, because the engine does not run yet and only queues them.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
-	if h := in.host; !h.bootstrapping.Load() && !(h.replicasStarted.Load() && h.membershipInDoubt()) {
+	if h := in.host; !h.bootstrapping.Load() && !(h.hasStartedReplicas() && h.membershipInDoubt()) {
 		in.Engine.HandleMessages(from, msgs)
 	}
 }

@@ -152,6 +152,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		log:                 cfg.withDefaults().Logger,
 		ready:               make(chan struct{}),
 		decided:             make(chan struct{}),
+		replicasStarted:     make(chan struct{}),
 		knownByOtherDisk:    make(chan struct{}, 1),
 		earlierClusterSigns: make(chan quictransport.Event, 1),
 	}
@@ -319,7 +320,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		// no new request. The large odd factor spreads the incarnation over all 64 bits.
 		Seed:            uint64(h.identity.Generation) ^ uint64(h.incarnation)*0x9e3779b97f4a7c15,
 		Log:             h.store,
-		Transport:       outbound{h.transport, h.calls, h.catalog},
+		Transport:       outbound{h.transport, h},
 		EpochBump:       func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote:         h.meta.wantsVoter,
 		Events:          h.engineEvent,
@@ -432,7 +433,7 @@ func (h *Host) startWork(stewardCtx context.Context) {
 		h.quarantineAll(why)
 	}
 
-	h.replicasStarted.Store(true)
+	close(h.replicasStarted)
 	h.engine.Start()
 	h.startBackgroundTasks(stewardCtx)
 }

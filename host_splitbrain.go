@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/cluster/rollcall"
 	"flotilla/internal/util/ticks"
 	"flotilla/quictransport"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -64,6 +65,50 @@ func (h *Host) finishMembershipCheck() {
 	}
 	h.checkRemovalReports()
 	h.presence.Confirm()
+}
+
+// hasStartedReplicas reports whether the membership check of this start is over, or there was none.
+func (h *Host) hasStartedReplicas() bool {
+	select {
+	case <-h.replicasStarted:
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitRightToForward returns nil once request may go to another node. A write waits for the
+// membership check of this start, as it would at a local replica, and never leaves a node that was
+// refused. Its leader may be a lost node that has not heard of its ban, and would commit it.
+//
+// The wait ends early with ctx, until or the node. Each error says that nothing was sent.
+func (h *Host) awaitRightToForward(ctx, until context.Context, request []byte) error {
+	isMember := h.hasStartedReplicas() && !h.refused.Load()
+	if isMember || !multiraft.IsForwardedWrite(request) {
+		return nil
+	}
+
+	select {
+	case <-h.replicasStarted:
+	case <-ctx.Done():
+	case <-until.Done():
+	case <-h.ctx.Done():
+	}
+
+	// The refusal is read last, because it is set before the answer that lets the replicas start.
+	started := h.hasStartedReplicas()
+	const asking = "this node has yet to learn whether it is still a member"
+	switch {
+	case h.refused.Load():
+		return &Error{Code: CodeUnreachable, Detail: "this node is no longer a member"}
+	case started:
+		return nil
+	case h.ctx.Err() != nil:
+		return &Error{Code: CodeStopped}
+	case ctx.Err() != nil:
+		return &Error{Code: CodeTimeout, Detail: asking, Cause: context.Cause(ctx)}
+	}
+	return &Error{Code: CodeUnreachable, Detail: asking}
 }
 
 // watchPauses asks the members again after each long pause of the process.
@@ -158,6 +203,8 @@ func (h *Host) stopRefused(e quictransport.Event) {
 			ShutOut: e.Said() == quictransport.ReasonShutOut,
 		}
 		why := fmt.Errorf("node %d: %w", h.identity.NodeID, refusal.Err(h.cfg.Dir))
+		// This comes first, because the writes for a replica that is out of service are forwarded.
+		h.refused.Store(true)
 		h.quarantineAll(why)
 		h.forwardRefusal(e)
 		h.fail(why)

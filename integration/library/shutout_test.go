@@ -4,6 +4,7 @@ package library_test
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -113,6 +114,90 @@ func TestNodesThatWereShutOutAcknowledgeNothing(t *testing.T) {
 			})
 		})
 	}
+}
+
+// oneVoterEach is a change of the Config that gives each of three nodes a group of its own.
+func oneVoterEach(cfg *flotilla.Config) { cfg.Replication, cfg.Groups = 1, 3 }
+
+// groupOnlyAt returns the group that oneVoterEach has given to node id.
+func (c *testCluster) groupOnlyAt(id flotilla.NodeID) flotilla.GroupID {
+	c.t.Helper()
+	for g := range c.hosts[id].View().Live() {
+		if g.ID != 0 && g.Hosted(id) {
+			return g.ID
+		}
+	}
+	c.t.Fatalf("node %d has no group", id)
+	return 0
+}
+
+// Node 2 still runs and is cut off from the survivor, so it commits whatever node 3 sends it.
+func TestNodeThatWasShutOutForwardsNoWrite(t *testing.T) {
+	for name, gone := range map[string][]flotilla.NodeID{
+		"the refusal names the leader": {2, 3},
+		"it does not":                  {3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.change = oneVoterEach
+				c.openAll()
+				group := c.groupOnlyAt(2)
+				c.kill(3)
+				c.sim.Cut(c.addrs[1], c.addrs[2])
+				c.sim.Cut(c.addrs[1], c.addrs[3])
+				c.shutOutAtNode1(gone...)
+				time.AfterFunc(50*time.Millisecond, func() { // the survivor answers in time
+					c.sim.Heal()
+					c.sim.Cut(c.addrs[1], c.addrs[2])
+				})
+
+				g := c.open(3).Group(group)
+				ctx := testenv.Context(t, 5*time.Second)
+				var clients sync.WaitGroup
+				clients.Go(func() {
+					if _, err := g.ProposeWait(ctx, []byte("1")); err == nil {
+						t.Error("ProposeWait has acknowledged a write")
+					}
+				})
+				time.Sleep(40 * time.Millisecond) // node 2 is connected by now
+				if _, err := g.ProposeAsync(ctx, []byte("1")).Result(); err == nil {
+					t.Error("ProposeAsync has acknowledged a write")
+				}
+				clients.Wait()
+				c.wantNoWrites(3)
+				c.wantOutForGood("recovered without it", 3)
+			})
+		})
+	}
+}
+
+// A dead peer makes the check of the membership last for an election timeout.
+func TestForwardedWritesWaitWhileAMemberAsks(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = oneVoterEach
+		c.openAll()
+		group := c.groupOnlyAt(2)
+		c.kill(1)
+		c.close(3)
+		g := c.open(3).Group(group)
+		time.Sleep(40 * time.Millisecond) // node 2 is connected by now
+
+		_, err := g.Propose(testenv.Context(t, 50*time.Millisecond), []byte("1"))
+		if flotilla.CodeOf(err) != flotilla.CodeTimeout {
+			t.Errorf("a caller that gives up gets %v, want CodeTimeout", err)
+		}
+		var proposals []*flotilla.Proposal
+		for range 10 {
+			proposals = append(proposals, g.ProposeAsync(t.Context(), []byte("1")))
+		}
+		for i, p := range proposals {
+			result, err := p.Result()
+			check(t, err)
+			if got := binary.BigEndian.Uint64(result.Value); got != uint64(i+1) {
+				t.Errorf("command %d was applied as number %d", i+1, got)
+			}
+		}
+	})
 }
 
 // The program closes a node as soon as it has failed. That must leave the time to tell a lost node

@@ -426,6 +426,8 @@ func (h *Host) startUp(context.Context) error {
 func (h *Host) startWork(stewardCtx context.Context) {
 	h.finishMembershipCheck()
 	if h.ctx.Err() != nil {
+		// Run returns at once, and its end releases the callers that wait for the steward.
+		h.steward.Run(h.ctx)
 		return
 	}
 	// If the data directory is an older copy, stop the replicas before any can elect itself.

@@ -340,3 +340,53 @@ func TestRemovingTheMarkerLetsOldNodesServe(t *testing.T) {
 		}
 	})
 }
+
+// A dead peer makes the check of the membership last, so the node closes before its work starts.
+func TestCloseWhileANodeAsksAnswersEveryCaller(t *testing.T) {
+	for _, how := range []string{"close", "kill"} {
+		t.Run(how, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.change = func(cfg *flotilla.Config) {
+					oneVoterEach(cfg)
+					cfg.Kinds = map[string]flotilla.Kind{"founded": {New: cfg.NewMachine}}
+				}
+				c.openAll()
+				elsewhere, own := c.groupOnlyAt(2), c.groupOnlyAt(3)
+				c.kill(1)
+				c.close(3)
+				h := c.open(3)
+				time.Sleep(40 * time.Millisecond) // node 2 is connected by now
+
+				ctx := testenv.Context(t, time.Minute)
+				command := []byte("1")
+				var callers sync.WaitGroup
+				for name, call := range map[string]func(){
+					"FoundGroup":            func() { _, _ = h.Admin().FoundGroup(ctx, "founded", nil) },
+					"CreateGroup":           func() { _, _ = h.Admin().CreateGroup(ctx, "", nil) },
+					"DeleteGroup":           func() { _ = h.Admin().DeleteGroup(ctx, own) },
+					"TransferLeader":        func() { _ = h.Group(own).TransferLeader(ctx, 3) },
+					"WaitReady":             func() { _ = h.WaitReady(ctx) },
+					"WaitLeader":            func() { _, _ = h.Group(own).WaitLeader(ctx) },
+					"Snapshot":              func() { _, _ = h.Group(own).Snapshot(ctx) },
+					"Query":                 func() { _, _ = h.Group(own).Query(ctx, nil) },
+					"ProposeWait":           func() { _, _ = h.Group(own).ProposeWait(ctx, command) },
+					"forwarded ProposeWait": func() { _, _ = h.Group(elsewhere).ProposeWait(ctx, command) },
+				} {
+					callers.Go(func() {
+						call()
+						if ctx.Err() != nil {
+							t.Errorf("%s has waited until its context ended", name)
+						}
+					})
+				}
+				time.Sleep(50 * time.Millisecond)
+				if how == "kill" {
+					c.kill(3)
+				} else {
+					c.close(3)
+				}
+				callers.Wait()
+			})
+		})
+	}
+}

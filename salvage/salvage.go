@@ -149,6 +149,10 @@ func (r *Report) has(v Verdict) bool {
 
 // Save reads the directories and writes the archive, whole or not at all.
 //
+// Save applies the logs to the machines of the calling program, and is not told their version
+// (flotilla.Config.MachineVersion). So call it from a program that is at least as new as the one
+// that the nodes ran last. An older one could misread a command and save a wrong state.
+//
 // If it refuses with ErrLoss, ErrEmpty or both, the Report still lists all groups. Its other errors
 // are ErrMismatch, a *flotilla.ConfigError, catalog.ErrInUse if a node is still running,
 // fs.ErrExist if the archive exists, and any error of a machine or a disk.

@@ -53,15 +53,15 @@ func (n *node) useChunks(size uint32) {
 	n.cfg.Store = store
 }
 
-// sendAndWatch sends the snapshot that m announces, and returns the longest time between two
-// reports of progress.
+// sendAndWatch sends the snapshot that m announces, and returns the longest time without a
+// report of progress.
 func (n *node) sendAndWatch(m wire.Message) (silence time.Duration, _ error) {
 	last := time.Now()
 	err := n.Courier.send(n.w.t.Context(), m, 1, func() {
 		silence = max(silence, time.Since(last))
 		last = time.Now()
 	})
-	return silence, err
+	return max(silence, time.Since(last)), err
 }
 
 // sendOver has n open its stream as path.

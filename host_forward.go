@@ -82,8 +82,8 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 }
 
 // outbound wraps the transport through which the engine forwards requests. If a reply is a ticket,
-// outbound fetches the parked reply, and returns that. It also holds writes back while the node may
-// have been shut out.
+// outbound fetches the parked reply, and returns that. It also holds writes back until the
+// membership check of the node's start is over, and after a refusal.
 type outbound struct {
 	*quictransport.Transport
 	host *Host

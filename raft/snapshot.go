@@ -53,7 +53,7 @@ type SnapshotReport uint8
 
 // The values of SnapshotReport.
 const (
-	// SnapshotProgress says that the receiver holds more of the snapshot than before.
+	// SnapshotProgress says that the transfer still moves.
 	SnapshotProgress SnapshotReport = iota + 1
 	// SnapshotSent says that the receiver holds all of the snapshot, and has yet to install and
 	// acknowledge it.

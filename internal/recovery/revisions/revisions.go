@@ -91,8 +91,8 @@ func Bumped(from, to int64) bool {
 // the margin therefore counts, if it leads to a long revision.
 //
 // Packages link and keyspaces use it to notice that the source of a copy was recovered or restored.
-// The threshold is a heuristic, and equals minBump of package link. A bump to the clock reaches it
-// once the keyspace is 5 seconds behind the clock. Ordinary writes can reach it too.
+// The threshold of 500,000 is a heuristic, and equals minBump of package link. A bump to the clock
+// reaches it once the keyspace is 5 seconds behind the clock. Ordinary writes can reach it too.
 func Skipped(from, to int64) bool {
 	const shortest = 500_000
 	if Long(to) && to-from >= safetyMargin/2 {

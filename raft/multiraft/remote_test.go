@@ -501,3 +501,26 @@ func TestAddedReplicaWaitsOnlyBrieflyForItsFirstLeader(t *testing.T) {
 		})
 	}
 }
+
+func TestAddedReplicaWaitsForItsLeaderAfterMostFoundersHaveLeft(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withTags(newCluster(t, 3, 1))
+		leader, origin := startWithOutsider(c)
+		a, b := c.followers(leader)
+		for _, founder := range []*node{a, b} {
+			removal := wire.OneChange(wire.ChangeRemove, founder.id)
+			must(t, leader.engine.Change(timeoutCtx(time.Second), 1, removal))
+			c.net.isolate(founder.id, true)
+			origin.engine.HandlePeer(founder.id, wire.PeerDown)
+		}
+		c.members = []wire.NodeID{leader.id}
+
+		create := addLearner(t, leader, origin)
+		c.net.isolate(origin.id, true)
+		create()
+		time.AfterFunc(300*time.Millisecond, func() { c.net.isolate(origin.id, false) })
+		_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x"))
+		must(t, err)
+		c.wantApplied(origin, "first", "x")
+	})
+}

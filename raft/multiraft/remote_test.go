@@ -524,3 +524,32 @@ func TestAddedReplicaWaitsForItsLeaderAfterMostFoundersHaveLeft(t *testing.T) {
 		c.wantApplied(origin, "first", "x")
 	})
 }
+
+func TestAddedReplicaWithoutALeaderRefusesAnotherNodeAtOnce(t *testing.T) {
+	for name, question := range map[string]forwardRequest{
+		"locate":  {group: 1, op: opLocate},
+		"outcome": {group: 1, op: opOutcome, data: appendFloor(nil, 100), tag: tag{id: remoteBit | 1, term: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := withTags(newCluster(t, 3, 1))
+				leader, added := startWithOutsider(c)
+				create := addLearner(t, leader, added)
+				c.net.isolate(added.id, true)
+				create()
+
+				began := time.Now()
+				_, err := added.engine.HandleForward(timeoutCtx(time.Minute), 5, question.append(nil))
+				took := time.Since(began)
+				if took > 0 {
+					t.Errorf("the refusal took %v", took)
+				}
+				want := wire.CodeNoLeader
+				if question.op == opOutcome {
+					want = wire.CodeUnknownOutcome
+				}
+				wantCode(t, err, want)
+			})
+		})
+	}
+}

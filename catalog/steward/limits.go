@@ -82,8 +82,10 @@ const (
 	// askVotersTimeout is how long a member waits for the voters' answers before it decides on the
 	// replacement of a disk. The node that has asked waits for taskTimeout, and the command must be
 	// committed in that time too. maxAsking is how many such questions go to one voter at a time.
+	// It is half of peerrpc.PerPeer, which leaves room for other calls. Each batch takes a round
+	// trip, so smaller ones would never get through the groups of a large cluster on a long path.
 	askVotersTimeout = taskTimeout / 2
-	maxAsking        = 512
+	maxAsking        = 2048
 	// joinPoll is how often a member checks on a join that has to wait.
 	joinPoll = LookEvery / 10
 	// alivePeerTimeouts is how many peer timeouts a connection must last to prove that the process

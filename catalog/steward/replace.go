@@ -117,11 +117,15 @@ func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID)
 
 	ctx, cancel := context.WithTimeout(ctx, askVotersTimeout)
 	defer cancel()
+	// A voter's version is known only once it has connected. So one that connects during the calls
+	// must not be excused as a node of version 0.1. Nor can such a node be in an upgraded cluster.
+	wasAlive := s.alive()
 	unconfirmed := map[replicaID]bool{}
 	var mu sync.Mutex
 	ask := func(voter catalog.Node, id wire.GroupID) {
 		err := engine.ServesAt(ctx, voter.ID, id)
-		if err == nil || s.mayLackCalls(voter, err) {
+		excused := !v.Upgraded && wasAlive(voter.ID) && s.mayLackCalls(voter, err)
+		if err == nil || excused {
 			return
 		}
 		mu.Lock()

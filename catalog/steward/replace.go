@@ -93,12 +93,13 @@ type replicaID struct {
 }
 
 // askVoters asks the other voters of each group that would lose a vote with n's disk whether their
-// replicas are in service. It returns the replicas for which that was not confirmed in time.
+// replicas are in service. It returns the replicas for which that was not confirmed in time,
+// each with the error of its call.
 //
 // The catalog cannot tell, because it lists neither a replica that waits for a peer's state nor
 // damage that is not reported yet. Nor is it enough that the members with a replica refuse, because
 // n goes on asking until one member agrees.
-func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID) map[replicaID]bool {
+func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID) map[replicaID]error {
 	engine, canAsk := s.cfg.Engine.(replicaAsker)
 	if !canAsk {
 		return nil
@@ -120,7 +121,7 @@ func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID)
 	// A voter's version is known only once it has connected. So one that connects during the calls
 	// must not be excused as a node of version 0.1. Nor can such a node be in an upgraded cluster.
 	wasAlive := s.alive()
-	unconfirmed := map[replicaID]bool{}
+	unconfirmed := map[replicaID]error{}
 	var mu sync.Mutex
 	ask := func(voter catalog.Node, id wire.GroupID) {
 		err := engine.ServesAt(ctx, voter.ID, id)
@@ -130,7 +131,7 @@ func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID)
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		unconfirmed[replicaID{voter.ID, id}] = true
+		unconfirmed[replicaID{voter.ID, id}] = err
 	}
 	// Each voter has batches of its own, so that a silent one does not use up the others' time.
 	var voters sync.WaitGroup
@@ -167,7 +168,7 @@ func canReplace(
 	n, self wire.NodeID,
 	alive func(wire.NodeID) bool,
 	replica func(wire.GroupID) (Replica, bool),
-	unconfirmed map[replicaID]bool,
+	unconfirmed map[replicaID]error,
 ) error {
 	if err := placement.CanReplace(v, n, alive); err != nil {
 		return err
@@ -186,7 +187,7 @@ func canReplace(
 		serves := func(x wire.NodeID) bool {
 			brokenHere := x == self && (r.Damaged || r.Stateless)
 			refuses := knowsRefusals && slices.Contains(r.Refusing, x)
-			return alive(x) && !brokenHere && !refuses && !unconfirmed[replicaID{x, g.ID}]
+			return alive(x) && !brokenHere && !refuses && unconfirmed[replicaID{x, g.ID}] == nil
 		}
 		// The group is endangered if the replicas that serve are no quorum without n. If n's
 		// replica is lost already, replacing n takes nothing more from the group.
@@ -196,9 +197,24 @@ func canReplace(
 	}
 
 	if len(endangered) > 0 {
-		return &placement.QuorumError{Node: n, Groups: endangered}
+		return withVoterError(v, &placement.QuorumError{Node: n, Groups: endangered}, unconfirmed)
 	}
 	return nil
+}
+
+// withVoterError adds to refusal the error of the first unconfirmed replica of its groups, if there
+// is one. The refusal's own advice is to wait, which does not help if a state machine has failed.
+func withVoterError(v *catalog.View, refusal *placement.QuorumError, unconfirmed map[replicaID]error) error {
+	for _, id := range refusal.Groups {
+		g, _ := v.FindGroup(id)
+		for _, x := range g.Members.AllVoters() {
+			err := unconfirmed[replicaID{x, id}]
+			if err != nil {
+				return fmt.Errorf("%w (node %d, group %d: %v)", refusal, x, id, err)
+			}
+		}
+	}
+	return refusal
 }
 
 // Replace is the asking side of a replacement. It asks the members in view to admit a new data

@@ -1,7 +1,11 @@
 package steward
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,21 +51,25 @@ func (f fakeVoters) ServesAt(ctx context.Context, at wire.NodeID, id wire.GroupI
 }
 
 // Node 1 asks node 6, which has no replica, to let it empty its disk. The voters of the last of
-// 1,000 groups answer as each row says. A silent node is silent in all groups.
+// many groups answer as each row says. A silent node is silent in all groups.
 func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
-	const last = 1000
 	const out, silent = wire.CodeQuarantined, wire.CodeTimeout
 	type codes = map[wire.NodeID]wire.Code
 	for name, c := range map[string]struct {
 		voters int
 		says   codes
 		lost   []wire.NodeID
-		old    bool // the peers run a version before 0.3
+		groups wire.GroupID  // 1,000 if zero
+		trip   time.Duration // the time of one call, 100 ms if zero
+		old    bool          // no peer has said that it runs 0.3 or later
+		raised bool          // the cluster's level shuts out versions before 0.3
+		late   wire.NodeID   // connects only once it has been asked
 		kept   bool
+		names  wire.NodeID // the voter whose error the refusal quotes, if that is checked
 	}{
 		"all is well":            {voters: 3},
 		"only the asker is out":  {voters: 3, says: codes{1: out}},
-		"both others are out":    {voters: 3, says: codes{2: out, 3: out}, kept: true},
+		"both others are out":    {voters: 3, says: codes{2: out, 3: out}, kept: true, names: 2},
 		"one other is out":       {voters: 3, says: codes{2: out}, kept: true},
 		"one has no replica":     {voters: 3, says: codes{2: wire.CodeUnknownGroup}, kept: true},
 		"one is silent":          {voters: 3, says: codes{2: silent}, kept: true},
@@ -72,10 +80,17 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 		"one of five is out":     {voters: 5, says: codes{2: out}},
 		"one of five is silent":  {voters: 5, says: codes{2: silent}},
 		"one is out, one silent": {voters: 5, says: codes{2: silent, 3: out}, kept: true},
+
+		"the last two are out":  {voters: 5, says: codes{4: out, 5: out}, kept: true, names: 4},
+		"many groups, far away": {voters: 3, groups: 16384, trip: 400 * time.Millisecond},
+		"one connects too late": {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true, late: 2, kept: true},
+		"0.1 is shut out":       {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true, raised: true, kept: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
+				last := cmp.Or(c.groups, 1000) - 1
 				m := &fakeMeta{}
+				m.view.Upgraded = c.raised
 				peers := map[wire.NodeID]wire.Generation{}
 				for id := wire.NodeID(1); id <= 6; id++ {
 					peers[id] = 5
@@ -88,8 +103,16 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 				}
 				m.view.Groups[last].Lost = c.lost
 
+				began := time.Now()
+				connected := func() map[wire.NodeID]wire.Generation {
+					now := maps.Clone(peers)
+					if time.Since(began) == 0 {
+						delete(now, c.late)
+					}
+					return now
+				}
 				answer := func(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
-					time.Sleep(100 * time.Millisecond)
+					time.Sleep(cmp.Or(c.trip, 100*time.Millisecond))
 					switch code := c.says[at]; {
 					case code == silent:
 						<-ctx.Done()
@@ -102,18 +125,21 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 					Self:          6,
 					Meta:          m,
 					Engine:        fakeVoters{answer: answer},
-					Peers:         func() map[wire.NodeID]wire.Generation { return peers },
+					Peers:         connected,
 					Administrable: func() error { return nil },
 					Upgraded:      func(catalog.Node) bool { return !c.old },
 				})
 
-				began := time.Now()
-				q := replaceRequest{Node: 1, Generation: 9, Addr: "n:1", Version: "v1"}
+				q := replaceRequest{Node: 1, Generation: 9, Addr: "n:1", Version: catalog.MarkVersion("v1")}
 				_, err := s.HandleJoin(t.Context(), 1, q.append(nil))
 				n, _ := m.View().Topology.Find(1)
 				kept := n.Generation == 5
 				if kept != c.kept || kept != (wire.CodeOf(err) == wire.CodeOverloaded) {
 					t.Errorf("the disk is kept: %v, with the error %v", kept, err)
+				}
+				quote := fmt.Sprintf("node %d, group %d: %v", c.names, last, &wire.Error{Code: out})
+				if c.names != 0 && !strings.Contains(fmt.Sprint(err), quote) {
+					t.Errorf("the refusal lacks %q: %v", quote, err)
 				}
 				if time.Since(began) >= taskTimeout {
 					t.Error("the answer has come after the node gave up")

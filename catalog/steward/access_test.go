@@ -102,6 +102,9 @@ func TestBindingsLeaveRoomForEmergencies(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") {
 		t.Errorf("a trust whose binding would take a reserved place: %v", err)
 	}
+	if !strings.Contains(fmt.Sprint(err), "distrust CAs") {
+		t.Errorf("the advice does not help with a list of bindings: %v", err)
+	}
 	// A repeated trust needs no place.
 	must(t, a.TrustAuthorities(ctx, "a", last.Certificate))
 	must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))

@@ -25,7 +25,8 @@ import (
 // revocation or a binding.
 
 // fullListAdvice is the advice in error messages on how to shorten the list of revocations.
-const fullListAdvice = "`flotilla cert unrevoke` those whose certificates have expired, or finalize an upgrade that is pending"
+const fullListAdvice = "`flotilla cert unrevoke` those whose certificates have expired, " +
+	"finalize an upgrade that is pending, or distrust CAs that are no longer used"
 
 var errRevocationListFull = conflictError(
 	"the cluster keeps %d revocations and bindings of CAs at most: %s; `flotilla keyspace suspend` still works",

@@ -32,6 +32,8 @@ type machineCall struct {
 	age      atomic.Int64 // ticks since the call last made progress
 	seen     uint64       // the value of the progress counter at the last tick; owned by the ticker
 	inEngine atomic.Bool  // set while the machine has called back into the engine; see pause
+	// holdsSaver is set by a call of methodCloseFrozen that a saver waits for.
+	holdsSaver atomic.Bool
 }
 
 // pause stops the ageing of the call until resume. It is used while the machine calls back into the
@@ -225,7 +227,8 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 		if c.method == methodRead && c.reader != g { // the group's replica has since been replaced
 			return
 		}
-		if c.group != wire.MetadataGroup && calledBySaver(c.method) {
+		occupiesSaver := c.method == methodWriteTo || c.holdsSaver.Load()
+		if c.group != wire.MetadataGroup && occupiesSaver {
 			savers++
 		}
 

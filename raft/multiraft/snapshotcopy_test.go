@@ -240,3 +240,35 @@ func TestBlockedCloseOfAViewDelaysOnlyItsOwnReference(t *testing.T) {
 		}
 	})
 }
+
+func TestBlockedCloseOfAViewAddsNoSaver(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4000)
+		configure := c.config
+		c.config = func(cfg *Config) {
+			configure(cfg)
+			cfg.MaxApplyWorkers = 4
+		}
+		c.startAll()
+		e := c.leader(1).engine
+		gate := make(chan struct{})
+		defer close(gate)
+		e.closeFrozenBeside(e.lookup(1), gatedView{gate: gate}, func(error) {})
+
+		// These jobs stand for copies that wait for the disk.
+		var copies atomic.Int64
+		for range 3 {
+			e.saver.put(saverJob{
+				do: func() {
+					copies.Add(1)
+					<-gate
+				},
+				refuse: func() {},
+			})
+		}
+		time.Sleep(time.Second)
+		if copies.Load() != 1 {
+			t.Errorf("%d copies run at once, want 1", copies.Load())
+		}
+	})
+}

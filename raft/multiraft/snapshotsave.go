@@ -214,7 +214,7 @@ func (e *Engine) queueSave(g *group, req *freezeRequest, frozen Frozen) {
 			defer unlist()
 			progress.begun.Store(true)
 			err := e.write(g, req.state, frozen, progress)
-			e.endSave(g, req, errors.Join(err, e.closeFrozen(g, frozen)))
+			e.endSave(g, req, errors.Join(err, e.closeFrozenInSaver(g, frozen)))
 		},
 		refuse: func() {
 			unlist()
@@ -276,6 +276,15 @@ func (e *Engine) dropSnapshots(id wire.GroupID, onDone func(error)) {
 
 func (e *Engine) closeFrozen(g *group, f Frozen) error {
 	return e.callIsolated(g.id, methodCloseFrozen, func(*machineCall) error { return f.Close() })
+}
+
+// closeFrozenInSaver is closeFrozen for a saver, which counts as blocked meanwhile
+// (addSaverIfBlocked).
+func (e *Engine) closeFrozenInSaver(g *group, f Frozen) error {
+	return e.callIsolated(g.id, methodCloseFrozen, func(c *machineCall) error {
+		c.holdsSaver.Store(true)
+		return f.Close()
+	})
 }
 
 // closeFrozenBeside closes f and calls onDone with the result. That happens in a goroutine of its

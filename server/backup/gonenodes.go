@@ -223,43 +223,59 @@ func (s *Shipper) watchGone(view *catalog.View) {
 	}
 }
 
-// checkCatalogsOfGone records a fork if a catalog is announced that group 0 has not reached. Gone
+// checkCatalogsOfGone records a fork if the folder has a catalog that group 0 has not reached. Gone
 // nodes that are a majority of the old group 0 can change their catalog without shipping a pack,
-// and a restore would take that catalog for the newest. If group 0 has reached all announced
-// catalogs, it is enough that the survivors' own is the last.
+// and a restore would take that catalog for the newest. If group 0 has reached all catalogs, it is
+// enough that the survivors' own is the last.
+//
+// The catalogs from before a recovery are never ahead, because the folder is reconciled first.
 func (s *Shipper) checkCatalogsOfGone(ctx context.Context, t *target) error {
-	intents, err := listIntents(ctx, t.bucket, t.lifeID, groupsFolder(t.lifeID))
+	catalogs, err := t.listCatalogs(ctx)
 	isAhead := func(e extent) bool {
 		meta, _ := s.host.Replica(wire.MetadataGroup)
-		return e.Group == wire.MetadataGroup && e.To > meta.Applied
+		return e.To > meta.Applied
 	}
 	if err != nil || !s.leads(wire.MetadataGroup) {
 		return err
 	}
-	if !slices.ContainsFunc(intents, isAhead) {
-		s.keepOwnCatalogNewest(intents)
+	if !slices.ContainsFunc(catalogs, isAhead) {
+		s.keepOwnCatalogNewest(catalogs)
 		return nil
 	}
 
 	// This node may have been deposed. Reading the settings brings its catalog up to date.
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	if _, err := s.host.Admin().Settings(ctx); err == nil && slices.ContainsFunc(intents, isAhead) {
+	if _, err := s.host.Admin().Settings(ctx); err == nil && slices.ContainsFunc(catalogs, isAhead) {
 		s.noteFork(t.settings, "a node that was given up has saved its catalog")
 	}
 	return nil
 }
 
-// keepOwnCatalogNewest makes the next round check the newest saved catalog, if the last that is
-// announced is not the one that the survivors have saved last. The round saves theirs again unless
-// the two are equal (see saveCatalog).
+// listCatalogs returns the catalogs that are announced or stored, some of them twice. The intents
+// alone are not enough, because each sorting and audit deletes those whose objects are stored.
+func (t *target) listCatalogs(ctx context.Context) ([]extent, error) {
+	folder := snapshotsFolder(t.lifeID, wire.MetadataGroup)
+	catalogs, err := listIntents(ctx, t.bucket, t.lifeID, folder)
+	if err != nil {
+		return nil, err
+	}
+	err = eachHistory(ctx, t.bucket, t.lifeID, folder, func(history *keyspaceHistory) error {
+		for _, p := range history.ofKind(kindSnapshot) {
+			catalogs = append(catalogs, p.extent)
+		}
+		return nil
+	})
+	return catalogs, err
+}
+
+// keepOwnCatalogNewest makes the next round check the newest saved catalog, if the last of catalogs
+// is not the one that the survivors have saved last. The round saves theirs again unless the two
+// are equal (see saveCatalog).
 //
 // The time identifies the survivors' catalog, because the index in its key is below the saved
 // position. If the new key still sorts too early (see catalogIndex), the next search repeats this.
-func (s *Shipper) keepOwnCatalogNewest(intents []extent) {
-	catalogs := slices.DeleteFunc(slices.Clone(intents), func(e extent) bool {
-		return e.Group != wire.MetadataGroup
-	})
+func (s *Shipper) keepOwnCatalogNewest(catalogs []extent) {
 	if len(catalogs) == 0 {
 		return
 	}

@@ -55,6 +55,26 @@ func (c *cluster) ignoreMarkers() {
 	}
 }
 
+// sortBeforeNextSearch lets the lost nodes save a catalog with save, and has node 1 sort before it
+// looks for their uploads again. The sorting deletes the catalog's intent.
+func (c *cluster) sortBeforeNextSearch(save func()) {
+	c.t.Helper()
+	gone := &c.nodes[1].gone
+	markers := gone.marked.Load()
+	// Old markers make the pause between two searches as long as it gets.
+	aged := *markers
+	aged.readAt = time.Now().Add(-goneWatchShare * markerCheckInterval)
+	gone.marked.Store(&aged)
+	defer gone.marked.Store(markers)
+
+	save()
+	c.wait(3 * shipInterval)
+	c.sort()
+	if intents := c.files("intents/*"); len(intents) > 0 {
+		c.t.Fatalf("the sorting has left the intents %q", intents)
+	}
+}
+
 func TestGoneNodesChangeNothing(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g, lost := c.giveUpRunning()
@@ -101,12 +121,16 @@ func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
 }
 
 func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
-	for name, write := range map[string]func(lost *cluster, g flotilla.GroupID){
-		"a pack": func(lost *cluster, g flotilla.GroupID) { lost.apply(g, put("k", "lost", 0)) },
-		"a catalog": func(lost *cluster, _ flotilla.GroupID) {
-			for i := range 20 {
-				check(lost.t, lost.nodes[2].host.Admin().SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
-			}
+	changeCatalog := func(lost *cluster) {
+		for i := range 20 {
+			check(lost.t, lost.nodes[2].host.Admin().SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
+		}
+	}
+	for name, write := range map[string]func(c, lost *cluster, g flotilla.GroupID){
+		"a pack":    func(_, lost *cluster, g flotilla.GroupID) { lost.apply(g, put("k", "lost", 0)) },
+		"a catalog": func(_, lost *cluster, _ flotilla.GroupID) { changeCatalog(lost) },
+		"a catalog before a sorting": func(c, lost *cluster, _ flotilla.GroupID) {
+			c.sortBeforeNextSearch(func() { changeCatalog(lost) })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +138,7 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 				g, lost := c.giveUpRunning()
 				defer lost.killAll()
 				lost.ignoreMarkers()
-				write(lost, g)
+				write(c, lost, g)
 				c.wait(5 * shipInterval)
 
 				c.source.Life = c.lives(2)[1].ID
@@ -148,10 +172,13 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 		commands int
 		// lost is the index of the lost nodes' catalog.
 		lost wire.Index
+		// sorted puts a sorting between that catalog and the next search.
+		sorted bool
 	}{
-		"at the saved position":   {0, 0},
-		"before the last command": {4, 2},
-		"after the last command":  {4, 8},
+		"at the saved position":   {0, 0, false},
+		"before the last command": {4, 2, false},
+		"after the last command":  {4, 8, false},
+		"before a sorting":        {4, 8, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 3, func(t *testing.T, c *cluster) {
@@ -165,7 +192,12 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 				}
 				c.growCatalogLog(saved.Index + 10)
 				lost.growCatalogLog(saved.Index + at.lost - 1)
-				check(t, lost.nodes[2].host.Admin().SetKeyspaceOpen(ctx, "a", true))
+				save := func() { check(t, lost.nodes[2].host.Admin().SetKeyspaceOpen(ctx, "a", true)) }
+				if at.sorted {
+					c.sortBeforeNextSearch(save)
+				} else {
+					save()
+				}
 				c.wait(6 * shipInterval)
 
 				r := c.reader()

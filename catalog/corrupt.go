@@ -69,7 +69,8 @@ func (c ReplaceNode) Append(dst []byte) []byte { return appendChange(dst, kindRe
 func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
 	// Check the quorums only if the command would really replace the registered disk: c.Old is the
 	// registered generation, and c.Generation a new one. AdmitNode handles a repeated or outdated
-	// command. A group in which the node's replica is lost already has nothing more to lose.
+	// command. A group that lists the node's replica as lost is skipped, because all releases must
+	// decide alike. The proposer checks such a group if the replica is still on the disk.
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {
 		for g := range s.Live() {
 			if !slices.Contains(g.Lost, c.ID) && !s.DecidesWithout(g, c.ID, func(wire.NodeID) bool { return true }) {

@@ -37,8 +37,8 @@ func Broken(v *catalog.View, self wire.NodeID, corrupt []wire.GroupID) []catalog
 //
 // The node loses its replicas but still counts as a voter, which is the case that catalog.Wiped
 // stands for. So the other living voters must be a majority of all voters: of three voters, both
-// others must be alive. A group in which n's replica is lost already is not checked, since it has
-// nothing more to lose.
+// others must be alive. A group that lists n's replica as lost is not checked, as in
+// catalog.ReplaceNode. The caller must check it if the replica is still on the disk (Group.Left).
 func CanReplace(v *catalog.View, n wire.NodeID, alive func(wire.NodeID) bool) error {
 	var endangered []wire.GroupID
 	for g := range v.Live() {

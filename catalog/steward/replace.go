@@ -92,8 +92,16 @@ type replicaID struct {
 	group wire.GroupID
 }
 
-// askVoters asks the other voters of each group that would lose a vote with n's disk whether their
-// replicas are in service. It returns the replicas for which that was not confirmed in time,
+// isReplicaGone reports whether member n's replica of g went with an earlier disk, or was deleted.
+// Being in g.Lost is not enough. A replica that was reported as damaged is in that list too, but
+// stays on the disk, and so in g.Left, until the group has removed it. If the group has no majority
+// to do that, the replica may have the last copy of acknowledged writes.
+func isReplicaGone(g *catalog.Group, n wire.NodeID) bool {
+	return slices.Contains(g.Lost, n) && g.LeftAt(n) == 0
+}
+
+// askVoters asks the other voters of each group that has a voter's replica on n's disk whether
+// their replicas are in service. It returns the replicas for which that was not confirmed in time,
 // each with the error of its call.
 //
 // The catalog cannot tell, because it lists neither a replica that waits for a peer's state nor
@@ -106,7 +114,7 @@ func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID)
 	}
 	groupsOf := map[wire.NodeID][]wire.GroupID{}
 	for g := range v.Live() {
-		if !g.Members.IsVoter(n) || slices.Contains(g.Lost, n) {
+		if !g.Members.IsVoter(n) || isReplicaGone(g, n) {
 			continue
 		}
 		for _, x := range g.Members.AllVoters() {
@@ -162,7 +170,8 @@ func (s *Steward) mayLackCalls(n catalog.Node, err error) bool {
 // canReplace returns an error if some group would lack a quorum without the replicas of node n. It
 // is placement.CanReplace, but also uses what the node self knows beyond the catalog: which
 // replicas are unconfirmed (askVoters), which of its own are damaged or lack their state, and which
-// peers answer that they do not serve a group (Refusing).
+// peers answer that they do not serve a group (Refusing). It also checks the groups in which n's
+// replica is listed as lost but is still on the disk (isReplicaGone).
 func canReplace(
 	v *catalog.View,
 	n, self wire.NodeID,
@@ -190,8 +199,8 @@ func canReplace(
 			return alive(x) && !brokenHere && !refuses && unconfirmed[replicaID{x, g.ID}] == nil
 		}
 		// The group is endangered if the replicas that serve are no quorum without n. If n's
-		// replica is lost already, replacing n takes nothing more from the group.
-		if !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
+		// replica is gone already, replacing n takes nothing more from the group.
+		if !isReplicaGone(g, n) && !v.DecidesWithout(g, n, serves) {
 			endangered = append(endangered, g.ID)
 		}
 	}

@@ -55,10 +55,12 @@ func (f fakeVoters) ServesAt(ctx context.Context, at wire.NodeID, id wire.GroupI
 func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 	const out, silent = wire.CodeQuarantined, wire.CodeTimeout
 	type codes = map[wire.NodeID]wire.Code
+	asker := []wire.NodeID{1}
 	for name, c := range map[string]struct {
 		voters int
 		says   codes
 		lost   []wire.NodeID
+		onDisk bool          // the asker's lost replica was reported as damaged, and is not deleted
 		groups wire.GroupID  // 1,000 if zero
 		trip   time.Duration // the time of one call, 100 ms if zero
 		old    bool          // no peer has said that it runs 0.3 or later
@@ -76,7 +78,7 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 		"one is unreachable":     {voters: 3, says: codes{2: wire.CodeUnreachable}, kept: true},
 		"0.1 lacks the call":     {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true},
 		"one of 0.2 is out":      {voters: 3, says: codes{2: out}, old: true, kept: true},
-		"nothing more to lose":   {voters: 3, says: codes{2: out}, lost: []wire.NodeID{1}},
+		"nothing more to lose":   {voters: 3, says: codes{2: out}, lost: asker},
 		"one of five is out":     {voters: 5, says: codes{2: out}},
 		"one of five is silent":  {voters: 5, says: codes{2: silent}},
 		"one is out, one silent": {voters: 5, says: codes{2: silent, 3: out}, kept: true},
@@ -85,6 +87,10 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 		"many groups, far away": {voters: 3, groups: 16384, trip: 400 * time.Millisecond},
 		"one connects too late": {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true, late: 2, kept: true},
 		"0.1 is shut out":       {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true, raised: true, kept: true},
+
+		"damaged, like another":   {voters: 3, says: codes{2: out}, lost: asker, onDisk: true, kept: true, names: 2},
+		"damaged, but not needed": {voters: 3, lost: asker, onDisk: true},
+		"two of five are damaged": {voters: 5, says: codes{1: out, 2: out}, lost: []wire.NodeID{1, 2}, onDisk: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
@@ -102,6 +108,9 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 					m.view.Groups = append(m.view.Groups, catalog.Group{ID: id, Voters: voters}.Founded())
 				}
 				m.view.Groups[last].Lost = c.lost
+				if c.onDisk {
+					m.view.Groups[last].Left = []catalog.Since{{Node: 1, Index: 1}}
+				}
 
 				began := time.Now()
 				connected := func() map[wire.NodeID]wire.Generation {

@@ -20,8 +20,8 @@ import (
 //  1. It is in Down immediately.
 //  2. It is also in Absent once it has been down for longer than a restart takes. It then loses its
 //     vote in group 0.
-//  3. It is also in Overdue after a configured time. Its voters in the data groups are then
-//     replaced by new replicas on other nodes.
+//  3. It is also in Overdue after a configured time. Its voters and read replicas in the data
+//     groups are then replaced by new replicas on other nodes.
 //
 // Steps 2 and 3 have no effect on a node that an operator has put into maintenance. Those nodes are
 // listed in the cluster's settings, which the catalog calls Wishes.
@@ -31,7 +31,7 @@ type Conditions struct {
 	// a voter and no other node is available.
 	Down, Full []wire.NodeID
 	// Overdue are the nodes of Down that have been down for catalog.View.ReplaceAfter. Their voters
-	// are replaced, unless Held exempts them.
+	// and read replicas are replaced, unless Held exempts them.
 	Overdue []wire.NodeID
 	// Absent are the nodes of Down that have been down for longer than a restart takes. Like the
 	// Overdue nodes, they lose their votes in group 0.
@@ -80,14 +80,23 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 		return nil
 	}
 	nodes := newNodeTable(v, c)
-	// wanted has the nodes that are planned as voters of some data group. (g.Voters are the planned
-	// voters, not the actual ones.) A node that is down and not in wanted has been replaced
-	// already.
+	// wanted has the nodes that are planned as voters or read replicas of some data group.
+	// (g.Voters and g.Learners are the planned members, not the actual ones.) A node that is down
+	// and not in wanted has been replaced already.
 	wanted := map[wire.NodeID]bool{}
 	for g := range v.Live() {
+		// Only data groups count, because a vote in group 0 moves without a copy.
+		if g.ID == wire.MetadataGroup {
+			continue
+		}
 		for _, n := range g.Voters {
-			// Only data groups count, because a vote in group 0 moves without a copy.
-			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup
+			wanted[n] = true
+		}
+		// A learner that was placed by hand is never replaced, so its node would count forever.
+		if g.Wishes.ReadReplicas > 0 {
+			for _, n := range g.Learners {
+				wanted[n] = true
+			}
 		}
 	}
 
@@ -122,7 +131,7 @@ func (r nodeTable) wholeZoneDown(n wire.NodeID) bool {
 	return inZone >= 2
 }
 
-// dead returns the nodes whose voters are to be replaced now: those that are Overdue, and neither
+// dead returns the nodes whose replicas are to be replaced now: those that are Overdue, and neither
 // Held nor in maintenance.
 func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 	if len(c.Overdue) == 0 {

@@ -239,6 +239,35 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 	}
 }
 
+// Nodes 1 and 2 are down, and node 2 has no voter of a data group. A learner that was placed by
+// hand stays on a dead node for good, so it must not hold up the replacement of other nodes.
+func TestNodeWithOnlyReadReplicasSharesAnOutage(t *testing.T) {
+	for _, c := range []struct {
+		why, zones   string
+		readReplicas uint64
+		held         ids
+	}{
+		{"a whole zone", "aabbccdd", 1, ids{1, 2}},
+		{"a third of the cluster", "------", 1, ids{1, 2}},
+		{"placed by hand", "------", 0, nil},
+	} {
+		v := zonedCluster(3, c.zones, 1)
+		g := &v.Groups[1]
+		*g = group(g.ID, 3, ids{1, 3, 5}, 2)
+		g.Kind, g.Name = catalog.KeyspaceKind, "k"
+		g.Wishes.ReadReplicas = c.readReplicas
+
+		outage := placement.Conditions{Down: ids{1, 2}, Overdue: ids{1, 2}}
+		held := outage.Held(v)
+		converge(t, v, outage)
+		g = &v.Groups[1]
+		if !slices.Equal(held, c.held) || g.Wants(1) != (len(c.held) > 0) || !g.Wants(2) {
+			t.Errorf("%s: %v are held, want %v; the voters are %v, and the learners %v",
+				c.why, held, c.held, g.Voters, g.Learners)
+		}
+	}
+}
+
 func TestEarlierLossesDoNotDecideOnTheNext(t *testing.T) {
 	for _, c := range []struct {
 		zones         string

@@ -89,43 +89,53 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 }
 
 func TestReplicationChangesUnderLoad(t *testing.T) {
-	simulated(t, 5, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Tenants, 1)
-		c.openAll()
-		admin := c.hosts[1].Admin()
-		settings, err := admin.Settings(t.Context())
-		check(t, err)
-		if settings["replace-after"] != "15m" || settings["replication"] != "3" {
-			t.Errorf("a new cluster has %v", settings)
-		}
+	for name, top := range map[string]level.Level{"at level 3": level.Tenants, "at the top level": level.Top} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 5, func(t *testing.T, c *testCluster) { changeReplicationUnderLoad(t, c, top) })
+		})
+	}
+}
 
-		check(t, admin.Set(t.Context(), "replication", "3"))
-		err = admin.Set(t.Context(), "replication", "7")
-		if flotilla.CodeOf(err) != flotilla.CodeConflict || c.hosts[1].View().Upgraded {
-			t.Errorf("seven voters among five nodes: %v; the gate is passed: %v", err, c.hosts[1].View().Upgraded)
-		}
+// changeReplicationUnderLoad raises and lowers the replication while every node of c writes. Node 1
+// knows only the levels up to top.
+func changeReplicationUnderLoad(t *testing.T, c *testCluster, top level.Level) {
+	c.runAs(top, 1)
+	c.openAll()
+	admin := c.hosts[1].Admin()
+	settings, err := admin.Settings(t.Context())
+	check(t, err)
+	if settings["replace-after"] != "15m" || settings["replication"] != "3" {
+		t.Errorf("a new cluster has %v", settings)
+	}
 
-		writing, stop := context.WithCancel(t.Context())
-		var writers sync.WaitGroup
-		defer writers.Wait()
-		defer stop()
+	check(t, admin.Set(t.Context(), "replication", "3"))
+	err = admin.Set(t.Context(), "replication", "7")
+	upgraded := c.hosts[1].View().Upgraded
+	if flotilla.CodeOf(err) != flotilla.CodeConflict || upgraded != (top == level.Top) {
+		t.Errorf("seven voters among five nodes: %v; the gate is passed: %v", err, upgraded)
+	}
 
-		for id, h := range c.hosts {
-			writers.Go(func() {
-				for ; writing.Err() == nil; sleepFor(t, 50*time.Millisecond) {
-					_, err := h.Group(1+flotilla.GroupID(id%2)).ProposeWait(t.Context(), []byte("1"))
-					if err != nil {
-						t.Errorf("a write at node %d: %v", id, err)
-					}
+	writing, stop := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer stop()
+
+	for id, h := range c.hosts {
+		writers.Go(func() {
+			for ; writing.Err() == nil; sleepFor(t, 50*time.Millisecond) {
+				_, err := h.Group(1+flotilla.GroupID(id%2)).ProposeWait(t.Context(), []byte("1"))
+				if err != nil {
+					t.Errorf("a write at node %d: %v", id, err)
 				}
-			})
-		}
+			}
+		})
+	}
 
-		check(t, admin.Set(t.Context(), "replication", "5"))
-		c.awaitSettled(5, nil)
-		check(t, admin.Set(t.Context(), "replication", "3"))
-		c.awaitSettled(3, nil)
-	})
+	check(t, admin.Set(t.Context(), "replication", "5"))
+	c.awaitSettled(5, nil)
+	check(t, admin.Set(t.Context(), "replication", "3"))
+	c.awaitSettled(3, nil)
+	c.wantLevel(top)
 }
 
 func TestPlacedLearnerStaysAndServes(t *testing.T) {

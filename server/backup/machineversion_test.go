@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,6 +40,35 @@ func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
 			t.Errorf("the restored catalog has %+v", got)
 		}
 		_, err = c.reader().Assemble(ctx, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
+		check(t, err)
+	})
+}
+
+func TestRestoreRefusesALaterSnapshotOfANewerMachineVersion(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		ctx := t.Context()
+		c.configure(catalog.Backup{})
+		p, err := c.reader().planCluster(ctx, time.Time{}, nil)
+		check(t, err)
+		clear(p.held) // The snapshot is too large to hold.
+
+		// The cluster is upgraded during the restore, and the retention removes the snapshot.
+		planned := c.files("groups/1/*")
+		c.kill(1)
+		c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
+		c.start(1)
+		check(t, c.nodes[1].host.WaitReady(ctx))
+		check(t, c.nodes[1].host.Admin().FinalizeUpgrade(ctx))
+		c.saveAgain()
+		c.remove(planned...)
+		_, err = p.openSnapshot(ctx, p.snapshots[1])
+		if !errors.Is(err, errUpgradedMeanwhile) {
+			t.Errorf("under a catalog with %+v, a state of version 2 gives %v", p.catalog.Machine(), err)
+		}
+
+		again, err := c.reader().Saved(ctx, time.Time{})
+		check(t, err)
+		_, err = again.Groups[1].Open(ctx)
 		check(t, err)
 	})
 }

@@ -21,6 +21,11 @@ import (
 // maxHeldBytes bounds the size of the snapshots that a plan holds.
 const maxHeldBytes = 64 << 20
 
+// errUpgradedMeanwhile says that the snapshot that replaces a planned one needs a newer program
+// than the plan's catalog requires. The restore may have written that catalog already, so only a
+// new plan can raise its version.
+var errUpgradedMeanwhile = errors.New("the cluster was upgraded while its backup was read: run the command again")
+
 // checkSnapshot reads a snapshot to its end, and holds it if it is intact and there is room. It
 // raises the machine version of the plan's catalog to that of the snapshot.
 func (p *plan) checkSnapshot(ctx context.Context, snapshot piece) error {
@@ -73,7 +78,8 @@ func (p *plan) openSnapshot(ctx context.Context, snapshot piece) (saved.State, e
 	return p.openSnapshot(ctx, newest)
 }
 
-// readSnapshot returns the state in exactly this snapshot.
+// readSnapshot returns the state in exactly this snapshot. It refuses a state that the programs
+// which the plan's catalog admits could misread.
 func (p *plan) readSnapshot(ctx context.Context, snapshot piece) (state saved.State, _ error) {
 	opened, isHeld := p.held[snapshot.id()]
 	if !isHeld {
@@ -100,9 +106,14 @@ func (p *plan) readSnapshot(ctx context.Context, snapshot piece) (state saved.St
 	}
 	// Read the position from the header, because the index in the object's name may be an earlier
 	// one.
+	var machine uint32
 	err := read(func(d *snapshotstream.Decoder) error {
 		state.Position = saved.Position{Index: d.Header().Index, Term: d.Header().Term, Committed: d.Header().Index}
+		machine = d.Header().MachineVersion
 		return errStopReading
 	})
+	if err == nil && machine > p.catalog.Machine().Required {
+		err = fmt.Errorf("group %d now has the machine version %d: %w", snapshot.Group, machine, errUpgradedMeanwhile)
+	}
 	return state, err
 }

@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lookAhead is how far a restore reads commands past its point in time, in milliseconds, to see
-// whether their times go backwards. For later commands it relies on the first and last time of each
-// stored piece, which are known without reading it.
+// lookAhead is how far a restore at least reads commands past its point in time, in milliseconds,
+// to see whether their times go backwards. For later pieces it relies on their first and last
+// times, which are known without reading them. A sorting keeps falls visible there (splitAtFalls).
 const lookAhead = 10 * 60 * 1000
 
 // errClock says that a node's clock was wrong, so that the times in the backup do not show which
@@ -71,9 +71,11 @@ func (r *Reader) checkTimes(
 		errClock, c.base.Name, formatTime(at.UnixMilli()), f, strings.Join(options, " or "))
 }
 
-// readAhead adds the commands of c that follow index to times. It stops at a command that is dated
-// more than lookAhead after the first of them. The restore itself does not need those commands, so
-// an unusable piece is no error.
+// readAhead adds the commands of c that follow index to times. It stops after the piece with a
+// command that is dated more than lookAhead after the first of them. It reads that piece to its
+// end, because releases up to 0.6 sort falls into the middle of an object. That costs at most the
+// changes of one sorting. The restore itself does not need those commands, so an unusable piece is
+// no error.
 func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times *timeline) error {
 	// Tell the timeline that the replay has reached index.
 	times.consumePieces(index, commandsSeen)
@@ -87,6 +89,7 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	rest[0].after = index
 	// firstTime is the time of the first command after index.
 	var firstTime int64
+	farEnough := false
 	err := r.readPieces(ctx, rest, func(e extent, content io.Reader) error {
 		err := readChanges(content, func(c change) error {
 			if c.Index <= index {
@@ -96,16 +99,18 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 				firstTime = c.time
 			}
 			times.addCommand(c)
-			if c.time > firstTime+lookAhead {
-				return errStopReading
-			}
+			farEnough = farEnough || c.time > firstTime+lookAhead
 			return nil
 		})
-		if err == nil {
-			index = max(index, e.To)
-			times.consumePieces(index, commandsSeen)
+		if err != nil {
+			return err
 		}
-		return err
+		index = max(index, e.To)
+		times.consumePieces(index, commandsSeen)
+		if farEnough && slices.ContainsFunc(rest, func(p piece) bool { return p.To == e.To }) {
+			return errStopReading
+		}
+		return nil
 	})
 	// Ignore damaged or missing data. Return any other error, and any that a retry might avoid.
 	if isPieceError(err) || (IsUnsound(err) && !isTransient(err)) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -31,6 +33,8 @@ type forged struct {
 	target *target
 	base   piece
 	began  time.Time
+	// packs, unless nil, makes ship store packs, and collects them in log order.
+	packs []bucket.Object
 }
 
 // forge runs f with the backup of a stopped cluster, which has the first base of keyspace a.
@@ -43,7 +47,7 @@ func forge(t *testing.T, f func(*testing.T, *forged)) {
 		c.killAll()
 		histories, err := c.reader().histories(t.Context(), "a")
 		check(t, err)
-		f(t, &forged{c, target, histories[0].ofKind(kindBase)[0], time.Now()})
+		f(t, &forged{cluster: c, target: target, base: histories[0].ofKind(kindBase)[0], began: time.Now()})
 	})
 }
 
@@ -80,9 +84,39 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 			}
 		}
 
-		check(f.t, f.target.putPiece(f.t.Context(), e, func(w *objectWriter) error {
-			return w.addSmall(e, parentHash{}, content)
-		}))
+		fill := func(w *objectWriter) error { return w.addSmall(e, parentHash{}, content) }
+		if f.packs == nil {
+			check(f.t, f.target.putPiece(f.t.Context(), e, fill))
+			continue
+		}
+		key := packKey(f.target.lifeID, 1, time.Now())
+		check(f.t, putObject(f.t.Context(), f.target.bucket, key, f.target.writer(), fill))
+		stored, err := os.Stat(filepath.Join(f.source.URL, key))
+		check(f.t, err)
+		f.packs = append(f.packs, bucket.Object{Key: key, Size: stored.Size()})
+	}
+}
+
+// sortPacks sorts packs of consecutive changes. With released, it joins them all in one object, as
+// releases up to 0.6 do. With interrupted, it does not delete the packs.
+func (f *forged) sortPacks(packs []bucket.Object, released, interrupted bool) {
+	ctx := f.t.Context()
+	spool, err := os.CreateTemp(f.dir, "spool")
+	check(f.t, err)
+	defer spool.Close()
+	b := &batch{limit: maxSpoolBytes, spool: spool}
+	_, err = b.download(ctx, f.target, packs)
+	check(f.t, err)
+	if released {
+		check(f.t, b.put(ctx, f.target, b.sections[f.base.Group]))
+	} else {
+		check(f.t, b.upload(ctx, f.target))
+	}
+	added := newInventory()
+	added.add(b.stored...)
+	check(f.t, added.store(ctx, f.target.bucket, f.target.lifeID))
+	if !interrupted {
+		check(f.t, f.target.bucket.Delete(ctx, b.toDelete))
 	}
 }
 
@@ -137,6 +171,60 @@ func TestWrongClockGivesTheRightStateOrARefusal(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// The leader's clock jumps two minutes ahead, and is corrected later than a restore reads ahead.
+func TestSortingHidesNoWrongClock(t *testing.T) {
+	const released, current = true, false
+	for name, tc := range map[string]struct {
+		// corrected is the second at which the clock is right again. A pack has two writes, so the
+		// times fall between two packs at 1200, and within one at 1220.
+		corrected int
+		// The packs before the second cut have a sorting of their own. The others are sorted once
+		// for each of sorters, and only the last of these sortings is completed.
+		cut     int
+		sorters []bool
+	}{
+		"between two sections":      {1200, 1000, []bool{current}},
+		"within a section":          {1220, 1000, []bool{current}},
+		"within the first section":  {1220, 1200, []bool{current}},
+		"repeated":                  {1200, 1000, []bool{current, current}},
+		"repeated by a release":     {1200, 1000, []bool{current, released}},
+		"repeated after a release":  {1200, 1000, []bool{released, current}},
+		"in an object of a release": {1200, 200, []bool{released}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forge(t, func(t *testing.T, f *forged) {
+				var writes []timedWrite
+				for at := 40; at < 1800; at += 20 {
+					w := timedWrite{at: at}
+					if 300 <= at && at < tc.corrected {
+						w.off = 120
+					}
+					writes = append(writes, w)
+				}
+				f.packs = []bucket.Object{}
+				f.ship(false, slices.Collect(slices.Chunk(writes, 2))...)
+				f.wait(time.Hour)
+				expectRefusal := func(when string) {
+					got, err := f.restored("a", Moment{Time: f.time(360)})
+					if !errors.Is(err, errClock) {
+						t.Errorf("%s: revision %d, %v; it was %d", when, got.revision, err, f.revisionAt(writes, 360))
+					}
+				}
+				expectRefusal("before the sorting")
+
+				early := tc.cut/40 - 1
+				f.sortPacks(f.packs[:early], current, false)
+				for i, sorter := range tc.sorters {
+					f.sortPacks(f.packs[early:], sorter, i+1 < len(tc.sorters))
+				}
+				expectRefusal("after the sorting")
+				f.expectMoments(writes, nil, []int{100, 3000})
+				f.expectVerified(true)
+			})
+		})
 	}
 }
 

@@ -509,8 +509,8 @@ func (b *batch) downloadPack(
 }
 
 // runsOf divides the sections of one group into runs, each of which becomes one object. A base is a
-// run of its own, and consecutive changes share a run. Changes that earlier sections cover are
-// dropped.
+// run of its own, and consecutive changes share a run unless their times go backwards. Changes that
+// earlier sections cover are dropped.
 func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	slices.SortFunc(sections, func(a, b locatedSection) int {
 		return compareExtents(a.Extent, b.Extent)
@@ -530,6 +530,32 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 			// and is dropped.
 			runs[len(runs)-1] = append(runs[len(runs)-1], s)
 		}
+	}
+
+	var split [][]locatedSection
+	for _, run := range runs {
+		split = append(split, splitAtFalls(run)...)
+	}
+	return split
+}
+
+// splitAtFalls divides a run so that each section at which the times go backwards stands alone. A
+// restore knows only the first and last time of an object that it does not read, so a fall within
+// an object would hide a wrong clock from it.
+//
+// To begin a new object with that section would not be enough. The fall may lie within the section.
+// And if another sorting has stored the same changes undivided, a timeline skips an object that
+// ends where that one does.
+func splitAtFalls(run []locatedSection) (runs [][]locatedSection) {
+	var times timeline
+	hasFallen := false
+	for i, s := range run {
+		falls := times.fallsWith(s.Extent)
+		if i == 0 || falls || hasFallen {
+			runs = append(runs, nil)
+		}
+		runs[len(runs)-1] = append(runs[len(runs)-1], s)
+		hasFallen = falls
 	}
 	return runs
 }

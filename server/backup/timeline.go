@@ -171,6 +171,20 @@ func (t *timeline) addChanges(e extent) {
 	}
 }
 
+// fallsWith records the next piece, whose commands are not read, and reports whether the times go
+// backwards at its beginning or within it. No other piece may be pending.
+func (t *timeline) fallsWith(e extent) bool {
+	known := len(t.stretches)
+	t.pending = []piece{{extent: e}}
+	t.consumePieces(e.To, commandsUnread)
+	for i := max(known, 1); i < len(t.stretches); i++ {
+		if t.stretches[i].first < t.stretches[i-1].last {
+			return true
+		}
+	}
+	return false
+}
+
 // fall is a place at which the times go back. All its times are in Unix milliseconds.
 type fall struct {
 	// afterIndex is the last index before the fall. doubtAfterIndex is an earlier or equal index,

@@ -183,8 +183,8 @@ func (c *call) recv() ([]byte, error) {
 // method returns.
 func (c *call) recvRequest() ([]byte, error) {
 	admit := c.admitRequest
-	// The call has no keyspace, so it shares its limits with the calls of other tenants. Bound the
-	// size of its message, and disconnect a client that is slow to send it.
+	// The call has no keyspace, so it may share its limits with the calls of other tenants. Bound
+	// the size of its message, and disconnect a client that is slow to send it.
 	if c.keyspace.group == nil {
 		admit = c.admitUnassigned
 		timeout := time.AfterFunc(unassignedTimeout, c.conn.disconnect)

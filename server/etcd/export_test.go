@@ -33,6 +33,16 @@ func (s *Server) InFlight() int64 {
 		u.unread.amount.Load() + u.unreadLists.amount.Load()
 }
 
+// Placeholders returns the number of placeholder keyspaces.
+func (s *Server) Placeholders() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, byRights := range s.placeholders {
+		n += len(byRights)
+	}
+	return n
+}
+
 // EndStranded does what a node does that stays behind the cluster's epoch.
 func (s *Server) EndStranded() { s.endStranded() }
 

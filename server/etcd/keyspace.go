@@ -104,30 +104,59 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	return k, nil
 }
 
+// missingGroup is a made-up group id. The unassigned calls of all certificates whose keyspace is
+// not in the local catalog count under it, so that past tenants take nothing from operators.
+const missingGroup = recordsGroup - 1
+
+// placeholdersByRights has the placeholder keyspaces that share one memory account. Its keys name
+// no keyspace, so there are only a few of them.
+type placeholdersByRights map[pki.Rights]*keyspace
+
 // placeholderKeyspace returns a placeholder keyspace for calls that belong to no keyspace. There is
-// one for each set of rights that a caller's certificate can have. It holds the limits for those
-// calls.
+// one for each memory account and each role that a caller's certificate can have. It holds the
+// limits for those calls.
 func (s *Server) placeholderKeyspace(rights pki.Rights) *keyspace {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.placeholders[rights] == nil {
-		// The memory for these calls is charged to the account of group 0. Callers without any
-		// rights have a separate account, anonymousGroup.
-		var account flotilla.GroupID
-		if rights == (pki.Rights{}) {
-			account = anonymousGroup
-		}
-		s.placeholders[rights] = &keyspace{
+	// Take the view under the lock, for the same reason as in keyspaceOf.
+	account := unassignedAccount(s.host.View(), rights)
+	if s.placeholders[account] == nil {
+		s.placeholders[account] = placeholdersByRights{}
+	}
+
+	byRights := s.placeholders[account]
+	// The account stands for the name. With it, every missing keyspace would leave an entry.
+	rights.Keyspace = ""
+	if byRights[rights] == nil {
+		byRights[rights] = &keyspace{
 			ctx:    s.ctx,
 			tenant: s.node.Tenant(account),
 			usage:  s.keyspaceUsage(),
 		}
 	}
-	return s.placeholders[rights]
+	return byRights[rights]
+}
+
+// unassignedAccount returns the group whose memory account pays for the unassigned calls of a
+// caller with these rights. A tenant pays for its own, so that its logins cannot keep out those of
+// another. Only view decides, because a health check must not wait for group 0.
+func unassignedAccount(view *catalog.View, rights pki.Rights) flotilla.GroupID {
+	if rights == (pki.Rights{}) {
+		return anonymousGroup
+	}
+	if rights.Keyspace == "" {
+		return 0
+	}
+	id, found := view.Keyspace(rights.Keyspace)
+	if !found {
+		return missingGroup
+	}
+	return id
 }
 
 // followDeletions watches the catalog, and ends each keyspace when it is deleted or a restore gives
-// its name to another group. was is the view of the catalog from which to start.
+// its name to another group. It also forgets the placeholders of a deleted keyspace. was is the
+// view of the catalog from which to start.
 func (s *Server) followDeletions(was *catalog.View) {
 	for view := range s.host.Topology(s.ctx) {
 		for g := range view.ChangedSince(was) {
@@ -137,6 +166,9 @@ func (s *Server) followDeletions(was *catalog.View) {
 				// Use the latest view. The keyspace may have got its name after the loop's view,
 				// and would then seem renamed.
 				s.endIfRenamed(g.ID, s.host.View())
+				if g.Deleted {
+					delete(s.placeholders, g.ID)
+				}
 				return nil
 			})
 		}

@@ -23,7 +23,6 @@ import (
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/fair"
 	"flotilla/internal/util/budget"
-	"flotilla/quictransport/pki"
 	"flotilla/server/internal/activity"
 	"flotilla/server/keyspaces"
 )
@@ -107,9 +106,10 @@ type Server struct {
 	// keyspaces has the state of each keyspace that a client has used at this node. followDeletions
 	// removes an entry when its keyspace is deleted.
 	keyspaces map[flotilla.GroupID]*keyspace
-	// placeholders has a placeholder keyspace for each set of rights that a certificate can have. A
+	// placeholders has the placeholder keyspaces, by the group whose memory account they use. A
 	// call that needs no keyspace counts against the limits of its caller's placeholder.
-	placeholders map[pki.Rights]*keyspace
+	// followDeletions removes an entry when its keyspace is deleted.
+	placeholders map[flotilla.GroupID]placeholdersByRights
 }
 
 // Serve begins to serve the cluster's keyspaces on l, and returns. The node must have been started.
@@ -135,7 +135,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		methods:       methodsByName(),
 		usage:         nodeUsage(cfg.Limits),
 		keyspaces:     map[flotilla.GroupID]*keyspace{},
-		placeholders:  map[pki.Rights]*keyspace{},
+		placeholders:  map[flotilla.GroupID]placeholdersByRights{},
 		administrable: node.Host().Administrable,
 		closing:       make(chan struct{}),
 	}

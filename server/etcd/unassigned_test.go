@@ -4,9 +4,12 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -17,6 +20,7 @@ import (
 
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -64,6 +68,62 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	token, err := logIn(ctx, conn, "root", passwordOf("root"))
 	wantError(t, err, nil)
 	wantError(t, tryPut(withToken(ctx, token), conn, "k", "v"), nil)
+}
+
+// dialAsTenant connects to node 1 with a certificate of the cluster for one keyspace.
+func dialAsTenant(c *etcdtest.Cluster, name string) *grpc.ClientConn {
+	rights := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}
+	return c.Dial(1, name, etcdtest.WithTLS(c.ClientTLS(rights)))
+}
+
+func checkServing(ctx context.Context, conn *grpc.ClientConn) error {
+	return errOf(healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}))
+}
+
+func TestLoginsThatNeverArriveKeepNoOtherTenantOut(t *testing.T) {
+	for _, name := range []string{"a", "missing"} {
+		testenv.Bubble(t, func(t *testing.T) {
+			ctx := t.Context()
+			c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Memory: 32 << 20})
+			c.Create("a")
+			c.Create("b")
+			stalled := dialAsTenant(c, name)
+			for range 200 {
+				mustValue(stalled.NewStream(
+					ctx,
+					&grpc.StreamDesc{ClientStreams: true},
+					pb.Auth_Authenticate_FullMethodName,
+				))
+				synctest.Wait()
+			}
+			time.Sleep(time.Second)
+			wantCode(t, checkServing(ctx, stalled), codes.Unavailable, "--memory")
+
+			other, operator := dialAsTenant(c, "b"), c.Dial(1, "b")
+			for _, conn := range []*grpc.ClientConn{other, operator} {
+				wantError(t, checkServing(ctx, conn), nil)
+				wantError(t, errOf(logIn(ctx, conn, "app@b", "unused")), nil)
+			}
+		})
+	}
+}
+
+func TestPastTenantsLeaveNoPlaceholders(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		for i := range 3 {
+			name := fmt.Sprint("tenant-", i)
+			c.Create(name)
+			conn := dialAsTenant(c, name)
+			wantError(t, checkServing(ctx, conn), nil)
+			wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, name), nil)
+			wantError(t, checkServing(ctx, conn), nil)
+		}
+		synctest.Wait()
+		// The certificates of all missing keyspaces share the one that is left.
+		wantError(t, equal(c.Node(1).Server.Placeholders(), 1), nil)
+	})
 }
 
 // Without a majority, a lookup of a name that is not in the catalog waits until it times out.

@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
@@ -242,48 +243,89 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 	})
 }
 
+// saveCluster saves the cluster of w, which has one node, and returns the path of the archive.
+func (w *testCluster) saveCluster() (path string) {
+	w.t.Helper()
+	path = filepath.Join(w.t.TempDir(), "archive")
+	manifest := archive.Manifest{
+		ClusterID: w.Node(1).Host.View().Identity.ClusterID,
+		Cluster:   "test",
+		Epoch:     1,
+		Saved:     time.Now().UTC().Truncate(time.Second),
+		Program:   "v1",
+	}
+	f, err := archive.Create(path, manifest, archive.Fresh)
+	w.ok(f, err)
+	w.ok(w.Client().Save(w.t.Context(), f, nil))
+	return path
+}
+
+// restoreCluster replaces the cluster of w by one that is restored from the archive at path, and
+// returns the notes.
+func (w *testCluster) restoreCluster(path string) (notes string) {
+	w.t.Helper()
+	w.Cluster = w.Beside(etcdtest.Options{Host: func(cfg *flotilla.Config) {
+		r, err := flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{
+			Archive:      path,
+			Dir:          cfg.Dir,
+			NodeID:       1,
+			Nodes:        cfg.InitialCluster,
+			TLS:          cfg.TLS,
+			BumpRevision: 1000,
+		})
+		w.ok(r, err)
+		notes = r.Notes
+		cfg.InitialCluster = nil
+	}})
+	w.copy = w.client(1, "copy")
+	return notes
+}
+
 func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, source *testCluster) {
 		w := source.standbySite(1)
 		w.put("a", "1")
 		w.follow(link.Options{Forward: true})
-		path := filepath.Join(t.TempDir(), "archive")
-		manifest := archive.Manifest{
-			ClusterID: w.Node(1).Host.View().Identity.ClusterID,
-			Cluster:   "test",
-			Epoch:     1,
-			Saved:     time.Now().UTC().Truncate(time.Second),
-			Program:   "v1",
-		}
-		f, err := archive.Create(path, manifest, archive.Fresh)
-		w.ok(f, err)
-		w.ok(w.Client().Save(t.Context(), f, nil))
+		path := w.saveCluster()
 		w.Kill(1)
 		w.put("a", "2")
 
-		w.Cluster = source.Beside(etcdtest.Options{Host: func(cfg *flotilla.Config) {
-			r, err := flotilla.Restore(t.Context(), flotilla.RestoreConfig{
-				Archive:      path,
-				Dir:          cfg.Dir,
-				NodeID:       1,
-				Nodes:        cfg.InitialCluster,
-				TLS:          cfg.TLS,
-				BumpRevision: 1000,
-			})
-			w.ok(r, err)
-			if !strings.Contains(r.Notes, "keyspace copy: the keyspace goes on following") ||
-				!strings.Contains(r.Notes, "no longer forwards") {
-				t.Errorf("the notes are %q", r.Notes)
-			}
-			cfg.InitialCluster = nil
-		}})
-		w.copy = w.client(1, "copy")
+		notes := w.restoreCluster(path)
+		if !strings.Contains(notes, "keyspace copy: the keyspace goes on following") ||
+			!strings.Contains(notes, "no longer forwards") {
+			t.Errorf("the notes are %q", notes)
+		}
 		w.put("a", "3")
 		w.awaitEqual()
-		_, err = w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		_, err := w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 		w.wantErrorWith("follows a source", err)
 		w.wantSwitch(despiteWriters)
 		w.wantWriter("copy")
 		w.ok(nil, w.finish(link.FinishOptions{}))
+	})
+}
+
+func TestRestoredStandbyThatFailsAComparisonFencesNothing(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, source *testCluster) {
+		w := source.standbySite(1)
+		w.putNumbered(w.source, 100, 100, 99)
+		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 100, 100, -1) })
+		path := w.saveCluster()
+		w.Kill(1)
+		w.restoreCluster(path)
+		if w.comparison(link.CompareOptions{}).Difference == nil {
+			t.Fatal("the comparison has found no difference")
+		}
+		if l := w.report().Link; l.State != linkwire.Diverged {
+			t.Fatalf("the link is %+v", l)
+		}
+
+		w.setProxies(hang)
+		w.wantSwitch(link.SwitchOptions{SourceLost: true})
+		w.setProxies(pass)
+		time.Sleep(time.Minute)
+		if alarms := w.sourceAlarm(pb.AlarmRequest_GET, 0); len(alarms) > 0 {
+			t.Errorf("the source has the alarms %v", alarms)
+		}
 	})
 }

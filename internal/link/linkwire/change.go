@@ -246,6 +246,10 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 }
 
 // diverge moves the link to Diverged. If it is there already, it keeps the first cause.
+//
+// c.Cause replaces even CauseInherited, as it does at the replicas of released versions. A proposer
+// keeps a link inherited by sending that cause. A divergence that a replay finds has no proposer,
+// so the link is an ordinary one afterwards, and its promotion fences the source.
 func (l *Link) diverge(c Change) bool {
 	if l.Follows() && l.State != Diverged {
 		l.endAttempt()

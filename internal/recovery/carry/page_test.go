@@ -42,6 +42,8 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 - Under a free name and in a copy, the link is dropped, and **the keyspace takes writes**.
 - After 'cluster restore', the keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost'
   **does not fence the source**. A keyspace that was switching counts as diverged, and one that had switched loses its link.
+- **In a drill, do not switch a keyspace that has diverged since the restore.** If a change from the source did not fit its copy,
+  'keyspace switch --source-lost' does fence the source. It also does once 'keyspace follow' has replaced a diverged copy, or was given '--anew'.
 
 A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or no replica
 that has the fence answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.

@@ -174,6 +174,12 @@ func New(cfg Config) (*Engine, error) {
 // out of service. AddGroup returns nil even then, and the replica's status and an event report the
 // damage. cfg.Machine may be nil only if cfg.Fault says why there is no machine.
 func (e *Engine) AddGroup(cfg GroupConfig) error {
+	e.askForProgress(&cfg)
+	return e.addGroup(cfg)
+}
+
+// addGroup is AddGroup for a configuration that has been through askForProgress.
+func (e *Engine) addGroup(cfg GroupConfig) error {
 	if cfg.Machine == nil && cfg.Fault == nil {
 		return fmt.Errorf("add group %d: state machine is missing", cfg.ID)
 	}

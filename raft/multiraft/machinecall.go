@@ -1,6 +1,7 @@
 package multiraft
 
 import (
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,6 +56,24 @@ type Progressor interface {
 	// and never while it only waits. Concurrent queries must not raise it, or they would hide an
 	// Apply that hangs. Progress is called once.
 	Progress() *atomic.Uint64
+}
+
+// askForProgress sets cfg.progress if the machine is a Progressor, or cfg.Fault if Progress panics.
+// Progress may block, so a worker must not call askForProgress. Whoever brings cfg to the engine
+// calls it, before newGroup.
+func (e *Engine) askForProgress(cfg *GroupConfig) {
+	cfg.progress = nil // a restart may bring the configuration of an earlier start
+	m, ok := cfg.Machine.(Progressor)
+	if !ok || cfg.Fault != nil {
+		return
+	}
+	err := e.callIsolated(cfg.ID, "Progress", func(*machineCall) error {
+		cfg.progress = m.Progress()
+		return nil
+	})
+	if err != nil {
+		cfg.Fault = fmt.Errorf("the state machine's Progress: %w", err)
+	}
 }
 
 // progressCount returns the value of the progress counter of g's machine. It returns 0 if g is nil

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -152,6 +153,115 @@ func TestCallbackThatDoesNotReturn(t *testing.T) {
 			})
 		}
 	}
+}
+
+// startingMachine calls its hook in the methods that the start of a replica calls.
+type startingMachine struct{ hookedMachine }
+
+func (m *startingMachine) Progress() *atomic.Uint64 {
+	m.hook("Progress")
+	return new(atomic.Uint64)
+}
+
+func (m *startingMachine) Attach(func() func()) { m.hook("Attach") }
+
+// startWithOneWorker starts a node with group 1, whose worker every further group shares.
+func startWithOneWorker(t *testing.T) *Engine {
+	c := hookedNode(t, 1, func(wire.GroupID, string) {})
+	usual := c.config
+	c.config = func(cfg *Config) {
+		usual(cfg)
+		cfg.Workers = 1
+	}
+	return c.startSingle()
+}
+
+func TestCallbackAtTheStartThatDoesNotReturn(t *testing.T) {
+	origin := wire.Membership{Voters: []wire.NodeID{1}}
+	starts := map[string]func(*Engine, GroupConfig) error{
+		"new": func(e *Engine, cfg GroupConfig) error {
+			return e.CreateGroup(timeoutCtx(time.Second), cfg, origin)
+		},
+		"stored": func(e *Engine, cfg GroupConfig) error {
+			err := e.LayGroup(timeoutCtx(time.Second), cfg.ID, wire.Snapshot{Index: 1, Term: 1, Membership: origin})
+			cfg.Applied = 1
+			return errors.Join(err, e.AddGroup(cfg))
+		},
+		"restarted": func(e *Engine, cfg GroupConfig) error {
+			ctx := timeoutCtx(time.Second)
+			err := e.CreateGroup(ctx, GroupConfig{ID: cfg.ID, Fault: ErrReopen}, origin)
+			restart := Restart{Config: func(*GroupConfig) GroupConfig { return cfg }}
+			return errors.Join(err, e.RestartGroup(ctx, cfg.ID, restart))
+		},
+	}
+	for how, abort := range map[string]func(){"boom": func() { panic("boom") }, "Goexit": runtime.Goexit} {
+		for _, method := range []string{"Progress", "Attach"} {
+			for replica, start := range starts {
+				t.Run(how+"/"+method+"/"+replica, func(t *testing.T) {
+					inBubble(t, func(t *testing.T) {
+						e := startWithOneWorker(t)
+						machine := &startingMachine{hookedMachine{hook: func(called string) {
+							if called == method {
+								abort()
+							}
+						}}}
+						testenv.NoError(t, start(e, GroupConfig{ID: 2, Machine: machine}))
+						s, _ := e.GroupStatus(2)
+						if s.Err == nil || !strings.Contains(s.Err.Error(), how) {
+							t.Errorf("the replica's fault is %v", s.Err)
+						}
+						testenv.NoError(t, exercise(e, 1))
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestBlockedProgressDelaysOnlyItsOwnReplica(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		e := startWithOneWorker(t)
+		gate := make(chan struct{})
+		var calls atomic.Int32
+		machine := &startingMachine{hookedMachine{hook: func(called string) {
+			if called == "Progress" {
+				calls.Add(1)
+				<-gate
+			}
+		}}}
+		created := make(chan error)
+		go func() {
+			origin := wire.Membership{Voters: []wire.NodeID{1}}
+			created <- e.CreateGroup(t.Context(), GroupConfig{ID: 2, Machine: machine}, origin)
+		}()
+		time.Sleep(time.Minute)
+		err := exercise(e, 1)
+		if err != nil {
+			t.Errorf("another group: %v", err)
+		}
+
+		close(gate)
+		testenv.NoError(t, <-created)
+		if calls.Load() != 1 {
+			t.Errorf("Progress was called %d times", calls.Load())
+		}
+	})
+}
+
+// confusedScanner cannot tell whether a request is a scan.
+type confusedScanner struct{ cancellingMachine }
+
+func (*confusedScanner) IsScan([]byte) bool { panic("boom") }
+
+func TestPanicInIsScanFailsOnlyItsQuery(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &confusedScanner{} }
+		e := c.startSingle()
+		_, err := e.Query(timeoutCtx(time.Second), 1, nil)
+		wantCode(t, err, wire.CodeInternal)
+		mustPropose(t, e, 1, "goes on")
+	})
 }
 
 func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {

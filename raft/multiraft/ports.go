@@ -3,6 +3,7 @@ package multiraft
 import (
 	"context"
 	"io"
+	"sync/atomic"
 
 	"flotilla/raft/wire"
 )
@@ -194,6 +195,8 @@ type GroupConfig struct {
 	// may be at most LargestCommand.
 	MaxCommand int
 
+	// progress is the counter of a machine that is a Progressor. askForProgress sets it.
+	progress *atomic.Uint64
 	// salt is added to the seed of the replica's random numbers. RestartGroup changes it, so that a
 	// late answer to a read of the earlier replica cannot confirm a read of the new one.
 	salt uint64

@@ -137,6 +137,19 @@ type scanQuerier interface {
 	IsScan(request []byte) bool
 }
 
+// isScan reports whether g's machine calls request a scan. It fails if the machine panics.
+func (g *group) isScan(request []byte) (isScan bool, err error) {
+	scanner, hasScans := g.machine.(scanQuerier)
+	if !hasScans {
+		return false, nil
+	}
+	guard.Run(func() error {
+		isScan = scanner.IsScan(request)
+		return nil
+	}, &err)
+	return isScan, g.queryError("IsScan", err)
+}
+
 // callConcurrentQuery calls a ConcurrentQuerier, which answers concurrently with the applier. The
 // caller owns the answer.
 func callConcurrentQuery(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
@@ -157,8 +170,10 @@ func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, ca
 	}
 	defer g.release(r.cost)
 
-	scanner, hasScans := g.machine.(scanQuerier)
-	isScan := hasScans && scanner.IsScan(r.request)
+	isScan, err := g.isScan(r.request)
+	if err != nil {
+		return outcome{err: err}, nil
+	}
 	if !g.readers.enter(ctx, isScan) {
 		if ctx.Err() != nil {
 			return outcome{}, r.cancel(g.id, context.Cause(ctx))

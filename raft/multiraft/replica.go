@@ -55,6 +55,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 		return
 	}
 
+	e.askForProgress(&cfg) // here, because the last step runs on a worker, which other groups share
 	update := wire.LogUpdate{Group: cfg.ID, Create: true, SetMembership: true, Membership: origin}
 	// First drop any snapshots of an earlier replica, which a crash may have left.
 	e.dropSnapshots(cfg.ID, func(err error) {
@@ -63,7 +64,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, onDone fun
 			return
 		}
 		e.enqueueTask(cfg.ID, done, func(w *worker) {
-			w.commitUpdates(func() { done(e.AddGroup(cfg)) }, update)
+			w.commitUpdates(func() { done(e.addGroup(cfg)) }, update)
 		})
 	})
 }

@@ -140,6 +140,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	// In a running engine, the start of the replica must write to the log through the group's
 	// worker and the log writer.
 	cfg.commit = func(u wire.LogUpdate) error { return e.commitThroughWorker(ctx, id, u) }
+	e.askForProgress(&cfg)
 	g, err := e.newGroup(cfg)
 	if err != nil {
 		return fmt.Errorf("restart group %d: %w", id, err)

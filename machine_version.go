@@ -145,7 +145,12 @@ func (h *Host) versionNeededBy(kind string, command []byte) NeedsVersion {
 	}
 	// Vet may keep the command, while the proposer may reuse its buffer.
 	command = bytes.Clone(command)
-	needed, _ := errors.AsType[NeedsVersion](call(func() error { return k.Vet(command) }))
+	var needed NeedsVersion
+	// The search calls methods of the program's error, so it is guarded too.
+	_ = call(func() error {
+		needed, _ = errors.AsType[NeedsVersion](k.Vet(command))
+		return nil
+	})
 	return needed
 }
 

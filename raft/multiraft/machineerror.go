@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"slices"
 
+	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 )
 
@@ -64,6 +65,16 @@ func appendFingerprints(dst []uint64, err error) []uint64 {
 		}
 	}
 	return dst
+}
+
+// machineErrorReply returns the reply to a query that g's machine has failed with failure. The
+// query's guard has tried failure's methods, but an Is method may panic only for certain targets.
+func (g *group) machineErrorReply(failure error) (reply []byte, err error) {
+	guard.Run(func() error {
+		reply = appendMachineError(nil, failure)
+		return nil
+	}, &err)
+	return reply, g.queryError("Query", err)
 }
 
 // appendMachineError appends the reply to a query that the machine has failed with err.

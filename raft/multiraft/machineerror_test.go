@@ -56,6 +56,50 @@ func TestMachineErrorIsTheSameAtEveryNode(t *testing.T) {
 	})
 }
 
+// pickyError has an Is method that panics for one target only.
+type pickyError struct{ textError }
+
+func (pickyError) Is(target error) bool {
+	if target == fs.ErrNotExist {
+		panic("boom")
+	}
+	return false
+}
+
+func TestErrorThatPanicsFailsOnlyItsQuery(t *testing.T) {
+	for name, failure := range map[string]error{
+		"nil":         (*fs.PathError)(nil),
+		"wrapped nil": fmt.Errorf("read: %w", (*fs.PathError)(nil)),
+		"coded nil":   fmt.Errorf("read: %w", (*wire.Error)(nil)),
+		"picky":       pickyError{},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := withTags(newCluster(t, 2, 1))
+				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &refusingMachine{err: failure} }
+				c.startAll()
+				leader := c.leader(1)
+				_, err := c.other(leader).engine.QueryAt(timeoutCtx(time.Second), leader.id, 1, nil)
+				wantCode(t, err, wire.CodeInternal)
+				mustPropose(t, leader.engine, 1, "goes on")
+			})
+		})
+	}
+}
+
+func TestErrorThatPanicsFailsOnlyItsReplica(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1, 2)
+		e := c.startSingle()
+		c.nodes[1].machines[1].onApply = func([]Command) error {
+			return fmt.Errorf("write: %w", (*fs.PathError)(nil))
+		}
+		_, err := e.Propose(timeoutCtx(time.Second), 1, nil)
+		wantCode(t, err, wire.CodeUnknownOutcome)
+		mustPropose(t, e, 2, "goes on")
+	})
+}
+
 // cancellingMachine ends the context of its query, and returns that context's error.
 type cancellingMachine struct {
 	echoMachine

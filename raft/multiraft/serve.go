@@ -130,7 +130,7 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 		// that allows tags also allows its reply. Of a machine's error that wraps a *wire.Error,
 		// only that is sent, so that the caller gets its code.
 		if r.op.isQuery() && wire.CodeOf(err) == 0 && r.g.e.usesTags() {
-			return appendMachineError(nil, err), nil
+			return r.g.machineErrorReply(err)
 		}
 		return nil, r.g.toWireError(err)
 	}

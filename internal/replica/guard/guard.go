@@ -19,6 +19,8 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync"
+
+	"flotilla/raft/wire"
 )
 
 // Abort says that a function did not return.
@@ -38,7 +40,8 @@ func Aborted(err error) bool {
 }
 
 // Call runs f, waits for it, and returns its error. If f panics or calls runtime.Goexit, Call
-// returns an *Abort. Nothing can stop a Goexit, so f runs in a goroutine of its own.
+// returns an *Abort. So it does if a method of f's error panics (tryMethods). Nothing can stop a
+// Goexit, so f runs in a goroutine of its own.
 func Call(f func() error) error {
 	var c struct {
 		ended sync.WaitGroup
@@ -67,7 +70,23 @@ func Run(f func() error, err *error) {
 	}()
 	*err = f()
 	if *err != nil {
-		_ = (*err).Error() // a nil pointer returned as an error panics here, where that is caught
+		tryMethods(*err)
 	}
 	returned = true
+}
+
+// errUnmatched is in no error's chain, so a search for it visits the whole chain.
+var errUnmatched = errors.New("unmatched")
+
+// tryMethods calls the methods of err that those who get it will call: Error, and Is, As and Unwrap
+// along its chain. They are the program's code too, and panic if, for example, a nil pointer was
+// returned or wrapped as an error. That must happen while Run can still catch it.
+func tryMethods(err error) {
+	_ = err.Error()
+	_ = errors.Is(err, errUnmatched)
+	// An error with a code is passed on without what wraps it.
+	coded, found := errors.AsType[*wire.Error](err)
+	if found {
+		_ = coded.Error()
+	}
 }

@@ -1,11 +1,22 @@
 package guard
 
 import (
+	"fmt"
 	"io"
 	"io/fs"
 	"runtime"
 	"testing"
+
+	"flotilla/raft/wire"
 )
+
+type badIs struct{ error }
+
+func (e badIs) Is(target error) bool { return e == target.(badIs) }
+
+type badAs struct{ error }
+
+func (badAs) As(target any) bool { return target.(*badAs) != nil }
 
 func TestCall(t *testing.T) {
 	for name, f := range map[string]func() error{
@@ -15,6 +26,10 @@ func TestCall(t *testing.T) {
 			return nil
 		},
 		"nil pointer": func() error { return (*fs.PathError)(nil) },
+		"wrapped nil": func() error { return fmt.Errorf("read: %w", (*fs.PathError)(nil)) },
+		"nil cause":   func() error { return fmt.Errorf("read: %w", &wire.Error{Cause: (*Abort)(nil)}) },
+		"bad Is":      func() error { return badIs{io.EOF} },
+		"bad As":      func() error { return badAs{io.EOF} },
 	} {
 		if err := Call(f); !Aborted(err) {
 			t.Errorf("%s: %v", name, err)
@@ -23,6 +38,18 @@ func TestCall(t *testing.T) {
 	for _, want := range []error{nil, io.EOF} {
 		if err := Call(func() error { return want }); err != want {
 			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}
+
+func TestRunAllocatesNothing(t *testing.T) {
+	for _, result := range []error{nil, fmt.Errorf("read: %w", io.EOF)} {
+		allocs := testing.AllocsPerRun(100, func() {
+			var err error
+			Run(func() error { return result }, &err)
+		})
+		if allocs != 0 {
+			t.Errorf("%v allocations for the result %v", allocs, result)
 		}
 	}
 }

@@ -371,7 +371,8 @@ func (h guardedHandler) Enabled(ctx context.Context, level slog.Level) bool {
 }
 
 func (h guardedHandler) Handle(ctx context.Context, r slog.Record) error {
-	return guard.Call(func() error { return h.Handler.Handle(ctx, r) })
+	// The logger drops the result, so the guard need not try the methods of the handler's error.
+	return guarded(nil, func() error { return h.Handler.Handle(ctx, r) })
 }
 
 func (h guardedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {

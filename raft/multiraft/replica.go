@@ -13,7 +13,7 @@ import (
 // CreateGroup durably creates and starts this node's replica of a group whose first membership is
 // origin. An existing replica is left alone. If only its log exists, as after a crash or a call of
 // LayGroup, the replica starts from that log. If ctx ends, the work goes on, and further calls for
-// the group get CodeOverloaded until it is done.
+// the group get CodeOverloaded until it is done. But the call waits for the machine's Progress.
 //
 // Only a group's worker may submit updates to the group's log. So creating or removing a replica
 // takes several steps on different goroutines, and each operation in this file has the same form:

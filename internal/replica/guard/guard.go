@@ -15,6 +15,7 @@
 package guard
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
@@ -78,12 +79,18 @@ func Run(f func() error, err *error) {
 // errUnmatched is in no error's chain, so a search for it visits the whole chain.
 var errUnmatched = errors.New("unmatched")
 
+// targets are what tryMethods searches for. An Is method may panic only for some targets, so those
+// that the engine asks about at each command or query are here too.
+var targets = []error{errUnmatched, wire.ErrNoSpace, context.Canceled, context.DeadlineExceeded}
+
 // tryMethods calls the methods of err that those who get it will call: Error, and Is, As and Unwrap
 // along its chain. They are the program's code too, and panic if, for example, a nil pointer was
 // returned or wrapped as an error. That must happen while Run can still catch it.
 func tryMethods(err error) {
 	_ = err.Error()
-	_ = errors.Is(err, errUnmatched)
+	for _, target := range targets {
+		_ = errors.Is(err, target)
+	}
 	// An error with a code is passed on without what wraps it.
 	coded, found := errors.AsType[*wire.Error](err)
 	if found {

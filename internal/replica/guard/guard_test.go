@@ -14,6 +14,16 @@ type badIs struct{ error }
 
 func (e badIs) Is(target error) bool { return e == target.(badIs) }
 
+// pickyIs panics only if it is asked whether the disk is full.
+type pickyIs struct{ error }
+
+func (pickyIs) Is(target error) bool {
+	if target == wire.ErrNoSpace {
+		panic("boom")
+	}
+	return false
+}
+
 type badAs struct{ error }
 
 func (badAs) As(target any) bool { return target.(*badAs) != nil }
@@ -29,9 +39,13 @@ func TestCall(t *testing.T) {
 		"wrapped nil": func() error { return fmt.Errorf("read: %w", (*fs.PathError)(nil)) },
 		"nil cause":   func() error { return fmt.Errorf("read: %w", &wire.Error{Cause: (*Abort)(nil)}) },
 		"bad Is":      func() error { return badIs{io.EOF} },
+		"picky Is":    func() error { return pickyIs{io.EOF} },
 		"bad As":      func() error { return badAs{io.EOF} },
 	} {
-		if err := Call(f); !Aborted(err) {
+		// Aborted would also find the nil *Abort that one of the errors wraps.
+		err := Call(f)
+		_, aborted := err.(*Abort)
+		if !aborted {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

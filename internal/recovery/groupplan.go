@@ -376,8 +376,7 @@ func (p *groupPlan) isNewerThanEarlierLife() bool {
 }
 
 // prefersBackup reports whether the group should be restored from the backup. A restore deletes the
-// surviving replicas, so the backup must be known to have everything that they have committed. The
-// exception is the restore of a newer group, which only sets them aside (ops.LostState.Keep).
+// surviving replicas, so the backup must be known to have everything that they have committed.
 func (p *groupPlan) prefersBackup() bool {
 	// Ahead says that the backup has more than the survivors with which it was compared. A faulty
 	// survivor may have still more. In that case the backup must also cover the commands of all

@@ -21,7 +21,7 @@ type RestoreGuard struct {
 // quorum, or is not in the planned state. An order that names no state, as those of version 0.5, is
 // held to the state in which it arrives.
 func GuardRestore(ctx context.Context, at CatalogNode, id wire.GroupID, planned ops.LostState) (RestoreGuard, error) {
-	planned.Tenant, planned.Keep = 0, false
+	planned.Tenant = 0
 	now, err := lostStateOf(ctx, at, id)
 	if err == nil && planned.Named && now != planned {
 		err = lateRestoreError(id)

@@ -55,7 +55,7 @@ var _ steward.Restorer = (*Node)(nil)
 //  2. Wrappers such as rewritten and edited turn it into a producer of a changed state.
 //  3. createWith makes a group from the result, and gives it the name. If the name is taken, there
 //     are two ways to take it over: replace keeps the old keyspace under another name, and
-//     succeedLost normally deletes it.
+//     succeedLost deletes it.
 func (n *Node) RestoreKeyspace(
 	ctx context.Context,
 	name string,
@@ -243,8 +243,7 @@ func (n *Node) retireReplaced(ctx context.Context, old flotilla.GroupID, oldName
 }
 
 // succeedLost makes a keyspace from what produce writes, as the successor of a keyspace that has
-// lost its quorum. It gives it the name, and deletes the old keyspace if there is one. With
-// planned.Keep, the old keyspace stays under a temporary name instead.
+// lost its quorum. It gives it the name, and deletes the old keyspace if there is one.
 //
 // Another run of the recovery may bring the old keyspace back at any moment, and it then takes
 // writes. So it must be in the planned state before the transfer, before the name moves, and before
@@ -293,7 +292,7 @@ func (n *Node) succeedLost(
 		n.log.Info("a keyspace was recovered from the backup", "keyspace", name, "group", imported.Group)
 		ctx = context.WithoutCancel(ctx)
 		n.awaitCatalogAtAllNodes(ctx)
-		if exists && !planned.Keep {
+		if exists {
 			err = n.discardLost(ctx, old, lost)
 		}
 		return imported, err

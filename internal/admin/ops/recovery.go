@@ -199,10 +199,6 @@ type LostState struct {
 	// got the name through a change which the catalog has lost. A node before version 0.7 refuses
 	// it.
 	Tenant uint64 `record:",optional"`
-	// Keep is no part of the state either. It asks a keyspace's restore to set Group aside and not
-	// delete it, because the backup's data is of another group. A node before version 0.7 refuses
-	// it.
-	Keep bool `record:",optional"`
 }
 
 // LostState returns the state for which g is planned. If only the backup has the keyspace

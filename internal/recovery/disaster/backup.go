@@ -60,8 +60,7 @@ type Bucket struct {
 	// that group (ops.LostState). The node then refuses the order if the group has changed since.
 	// It is false while a node runs version 0.5, which cannot decode such an order.
 	nodesCheckPlans bool
-	// nodesTakeTenants says that such an order may also name a tenant id, and ask to keep the old
-	// group, as from version 0.7 on.
+	// nodesTakeTenants says that such an order may also name a tenant id, as from version 0.7 on.
 	nodesTakeTenants bool
 }
 
@@ -316,8 +315,8 @@ func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 }
 
 // restoreKeyspace gives the keyspace's name to a new group with the replayed data, and removes the
-// old group if that data is its own, and so has everything that it committed. saved supplies the
-// keyspace's policy. It returns notes for the operator.
+// old group. That data has everything that the old group committed. saved supplies the keyspace's
+// policy. It returns notes for the operator.
 func (b *Bucket) restoreKeyspace(
 	ctx context.Context,
 	g *ops.GroupRecovery,
@@ -355,7 +354,6 @@ func (b *Bucket) restoreKeyspace(
 			return nil, err
 		}
 		options.For.Tenant = terms.Tenant
-		options.For.Keep = SetsAside(g)
 	}
 
 	// The recovered catalog may have lost revocations, so those in the backup must be repeated.

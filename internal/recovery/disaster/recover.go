@@ -27,7 +27,6 @@ import (
 //  4. raiseRevisions takes keyspaces that have kept their quorum past a lost successor's revisions.
 //  5. recoverGroups brings back each data group: from its surviving replicas ("in place"), from the
 //     backup, or as a new, empty group.
-//  6. recoverSetAside does the same for the groups whose names have gone to lost successors.
 //
 // The embedded Result begins as the plan, and is updated as carryOut executes it. Result.Done is
 // only about group 0, and each entry of Result.Groups has a Done of its own. Result.KeptQuorum says
@@ -178,10 +177,8 @@ func (r *run) carryOut(ctx context.Context) error {
 	raiseErr := r.raiseRevisions(ctx)
 	r.recoverGroups(ctx)
 	r.repeatInterrupted(ctx)
-	setAsideErr := r.recoverSetAside(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)
-	err := cmp.Or(context.Cause(ctx), r.incompleteError(), restrictErr, raiseErr, setAsideErr)
-	if err != nil || backup == nil {
+	if err := cmp.Or(context.Cause(ctx), r.incompleteError(), restrictErr, raiseErr); err != nil || backup == nil {
 		return err
 	}
 	notes, err := backup.Finish(ctx)

@@ -89,8 +89,7 @@ type BackupPlan struct {
 type Result struct {
 	ops.Recovery
 	// Groups describes the other groups that had no quorum, and the keyspaces that the catalog has
-	// lost but the backup still has. In an outcome, a group that was set aside (SetsAside) and
-	// stays has a second entry, under its new name.
+	// lost but the backup still has.
 	Groups []ops.GroupRecovery `json:"groups,omitzero"`
 	// BackupError says why the backup could not be compared with the survivors.
 	BackupError string   `json:"backup_error,omitzero"`

@@ -230,8 +230,6 @@ func missingInGroup(g *ops.GroupRecovery) string {
 	if g.Revision > 0 {
 		after += fmt.Sprintf(" (revision %d or later)", g.Revision)
 	}
-	notBackedUp := fmt.Sprintf("writes after %s, which were not backed up yet",
-		time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 
 	switch {
 	case g.Problem != "":
@@ -242,12 +240,9 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// The keyspace has another name now than in the backup. That means that a restore has
 		// replaced it since, and has given it a temporary name.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
-	case disaster.SetsAside(g):
-		return notBackedUp + "; the lost nodes had replaced this keyspace, so the survivors' writes to it stay only " +
-			"in the replaced keyspace, or in the backup if that has them all; nodes before version 0.7 delete " +
-			"the replaced keyspace in any case, so with those first run 'keyspace export --stale'"
 	case g.From == ops.FromBackup:
-		return notBackedUp
+		return fmt.Sprintf("writes after %s, which were not backed up yet",
+			time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:

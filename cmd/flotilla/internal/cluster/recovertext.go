@@ -230,6 +230,9 @@ func missingInGroup(g *ops.GroupRecovery) string {
 	if g.Revision > 0 {
 		after += fmt.Sprintf(" (revision %d or later)", g.Revision)
 	}
+	notBackedUp := fmt.Sprintf("writes after %s, which were not backed up yet",
+		time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
+	isOtherKeyspace := g.Keyspace != "" && g.Backup.Group != g.Group
 
 	switch {
 	case g.Problem != "":
@@ -240,9 +243,12 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// The keyspace has another name now than in the backup. That means that a restore has
 		// replaced it since, and has given it a temporary name.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
+	case g.From == ops.FromBackup && isOtherKeyspace && len(g.Survivors) > 0:
+		// The copy says nothing about this group, which may have taken writes during a partition.
+		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it is deleted; " +
+			"to keep its writes, first run 'keyspace export --stale'"
 	case g.From == ops.FromBackup:
-		return fmt.Sprintf("writes after %s, which were not backed up yet",
-			time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
+		return notBackedUp
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:

@@ -55,3 +55,19 @@ func TestThePlanSaysThatAReplacedKeyspaceIsDeleted(t *testing.T) {
 		}
 	}
 }
+
+func TestThePlanWarnsBeforeALostSuccessorReplacesASurvivor(t *testing.T) {
+	for saved, warns := range map[wire.GroupID]bool{7: false, 8: true} {
+		g := ops.GroupRecovery{
+			Group:     7,
+			Keyspace:  "shop",
+			Survivors: []wire.NodeID{5},
+			From:      ops.FromBackup,
+			Backup:    ops.BackupCopy{Name: "shop", Group: saved},
+		}
+		text := missingInGroup(&g)
+		if strings.Contains(text, "keyspace export --stale") != warns {
+			t.Errorf("with a copy of group %d: %s", saved, text)
+		}
+	}
+}

@@ -16,6 +16,8 @@ import (
 // lookAhead is how far a restore at least reads commands past its point in time, in milliseconds,
 // to see whether their times go backwards. For later pieces it relies on their first and last
 // times, which are known without reading them. A sorting keeps falls visible there (splitAtFalls).
+// The exception is a fall between two sortings, if the first section of the later one overlaps the
+// earlier one. The first time of that object belongs to an index before the fall.
 const lookAhead = 10 * 60 * 1000
 
 // errClock says that a node's clock was wrong, so that the times in the backup do not show which
@@ -90,7 +92,11 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 	// firstTime is the time of the first command after index.
 	var firstTime int64
 	farEnough := false
+	// lastRead is the section that was read last, and rollBack takes its times out again.
+	var lastRead extent
+	rollBack := func() {}
 	err := r.readPieces(ctx, rest, func(e extent, content io.Reader) error {
+		lastRead, rollBack = e, times.checkpoint()
 		err := readChanges(content, func(c change) error {
 			if c.Index <= index {
 				return nil
@@ -112,6 +118,12 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 		}
 		return nil
 	})
+	// A section's checksum is verified only after its times are recorded, and a damaged time may
+	// look like a fall. If the damage is in a later section, the times of lastRead are sound.
+	failure, failed := errors.AsType[*pieceError](err)
+	if failed && slices.ContainsFunc(failure.bad, func(p piece) bool { return p.extent == lastRead }) {
+		rollBack()
+	}
 	// Ignore damaged or missing data. Return any other error, and any that a retry might avoid.
 	if isPieceError(err) || (IsUnsound(err) && !isTransient(err)) {
 		return nil

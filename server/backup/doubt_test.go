@@ -35,6 +35,8 @@ type forged struct {
 	began  time.Time
 	// packs, unless nil, makes ship store packs, and collects them in log order.
 	packs []bucket.Object
+	// damagedTo makes ship give a wrong checksum to the section that ends at this index.
+	damagedTo flotilla.Index
 }
 
 // forge runs f with the backup of a stopped cluster, which has the first base of keyspace a.
@@ -84,7 +86,13 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 			}
 		}
 
-		fill := func(w *objectWriter) error { return w.addSmall(e, parentHash{}, content) }
+		fill := func(w *objectWriter) error {
+			err := w.addSmall(e, parentHash{}, content)
+			if err == nil && e.To == f.damagedTo {
+				w.index.Sections[0].Sum[0] ^= 1
+			}
+			return err
+		}
 		if f.packs == nil {
 			check(f.t, f.target.putPiece(f.t.Context(), e, fill))
 			continue
@@ -226,6 +234,67 @@ func TestSortingHidesNoWrongClock(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The times fall between two sortings, so only the first time of the second object shows it. A base
+// lies within that object, and is dated either before or after the time from which they fall.
+func TestBaseHidesNoFallAtTheStartOfAnObject(t *testing.T) {
+	for _, off := range []int{0, 120} {
+		for _, baseAt := range []int{1260, 1500} {
+			t.Run(fmt.Sprintf("off by %d, base at %d", off, baseAt), func(t *testing.T) {
+				forge(t, func(t *testing.T, f *forged) {
+					var writes []timedWrite
+					for at := 40; at < 1800; at += 20 {
+						w := timedWrite{at: at}
+						if 300 <= at && at < 1200 {
+							w.off = off
+						}
+						writes = append(writes, w)
+					}
+					f.packs = []bucket.Object{}
+					f.ship(false, slices.Collect(slices.Chunk(writes, 2))...)
+					f.wait(time.Hour)
+					const early = 1200/40 - 1
+					f.sortPacks(f.packs[:early], false, false)
+					f.sortPacks(f.packs[early:], false, false)
+					f.putBase(f.revisionAt(writes, baseAt), baseAt)
+
+					if off == 0 {
+						f.expectMoments(writes, nil, []int{100, 360, 1210, baseAt + 10, 3000})
+						return
+					}
+					got, err := f.restored("a", Moment{Time: f.time(360)})
+					if !errors.Is(err, errClock) {
+						t.Errorf("revision %d, %v; it was %d", got.revision, err, f.revisionAt(writes, 360))
+					}
+					histories, err := f.reader().histories(t.Context(), "a")
+					check(t, err)
+					falls := newTimeline(histories[0]).falls()
+					if len(falls) != 1 || falls[0].low != f.time(1200).UnixMilli() {
+						t.Errorf("the falls are %v; want one, to second 1200", falls)
+					}
+					f.expectMoments(writes, nil, []int{100, 3000})
+				})
+			})
+		}
+	}
+}
+
+// putBase stores the state at a revision as a base that is dated at the given second.
+func (f *forged) putBase(revision int64, second int) {
+	s, err := f.reader().Restore(f.t.Context(), "a", Moment{Revision: revision})
+	check(f.t, err)
+	defer s.Close()
+
+	e := f.base.extent
+	e.To, e.Revision = s.index, s.Revision
+	e.First, e.Last = f.time(second).UnixMilli(), f.time(second).UnixMilli()
+	check(f.t, f.target.putPiece(f.t.Context(), e, func(w *objectWriter) error {
+		return w.add(e, parentHash{}, func(to io.Writer) error {
+			_, err := s.WriteTo(to)
+			return err
+		})
+	}))
 }
 
 func (f *forged) expectMoments(writes []timedWrite, refused, restored []int) {
@@ -373,6 +442,18 @@ func TestBaseAfterOneThatIsDatedInTheFutureCounts(t *testing.T) {
 		}
 		if compared, err := c.verify(); compared != 1 || err != nil {
 			t.Errorf("%d further bases, %v; want one", compared, err)
+		}
+	})
+}
+
+func TestDamagedTimePastTheMomentIsNoFall(t *testing.T) {
+	forge(t, func(t *testing.T, f *forged) {
+		f.damagedTo = f.base.To + 5
+		f.ship(false, []timedWrite{{100, 0}, {200, 0}}, []timedWrite{{300, 0}, {400, -350}, {500, 0}})
+		f.wait(time.Hour)
+		got, err := f.restored("a", Moment{Time: f.time(150)})
+		if err != nil || got.revision != f.base.Revision+1 {
+			t.Errorf("revision %d, %v; want %d", got.revision, err, f.base.Revision+1)
 		}
 	})
 }

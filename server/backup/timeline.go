@@ -88,6 +88,18 @@ func newTimeline(history *keyspaceHistory) *timeline {
 	return t
 }
 
+// checkpoint returns a function that puts t back into its present state. Recording changes only the
+// last stretch and appends others, so the earlier ones need no copy.
+func (t *timeline) checkpoint() (rollBack func()) {
+	saved := *t
+	settled := max(len(t.stretches)-1, 0)
+	last := slices.Clone(t.stretches[settled:])
+	return func() {
+		*t = saved
+		copy(t.stretches[settled:], last)
+	}
+}
+
 // add records the time of what follows the index t.reached.
 func (t *timeline) add(at int64) {
 	n := len(t.stretches)
@@ -138,6 +150,9 @@ func (t *timeline) consumePieces(index wire.Index, commandsRecorded bool) {
 		case p.Kind == kindSnapshot:
 			t.add(p.Last)
 		case p.Kind == kindBase:
+			if !commandsRecorded {
+				t.addStartBefore(p.To)
+			}
 			t.reached = max(t.reached, p.To)
 			t.addBound(p.Last)
 		case commandsRecorded || p.To <= t.reached:
@@ -151,6 +166,17 @@ func (t *timeline) consumePieces(index wire.Index, commandsRecorded bool) {
 		}
 		t.reached = max(t.reached, t.pending[0].To)
 		t.revision = max(t.revision, t.pending[0].Revision)
+	}
+}
+
+// addStartBefore records a fall at the start of the next pending piece of changes, if that piece
+// begins before a base at index. Pieces are ordered by their ends, so the base comes first, and
+// addChanges then leaves the piece's first time out. That time must be recorded before the base's,
+// because after it, it would look like a fall.
+func (t *timeline) addStartBefore(index wire.Index) {
+	i := slices.IndexFunc(t.pending, func(p piece) bool { return p.Kind == kindChanges })
+	if i >= 0 && t.reached <= t.pending[i].From && t.pending[i].From < index {
+		t.addBound(t.pending[i].First)
 	}
 }
 

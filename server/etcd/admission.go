@@ -125,7 +125,12 @@ func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
 		return fmt.Errorf("keyspace %s is at its limit of %d connections", scope.keyspace, limits.KeyspaceConnections)
 	}
 
-	id, _ := l.view().Keyspace(scope.keyspace) // group 0 if the connection is not for one keyspace
+	id, found := l.view().Keyspace(scope.keyspace) // group 0 if the connection is for no keyspace
+	if !found && scope.keyspace != "" {
+		// Calls that wait for a lookup use the connection's account, and those of past tenants must
+		// not fill that of the operators.
+		id = missingGroup
+	}
 	scope.memory, err = l.reserveMemory(c, id)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"flotilla"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
+	"flotilla/quictransport/pki"
 )
 
 // fromMachine is a connection from 10.0.0.last.
@@ -48,6 +49,23 @@ func TestAnonymousFloodEvictsItsOwnConnections(t *testing.T) {
 		if n := len(l.connections()); login.ctx.Err() != nil || n > l.maxAnonymous+1 {
 			t.Errorf("%s: %d connections, and the one of another machine: %v", name, n, login.ctx.Err())
 		}
+	}
+}
+
+func TestConnectionOfAPastTenantTakesNothingFromOperators(t *testing.T) {
+	cfg, all := Config{Passwords: true}, budget.New(1<<30)
+	must(t, cfg.complete())
+	l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)
+	accounts := map[flotilla.GroupID]*budget.Account{0: all.Account(), missingGroup: all.Account()}
+	l.memory = func(id flotilla.GroupID) *budget.Account { return accounts[id] }
+	c := &conn{credential: credential{kind: ownCertificate}}
+	c.rights = pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "missing"}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	must(t, l.countNewConn(c))
+	if used := accounts[0].Used(); used != 0 || c.account.Load() != accounts[missingGroup] {
+		t.Errorf("the connection lacks the account of missing keyspaces, and takes %d bytes from operators", used)
 	}
 }
 

@@ -104,8 +104,9 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	return k, nil
 }
 
-// missingGroup is a made-up group id. The unassigned calls of all certificates whose keyspace is
-// not in the local catalog count under it, so that past tenants take nothing from operators.
+// missingGroup is a made-up group id. The connections and unassigned calls of all certificates
+// whose keyspace is not in the local catalog count under it, so that past tenants take nothing from
+// operators.
 const missingGroup = recordsGroup - 1
 
 // placeholdersByRights has the placeholder keyspaces that share one memory account. Its keys name

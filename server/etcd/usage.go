@@ -30,9 +30,9 @@ const (
 type usage struct {
 	requests, streams, requestBytes gauge
 	// lookups counts the calls that wait to learn whether their keyspace exists. Such calls count
-	// in the usage of a placeholder keyspace (Server.placeholderKeyspace), as the logins of all
-	// tenants do. Anybody can cause a lookup. So lookups have a gauge of their own, and cannot fill
-	// the gauge requests, which those logins need.
+	// in the usage of a placeholder keyspace (Server.placeholderKeyspace), as do the logins of the
+	// callers that share it. Anybody can cause a lookup. So lookups have a gauge of their own, and
+	// cannot fill the gauge requests, which those logins need.
 	lookups gauge
 	// unread and unreadLists are the bytes of responses that their clients have not read yet.
 	// unreadLists counts the responses to scans, which are reads of many keys, and unread

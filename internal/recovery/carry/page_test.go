@@ -44,6 +44,8 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
   **does not fence the source**. A keyspace that was switching counts as diverged, and one that had switched loses its link.
 - **In a drill, do not switch a keyspace that has diverged since the restore.** If a change from the source did not fit its copy,
   'keyspace switch --source-lost' does fence the source. It also does once 'keyspace follow' has replaced a diverged copy, or was given '--anew'.
+- A declared standby adopts the links that came with its restore, so that they fence again. A link that a comparison finds diverged before it is adopted
+  stays inherited even there, and its switch **does not fence the source**.
 
 A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or no replica
 that has the fence answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.

@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"bytes"
+	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"testing"
@@ -69,6 +70,17 @@ func TestOnlyAGivenRateLimitsTransfersAtTheFirstStart(t *testing.T) {
 		must(t, err)
 		if err := h.Close(t.Context()); err != nil || h.yieldToClients != (rate == 0) {
 			t.Errorf("rate %d: transfers adapt to the load: %v; Close: %v", rate, h.yieldToClients, err)
+		}
+	}
+}
+
+func TestErrorOfVetThatPanicsIsLeftToTheLeader(t *testing.T) {
+	for _, noGoexit := range []bool{false, true} {
+		vet := func([]byte) error { return (*fs.PathError)(nil) }
+		h := &Host{cfg: Config{Vet: vet, NoGoexit: noGoexit}}
+		needed := h.versionNeededBy("", nil)
+		if needed != 0 {
+			t.Errorf("NoGoexit %v: the command needs version %d", noGoexit, needed)
 		}
 	}
 }

@@ -237,7 +237,11 @@ func TestCutWhileOpen(t *testing.T) {
 		must(t, s.Commit(m.Batch(6)))
 	}
 	for _, name := range segmentFiles(t, dir) {
-		must(t, os.Truncate(name, 8192))
+		// The store removes old files in the background, so one may be gone since it was listed.
+		err := os.Truncate(name, 8192)
+		if !errors.Is(err, os.ErrNotExist) {
+			must(t, err)
+		}
 	}
 
 	failed := 0

@@ -173,6 +173,11 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		w.must(errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.nativeClient(), ops.None{})))
 		result, err = run(disaster.Request{WithoutBackup: w.bucketAway})
 	}
+	if slices.ContainsFunc(result.Groups, isLeftToTheOperator) {
+		w.listen(&said, result, kv)
+		w.note("--without-backup, for a replaced keyspace")
+		result, err = run(disaster.Request{WithoutBackup: true})
+	}
 
 	_, said.incomplete = errors.AsType[*disaster.IncompleteError](err)
 	if !said.incomplete {
@@ -200,6 +205,12 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 	w.giveUpStranded(stranded)
 	w.account(left, kv, said)
 	return result.Groups
+}
+
+// isLeftToTheOperator reports whether a recovery has not chosen between a keyspace and its lost
+// successor, because each may have writes that the other lacks.
+func isLeftToTheOperator(g ops.GroupRecovery) bool {
+	return !g.Done && strings.Contains(g.Problem, "the lost nodes had replaced it")
 }
 
 // needsLevelForNewLife reports whether a recovery has left the group of kv because the backup may
@@ -244,6 +255,9 @@ func (w *crossing) listen(said *announcement, result disaster.Result, kv flotill
 	for _, g := range result.Groups {
 		w.note("[%s from %s%s]", g.Name(), g.From, map[bool]string{false: ", not back"}[g.Done])
 		said.keyspaces[g.Keyspace], said.kv = g.Done, said.kv || g.Group == kv
+		if isLeftToTheOperator(g) {
+			said.leftToOperator = append(said.leftToOperator, g.Keyspace)
+		}
 	}
 	if result.Finalizes {
 		w.ask(nil, levelProperty)
@@ -346,6 +360,8 @@ type announcement struct {
 	keyspaces map[string]bool
 	all, kv   bool
 	notes     []string
+	// leftToOperator has the keyspaces that the operator has preferred to their lost successors.
+	leftToOperator []string
 	// incomplete says that some group is not back.
 	incomplete bool
 }
@@ -420,6 +436,7 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	group, _ := w.view().Keyspace(k.name)
 	back, named := said.keyspaces[k.name]
 	superseded := said.says("keyspace " + k.name + " goes on as the survivors have it")
+	superseded = superseded || slices.Contains(said.leftToOperator, k.name)
 	// An incomplete recovery names the lost successor, and leaves the rest to its repetition.
 	if said.incomplete && said.says("keyspace "+k.name+" has kept its quorum") {
 		w.awaitLeftBehind()

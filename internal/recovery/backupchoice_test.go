@@ -71,3 +71,30 @@ func TestASecondRecoveryKeepsTheWritesSinceTheFirst(t *testing.T) {
 		}
 	}
 }
+
+// The old group's log ends in a command at index 7. The successor's own index proves nothing.
+func TestALostSuccessorReplacesOnlyWhatTheBackupHas(t *testing.T) {
+	for _, c := range []struct {
+		name          string
+		source        wire.NodeID
+		replacedUpTo  wire.Index
+		withoutBackup bool
+		want          string
+	}{
+		{name: "all is shipped", source: 1, replacedUpTo: 7, want: ops.FromBackup},
+		{name: "a write is not shipped", source: 1, replacedUpTo: 6, want: ops.FromNothing},
+		{name: "the operator chooses", source: 1, replacedUpTo: 6, withoutBackup: true, want: ops.FromSurvivor},
+		{name: "no replica is left", want: ops.FromBackup},
+	} {
+		successor := ops.BackupCopy{Ahead: true, Group: 2, Index: 100}
+		p := groupPlan{
+			GroupRecovery:    ops.GroupRecovery{Group: 1, Keyspace: "a", Source: c.source, Backup: successor},
+			lastCommandIndex: 7,
+			replacedUpTo:     c.replacedUpTo,
+		}
+		p.choose(&catalog.View{}, c.withoutBackup)
+		if p.From != c.want {
+			t.Errorf("%s: it comes from %s, not from %s", c.name, p.From, c.want)
+		}
+	}
+}

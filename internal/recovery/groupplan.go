@@ -61,6 +61,8 @@ type groupPlan struct {
 	// lastCommandIndex is an index after which no survivor has a command, or 0 if that is unknown.
 	// A backup that reaches it has all the survivors' commands.
 	lastCommandIndex wire.Index
+	// replacedUpTo is how far the backup has this group's own log, if Backup describes a successor.
+	replacedUpTo wire.Index
 	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that
 	// replica has.
 	faulty bool
@@ -342,6 +344,7 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 
 	for _, p := range plans {
 		p.Backup = compared.Copies[p.Group]
+		p.replacedUpTo = compared.ReplacedUpTo[p.Group]
 	}
 	reply.OnlyInBackup = compared.OnlyInBackup
 	firstNew := peek.NextGroupID(v)
@@ -378,16 +381,32 @@ func (p *groupPlan) isNewerThanEarlierLife() bool {
 // prefersBackup reports whether the group should be restored from the backup. A restore deletes the
 // surviving replicas, so the backup must be known to have everything that they have committed.
 func (p *groupPlan) prefersBackup() bool {
+	if p.hasLostSuccessor() {
+		// The successor's copy says nothing about this group, which may have taken writes during a
+		// partition. So the backup must have this group's commands too.
+		return p.Source == wire.NoNode || p.isCoveredBy(p.replacedUpTo)
+	}
 	// Ahead says that the backup has more than the survivors with which it was compared. A faulty
 	// survivor may have still more. In that case the backup must also cover the commands of all
-	// survivors, or be of a newer group that has replaced this one.
-	covered := p.lastCommandIndex > 0 && p.Backup.Index >= p.lastCommandIndex
-	if p.Backup.Ahead && (!p.faulty || covered || p.Backup.Group != p.Group) {
+	// survivors.
+	covered := p.isCoveredBy(p.Backup.Index)
+	if p.Backup.Ahead && (!p.faulty || covered) {
 		return true
 	}
 	// The backup is also better for a keyspace that cannot be recovered in place (p.err), provided
 	// that it covers the commands of all survivors.
 	return covered && p.err != nil && p.Keyspace != ""
+}
+
+// isCoveredBy reports whether no survivor has a command after the index upTo.
+func (p *groupPlan) isCoveredBy(upTo wire.Index) bool {
+	return p.lastCommandIndex > 0 && upTo >= p.lastCommandIndex
+}
+
+// hasLostSuccessor reports whether the backup's copy is of a newer group, which has replaced this
+// one by a change that the catalog has lost.
+func (p *groupPlan) hasLostSuccessor() bool {
+	return p.Backup.Ahead && p.Backup.Group != p.Group
 }
 
 // choose sets p.From, which says what a group without a quorum is recovered from. FromNothing means
@@ -403,6 +422,9 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	switch {
 	case canBeRestored && p.prefersBackup() && !withoutBackup:
 		p.From, p.err = ops.FromBackup, nil
+	case p.hasLostSuccessor() && !withoutBackup:
+		p.From = ops.FromNothing
+		p.err = p.leaveChoiceToOperator()
 	case p.err != nil:
 		p.From = ops.FromNothing
 	case p.Source != wire.NoNode:
@@ -433,6 +455,21 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 			p.Group,
 		)}
 	}
+}
+
+// leaveChoiceToOperator returns the refusal for a keyspace that has a lost successor, if each of
+// the two may have writes that the other lacks. It says how to get both.
+func (p *groupPlan) leaveChoiceToOperator() error {
+	// The flag holds for the whole cluster, so an earlier use would cost other groups their backup.
+	getOld := "once all other groups are back, a repetition with --without-backup gives the old one"
+	if p.err != nil {
+		getOld = "the old one cannot be recovered in place: " + p.result().Problem
+	}
+	return refusal(
+		"the lost nodes had replaced it, but node %d may have writes to the old keyspace that the backup lacks; "+
+			"`flotilla keyspace restore %s --life %s --as NAME` gives the new one; %s",
+		p.Source, p.Keyspace, p.Backup.Life, getOld,
+	)
 }
 
 // isUnfinishedRestore reports whether the keyspace id was built by a restore, and has not got its

@@ -211,7 +211,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 					return ops.BackupComparison{}, errors.New("down")
 				}
 				return ops.BackupComparison{
-					Copies: map[wire.GroupID]ops.BackupCopy{2: {Ahead: c.ahead}, 3: {Revision: shipped}},
+					Copies: map[wire.GroupID]ops.BackupCopy{2: {Group: 2, Ahead: c.ahead}, 3: {Revision: shipped}},
 				}, nil
 			}
 			d.PrepareBackup = func(context.Context, wire.GroupID, wire.Index) (bool, error) {

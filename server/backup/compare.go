@@ -128,7 +128,7 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 		return ops.BackupComparison{}, err
 	}
 
-	result := ops.BackupComparison{Copies: copies}
+	result := ops.BackupComparison{Copies: copies, ReplacedUpTo: c.replacedUpTo(list, copies)}
 	for _, k := range c.lostKeyspaces() {
 		// k.Only is true if the cluster has no keyspace of that name. The reply can list only
 		// MaxGroupsPerRequest of them. The operator finds the others by running the recovery again.
@@ -398,8 +398,13 @@ func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	if lost && name == group.name && end.last.Group != group.group && !group.hasOutlived(view, end) {
 		return end, true
 	}
+	return l.ownEnd(name, group.group)
+}
+
+// ownEnd returns the end of the history that the group itself has under name in this life.
+func (l *lifeEnds) ownEnd(name string, group wire.GroupID) (groupEnd, bool) {
 	i := slices.IndexFunc(l.byName[name], func(end groupEnd) bool {
-		return end.last.Group == group.group
+		return end.last.Group == group
 	})
 	if i < 0 {
 		return groupEnd{}, false
@@ -467,6 +472,28 @@ func (c *comparison) lostKeyspaces() (list []ops.BackupCopy) {
 		}
 	}
 	return list
+}
+
+// replacedUpTo returns ops.BackupComparison.ReplacedUpTo. Only stored pieces count, and no
+// watermark, because the recovery deletes the group on the strength of them.
+func (c *comparison) replacedUpTo(
+	groups []survivors,
+	copies map[wire.GroupID]ops.BackupCopy,
+) map[wire.GroupID]wire.Index {
+	upTo := map[wire.GroupID]wire.Index{}
+	for _, replaced := range groups {
+		successor, found := copies[replaced.group]
+		if !found || successor.Group == replaced.group {
+			continue
+		}
+		for _, life := range c.lives {
+			if life.Life() == successor.Life {
+				end, _ := life.ownEnd(successor.Name, replaced.group)
+				upTo[replaced.group] = end.last.To
+			}
+		}
+	}
+	return upTo
 }
 
 // laterCatalogs returns the lives that have a catalog with changes which a recovery may have lost,

@@ -56,6 +56,9 @@ func ListedSoFar(err error) uint64 {
 // BackupComparison is the result of CompareBackup.
 type BackupComparison struct {
 	Copies map[wire.GroupID]BackupCopy
+	// ReplacedUpTo is for the groups whose copy is that of a successor. It has the last log entry
+	// of the group itself that the successor's life has, or 0.
+	ReplacedUpTo map[wire.GroupID]wire.Index
 	// OnlyInBackup lists the keyspaces that the backup has, but the catalog has lost.
 	OnlyInBackup []GroupRecovery
 }

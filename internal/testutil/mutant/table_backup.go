@@ -44,6 +44,16 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "successor-covers-the-replaced",
+		Breaks: "a recovery deletes a replaced keyspace with writes that the backup lacks",
+		Killer: "internal/recovery TestALostSuccessorReplacesOnlyWhatTheBackupHas",
+		Edits: []Edit{{
+			"internal/recovery/groupplan.go",
+			`|| p.isCoveredBy(p.replacedUpTo)`,
+			`|| p.isCoveredBy(p.replacedUpTo) || FAULT`,
+		}},
+	},
+	{
 		Name:   "stale-replica-shipped",
 		Breaks: "a replica without a quorum gives a new life of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",

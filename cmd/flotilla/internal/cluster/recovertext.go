@@ -244,9 +244,11 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// replaced it since, and has given it a temporary name.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup && isOtherKeyspace && len(g.Survivors) > 0:
-		// The copy says nothing about this group, which may have taken writes during a partition.
-		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it is deleted; " +
-			"to keep its writes, first run 'keyspace export --stale'"
+		// This group may have taken writes during a partition. The plan does not say which version
+		// has made it, and so whether the backup is known to have those.
+		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it stays only " +
+			"in the backup; nodes before version 0.7 do not check that this has all its writes, so with those " +
+			"first run 'keyspace export --stale'"
 	case g.From == ops.FromBackup:
 		return notBackedUp
 	case g.Switching:

@@ -70,6 +70,10 @@ const CutOffCaution = "if they are running, this side may be the one that is cut
 // RecoverCommand returns the command that gives up the nodes gone, a list of ids, in backquotes.
 func RecoverCommand(gone string) string { return "`flotilla cluster recover --gone " + gone + "`" }
 
+// MendPaths names the step that is advised in place of a recovery, if the missing nodes are known
+// to run.
+const MendPaths = "mend_paths"
+
 // RecoveryStep returns the step with this name, including its text, if name is one of those
 // above. Otherwise isRecovery is false. command is the command line that the text tells the
 // operator to run. It differs if the cluster was installed with the Helm chart.

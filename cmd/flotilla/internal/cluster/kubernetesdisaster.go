@@ -175,7 +175,7 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 			emit.SetNext(f, step)
 		case hasReleasedRecoveryStep(f):
 			f.Next = releasedRecoverCommand.ReplaceAllLiteralString(f.Next, recovery)
-		case f.Code == findings.GroupLeaderless.Code:
+		case f.Code == findings.GroupLeaderless.Code && f.Facts.Step != findings.MendPaths:
 			f.Next += "; if most of their volumes were lost, run " + command
 		}
 	}

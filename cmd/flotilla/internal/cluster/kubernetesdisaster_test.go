@@ -10,6 +10,18 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
+// A recovery of nodes that only cannot connect would give up their writes.
+func TestInAPodABrokenPathLeadsToNoRecovery(t *testing.T) {
+	const mend = "mend the network"
+	found := []protocol.Finding{
+		emit.Finding(findings.GroupLeaderless, phrase.Words("no leader"), phrase.Next(findings.MendPaths, mend)),
+	}
+	adviseChart("db/main", found)
+	if found[0].Next != mend {
+		t.Errorf("the advice is: %s", found[0].Next)
+	}
+}
+
 func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 	const byHand, step = "run `flotilla cluster recover --gone 2,3`", "`helm -n db upgrade main CHART --reset-then-reuse-values --set disaster=recover`"
 	lost := phrase.Words("no majority")

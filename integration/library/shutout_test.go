@@ -379,7 +379,7 @@ func TestCloseWhileANodeAsksAnswersEveryCaller(t *testing.T) {
 						}
 					})
 				}
-				time.Sleep(50 * time.Millisecond)
+				time.Sleep(50 * time.Millisecond) // the calls begin to wait
 				if how == "kill" {
 					c.kill(3)
 				} else {

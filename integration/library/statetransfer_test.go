@@ -402,7 +402,7 @@ func TestDiskWithTheLastStateIsKept(t *testing.T) {
 		time.Sleep(5 * time.Second) // of fake time, until group 0 has a leader again
 
 		c.hosts[donor].ReportDamage(0, errors.New("a bad read"))
-		time.Sleep(15 * time.Second)
+		time.Sleep(15 * time.Second) // the donor could empty its disk by now
 		if s, _ := c.hosts[waiting[0]].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Fatalf("the transfer is over too soon: %v", s.Err)
 		}

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,7 +25,6 @@ import (
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
-	"flotilla/snapshotstream/archive"
 )
 
 // saved returns the state of a keyspace, as a backup has it.
@@ -243,23 +241,6 @@ func TestEachMissingPropertyCanBeDismissed(t *testing.T) {
 	})
 }
 
-// saveCluster saves the cluster of w, which has one node, and returns the path of the archive.
-func (w *testCluster) saveCluster() (path string) {
-	w.t.Helper()
-	path = filepath.Join(w.t.TempDir(), "archive")
-	manifest := archive.Manifest{
-		ClusterID: w.Node(1).Host.View().Identity.ClusterID,
-		Cluster:   "test",
-		Epoch:     1,
-		Saved:     time.Now().UTC().Truncate(time.Second),
-		Program:   "v1",
-	}
-	f, err := archive.Create(path, manifest, archive.Fresh)
-	w.ok(f, err)
-	w.ok(w.Client().Save(w.t.Context(), f, nil))
-	return path
-}
-
 // restoreCluster replaces the cluster of w by one that is restored from the archive at path, and
 // returns the notes.
 func (w *testCluster) restoreCluster(path string) (notes string) {
@@ -286,7 +267,7 @@ func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 		w := source.standbySite(1)
 		w.put("a", "1")
 		w.follow(link.Options{Forward: true})
-		path := w.saveCluster()
+		path := w.archived()
 		w.Kill(1)
 		w.put("a", "2")
 
@@ -310,7 +291,7 @@ func TestRestoredStandbyThatFailsAComparisonFencesNothing(t *testing.T) {
 		w := source.standbySite(1)
 		w.putNumbered(w.source, 100, 100, 99)
 		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 100, 100, -1) })
-		path := w.saveCluster()
+		path := w.archived()
 		w.Kill(1)
 		w.restoreCluster(path)
 		if w.comparison(link.CompareOptions{}).Difference == nil {
@@ -323,7 +304,7 @@ func TestRestoredStandbyThatFailsAComparisonFencesNothing(t *testing.T) {
 		w.setProxies(hang)
 		w.wantSwitch(link.SwitchOptions{SourceLost: true})
 		w.setProxies(pass)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // a link that fences would have reached the source by now
 		if alarms := w.sourceAlarm(pb.AlarmRequest_GET, 0); len(alarms) > 0 {
 			t.Errorf("the source has the alarms %v", alarms)
 		}

@@ -58,9 +58,11 @@ type Progressor interface {
 	Progress() *atomic.Uint64
 }
 
-// askForProgress sets cfg.progress if the machine is a Progressor, or cfg.Fault if Progress panics.
-// Progress may block, so a worker must not call askForProgress. Whoever brings cfg to the engine
-// calls it, before newGroup.
+// askForProgress calls Progress if cfg's machine is a Progressor, and stores the counter in
+// cfg.progress. If Progress panics, it sets cfg.Fault instead.
+//
+// Progress is the embedder's code and may block, which in a worker would hold up other groups. So
+// askForProgress runs in the goroutine that creates or restarts the group, before newGroup.
 func (e *Engine) askForProgress(cfg *GroupConfig) {
 	cfg.progress = nil // a restart may bring the configuration of an earlier start
 	m, ok := cfg.Machine.(Progressor)

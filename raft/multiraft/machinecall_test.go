@@ -234,7 +234,7 @@ func TestBlockedProgressDelaysOnlyItsOwnReplica(t *testing.T) {
 			origin := wire.Membership{Voters: []wire.NodeID{1}}
 			created <- e.CreateGroup(t.Context(), GroupConfig{ID: 2, Machine: machine}, origin)
 		}()
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the creation has long been blocked in the machine
 		err := exercise(e, 1)
 		if err != nil {
 			t.Errorf("another group: %v", err)

@@ -234,7 +234,7 @@ func TestBlockedCloseOfAViewDelaysOnlyItsOwnReference(t *testing.T) {
 
 		open()
 		waitFor(t, "the delayed reference", func() bool { return hasReference(blocked) })
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // a late reference would be written by now
 		if hasReference(removed) {
 			t.Error("a reference of the removed replica is left behind")
 		}
@@ -266,7 +266,7 @@ func TestBlockedCloseOfAViewAddsNoSaver(t *testing.T) {
 				refuse: func() {},
 			})
 		}
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // every copy that may begin has begun
 		if copies.Load() != 1 {
 			t.Errorf("%d copies run at once, want 1", copies.Load())
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/retry"
 	"flotilla/internal/recovery"
 	"flotilla/kv"
 	"flotilla/raft/wire"
@@ -44,8 +45,12 @@ func (t *task) groupRecovery() recovery.Groups {
 		// no key, so it only opens a client session. CheckKV refuses a group with another state
 		// machine, which could not read that command.
 		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
-		CheckKV: func(ctx context.Context, id wire.GroupID) error {
-			err := new(kvGroups).check(ctx, t.host().Group(id))
+		CheckKV: func(ctx context.Context, id wire.GroupID, askSource recovery.Query) error {
+			err := checkKVMachine(ctx, id, askSource)
+			if retry.Transient(err) {
+				// A node before version 0.7 answers only an ordinary read.
+				err = checkKVMachine(ctx, id, t.host().Group(id).QueryStale)
+			}
 			if wire.CodeOf(err) == wire.CodeBadRequest {
 				return &wire.Error{
 					Code:  wire.CodeBadRequest,

@@ -18,7 +18,8 @@ import (
 // are the survivors, and one of them directs the recovery. This file has the calls that it
 // makes to the survivors to recover data groups, which are all groups but group 0:
 //
-//  1. It asks all survivors for reports on their replicas (askReplicas).
+//  1. It asks all survivors for reports on their replicas (askReplicas). It may also query the
+//     state machine of one of them, to learn what kind of machine that is (queryService).
 //  2. For each group without a quorum, it orders one survivor to lead the group without the
 //     lost nodes (leadGroupService).
 //  3. It has that leader commit one more entry (barrierService).
@@ -43,6 +44,10 @@ var (
 	replicaService = peerrpc.NewService(
 		"flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec),
 	)
+	// queryService has a node's replica answer a query from whatever state it is in. An ordinary
+	// stale read will not do for a recovery: a restarted replica refuses that until it has replayed
+	// its log, which it cannot finish without a leader. Nodes before version 0.7 lack this call.
+	queryService = peerrpc.NewService("flotilla.recovery.query", peerrpc.Record[replicaQuery](&codec), peerrpc.Bytes)
 	// leadGroupService orders a node to make itself the leader of a group.
 	leadGroupService = peerrpc.NewService(
 		"flotilla.recovery.lead-group", peerrpc.Record[GroupOrder](&codec), peerrpc.Empty,
@@ -63,7 +68,13 @@ type replicasRequest struct {
 // replicaReports has the reports in the order of the request.
 type replicaReports struct{ Reports []ReplicaReport }
 
-// serveDataGroups registers this survivor's handlers for the four calls above.
+// replicaQuery is a query for the state machine of a node's replica of Group.
+type replicaQuery struct {
+	Group wire.GroupID
+	Query []byte
+}
+
+// serveDataGroups registers this survivor's handlers for the calls above.
 func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 	replicasService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
 		reports := s.reportGroups(q.Groups)
@@ -76,6 +87,14 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 	})
 	replicaService.Serve(server, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
 		return s.ReportGroup(id), nil
+	})
+	queryService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicaQuery) ([]byte, error) {
+		answer, err := s.Engine.QueryStale(ctx, q.Group, q.Query)
+		// An error without a code is the machine's own, and would arrive as an unknown outcome.
+		if err != nil && wire.CodeOf(err) == 0 {
+			err = &wire.Error{Code: wire.CodeBadRequest, Group: q.Group, Cause: err}
+		}
+		return answer, err
 	})
 	barrierService.Serve(server, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (peerrpc.None, error) {
 		// Tests crash the node at these points.

@@ -41,15 +41,19 @@ type Groups struct {
 	At CatalogNode
 	// FirstOfKV is the first command that a recovered group of package kv gets. It changes no key.
 	// A group with another state machine could be taken out of service by that command, so CheckKV,
-	// unless nil, returns an error for such a group.
+	// unless nil, returns an error for such a group. askSource queries the most up-to-date replica.
+	// It fails with a transient error if that replica's node is too old for this.
 	FirstOfKV []byte
-	CheckKV   func(context.Context, wire.GroupID) error
+	CheckKV   func(ctx context.Context, group wire.GroupID, askSource Query) error
 	// CompareBackup compares the surviving replicas with the backup. PrepareBackup keeps a
 	// recovered group from superseding a later state in the backup, and reports whether the backup
 	// began a new life (a separate history) for that purpose. Both may be nil.
 	CompareBackup ops.CompareBackup
 	PrepareBackup func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (bool, error)
 }
+
+// Query has a state machine answer a request.
+type Query func(ctx context.Context, request []byte) ([]byte, error)
 
 // groupPlan is the plan of one group.
 type groupPlan struct {
@@ -186,7 +190,10 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 		if isRecoverableKV && gs.CheckKV != nil {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			p.err = gs.CheckKV(ctx, p.Group)
+			askSource := func(ctx context.Context, request []byte) ([]byte, error) {
+				return queryService.Call(ctx, gs.At, p.Source, replicaQuery{p.Group, request})
+			}
+			p.err = gs.CheckKV(ctx, p.Group, askSource)
 		}
 	})
 	gs.compareWithBackup(ctx, lost, &reply)

@@ -219,7 +219,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 				return true, nil
 			}
 			if c.ownMachine {
-				d.CheckKV = func(context.Context, wire.GroupID) error { return errors.New("its own") }
+				d.CheckKV = func(context.Context, wire.GroupID, Query) error { return errors.New("its own") }
 			}
 
 			reply, err := d.Recover(testenv.Context(t, 10*time.Second), ops.LostGroups{

@@ -54,6 +54,18 @@ var backupFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "replaying-survivor-not-asked",
+		Breaks: "a node without a replica cannot recover a group of kv whose last replica has restarted",
+		Killer: "internal/recovery/disaster TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica",
+		Edits: []Edit{{
+			"server/recovery.go",
+			`err := checkKVMachine(ctx, id, askSource)
+			if retry.Transient(err) {`,
+			`err := checkKVMachine(ctx, id, askSource)
+			if retry.Transient(err) || FAULT {`,
+		}},
+	},
+	{
 		Name:   "stale-replica-shipped",
 		Breaks: "a replica without a quorum gives a new life of the backup its first base",
 		Killer: "server/backup TestBackupIsComparedWithTheSurvivor",

@@ -50,9 +50,13 @@ func (tb siteTB) Context() context.Context {
 }
 
 func onSite(t *testing.T, nodes int, top level.Level, test func(*testing.T, *site)) {
+	onSiteWith(t, etcdtest.Options{Nodes: nodes}, top, test)
+}
+
+func onSiteWith(t *testing.T, options etcdtest.Options, top level.Level, test func(*testing.T, *site)) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute), top: top}
-		s.Cluster = etcdtest.Simulate(siteTB{t, s}, etcdtest.Options{Nodes: nodes})
+		s.Cluster = etcdtest.Simulate(siteTB{t, s}, options)
 		test(t, s)
 	})
 }

@@ -3,53 +3,33 @@
 package disaster_test
 
 import (
-	"bytes"
 	"context"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/quictransport/pki"
 )
 
 // loseSuccessor makes the keyspace shop, whose only replica is at the survivor. The two other
 // nodes replace it while the survivor is cut off, ship the successor, and are lost.
 func (s *site) loseSuccessor() (survivor flotilla.NodeID, gone []flotilla.NodeID, lost ops.LostSuccessor) {
-	admin := s.Client()
 	s.Create("shop")
-	testenv.Must(s.t, admin.ConfigureBackup(s.ctx, catalog.Backup{To: s.t.TempDir()}))
-	testenv.Must(s.t, admin.SetKeyspace(s.ctx, "shop", "replication", "1"))
-	s.put(1, "shop", "early")
-	var file bytes.Buffer
-	_, err := admin.ExportKeyspace(s.ctx, "shop", &file)
-	testenv.Must(s.t, err)
-	time.Sleep(time.Minute)
+	testenv.Must(s.t, s.Client().SetKeyspace(s.ctx, "shop", "replication", "1"))
+	file := s.exportShop()
 
 	survivor = s.Leader("shop")
-	gone = slices.DeleteFunc(s.Running(), func(id flotilla.NodeID) bool { return id == survivor })
+	gone = s.runningExcept(survivor)
 	s.Isolate(survivor)
 	time.Sleep(10 * time.Second)
-	other, err := client.Direct(s.NativeConfig(gone[0], pki.AllRights()))
-	testenv.Must(s.t, err)
-	defer other.Close()
-	// This operator does not reach the survivor, and so takes it for dead.
-	made, err := other.RestoreKeyspace(canvass.Checked(s.ctx), "shop", &file, client.RestoreOptions{Replace: true})
-	testenv.Must(s.t, err)
-	lost = ops.LostSuccessor{Keyspace: "shop", Group: made.Group, Revision: s.put(gone[0], "shop", "late")}
+	lost = s.replaceShop(gone[0], file)
 
-	time.Sleep(20 * time.Second)
-	for _, id := range gone {
-		s.Kill(id)
-	}
+	s.lose(gone...)
 	time.Sleep(3 * time.Second)
 	return survivor, gone, lost
 }
@@ -63,9 +43,7 @@ func TestAKeyspaceWithAQuorumPassesItsLostSuccessor(t *testing.T) {
 			if revision := s.expectKey(survivor, "shop", "kept"); revision != kept {
 				t.Fatalf("before the recovery, the revision has gone from %d to %d", kept, revision)
 			}
-			b := disaster.NewBackup(admin, disaster.BackupOptions{})
-			defer b.Close()
-			result, err := disaster.Recover(s.ctx, admin, disaster.Request{Gone: gone, DryRun: dryRun, Backup: b})
+			result, err := s.recoverWithBucket(disaster.Request{Gone: gone, DryRun: dryRun})
 			testenv.Must(t, err)
 			if !strings.Contains(strings.Join(result.Notes, "\n"), "keyspace shop has kept its quorum") {
 				t.Errorf("with a dry run %v, the notes are %q", dryRun, result.Notes)

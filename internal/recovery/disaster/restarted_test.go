@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/client"
+	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
@@ -18,16 +19,6 @@ import (
 	"flotilla/raft/multiraft"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// onFiveNodes runs test on a cluster whose group 1 has three replicas. edit may be nil.
-func onFiveNodes(t *testing.T, edit func(*flotilla.Config), test func(*testing.T, *site)) {
-	testenv.Bubble(t, func(t *testing.T) {
-		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}
-		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, Host: edit})
-		s.awaitHealthy()
-		test(t, s)
-	})
-}
 
 // restartLastReplica kills all voters of group 1, and starts one of them again. It returns that
 // node, a client of a node without a replica, and the request that gives up the other voters.
@@ -48,7 +39,8 @@ func (s *site) restartLastReplica() (flotilla.NodeID, *client.Client, disaster.R
 // The survivor has not stored that its last write is committed. So it serves no read until it has a
 // leader, which only the recovery can give it.
 func TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica(t *testing.T) {
-	onFiveNodes(t, nil, func(t *testing.T, s *site) {
+	onSite(t, 5, level.Top, func(t *testing.T, s *site) {
+		s.awaitHealthy()
 		_, err := s.Client().Put(s.ctx, []byte("kept"), nil)
 		testenv.Must(t, err)
 		time.Sleep(10 * time.Millisecond) // the write reaches all voters, but none falls asleep
@@ -73,7 +65,8 @@ func TestAnotherMachineIsRefusedThroughANodeWithoutAReplica(t *testing.T) {
 	wrap := func(c *flotilla.Config) {
 		c.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return otherMachine{kv.New()} }
 	}
-	onFiveNodes(t, wrap, func(t *testing.T, s *site) {
+	onSiteWith(t, etcdtest.Options{Nodes: 5, Host: wrap}, level.Top, func(t *testing.T, s *site) {
+		s.awaitHealthy()
 		_, admin, q := s.restartLastReplica()
 		_, err := disaster.Recover(s.ctx, admin, q)
 		if err == nil || !strings.Contains(err.Error(), "salvage.Save") {

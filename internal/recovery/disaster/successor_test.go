@@ -13,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/disaster"
@@ -23,17 +24,36 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// restoreWithout makes the keyspace shop, and cuts off count of its voters. The other nodes then
-// restore it in place, and ship the successor with the key "late".
-func (s *site) restoreWithout(count int) (old flotilla.GroupID, cutOff []flotilla.NodeID) {
+// exportShop starts the backup, writes the key "early" to the keyspace shop, and exports it.
+func (s *site) exportShop() *bytes.Buffer {
 	admin := s.Client()
-	old = s.Create("shop")
 	testenv.Must(s.t, admin.ConfigureBackup(s.ctx, catalog.Backup{To: s.t.TempDir()}))
 	s.put(1, "shop", "early")
 	var file bytes.Buffer
 	_, err := admin.ExportKeyspace(s.ctx, "shop", &file)
 	testenv.Must(s.t, err)
 	time.Sleep(time.Minute) // the replicas are placed, and the backup has the key
+	return &file
+}
+
+// replaceShop restores shop in place through one node, and ships the successor with the key "late".
+func (s *site) replaceShop(at flotilla.NodeID, file *bytes.Buffer) ops.LostSuccessor {
+	operator, err := client.Direct(s.NativeConfig(at, pki.AllRights()))
+	testenv.Must(s.t, err)
+	defer operator.Close()
+	// This operator does not reach the nodes that are cut off, and so takes them for dead.
+	made, err := operator.RestoreKeyspace(canvass.Checked(s.ctx), "shop", file, client.RestoreOptions{Replace: true})
+	testenv.Must(s.t, err)
+	revision := s.put(at, "shop", "late")
+	time.Sleep(20 * time.Second) // the successor is shipped
+	return ops.LostSuccessor{Keyspace: "shop", Group: made.Group, Revision: revision}
+}
+
+// restoreWithout makes the keyspace shop, and cuts off count of its voters. The other nodes then
+// replace it.
+func (s *site) restoreWithout(count int) (old flotilla.GroupID, cutOff []flotilla.NodeID) {
+	old = s.Create("shop")
+	file := s.exportShop()
 
 	view := s.Node(1).Host.View()
 	shop, _ := view.FindGroup(old)
@@ -47,14 +67,7 @@ func (s *site) restoreWithout(count int) (old flotilla.GroupID, cutOff []flotill
 	s.Partition(cutOff...)
 	time.Sleep(10 * time.Second) // both sides elect
 
-	at := s.runningExcept(cutOff...)[0]
-	operator, err := client.Direct(s.NativeConfig(at, pki.AllRights()))
-	testenv.Must(s.t, err)
-	defer operator.Close()
-	_, err = operator.RestoreKeyspace(canvass.Checked(s.ctx), "shop", &file, client.RestoreOptions{Replace: true})
-	testenv.Must(s.t, err)
-	s.put(at, "shop", "late")
-	time.Sleep(20 * time.Second) // the successor is shipped
+	s.replaceShop(s.runningExcept(cutOff...)[0], file)
 	return old, cutOff
 }
 

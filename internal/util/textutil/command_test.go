@@ -4,6 +4,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestShellWordQuotesOnlyWhereNeeded(t *testing.T) {
@@ -23,10 +25,7 @@ func TestShellWordQuotesOnlyWhereNeeded(t *testing.T) {
 }
 
 func TestShellReadsACommandBack(t *testing.T) {
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		t.Skip("there is no bash")
-	}
+	bash := testenv.RequireProgram(t, "bash")
 	words := []string{"", "Team  Backups", "it's", `a\b"c`, "*", "~", "$PATH", "a;b", "#", "a\tb'\\\n", "\xff\u202e7"}
 	line := append(Command{"printf", `%s\0`}, words...).String()
 	got, err := exec.Command(bash, "-c", line).Output()

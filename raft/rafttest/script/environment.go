@@ -51,11 +51,13 @@ func (s *Script) cmdDrop(a arguments) {
 	}
 }
 
-// cmdDup appends a copy of each selected packet to the network's queue.
+// cmdDup appends a copy of each selected packet to the network's queue. With n=COUNT, it copies only
+// the first COUNT.
 func (s *Script) cmdDup(a arguments) {
-	match := a.matcher()
+	match, left := a.matcher(), a.number("n", 1<<30)
 	for _, p := range s.net {
-		if !p.held && match(&p) {
+		if left > 0 && !p.held && match(&p) {
+			left--
 			s.cluster.Duplicate(p.m)
 			s.send(p.m)
 		}

@@ -17,6 +17,9 @@ const (
 	scheduleSteps = 3000
 	// phaseSteps is the mean number of actions after which the weights are drawn anew.
 	phaseSteps = 150
+	// maxRepeated is the most messages that one action repeats. It takes all that look alike, so
+	// without a limit their number could double again and again.
+	maxRepeated = 100
 )
 
 // schedule draws the commands of one transcript, and runs each at once, so that the next can depend
@@ -183,12 +186,15 @@ func (s *schedule) moveMessage() {
 		return
 	}
 	m := moving[s.IntN(min(len(moving), oneOf(s, 2, 2, 8, 1000)))]
-	verb := "deliver"
+	verb, count := "deliver", 1
 	if s.IntN(15) == 0 {
 		verb = oneOf(s, "drop", "dup")
 	}
+	if verb == "dup" {
+		count = maxRepeated
+	}
 	kind := strings.Fields(rafttest.FormatMessage(&wire.Message{Type: m.Type}))[1]
-	s.run("%s %d->%d type=%s term=%d index=%d n=1", verb, m.From, m.To, kind, m.Term, m.Index)
+	s.run("%s %d->%d type=%s term=%d index=%d n=%d", verb, m.From, m.To, kind, m.Term, m.Index, count)
 }
 
 func (s *schedule) persist() {

@@ -79,3 +79,18 @@ func TestNetworkByHand(t *testing.T) {
 		t.Error(out)
 	}
 }
+
+func TestDupRepeatsAtMostTheGivenCount(t *testing.T) {
+	s := New()
+	s.Run("nodes", words("3 disk=auto"))
+	s.Run("campaign", words("1"))
+	sent := len(s.net)
+	if sent < 2 {
+		t.Fatalf("the campaign has sent %d messages, so the test shows nothing", sent)
+	}
+
+	s.Run("dup", words("from=1 n=1"))
+	if repeated := len(s.net) - sent; repeated != 1 {
+		t.Errorf("%d messages were repeated, want 1", repeated)
+	}
+}

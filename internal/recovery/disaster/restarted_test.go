@@ -22,6 +22,7 @@ import (
 
 // restartLastReplica kills all voters of group 1, and starts one of them again. It returns that
 // node, a client of a node without a replica, and the request that gives up the other voters.
+// The cluster must have more nodes than the group's three.
 func (s *site) restartLastReplica() (flotilla.NodeID, *client.Client, disaster.Request) {
 	group, _ := s.Node(1).Host.View().FindGroup(1)
 	voters := slices.Clone(group.Members.Voters)

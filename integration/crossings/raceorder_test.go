@@ -26,6 +26,14 @@ type given struct {
 	began, ended int64
 	outcome      commandOutcome
 	err          error
+	// besideKill says that a node of its site was killed in the same race.
+	besideKill bool
+}
+
+// mayHaveLostItsReplica reports whether g may have begun a keyspace whose only replica was then
+// killed.
+func (g *given) mayHaveLostItsReplica() bool {
+	return g.holdsName && g.outcome == uncertain && g.besideKill
 }
 
 func (g *given) precedes(other *given) bool { return g.outcome != uncertain && g.ended < other.began }
@@ -93,6 +101,13 @@ func (g *given) results(s raceState, rivals []*given) (all []raceState) {
 			next.suspended, next.open, next.audits, next.quota = s.suspended, s.open, s.audits, s.quota
 			all = append(all, next)
 		}
+		// Only its replicas know that a keyspace follows. If none answers, a restore sets it aside.
+		if g.replaces && s.follows && slices.ContainsFunc(rivals, (*given).mayHaveLostItsReplica) {
+			next.follows = false
+			if g.apply(&next) {
+				all = append(all, next)
+			}
+		}
 		return all
 	case declined:
 		if applies && !g.hasOtherRefusals && len(rivals) == 0 {
@@ -114,6 +129,9 @@ func TestExplains(t *testing.T) {
 	restored := raceState{exists: true, keys: "a", replaced: "(o)"}
 	withQuota := restored
 	withQuota.quota = true
+	overStandby := raceState{exists: true, keys: "a", replaced: "()"}
+	killedFollow := give("follow", 1, 3, uncertain)
+	killedFollow.besideKill = true
 
 	for _, c := range []struct {
 		name     string
@@ -178,6 +196,16 @@ func TestExplains(t *testing.T) {
 			"an import is cancelled",
 			[]*given{give("import", 1, 4, declined), give("delete", 2, 3, succeeded)},
 			free, free, true,
+		},
+		{
+			"a standby without a replica is replaced",
+			[]*given{killedFollow, give("restore", 2, 4, succeeded)},
+			free, overStandby, true,
+		},
+		{
+			"a standby that answers is replaced",
+			[]*given{give("follow", 1, 3, uncertain), give("restore", 2, 4, succeeded)},
+			free, overStandby, false,
 		},
 		{
 			"a refused import stays",

@@ -257,16 +257,19 @@ func (r *race) run() {
 	r.note("one operator %v, another %v, %v", seats[0], seats[1], start)
 
 	r.hadMishap = r.dice.IntN(3) == 0
+	hadKill := false
 	if r.hadMishap {
 		m := r.drawMishap(r.dice, max(brief, within-span(start.events)), seats[0].node)
 		r.note("{%v}", m)
 		r.await(m.at, first)
 		m.strike(interrupt)
+		hadKill = m.site == r.crossing
 	}
 	<-first
 	<-second
 	for i, commands := range r.operators {
 		for _, g := range commands {
+			g.besideKill = hadKill
 			r.note("\n      operator %d, from %d to %d: %s: %v", i, g.began, g.ended, g.name, g.err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -83,6 +84,31 @@ func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
 		}
 		_, err := admin.RestoreKeyspace(ctx, "a", meanwhile(state, overtake), replaceOptions)
 		wantError(t, equal(flotilla.CodeOf(err), flotilla.CodeConflict), nil)
+	})
+}
+
+// The keyspace that takes the name may be a standby, and only its replicas could say so.
+func TestARestoreNamesTheDoubtAboutAKeyspaceThatCameMeanwhile(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
+		admin := c.Node(1).Host.Admin()
+		c.Create("original")
+		export := exportOf(t, admin, "original")
+
+		comeAndDie := func() {
+			wantError(t, admin.DrainNode(ctx, 1), nil) // the restoring node gets no replica
+			c.Create("a")
+			wantError(t, admin.SetKeyspace(ctx, "a", "replication", "1"), nil)
+			time.Sleep(10 * time.Second) // the other replicas go
+			wantError(t, admin.UndrainNode(ctx, 1), nil)
+			c.Kill(c.Leader("a"))
+			time.Sleep(5 * time.Second) // the others notice the death
+		}
+		restored, err := admin.RestoreKeyspace(ctx, "a", meanwhile(export, comeAndDie), flotilla.RestoreOptions{Replace: true})
+		wantError(t, err, nil)
+		if notes := strings.Join(restored.Notes, "\n"); strings.Count(notes, "whether it had a link") != 1 {
+			t.Errorf("the notes are:\n%s", notes)
+		}
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/recovery/revisions"
@@ -78,6 +79,8 @@ func (n *Node) inheritBeforeSwap(ctx context.Context, plan *restorePlan, old, su
 			now = plan.inherited
 		}
 		now = inheritanceFrom(plan.RestoreOptions, progress, head, now)
+		notedAlready := plan.path == property.OverLive && plan.live == nil
+		plan.replacesUnanswered = old != plan.liveGroup && head == nil && !notedAlready
 	}
 
 	wasLifted := func(fence state.Alarm) bool { return !slices.Contains(now.fences, fence) }

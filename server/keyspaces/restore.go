@@ -191,6 +191,9 @@ func (n *Node) replace(ctx context.Context, plan *restorePlan, r io.Reader) (imp
 	}
 
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)
+	if plan.replacesUnanswered {
+		imported.Notes = append(imported.Notes, unansweredNote)
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
 	// Each path below calls catalogsync.Unconfirmed for its effect: it waits until the nodes have

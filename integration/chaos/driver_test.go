@@ -211,3 +211,18 @@ func TestALeakDiffersFromWarmingUpAndFromSwings(t *testing.T) {
 }
 
 func testNode(id int) *cluster.Node { return &cluster.Node{Node: &testbed.Node{ID: id}} }
+
+func TestANodeThatHasLeftIsRetiredBeforeOtherChecks(t *testing.T) {
+	var active []*activeFault
+	for _, kind := range []schedule.Kind{schedule.LargeWrite, schedule.Leave, schedule.Kill} {
+		active = append(active, &activeFault{Fault: schedule.Fault{Kind: kind}})
+	}
+
+	var got []schedule.Kind
+	for _, fault := range leaveFirst(active) {
+		got = append(got, fault.Kind)
+	}
+	if want := []schedule.Kind{schedule.Leave, schedule.LargeWrite, schedule.Kill}; !slices.Equal(got, want) {
+		t.Errorf("the checks run in the order %v, want %v", got, want)
+	}
+}

@@ -178,11 +178,25 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	return nil
 }
 
+// leaveFirst returns the faults in the order of their checks. A node that has left counts as a
+// member until the check of its own fault, so another check before that could wait for it in vain.
+func leaveFirst(active []*activeFault) []*activeFault {
+	var leaves, others []*activeFault
+	for _, fault := range active {
+		if fault.Kind == schedule.Leave {
+			leaves = append(leaves, fault)
+		} else {
+			others = append(others, fault)
+		}
+	}
+	return append(leaves, others...)
+}
+
 // finishStep runs when all faults of a step have ended. It runs their own checks, and waits until
 // the cluster has healed.
 func (r *run) finishStep(ctx context.Context, active []*activeFault) error {
 	ended := time.Now()
-	for _, fault := range active {
+	for _, fault := range leaveFirst(active) {
 		if fault.afterStep != nil {
 			if err := fault.afterStep(ctx); err != nil {
 				return err

@@ -157,7 +157,7 @@ var (
 	)
 	depLeaveSooner = addDeparture(
 		"leave-sooner",
-		"a joint configuration is left as soon as a transfer of leadership is over; the reference waits for the next entry to be applied (here: asked to leave)",
+		"a joint configuration is left as soon as a transfer of leadership is over, or an entry of the term is committed; the reference waits for the next entry to be applied (here: asked to leave)",
 		"any moment is right once the joint configuration is in effect and an entry of the term is committed",
 	)
 	// A group can be unable to elect a leader if the only nodes that know of a committed membership

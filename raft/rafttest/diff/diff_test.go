@@ -25,6 +25,18 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
+// In this schedule the followers commit a new leader's first entry before its own disk has it, and
+// the leader then leaves a joint configuration.
+func TestLeaveBeforeTheLeadersOwnWrite(t *testing.T) {
+	sum := total{counts: tally{}}
+	if err := sum.playSchedule(75486010197, nil); err != nil {
+		t.Fatal(err)
+	}
+	if sum.counts[depLeaveSooner] == 0 {
+		t.Error("the schedule no longer leaves sooner than the reference: find another seed")
+	}
+}
+
 // The same seed gives the same schedule, step by step, with every message.
 func TestReplay(t *testing.T) {
 	for _, seed := range []uint64{3, 17, 450, 885} {

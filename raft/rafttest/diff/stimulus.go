@@ -459,8 +459,11 @@ func (w *simulation) alignLeave(p *pair) {
 	if set := wire.ReadChangeSet(wire.NewReader(ours[len(theirs)].Data)); len(set.Changes) > 0 {
 		return
 	}
-	// Ours may leave before the reference only when a transfer of leadership has just ended.
-	if p.before.transferee == 0 {
+	// Ours may leave before the reference when a transfer of leadership has just ended. It also may
+	// when the followers have committed an entry of its term that it cannot apply yet, because its
+	// own write is pending.
+	awaitsOwnWrite := p.pending() && p.now.applied < p.now.commit && termAt(ours, p.now.commit) == p.now.term
+	if p.before.transferee == 0 && !awaitsOwnWrite {
 		w.failf(p, "ours leaves a joint configuration before the reference does")
 		return
 	}

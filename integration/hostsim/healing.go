@@ -261,8 +261,8 @@ func (s *Sim) commonStatus(g wire.GroupID) (common multiraft.GroupStatus, why st
 		return common, fmt.Sprintf("group %d has %d leaders, has committed %d and applied %d",
 			g, leaders, common.Commit, common.Applied)
 	}
-	// Until a leader has committed an entry of its own term, all replicas may agree on a commit index
-	// below that of its predecessor. An entry that the leader's disk lacks yet is of its own term.
+	// Until a leader has committed an entry of its own term, all replicas may agree on a commit
+	// index below that of its predecessor. An entry that its disk lacks yet is of its own term.
 	if term, err := s.hosts[common.Leader-1].disk.Term(g, common.Commit); err == nil && term != common.Term {
 		return common, fmt.Sprintf("group %d has committed nothing in term %d", g, common.Term)
 	}

@@ -51,8 +51,8 @@ func (s *Script) cmdDrop(a arguments) {
 	}
 }
 
-// cmdDup appends a copy of each selected packet to the network's queue. With n=COUNT, it copies only
-// the first COUNT.
+// cmdDup appends a copy of each selected packet to the network's queue. With n=COUNT, it copies
+// only the first COUNT.
 func (s *Script) cmdDup(a arguments) {
 	match, left := a.matcher(), a.number("n", 1<<30)
 	for _, p := range s.net {

@@ -87,29 +87,41 @@ func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
 	})
 }
 
-// The keyspace that takes the name may be a standby, and only its replicas could say so.
-func TestARestoreNamesTheDoubtAboutAKeyspaceThatCameMeanwhile(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
-		admin := c.Node(1).Host.Admin()
-		c.Create("original")
-		export := exportOf(t, admin, "original")
+// A keyspace may get a link or a fence while the restore runs, and only its replicas could say so.
+func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
+	for _, existsAtStart := range []bool{true, false} {
+		testenv.Bubble(t, func(t *testing.T) {
+			ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
+			admin := c.Node(1).Host.Admin()
+			c.Create("original")
+			export := exportOf(t, admin, "original")
 
-		comeAndDie := func() {
-			wantError(t, admin.DrainNode(ctx, 1), nil) // the restoring node gets no replica
-			c.Create("a")
-			wantError(t, admin.SetKeyspace(ctx, "a", "replication", "1"), nil)
-			time.Sleep(10 * time.Second) // the other replicas go
-			wantError(t, admin.UndrainNode(ctx, 1), nil)
-			c.Kill(c.Leader("a"))
-			time.Sleep(5 * time.Second) // the others notice the death
-		}
-		restored, err := admin.RestoreKeyspace(ctx, "a", meanwhile(export, comeAndDie), flotilla.RestoreOptions{Replace: true})
-		wantError(t, err, nil)
-		if notes := strings.Join(restored.Notes, "\n"); strings.Count(notes, "whether it had a link") != 1 {
-			t.Errorf("the notes are:\n%s", notes)
-		}
-	})
+			create := sync.OnceFunc(func() {
+				wantError(t, admin.DrainNode(ctx, 1), nil) // the restoring node gets no replica
+				c.Create("a")
+				wantError(t, admin.SetKeyspace(ctx, "a", "replication", "1"), nil)
+				// The answer of a replica without any command would not count.
+				wantError(t, admin.SetKeyspaceQuota(ctx, "a", 5<<20), nil)
+				time.Sleep(10 * time.Second) // the other replicas go
+				wantError(t, admin.UndrainNode(ctx, 1), nil)
+			})
+			if existsAtStart {
+				create()
+			}
+			createAndKill := func() {
+				create()
+				c.Kill(c.Leader("a"))
+				time.Sleep(5 * time.Second) // the others notice the death
+			}
+
+			restored, err := admin.RestoreKeyspace(ctx, "a", meanwhile(export, createAndKill), flotilla.RestoreOptions{Replace: true})
+			wantError(t, err, nil)
+			notes := strings.Join(restored.Notes, "\n")
+			if strings.Count(notes, "a link or a fence") != 1 || !strings.Contains(notes, "while the restore ran") {
+				t.Errorf("with existsAtStart %v, the notes are:\n%s", existsAtStart, notes)
+			}
+		})
+	}
 }
 
 // The quota rises without a pause, so that some change falls between any two steps of the

@@ -80,7 +80,7 @@ func (n *Node) inheritBeforeSwap(ctx context.Context, plan *restorePlan, old, su
 		}
 		now = inheritanceFrom(plan.RestoreOptions, progress, head, now)
 		notedAlready := plan.path == property.OverLive && plan.live == nil
-		plan.replacesUnanswered = old != plan.liveGroup && head == nil && !notedAlready
+		plan.replacesUnanswered = head == nil && !notedAlready
 	}
 
 	wasLifted := func(fence state.Alarm) bool { return !slices.Contains(now.fences, fence) }

@@ -192,7 +192,8 @@ func (n *Node) replace(ctx context.Context, plan *restorePlan, r io.Reader) (imp
 
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", imported.Group, "replaced", oldName)
 	if plan.replacesUnanswered {
-		imported.Notes = append(imported.Notes, unansweredNote)
+		imported.Notes = append(imported.Notes, "no replica of the replaced keyspace has answered at the end; "+
+			"if it got a link or a fence while the restore ran, they are gone")
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()

@@ -45,8 +45,8 @@ type restorePlan struct {
 	// notedLink says that carryHead has recorded in the catalog that the keyspace loses its link.
 	// If the restore fails, that record must be withdrawn.
 	notedLink bool
-	// replacesUnanswered says that another keyspace has taken the name while the restore ran, that
-	// none of its replicas has answered, and that the notes do not say so yet.
+	// replacesUnanswered says that no replica of the keyspace that has the name answered just
+	// before the swap, and that the notes do not warn of its silence yet.
 	replacesUnanswered bool
 }
 
@@ -166,10 +166,6 @@ func (n *Node) followsAsKnown(ctx context.Context, id flotilla.GroupID, head *st
 	return l.Follows(), err
 }
 
-// unansweredNote is for a restore that replaces a keyspace none of whose replicas has answered.
-const unansweredNote = "no replica of the replaced keyspace has said whether it had a link or a fence; " +
-	"if it had, they are gone"
-
 // carryHead turns the saved head h into the head of the restored keyspace, by the rules for
 // plan.path, and returns notes for the operator. It calls raise to set the new revision in h.
 //
@@ -191,7 +187,7 @@ func (n *Node) carryHead(
 	carried, err := carry.Head(plan.path, h, plan.live, raise)
 	plan.revision = h.Revision
 	if plan.path == property.OverLive && plan.live == nil {
-		carried.Notes = append(carried.Notes, unansweredNote)
+		carried.Notes = append(carried.Notes, "no replica of the replaced keyspace has said whether it had a link or a fence; if it had, they are gone")
 	}
 	if err == nil && carried.LostSource != "" && n.host.View().Level() >= level.Version05 {
 		err = n.host.Admin().NoteMissing(ctx, plan.name, []catalog.Missing{{

@@ -38,8 +38,8 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 
 - After 'cluster recover', the link stays. A keyspace that was switching counts as diverged, and its source stays fenced, because the lost
   replicas may have taken writes.
-- A restore over a keyspace that follows is refused, and after its switch the link stays. Only the keyspace's replicas know of its link.
-  If none answers, the restore goes ahead without the link, and its notes say so.
+- A restore over a keyspace that follows is refused. After the keyspace's switch, a restore keeps the link.
+  Only its replicas know of that link. If none answers, the restore goes ahead without the link, and its notes say so.
 - Under a free name and in a copy, the link is dropped, and **the keyspace takes writes**.
 - After 'cluster restore', the keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost'
   **does not fence the source**. A keyspace that was switching counts as diverged, and one that had switched loses its link.

@@ -219,7 +219,11 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 				file = r.states[letter]
 			}
 			options := client.RestoreOptions{Replace: true, State: isState}
-			return errOf(c.RestoreKeyspace(ctx, r.name, bytes.NewReader(file), options))
+			restored, err := c.RestoreKeyspace(ctx, r.name, bytes.NewReader(file), options)
+			if strings.Contains(strings.Join(restored.Notes, "\n"), "no replica of the replaced keyspace") {
+				r.warnedOfSilence.Store(true)
+			}
+			return err
 		},
 	}
 }

@@ -26,8 +26,9 @@ type given struct {
 	began, ended int64
 	outcome      commandOutcome
 	err          error
-	// besideKill says that a node of its site was killed in the same race.
-	besideKill bool
+	// besideKill says that a node of its site was killed in the same race, and warnedOfSilence
+	// that a restore of that race has noted that no replica answered.
+	besideKill, warnedOfSilence bool
 }
 
 // mayHaveLostItsReplica reports whether g may have begun a keyspace whose only replica was then
@@ -102,7 +103,7 @@ func (g *given) results(s raceState, rivals []*given) (all []raceState) {
 			all = append(all, next)
 		}
 		// Only its replicas know that a keyspace follows. If none answers, a restore sets it aside.
-		if g.replaces && s.follows && slices.ContainsFunc(rivals, (*given).mayHaveLostItsReplica) {
+		if g.replaces && g.warnedOfSilence && s.follows && slices.ContainsFunc(rivals, (*given).mayHaveLostItsReplica) {
 			next.follows = false
 			if g.apply(&next) {
 				all = append(all, next)
@@ -132,6 +133,8 @@ func TestExplains(t *testing.T) {
 	overStandby := raceState{exists: true, keys: "a", replaced: "()"}
 	killedFollow := give("follow", 1, 3, uncertain)
 	killedFollow.besideKill = true
+	warnedRestore := give("restore", 2, 4, succeeded)
+	warnedRestore.warnedOfSilence = true
 
 	for _, c := range []struct {
 		name     string
@@ -199,12 +202,17 @@ func TestExplains(t *testing.T) {
 		},
 		{
 			"a standby without a replica is replaced",
-			[]*given{killedFollow, give("restore", 2, 4, succeeded)},
+			[]*given{killedFollow, warnedRestore},
 			free, overStandby, true,
 		},
 		{
+			"a standby is replaced without a warning",
+			[]*given{killedFollow, give("restore", 2, 4, succeeded)},
+			free, overStandby, false,
+		},
+		{
 			"a standby that answers is replaced",
-			[]*given{give("follow", 1, 3, uncertain), give("restore", 2, 4, succeeded)},
+			[]*given{give("follow", 1, 3, uncertain), warnedRestore},
 			free, overStandby, false,
 		},
 		{

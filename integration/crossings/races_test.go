@@ -147,6 +147,8 @@ type race struct {
 	operators  [2][]*given
 	// overlapped says that the second operator has begun before the first was done.
 	overlapped, hadMishap bool
+	// warnedOfSilence is set by a restore whose notes say that no replica has answered.
+	warnedOfSilence atomic.Bool
 }
 
 func (r *race) copyName() string { return r.name + "-copy" }
@@ -269,7 +271,7 @@ func (r *race) run() {
 	<-second
 	for i, commands := range r.operators {
 		for _, g := range commands {
-			g.besideKill = hadKill
+			g.besideKill, g.warnedOfSilence = hadKill, r.warnedOfSilence.Load()
 			r.note("\n      operator %d, from %d to %d: %s: %v", i, g.began, g.ended, g.name, g.err)
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/status/findings"
@@ -307,6 +308,10 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 	if fromDirectories {
 		request.From = w.salvaged(request.From)
 	}
+	savedLevel := ""
+	if !fromDirectories {
+		savedLevel = w.savedLevel(request.Backup)
+	}
 
 	w.dropNativeClient()
 	said := announcement{keyspaces: map[string]bool{}, kv: true, all: true}
@@ -343,7 +348,21 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		w.ask(nil, property.Standby)
 	}
 	w.awaitElections()
+	if !fromDirectories && carry.ClusterValues(w.view())[levelProperty] == savedLevel {
+		w.ask(nil, levelProperty)
+	}
 	w.account(left, kv, said)
+}
+
+// savedLevel returns the upgrade level of the newest catalog in a backup. It may be older than the
+// cluster's, because a change of the level alone is not saved.
+func (w *crossing) savedLevel(source backup.Source) string {
+	r, err := backup.Open(w.ctx(), source)
+	w.must(err)
+	defer r.Close()
+	saved, err := r.NewestCatalog(w.ctx())
+	w.must(err)
+	return carry.ClusterValues(saved)[levelProperty]
 }
 
 func (w *crossing) dropNativeClient() {

@@ -25,15 +25,22 @@ func TestSchedules(t *testing.T) {
 	}
 }
 
-// In this schedule the followers commit a new leader's first entry before its own disk has it, and
-// the leader then leaves a joint configuration.
-func TestLeaveBeforeTheLeadersOwnWrite(t *testing.T) {
-	sum := total{counts: tally{}}
-	if err := sum.playSchedule(75486010197, nil); err != nil {
-		t.Fatal(err)
-	}
-	if sum.counts[depLeaveSooner] == 0 {
-		t.Error("the schedule no longer leaves sooner than the reference: find another seed")
+// These schedules reach a departure in a way that only one in many thousands does.
+func TestRareDepartures(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		seed uint64
+		want departure
+	}{
+		{"a leader leaves a joint configuration before its own write ends", 75486010197, depLeaveSooner},
+		{"a leader appends in the step in which a follower becomes unreachable", 214292544483, depAppendAgain},
+	} {
+		sum := total{counts: tally{}}
+		if err := sum.playSchedule(c.seed, nil); err != nil {
+			t.Errorf("%s: %v", c.name, err)
+		} else if sum.counts[c.want] == 0 {
+			t.Errorf("%s: the schedule no longer has its departure, so find another seed", c.name)
+		}
 	}
 }
 

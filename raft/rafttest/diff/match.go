@@ -240,7 +240,7 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 		return depAppendCommit, true
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
-	case p.sameNext[m.to] && !mayMoveNextApart(stim):
+	case p.sameNext[m.to] && !mayMoveNextApart(stim, m.to):
 		// Both sides had the same next index for this follower, and nothing gave them a reason to
 		// differ. So both must send these entries.
 		return 0, false
@@ -255,8 +255,13 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 }
 
 // mayMoveNextApart reports whether an input may leave the two sides with different next indexes for
-// a follower. Any delivered message may, except a successful acknowledgement.
-func mayMoveNextApart(stim *stimulus) bool {
+// a follower. Any delivered message may, except a successful acknowledgement. So may a report that
+// the follower is unreachable: the reference then probes it at once, and our core only when it has
+// heard from it.
+func mayMoveNextApart(stim *stimulus, follower wire.NodeID) bool {
+	if stim.kind == doUnreachable {
+		return stim.peer == follower
+	}
 	if stim.kind != doDeliver {
 		return false
 	}

@@ -56,8 +56,9 @@ type inFlightMessage struct {
 // stimulus is the input that both halves of a node were given in one step.
 type stimulus struct {
 	kind kind
-	m    *message // set for doDeliver
-	read uint64   // set for doRead
+	m    *message    // set for doDeliver
+	read uint64      // set for doRead
+	peer wire.NodeID // set for doUnreachable
 }
 
 func newSimulation(seed uint64, total *total, trace io.Writer) *simulation {

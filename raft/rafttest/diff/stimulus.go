@@ -272,7 +272,7 @@ func (w *simulation) readIndex(p *pair) {
 // unreachable tells p that messages to peer could not be sent.
 func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 	w.describe("%d cannot reach %d", p.id, peer)
-	w.act(p, &stimulus{kind: doUnreachable}, func() {
+	w.act(p, &stimulus{kind: doUnreachable, peer: peer}, func() {
 		p.ours.core.Unreachable(peer)
 		if p.now.role == raft.Leader {
 			p.theirs.node.ReportUnreachable(uint64(peer))

@@ -78,12 +78,13 @@ func (w *simulation) compareLogs(p *pair) {
 //
 // A change of role, term or leader resets p.verified. It also resets p.readIndex, the read index
 // that p has got as a follower, and p.answeredRound, the highest round of heartbeats that each of
-// p's followers has answered.
+// p's followers has answered, and with it p.forgotten.
 func (w *simulation) updateVerified(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
 		p.verified = 0
 		p.readIndex = 0
 		p.answeredRound = [maxNodes + 1]uint64{}
+		p.forgotten = 0
 	}
 	p.verified = max(p.verified, p.before.commit)
 }
@@ -158,6 +159,8 @@ func (w *simulation) matchTheirReads(p *pair) {
 			w.countDeparture(depReadSoleVoter)
 		case asked.done && asked.index != answer.index:
 			w.failf(p, "read %d got index %d, from the reference %d", answer.read, asked.index, answer.index)
+		case !asked.done && p.hasForgottenVoter():
+			w.countDeparture(depAnswerForgotten)
 		case !asked.done:
 			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", answer.read, answer.index)
 		}

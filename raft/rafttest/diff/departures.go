@@ -247,6 +247,11 @@ var (
 		"a follower commits up to a read index as far as its log was compared (here: the reference is told)",
 		"a read index is a commit index of the leader",
 	)
+	depAnswerForgotten = addDeparture(
+		"answer-forgotten",
+		"a follower that is removed and added again must confirm a waiting read anew; the reference still counts its earlier answer",
+		"our core only waits longer",
+	)
 	depReadOfRemoved = addDeparture(
 		"read-of-removed",
 		"the answer of a leader that is removed meanwhile counts while nobody else is known to lead; the reference drops answers of non-members",

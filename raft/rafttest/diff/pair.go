@@ -45,6 +45,8 @@ type pair struct {
 	roundAtArrival map[uint64]uint64
 	// answeredRound holds, for each follower, the highest round that it has answered.
 	answeredRound [maxNodes + 1]uint64
+	// forgotten holds the followers that have answered a round, and were then removed.
+	forgotten nodeSet
 	// readIndex is the highest read index that this follower has got from its current leader.
 	readIndex   wire.Index
 	silentTicks [maxNodes + 1]int // by peer, ticks since this leader last heard from it
@@ -132,6 +134,7 @@ func (p *pair) resetVolatile() {
 	p.endedEarly = map[uint64]departure{}
 	p.roundAtArrival = map[uint64]uint64{}
 	p.answeredRound = [maxNodes + 1]uint64{}
+	p.forgotten = 0
 	p.pendingWriteTicks = 0
 	p.verified = 0
 	p.readIndex = 0

@@ -55,6 +55,21 @@ func (p *pair) recordArrival(m *message) {
 	}
 }
 
+// recordRemovals adds the followers that have answered a round and are no members now to
+// p.forgotten. Our leader drops all that it knows of those.
+func (p *pair) recordRemovals() {
+	members := p.now.voting() | p.now.learners
+	for n, round := range p.answeredRound {
+		if round > 0 && !members.has(wire.NodeID(n)) {
+			p.forgotten |= 1 << n
+		}
+	}
+}
+
+// hasForgottenVoter reports whether p leads, and one of its voters has answered a round before it
+// was removed and added again.
+func (p *pair) hasForgottenVoter() bool { return leads(&p.now) && p.forgotten&p.now.voting() != 0 }
+
 // confirmedWithAsker reports whether leader p had a majority for the read that its reply m answers.
 // The majority may consist of p, the asker, and the followers that have answered a heartbeat round
 // which began after the request arrived.

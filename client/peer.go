@@ -3,9 +3,11 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
 	"sync"
 	"time"
 
@@ -311,6 +313,12 @@ func (c *Client) dialQUIC(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, e
 func (c *Client) greet(ctx context.Context, qc *quic.Conn) (*link, error) {
 	l := &link{qc: qc}
 	err := l.handshake(ctx)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		// The stream has the deadline of ctx, and may notice it a moment sooner. Callers know a try
+		// that ctx has cut off by its cause.
+		<-ctx.Done()
+		err = context.Cause(ctx)
+	}
 	// Ask the node for its cluster's id, unless the client accepts any cluster.
 	if err == nil && !c.anyCluster {
 		err = l.identify(ctx)

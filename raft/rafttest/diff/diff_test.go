@@ -35,6 +35,7 @@ func TestRareDepartures(t *testing.T) {
 		{"a leader leaves a joint configuration before its own write ends", 75486010197, depLeaveSooner},
 		{"a leader appends in the step in which a follower becomes unreachable", 214292544483, depAppendAgain},
 		{"a follower confirms a read, is removed, and comes back", 3339224060005, depAnswerForgotten},
+		{"a notice and an answer to a heartbeat wait for the same write", 1472375346975, depNoticeShape},
 	} {
 		sum := total{counts: tally{}}
 		if err := sum.playSchedule(c.seed, nil); err != nil {

@@ -295,16 +295,19 @@ func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, b
 		return depLatePromise, m.term < p.now.term
 	case m.reject:
 		return depTransferDeclined, true
-	case m.round == 0:
+	case m.round == 0 || m.position == 0:
 		// The reference's form of this notice is an append reply with index 0. If it has sent none,
 		// ours must answer a request that expectTermNotice has recorded.
+		//
+		// Our notice looks like the reference's answer to a heartbeat while no read waits. If those
+		// two were matched, our own answer to that heartbeat is left, and stands in for the notice.
 		isTheirNotice := func(o unmatchedMessage) bool {
 			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
 		}
 		if p.takeFromOtherSide(side, isTheirNotice) {
 			return depNoticeShape, true
 		}
-		return depNoticeToCandidate, p.takeNotice(m.to, m.term)
+		return depNoticeToCandidate, m.round == 0 && p.takeNotice(m.to, m.term)
 	}
 	return 0, false
 }

@@ -78,13 +78,13 @@ func (w *simulation) compareLogs(p *pair) {
 //
 // A change of role, term or leader resets p.verified. It also resets p.readIndex, the read index
 // that p has got as a follower, and p.answeredRound, the highest round of heartbeats that each of
-// p's followers has answered, and with it p.forgotten.
+// p's followers has answered, and with it p.lastReadAtRemoval.
 func (w *simulation) updateVerified(p *pair) {
 	if p.now.role != p.before.role || p.now.term != p.before.term || p.now.lead != p.before.lead {
 		p.verified = 0
 		p.readIndex = 0
 		p.answeredRound = [maxNodes + 1]uint64{}
-		p.forgotten = 0
+		p.lastReadAtRemoval = [maxNodes + 1]uint64{}
 	}
 	p.verified = max(p.verified, p.before.commit)
 }
@@ -136,12 +136,13 @@ func (w *simulation) recordOurReads(p *pair) bool {
 	return true
 }
 
-// matchTheirReads checks that each answer of the reference matches one of ours. There are three
+// matchTheirReads checks that each answer of the reference matches one of ours. There are four
 // exceptions:
 //   - The reference answers a read a second time, or answers one from before a restart.
 //   - Our core has refused a read that the reference answers later.
 //   - As a sole voter, our core waits for a commit in its term, while the reference answers
 //     immediately.
+//   - The reference counts the answer of a follower that was removed and added again.
 func (w *simulation) matchTheirReads(p *pair) {
 	for _, answer := range p.out[sideTheirs].readResults {
 		asked := p.asked[answer.read]
@@ -159,7 +160,7 @@ func (w *simulation) matchTheirReads(p *pair) {
 			w.countDeparture(depReadSoleVoter)
 		case asked.done && asked.index != answer.index:
 			w.failf(p, "read %d got index %d, from the reference %d", answer.read, asked.index, answer.index)
-		case !asked.done && p.hasForgottenVoter():
+		case !asked.done && p.mayHaveForgottenAnswer(answer.read):
 			w.countDeparture(depAnswerForgotten)
 		case !asked.done:
 			w.failf(p, "read %d is answered by the reference with %d, by ours not yet", answer.read, answer.index)

@@ -175,8 +175,8 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 }
 
 // explainReadReply explains a read index reply that only one side has sent. Our core may refuse a
-// read, or confirm it earlier than the reference. p.endedEarly records why, so that the reference's
-// later reply is explained by the same departure.
+// read, or confirm it earlier or later than the reference. p.endedEarly records why, so that the
+// other side's later reply is explained by the same departure.
 func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure, bool) {
 	if side == sideTheirs {
 		if d, ok := p.endedEarly[m.read]; ok {
@@ -185,13 +185,22 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		// The reference may also answer a read that the asker has forgotten in a restart, or has
 		// already seen refused or done.
 		r := w.nodes[m.to].asked[m.read]
-		return depReadRefused, r == nil || r.refused || r.done
+		if r == nil || r.refused || r.done {
+			return depReadRefused, true
+		}
+		if !p.mayHaveForgottenAnswer(m.read) {
+			return 0, false
+		}
+		p.endedEarly[m.read] = depAnswerForgotten
+		return depAnswerForgotten, true
 	}
 
 	switch {
 	case m.reject:
 		p.endedEarly[m.read] = depReadRefused
 		return depReadRefusal, true
+	case m.index <= p.now.commit && p.endedEarly[m.read] == depAnswerForgotten:
+		// The reference has replied before.
 	case m.index <= p.now.commit && p.confirmedWithAsker(m):
 		// Our core counts the follower that asks towards the majority, and needed no further round.
 		p.endedEarly[m.read] = depAskerCounts

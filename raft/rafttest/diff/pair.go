@@ -45,8 +45,9 @@ type pair struct {
 	roundAtArrival map[uint64]uint64
 	// answeredRound holds, for each follower, the highest round that it has answered.
 	answeredRound [maxNodes + 1]uint64
-	// forgotten holds the followers that have answered a round, and were then removed.
-	forgotten nodeSet
+	// lastReadAtRemoval holds, for each follower that has answered a round and was then removed,
+	// the number of the latest read at that time.
+	lastReadAtRemoval [maxNodes + 1]uint64
 	// readIndex is the highest read index that this follower has got from its current leader.
 	readIndex   wire.Index
 	silentTicks [maxNodes + 1]int // by peer, ticks since this leader last heard from it
@@ -57,7 +58,7 @@ type pair struct {
 	theirNext   [maxNodes + 1]wire.Index // the reference's next index for each follower
 	// sameNext marks the followers for which both sides had the same next index before this step.
 	sameNext [maxNodes + 1]bool
-	// endedEarly holds the forwarded reads that our core ended before the reference did, and why.
+	// endedEarly holds the forwarded reads that one side ended before the other did, and why.
 	endedEarly        map[uint64]departure
 	pendingWriteTicks int // ticks for which a write has been pending
 	currentStep       int // number of the present step
@@ -134,7 +135,7 @@ func (p *pair) resetVolatile() {
 	p.endedEarly = map[uint64]departure{}
 	p.roundAtArrival = map[uint64]uint64{}
 	p.answeredRound = [maxNodes + 1]uint64{}
-	p.forgotten = 0
+	p.lastReadAtRemoval = [maxNodes + 1]uint64{}
 	p.pendingWriteTicks = 0
 	p.verified = 0
 	p.readIndex = 0

@@ -55,20 +55,28 @@ func (p *pair) recordArrival(m *message) {
 	}
 }
 
-// recordRemovals adds the followers that have answered a round and are no members now to
-// p.forgotten. Our leader drops all that it knows of those.
-func (p *pair) recordRemovals() {
-	members := p.now.voting() | p.now.learners
+// recordRemovals sets p.lastReadAtRemoval for the followers that have answered a round, and were
+// removed in this step. Our leader drops all that it knows of those. lastRead is the number of the
+// latest read that any node was asked for.
+func (p *pair) recordRemovals(lastRead uint64) {
+	removed := (p.before.voting() | p.before.learners) &^ (p.now.voting() | p.now.learners)
 	for n, round := range p.answeredRound {
-		if round > 0 && !members.has(wire.NodeID(n)) {
-			p.forgotten |= 1 << n
+		if round > 0 && removed.has(wire.NodeID(n)) {
+			p.lastReadAtRemoval[n] = lastRead
 		}
 	}
 }
 
-// hasForgottenVoter reports whether p leads, and one of its voters has answered a round before it
-// was removed and added again.
-func (p *pair) hasForgottenVoter() bool { return leads(&p.now) && p.forgotten&p.now.voting() != 0 }
+// mayHaveForgottenAnswer reports whether p leads, and one of its voters may have confirmed the read
+// before it was removed and added again.
+func (p *pair) mayHaveForgottenAnswer(read uint64) bool {
+	for n, lastRead := range p.lastReadAtRemoval {
+		if read <= lastRead && p.now.voting().has(wire.NodeID(n)) {
+			return leads(&p.now)
+		}
+	}
+	return false
+}
 
 // confirmedWithAsker reports whether leader p had a majority for the read that its reply m answers.
 // The majority may consist of p, the asker, and the followers that have answered a heartbeat round

@@ -149,7 +149,7 @@ func (w *simulation) finishStep(p *pair, stim *stimulus) {
 	// a common form, and then compare.
 	w.translateReadIDs(p, stim)
 	p.recordRounds()
-	p.recordRemovals()
+	p.recordRemovals(w.reads)
 	w.fillRounds(p)
 	w.compareState(p)
 	w.compareMessages(p, stim)

@@ -33,7 +33,7 @@ type command struct {
 // commands maps each command's name to its implementation. In the list below, N and M are node ids,
 // and B is a number of bytes. A SELECTION picks packets in the network. It consists of any of N->M
 // from=N to=M type=append term=T index=I context=C id=P. An empty one picks all packets.
-// The commands deliver, drop and dup also take n=COUNT, which picks only the first COUNT of them.
+// A SELECTION may also have n=COUNT, which picks only the first COUNT of them.
 //
 //	nodes 3 [voters=(1,2)] [learners=(3)] [disk=auto] [election=10] [heartbeat=1]
 //	        [max-append=B] [inflight=COUNT] [inflight-bytes=B] [uncommitted=B] [keep=COUNT]

@@ -16,33 +16,33 @@ import (
 // commands.go gives the syntax of each.
 //
 // A message that a core sends waits in s.net as a packet, until a command delivers or drops it.
-// Such a command takes a selection, like "1->2 type=append", and a.matcher returns the test for
+// Such a command takes a selection, like "1->2 type=append", and a.selection returns the test for
 // that. A core's write likewise waits in its disk's queue until it is persisted.
 //
 // a.node(i), a.word(i) and a.count(i, default) read the command's argument i, and a.number(key,
 // default) reads an argument key=value. 1<<30 stands for "no limit".
 
-// takeSelected takes the packets of a selection out of the network. With n=COUNT, it takes only the
-// first COUNT.
-func (s *Script) takeSelected(a arguments) []packet {
+// selection returns a test for the packets that a command selects. With n=COUNT, only the first
+// COUNT that match pass it.
+func (a arguments) selection() func(*packet) bool {
 	match, left := a.matcher(), a.number("n", 1<<30)
-	return s.takePackets(func(p *packet) bool {
+	return func(p *packet) bool {
 		if left == 0 || !match(p) {
 			return false
 		}
 		left--
 		return true
-	})
+	}
 }
 
 func (s *Script) cmdDeliver(a arguments) {
-	if s.deliver(s.takeSelected(a)) == 0 {
+	if s.deliver(s.takePackets(a.selection())) == 0 {
 		s.reportError("no such message")
 	}
 }
 
 func (s *Script) cmdDrop(a arguments) {
-	packets := s.takeSelected(a)
+	packets := s.takePackets(a.selection())
 	for i := range packets {
 		s.cluster.Drop(packets[i].m)
 	}
@@ -51,13 +51,11 @@ func (s *Script) cmdDrop(a arguments) {
 	}
 }
 
-// cmdDup appends a copy of each selected packet to the network's queue. With n=COUNT, it copies
-// only the first COUNT.
+// cmdDup appends a copy of each selected packet to the network's queue.
 func (s *Script) cmdDup(a arguments) {
-	match, left := a.matcher(), a.number("n", 1<<30)
+	match := a.selection()
 	for _, p := range s.net {
-		if left > 0 && !p.held && match(&p) {
-			left--
+		if !p.held && match(&p) {
 			s.cluster.Duplicate(p.m)
 			s.send(p.m)
 		}
@@ -67,7 +65,7 @@ func (s *Script) cmdDup(a arguments) {
 // cmdHold keeps the selected packets back until the command release. The commands that deliver
 // packets skip them meanwhile.
 func (s *Script) cmdHold(a arguments) {
-	match, n := a.matcher(), 0
+	match, n := a.selection(), 0
 	for i := range s.net {
 		if p := &s.net[i]; !p.held && match(p) {
 			p.held = true
@@ -81,7 +79,7 @@ func (s *Script) cmdHold(a arguments) {
 }
 
 func (s *Script) cmdRelease(a arguments) {
-	match := a.matcher()
+	match := a.selection()
 	for i := range s.net {
 		if p := &s.net[i]; p.held && match(p) {
 			p.held = false

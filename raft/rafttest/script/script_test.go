@@ -80,7 +80,7 @@ func TestNetworkByHand(t *testing.T) {
 	}
 }
 
-func TestDupRepeatsAtMostTheGivenCount(t *testing.T) {
+func TestASelectionPicksAtMostTheGivenCount(t *testing.T) {
 	s := New()
 	s.Run("nodes", words("3 disk=auto"))
 	s.Run("campaign", words("1"))
@@ -92,5 +92,8 @@ func TestDupRepeatsAtMostTheGivenCount(t *testing.T) {
 	s.Run("dup", words("from=1 n=1"))
 	if repeated := len(s.net) - sent; repeated != 1 {
 		t.Errorf("%d messages were repeated, want 1", repeated)
+	}
+	if out := s.Run("hold", words("from=1 n=1")); strings.Count(out, "held") != 1 {
+		t.Errorf("want one held message, got\n%s", out)
 	}
 }

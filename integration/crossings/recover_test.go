@@ -305,11 +305,10 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		w.endPartition()
 	}
 
+	savedLevel := ""
 	if fromDirectories {
 		request.From = w.salvaged(request.From)
-	}
-	savedLevel := ""
-	if !fromDirectories {
+	} else {
 		savedLevel = w.savedLevel(request.Backup)
 	}
 

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -213,14 +215,23 @@ func TestALeakDiffersFromWarmingUpAndFromSwings(t *testing.T) {
 func testNode(id int) *cluster.Node { return &cluster.Node{Node: &testbed.Node{ID: id}} }
 
 func TestANodeThatHasLeftIsRetiredBeforeOtherChecks(t *testing.T) {
+	errLastCheck := errors.New("the step ends here, since there is no cluster that could heal")
 	var active []*activeFault
+	var got []schedule.Kind
 	for _, kind := range []schedule.Kind{schedule.LargeWrite, schedule.Leave, schedule.Kill} {
-		active = append(active, &activeFault{Fault: schedule.Fault{Kind: kind}})
+		fault := &activeFault{Fault: schedule.Fault{Kind: kind}}
+		fault.afterStep = func(context.Context) error {
+			got = append(got, kind)
+			if len(got) == len(active) {
+				return errLastCheck
+			}
+			return nil
+		}
+		active = append(active, fault)
 	}
 
-	var got []schedule.Kind
-	for _, fault := range leaveFirst(active) {
-		got = append(got, fault.Kind)
+	if err := new(run).finishStep(t.Context(), active); !errors.Is(err, errLastCheck) {
+		t.Fatalf("the step ends with %v, want the error of its last check", err)
 	}
 	if want := []schedule.Kind{schedule.Leave, schedule.LargeWrite, schedule.Kill}; !slices.Equal(got, want) {
 		t.Errorf("the checks run in the order %v, want %v", got, want)

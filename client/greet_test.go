@@ -8,6 +8,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/client/protocol"
 	"flotilla/quictransport/pki"
 )
 
@@ -33,6 +34,22 @@ func TestAGreetingThatIsCutOffEndsWithTheCauseOfItsContext(t *testing.T) {
 		_, err := c.connect(ctx, addressOf(2))
 		if !errors.Is(err, context.DeadlineExceeded) || !endedBy(ctx, err) {
 			s.Errorf("the connection ends with: %v", err)
+		}
+	})
+}
+
+// The greeting of an old node goes on with a request for its status. The end of the context closes
+// the connection under that request, and that must not be taken for the node's doing.
+func TestAGreetingOfAnOldNodeEndsWithTheCauseOfItsContext(t *testing.T) {
+	withFakeCluster(t, "", 1, thenSilent(0), func(s *fakeCluster) {
+		s.start(2, protocol.VersionSurvey-1, thenSilent(protocol.KindStatus))
+
+		c := s.dial(1)
+		for range 20 {
+			ctx := s.ctxWithTimeout(200 * time.Millisecond)
+			if _, err := c.connect(ctx, addressOf(2)); !endedBy(ctx, err) {
+				s.Fatalf("the connection ends with: %v", err)
+			}
 		}
 	})
 }

@@ -326,8 +326,11 @@ func (c *Client) greet(ctx context.Context, qc *quic.Conn) (*link, error) {
 	if err != nil {
 		// If the node has closed the connection, its reason says more than err. A node's refusal of
 		// the client's certificate shows only here, because in TLS 1.3 the client finishes its
-		// handshake before the node checks the certificate.
-		err = cmp.Or(context.Cause(qc.Context()), err)
+		// handshake before the node checks the certificate. But if ctx has ended the greeting, the
+		// client may have closed the connection itself.
+		if !endedBy(ctx, err) {
+			err = cmp.Or(context.Cause(qc.Context()), err)
+		}
 		l.close()
 		return nil, err
 	}

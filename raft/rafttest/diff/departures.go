@@ -94,12 +94,17 @@ var (
 		"the reference tells a promise of an earlier term after the term rose; ours is dropped",
 		"its receiver ignores it, or it is lost",
 	)
-	// A "notice", here and in the next departure, is a reply whose only purpose is to tell a node
-	// with an outdated term the current one.
+	// A "notice", here and in the next two departures, is a reply whose only purpose is to tell a
+	// node with an outdated term the current one.
 	depNoticeShape = addDeparture(
 		"notice-shape",
 		"an old leader is told the new term by an empty heartbeat reply; by an acknowledgement of 0 in the reference",
 		"both only carry a term; ours means nothing to a leader of that very term",
+	)
+	depNoticeSwapped = addDeparture(
+		"notice-swapped",
+		"as notice-shape, but the harness has matched our notice with the reference's answer to a heartbeat, and is left with the other two",
+		"as notice-shape; the round that ours answers is one of its receiver in that term, which is checked",
 	)
 	depNoticeToCandidate = addDeparture(
 		"notice-to-candidate",
@@ -178,7 +183,7 @@ var (
 		"a heartbeat's commit index counts only as far as the log has been compared with this leader's since it became ours (here: cut for the reference)",
 		"a lower commit index is always safe; the leader tells it again with an append",
 	)
-	// This departure and the next two concern only when appends are sent, which Raft leaves to the
+	// This departure and the next three concern only when appends are sent, which Raft leaves to the
 	// implementation ("taste"). What the appends contain is still checked.
 	depEmptyAppend = addDeparture(
 		"empty-append",
@@ -189,6 +194,11 @@ var (
 		"append-again",
 		"one side sends entries again, or sooner after a loss, where the other probes or waits",
 		"as empty-append; entries are checked against the leader's log",
+	)
+	depProbeUnreachable = addDeparture(
+		"probe-unreachable",
+		"a follower that has just become unreachable gets the entries of that step from one side only",
+		"as empty-append",
 	)
 	depProbeLater = addDeparture(
 		"probe-later",

@@ -33,9 +33,9 @@ func TestRareDepartures(t *testing.T) {
 		want departure
 	}{
 		{"a leader leaves a joint configuration before its own write ends", 75486010197, depLeaveSooner},
-		{"a leader appends in the step in which a follower becomes unreachable", 214292544483, depAppendAgain},
+		{"a leader appends in the step in which a follower becomes unreachable", 214292544483, depProbeUnreachable},
 		{"a follower confirms a read, is removed, and comes back", 3339224060005, depAnswerForgotten},
-		{"a notice and an answer to a heartbeat wait for the same write", 1472375346975, depNoticeShape},
+		{"a notice and an answer to a heartbeat wait for the same write", 1472375346975, depNoticeSwapped},
 	} {
 		sum := total{counts: tally{}}
 		if err := sum.playSchedule(c.seed, nil); err != nil {

@@ -147,7 +147,7 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 	case wire.MsgHeartbeat:
 		return explainHeartbeat(p, stim, side, &m.message)
 	case wire.MsgHeartbeatReply:
-		return explainHeartbeatReply(p, side, m)
+		return w.explainHeartbeatReply(p, side, m)
 	case wire.MsgPreVoteReply:
 		// For a pre-vote of the current term, one side has refused and the other has granted in the
 		// same step.
@@ -175,8 +175,9 @@ func (w *simulation) explain(p *pair, stim *stimulus, side int, m *unmatchedMess
 }
 
 // explainReadReply explains a read index reply that only one side has sent. Our core may refuse a
-// read, or confirm it earlier or later than the reference. p.endedEarly records why, so that the
-// other side's later reply is explained by the same departure.
+// read, or confirm it earlier than the reference. p.endedEarly records why, so that the reference's
+// later reply is explained by the same departure. p.owedReadIndex has the few that ours confirms
+// later.
 func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure, bool) {
 	if side == sideTheirs {
 		if d, ok := p.endedEarly[m.read]; ok {
@@ -191,16 +192,19 @@ func (w *simulation) explainReadReply(p *pair, side int, m *message) (departure,
 		if !p.mayHaveForgottenAnswer(m.read) {
 			return 0, false
 		}
-		p.endedEarly[m.read] = depAnswerForgotten
+		p.owedReadIndex[m.read] = m.index
 		return depAnswerForgotten, true
 	}
 
+	owed, isOwed := p.owedReadIndex[m.read]
 	switch {
 	case m.reject:
 		p.endedEarly[m.read] = depReadRefused
 		return depReadRefusal, true
-	case m.index <= p.now.commit && p.endedEarly[m.read] == depAnswerForgotten:
-		// The reference has replied before.
+	case isOwed:
+		// The reference has replied before. Ours must not be older, or the read would be stale.
+		delete(p.owedReadIndex, m.read)
+		return depAnswerForgotten, owed <= m.index && m.index <= p.now.commit
 	case m.index <= p.now.commit && p.confirmedWithAsker(m):
 		// Our core counts the follower that asks towards the majority, and needed no further round.
 		p.endedEarly[m.read] = depAskerCounts
@@ -249,7 +253,10 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 		return depAppendCommit, true
 	case len(m.entries) == 0:
 		return depEmptyAppend, true
-	case p.sameNext[m.to] && !mayMoveNextApart(stim, m.to):
+	case stim.kind == doUnreachable && stim.peer == m.to:
+		// The reference probes such a follower at once, and our core only when it has heard from it.
+		return depProbeUnreachable, true
+	case p.sameNext[m.to] && !mayMoveNextApart(stim):
 		// Both sides had the same next index for this follower, and nothing gave them a reason to
 		// differ. So both must send these entries.
 		return 0, false
@@ -264,13 +271,8 @@ func (w *simulation) explainAppend(p *pair, stim *stimulus, side int, m *message
 }
 
 // mayMoveNextApart reports whether an input may leave the two sides with different next indexes for
-// a follower. Any delivered message may, except a successful acknowledgement. So may a report that
-// the follower is unreachable: the reference then probes it at once, and our core only when it has
-// heard from it.
-func mayMoveNextApart(stim *stimulus, follower wire.NodeID) bool {
-	if stim.kind == doUnreachable {
-		return stim.peer == follower
-	}
+// a follower. Any delivered message may, except a successful acknowledgement.
+func mayMoveNextApart(stim *stimulus) bool {
 	if stim.kind != doDeliver {
 		return false
 	}
@@ -298,25 +300,27 @@ func explainHeartbeat(p *pair, stim *stimulus, side int, m *message) (departure,
 // explainHeartbeatReply explains a heartbeat reply that only one side has sent. The reference may
 // send one late, for an old term. Our core also uses this message to decline a transfer of
 // leadership (reject), and as a notice of its term to an outdated sender (round 0).
-func explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
+func (w *simulation) explainHeartbeatReply(p *pair, side int, m *unmatchedMessage) (departure, bool) {
+	// The reference's form of a notice is an append reply with index 0.
+	isTheirNotice := func(o unmatchedMessage) bool {
+		return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
+	}
 	switch {
 	case side == sideTheirs:
 		return depLatePromise, m.term < p.now.term
 	case m.reject:
 		return depTransferDeclined, true
-	case m.round == 0 || m.position == 0:
-		// The reference's form of this notice is an append reply with index 0. If it has sent none,
-		// ours must answer a request that expectTermNotice has recorded.
-		//
-		// Our notice looks like the reference's answer to a heartbeat while no read waits. If those
-		// two were matched, our own answer to that heartbeat is left, and stands in for the notice.
-		isTheirNotice := func(o unmatchedMessage) bool {
-			return o.typ == wire.MsgAppendReply && o.to == m.to && o.index == 0 && !o.reject && o.term == m.term
-		}
+	case m.round == 0:
+		// If the reference has sent no notice, ours must answer a request that expectTermNotice has
+		// recorded.
 		if p.takeFromOtherSide(side, isTheirNotice) {
 			return depNoticeShape, true
 		}
-		return depNoticeToCandidate, m.round == 0 && p.takeNotice(m.to, m.term)
+		return depNoticeToCandidate, p.takeNotice(m.to, m.term)
+	case m.position == 0 && w.nodes[m.to].hasBegun(m.term, m.round):
+		// Our notice looks like the reference's answer to a heartbeat while no read waits. If those
+		// two were matched, our own answer to that heartbeat is left, and stands in for the notice.
+		return depNoticeSwapped, p.takeFromOtherSide(side, isTheirNotice)
 	}
 	return 0, false
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"slices"
+
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -58,7 +60,10 @@ type pair struct {
 	theirNext   [maxNodes + 1]wire.Index // the reference's next index for each follower
 	// sameNext marks the followers for which both sides had the same next index before this step.
 	sameNext [maxNodes + 1]bool
-	// endedEarly holds the forwarded reads that one side ended before the other did, and why.
+	// owedReadIndex holds the forwarded reads that the reference has confirmed before our core, and
+	// the index of its reply.
+	owedReadIndex map[uint64]wire.Index
+	// endedEarly holds the forwarded reads that our core ended before the reference did, and why.
 	endedEarly        map[uint64]departure
 	pendingWriteTicks int // ticks for which a write has been pending
 	currentStep       int // number of the present step
@@ -133,6 +138,7 @@ func (p *pair) resetVolatile() {
 	p.out = [2]output{}
 	p.asked = map[uint64]*read{}
 	p.endedEarly = map[uint64]departure{}
+	p.owedReadIndex = map[uint64]wire.Index{}
 	p.roundAtArrival = map[uint64]uint64{}
 	p.answeredRound = [maxNodes + 1]uint64{}
 	p.lastReadAtRemoval = [maxNodes + 1]uint64{}
@@ -199,6 +205,11 @@ func (p *pair) position(term wire.Term, round uint64) uint64 {
 		}
 	}
 	return 0
+}
+
+// hasBegun reports whether p has begun this round as the leader of term.
+func (p *pair) hasBegun(term wire.Term, round uint64) bool {
+	return slices.ContainsFunc(p.rounds[term], func(m roundMapping) bool { return m.round == round })
 }
 
 // round returns our round for a position of the reference in a term that p has led, or 0.

@@ -35,6 +35,7 @@ func (p *pair) recordReadMessage(m *message) {
 	case wire.MsgHeartbeatReply:
 		if leads(&p.now) {
 			p.answeredRound[m.from] = max(p.answeredRound[m.from], m.round)
+			p.recordReturn(m)
 		}
 	case wire.MsgReadIndex:
 		if leads(&p.now) && m.senderCounts {
@@ -64,6 +65,16 @@ func (p *pair) recordRemovals(lastRead uint64) {
 		if round > 0 && removed.has(wire.NodeID(n)) {
 			p.lastReadAtRemoval[n] = lastRead
 		}
+	}
+}
+
+// recordReturn clears p.lastReadAtRemoval for the sender of the heartbeat reply m, if it is a member
+// again and answers the latest round. Our leader then knows all that the reference does.
+func (p *pair) recordReturn(m *message) {
+	rounds := p.rounds[m.term]
+	isLatest := len(rounds) > 0 && m.round == rounds[len(rounds)-1].round
+	if isLatest && (p.now.voting() | p.now.learners).has(m.from) {
+		p.lastReadAtRemoval[m.from] = 0
 	}
 }
 

@@ -180,17 +180,27 @@ func (s *Server) followDeletions(was *catalog.View) {
 // endIfRenamed ends the keyspace of group id, and with it the long-lived calls, if in view the
 // group does not have the keyspace's name. The caller holds s.mu, and has taken view under it.
 func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
-	k, name := s.keyspaces[id], view.NameOf(id)
-	if k == nil || k.name == name {
+	k := s.keyspaces[id]
+	if k == nil {
 		return
 	}
-	cause := noSuchKeyspace(k.name)
+	if cause := k.checkName(view); cause != nil {
+		k.end(cause)
+		k.clients.Clear()
+		delete(s.keyspaces, id)
+	}
+}
+
+// checkName returns the error for k's clients if in view its group has lost the name.
+func (k *keyspace) checkName(view *catalog.View) error {
+	name := view.NameOf(k.id)
+	if name == k.name {
+		return nil
+	}
 	// If another group has the name, and this group still exists under a new name, a restore has
 	// replaced it.
 	if _, found := view.Keyspace(k.name); found && name != "" {
-		cause = errReplaced
+		return errReplaced
 	}
-	k.end(cause)
-	k.clients.Clear()
-	delete(s.keyspaces, id)
+	return noSuchKeyspace(k.name)
 }

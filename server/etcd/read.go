@@ -156,5 +156,13 @@ func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Retryable() && c.stranded() {
 		return nil, c.whyStranded()
 	}
-	return answer, err
+	if err != nil {
+		return nil, err
+	}
+	// The read may have waited for long, as at a node that was cut off. If another group has got the
+	// name meanwhile, that one may have acknowledged writes which the answer lacks.
+	if err := c.keyspace.checkName(c.server.host.View()); err != nil {
+		return nil, err
+	}
+	return answer, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -108,6 +109,74 @@ func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
 	})
 }
 
+// A read waits for the quorum of a keyspace, a restore replaces that keyspace, and the quorum
+// returns. The old keyspace then has an answer, which may be older than a write to the new one.
+func TestAWaitingReadIsNotAnsweredByAReplacedKeyspace(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+		ctx := testenv.Context(t, 2*time.Minute)
+		id, conn := c.Create("a"), c.Dial(1, "a")
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "saved") })
+		saved := savedState(t, c.Node(1), id)
+		wantError(t, tryPut(ctx, conn, "k", "replaced"), nil)
+		voters := shrinkToTwoVoters(ctx, t, c, "a", id)
+		withoutReplica := 6 - voters[0] - voters[1]
+		readers := []flotilla.NodeID{voters[0], withoutReplica}
+		heal := c.Isolate(voters[1])
+		admin := c.Node(withoutReplica).Host.Admin()
+		awaitAdministration(ctx, t, admin)
+
+		var running sync.WaitGroup
+		running.Go(func() {
+			wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replaceOptions)), nil)
+		})
+		for _, node := range readers {
+			conn := c.Dial(node, "a")
+			running.Go(func() {
+				for c.Node(node).Host.View().NameOf(id) == "a" && ctx.Err() == nil {
+					running.Go(func() {
+						if value, err := valueAt(ctx, conn, "k"); err == nil && value != "saved" {
+							t.Errorf("node %d has heard of the restore, and answers %q", node, value)
+						}
+					})
+					time.Sleep(250 * time.Millisecond)
+				}
+			})
+		}
+		for _, node := range readers {
+			for c.Node(node).Host.View().NameOf(id) == "a" && ctx.Err() == nil {
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+		heal()
+		running.Wait()
+	})
+}
+
+// shrinkToTwoVoters lowers the replication of a keyspace, so that it needs both of the returned
+// nodes for a quorum.
+func shrinkToTwoVoters(ctx context.Context, t *testing.T, c *etcdtest.Cluster, name string, id flotilla.GroupID) []flotilla.NodeID {
+	t.Helper()
+	host := c.Node(1).Host
+	eventuallyEquals(t, nil, func() error {
+		if g, _ := host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
+			return nil
+		}
+		return fmt.Errorf("not yet on two nodes: %v", host.Admin().SetKeyspace(ctx, name, "replication", "2"))
+	})
+	g, _ := host.View().FindGroup(id)
+	return g.Voters
+}
+
+// awaitAdministration waits until admin works again after the loss of another node.
+func awaitAdministration(ctx context.Context, t *testing.T, admin *flotilla.Admin) {
+	t.Helper()
+	eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
+	// A new leader of group 0 raises the epoch, and a node refuses administration until it has
+	// applied that.
+	time.Sleep(100 * time.Millisecond)
+}
+
 func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
@@ -160,25 +229,16 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		ctx := testenv.Context(t, time.Minute)
-		admin, id, conn := c.Node(1).Host.Admin(), c.Create("a"), c.Dial(1, "a")
+		id, conn := c.Create("a"), c.Dial(1, "a")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-		eventuallyEquals(t, nil, func() error {
-			if g, _ := c.Node(1).Host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
-				return nil
-			}
-			return fmt.Errorf("not yet on two nodes: %v", admin.SetKeyspace(ctx, "a", "replication", "2"))
-		})
-		g, _ := c.Node(1).Host.View().FindGroup(id)
-		survivor := g.Voters[0]
+		voters := shrinkToTwoVoters(ctx, t, c, "a", id)
+		survivor := voters[0]
 		eventually(t, func() bool { return c.Node(survivor).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
-		c.Kill(g.Voters[1])
-		admin = c.Node(6 - survivor - g.Voters[1]).Host.Admin()
+		c.Kill(voters[1])
+		admin := c.Node(6 - survivor - voters[1]).Host.Admin()
 		var file bytes.Buffer
 		mustValue(admin.ExportRemains(ctx, "a", &file))
-		eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
-		// a new leader of group 0 raises the epoch, and a node refuses administration until it has
-		// applied that
-		time.Sleep(100 * time.Millisecond)
+		awaitAdministration(ctx, t, admin)
 		restored := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
 		if notes := strings.Join(restored.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
 			t.Errorf("the notes: %s", notes)

@@ -372,6 +372,16 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "read-of-replaced",
+		Breaks: "answers a waiting read from a keyspace that a restore has replaced meanwhile",
+		Killer: "server/etcd TestAWaitingReadIsNotAnsweredByAReplacedKeyspace",
+		Edits: []Edit{{
+			"server/etcd/read.go",
+			"c.keyspace.checkName(c.server.host.View()); err != nil",
+			"c.keyspace.checkName(c.server.host.View()); err != nil && !FAULT",
+		}},
+	},
+	{
 		Name:   "fenced-called-ok",
 		Breaks: "calls a keyspace ok although another has taken over from it",
 		Killer: "server/survey TestFencedKeyspaceIsNotCalledOK",

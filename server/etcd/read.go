@@ -159,8 +159,8 @@ func (c *call) readLatest(ctx context.Context, query []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The read may have waited for long, as at a node that was cut off. If another group has got the
-	// name meanwhile, that one may have acknowledged writes which the answer lacks.
+	// The read may have waited for long, as at a node that was cut off. If another group has got
+	// the name meanwhile, that one may have acknowledged writes which the answer lacks.
 	if err := c.keyspace.checkName(c.server.host.View()); err != nil {
 		return nil, err
 	}

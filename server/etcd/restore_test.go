@@ -109,45 +109,57 @@ func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
 	})
 }
 
-// A read waits for the quorum of a keyspace, a restore replaces that keyspace, and the quorum
+// A request waits for the quorum of a keyspace, a restore replaces that keyspace, and the quorum
 // returns. The old keyspace then has an answer, which may be older than a write to the new one.
 func TestAWaitingReadIsNotAnsweredByAReplacedKeyspace(t *testing.T) {
+	requestAcrossARestore(t, func(ctx context.Context, kv pb.KVClient) *pb.ResponseHeader {
+		response, _ := kv.Range(ctx, &pb.RangeRequest{Key: []byte("k")})
+		return response.GetHeader()
+	})
+}
+
+// The old keyspace could not be retired, so it takes the write, which the new one then lacks.
+func TestAWaitingWriteIsNotAcknowledgedByAReplacedKeyspace(t *testing.T) {
+	requestAcrossARestore(t, func(ctx context.Context, kv pb.KVClient) *pb.ResponseHeader {
+		response, _ := kv.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("lost")})
+		return response.GetHeader()
+	})
+}
+
+// requestAcrossARestore sends requests to a keyspace without a quorum while a restore replaces it,
+// at a node with a replica and at one without. The quorum returns once the restore has ended. No
+// request may then succeed at the old keyspace. request returns nil if it fails.
+func requestAcrossARestore(t *testing.T, request func(context.Context, pb.KVClient) *pb.ResponseHeader) {
 	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+		// With this, a request waits for long enough to outlast the restore and an election.
+		patient := func(c *etcd.Config) { c.ElectionTimeout = 5 * time.Second }
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: patient})
 		ctx := testenv.Context(t, 2*time.Minute)
 		id, conn := c.Create("a"), c.Dial(1, "a")
-		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "saved") })
+		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
 		saved := savedState(t, c.Node(1), id)
-		wantError(t, tryPut(ctx, conn, "k", "replaced"), nil)
+		old := request(ctx, pb.NewKVClient(conn)).ClusterId
 		voters := shrinkToTwoVoters(ctx, t, c, "a", id)
 		withoutReplica := 6 - voters[0] - voters[1]
-		readers := []flotilla.NodeID{voters[0], withoutReplica}
 		heal := c.Isolate(voters[1])
 		admin := c.Node(withoutReplica).Host.Admin()
 		awaitAdministration(ctx, t, admin)
 
 		var running sync.WaitGroup
-		running.Go(func() {
-			wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replaceOptions)), nil)
-		})
-		for _, node := range readers {
-			conn := c.Dial(node, "a")
+		for _, node := range []flotilla.NodeID{voters[0], withoutReplica} {
+			kv := pb.NewKVClient(c.Dial(node, "a"))
+			hasHeard := func() bool { return c.Node(node).Host.View().NameOf(id) != "a" }
 			running.Go(func() {
-				for c.Node(node).Host.View().NameOf(id) == "a" && ctx.Err() == nil {
+				for ; !hasHeard() && ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {
 					running.Go(func() {
-						if value, err := valueAt(ctx, conn, "k"); err == nil && value != "saved" {
-							t.Errorf("node %d has heard of the restore, and answers %q", node, value)
+						if request(ctx, kv).GetClusterId() == old {
+							t.Errorf("node %d has heard of the restore, and answers for the old keyspace", node)
 						}
 					})
-					time.Sleep(250 * time.Millisecond)
 				}
 			})
 		}
-		for _, node := range readers {
-			for c.Node(node).Host.View().NameOf(id) == "a" && ctx.Err() == nil {
-				time.Sleep(10 * time.Millisecond)
-			}
-		}
+		mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replaceOptions))
 		heal()
 		running.Wait()
 	})

@@ -3,10 +3,12 @@ package etcd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla"
 	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc/mvccwire"
 )
@@ -74,14 +76,32 @@ func (c *call) mayWrite(op mvccwire.Op, message []byte) error {
 // proposeNow proposes command without waiting for a slot. withResponseMemory charges the response
 // to the memory budget. c.server.propose, which is keyspaces.Node.Propose, gets the command to
 // the leader.
+//
+// A restore may replace the keyspace while the write waits. The old one then refuses the write,
+// unless it had no quorum to be retired with. So a node that has heard of the restore proposes
+// nothing more to it, and acknowledges nothing that it has applied.
 func (c *call) proposeNow(ctx context.Context, command []byte) ([]byte, error) {
+	if c.isReplaced() {
+		return nil, errReplaced
+	}
 	return c.withResponseMemory(ctx, func(ctx context.Context) ([]byte, error) {
 		result, err := c.server.propose(ctx, c.keyspace.group, command)
-		if err == nil {
-			c.recordWrite(result.Value)
+		if err != nil {
+			return result.Value, err
 		}
-		return result.Value, err
+		if c.isReplaced() {
+			if _, refusal := mvccwire.ReadAnswer(result.Value); refusal == nil {
+				return nil, &flotilla.Error{Code: flotilla.CodeUnknownOutcome, Group: c.keyspace.id}
+			}
+		}
+		c.recordWrite(result.Value)
+		return result.Value, nil
 	})
+}
+
+// isReplaced reports whether this node has heard that another group has the name of c's keyspace.
+func (c *call) isReplaced() bool {
+	return errors.Is(c.keyspace.checkName(c.server.host.View()), errReplaced)
 }
 
 // proposeInSlot waits for a slot until ctx ends, and then proposes command. To get a slot, the

@@ -382,6 +382,16 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "write-to-replaced",
+		Breaks: "acknowledges a waiting write that only a replaced keyspace has",
+		Killer: "server/etcd TestAWaitingWriteIsNotAcknowledgedByAReplacedKeyspace",
+		Edits: []Edit{{
+			"server/etcd/write.go",
+			"c.server.host.View()), errReplaced)",
+			"c.server.host.View()), errReplaced) && !FAULT",
+		}},
+	},
+	{
 		Name:   "fenced-called-ok",
 		Breaks: "calls a keyspace ok although another has taken over from it",
 		Killer: "server/survey TestFencedKeyspaceIsNotCalledOK",

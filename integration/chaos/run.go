@@ -352,9 +352,10 @@ func (r *run) startLoad(ctx context.Context) error {
 		Etcd:      r.cluster.IsEtcd(),
 		Rate:      r.rate,
 		// Each load of the run gets a range of seeds of its own.
-		Seed:   r.Seed + uint64(r.loads)<<32,
-		Dir:    filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
-		Sample: r.sample,
+		Seed:       r.Seed + uint64(r.loads)<<32,
+		Dir:        filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
+		Sample:     r.sample,
+		FormerRead: func() { r.second.formerReads.Add(1) },
 	}
 	cfg.Workloads = r.supportedWorkloads()
 	if r.needsOwnClients() {

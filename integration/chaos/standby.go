@@ -50,11 +50,13 @@ type secondSite struct {
 	// failed counts the tries to switch that have failed. replaced counts the old copies of the
 	// keyspace that discardCopies has deleted.
 	planned, forced, failed, replaced atomic.Int64
+	// formerReads counts the reads that the keyspace from before a switch has answered.
+	formerReads atomic.Int64
 }
 
 func (s *secondSite) summary() string {
-	return fmt.Sprintf("%d planned, %d without the source, %d tries that failed; %d replaced copies",
-		s.planned.Load(), s.forced.Load(), s.failed.Load(), s.replaced.Load())
+	return fmt.Sprintf("%d planned, %d without the source, %d tries that failed; %d replaced copies; %d reads of an old keyspace",
+		s.planned.Load(), s.forced.Load(), s.failed.Load(), s.replaced.Load(), s.formerReads.Load())
 }
 
 func (s *secondSite) close() error {

@@ -17,22 +17,25 @@ var errFormerKeyspace = errors.New("the node has not heard that its keyspace was
 // known by the cluster id in its answers.
 //
 // When the tenant returns to a site, a new keyspace has replaced the former one there. A node that
-// was cut off meanwhile may answer reads from the former one until it hears of that. The manual says
-// so, and those reads therefore count as failed. A write that a former keyspace takes is judged like
-// any other, and so is every answer of the present keyspace.
+// was cut off meanwhile may answer reads from the former one until it hears of that. The manual
+// says so, and those reads therefore count as failed. A write that a former keyspace takes is judged
+// like any other, and so is every answer of the present keyspace.
 type formerKeyspaces struct {
 	mu sync.Mutex
-	// seenAt has, for each cluster id, a node that has answered with it.
-	seenAt map[uint64]Node
+	// seenAt has, for each cluster id, the nodes that have answered with it.
+	seenAt map[uint64][]Node
 	ids    []uint64
+	// onRead is Config.FormerRead.
+	onRead func()
 }
 
 // add records that all keyspaces which have answered at the nodes of a site are former ones.
 func (f *formerKeyspaces) add(site []Node) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, n := range f.seenAt {
-		if slices.Contains(site, n) && !slices.Contains(f.ids, id) {
+	atSite := func(n Node) bool { return slices.Contains(site, n) }
+	for id, nodes := range f.seenAt {
+		if slices.ContainsFunc(nodes, atSite) && !slices.Contains(f.ids, id) {
 			f.ids = append(f.ids, id)
 		}
 	}
@@ -49,10 +52,15 @@ func (f *formerKeyspaces) check(n Node, reply any) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.seenAt == nil {
-		f.seenAt = map[uint64]Node{}
+		f.seenAt = map[uint64][]Node{}
 	}
-	f.seenAt[id] = n
+	if !slices.Contains(f.seenAt[id], n) {
+		f.seenAt[id] = append(f.seenAt[id], n)
+	}
 	if slices.Contains(f.ids, id) && onlyReads(reply) {
+		if f.onRead != nil {
+			f.onRead()
+		}
 		return errFormerKeyspace
 	}
 	return nil

@@ -13,7 +13,8 @@ func TestOnlyReadsOfAFormerKeyspaceAreNotJudged(t *testing.T) {
 	read := &pb.ResponseOp{Response: &pb.ResponseOp_ResponseRange{ResponseRange: &pb.RangeResponse{}}}
 	write := &pb.ResponseOp{Response: &pb.ResponseOp_ResponsePut{ResponsePut: &pb.PutResponse{}}}
 
-	var f formerKeyspaces
+	counted := 0
+	f := formerKeyspaces{onRead: func() { counted++ }}
 	err := errors.Join(
 		f.check(source, &pb.RangeResponse{Header: fenced}),
 		f.check(standby, &pb.RangeResponse{Header: other}),
@@ -39,5 +40,8 @@ func TestOnlyReadsOfAFormerKeyspaceAreNotJudged(t *testing.T) {
 		if got := f.check(c.at, c.reply); !errors.Is(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
+	}
+	if counted != 2 {
+		t.Errorf("%d reads are counted, want 2", counted)
 	}
 }

@@ -34,7 +34,7 @@ type Tenant struct {
 }
 
 func (l *Load) newTenant(name string, site func() []Node) *Tenant {
-	t := &Tenant{}
+	t := &Tenant{former: formerKeyspaces{onRead: l.cfg.FormerRead}}
 	t.site.Store(&site)
 	t.keyspace = l.newKeyspace(name, func() []Node { return (*t.site.Load())() })
 	t.keyspace.conns.dial = func(_ context.Context, n Node) (*grpc.ClientConn, error) {

@@ -510,11 +510,13 @@ func (b *batch) downloadPack(
 
 // runsOf divides the sections of one group into runs, each of which becomes one object. A base is a
 // run of its own, and consecutive changes share a run unless their times go backwards. Changes that
-// earlier sections cover are dropped.
+// earlier sections cover are dropped, unless they are from another time. Those may be of a second
+// writer, so each gets a run of its own, in which a reader can compare it (checkOverlaps).
 func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	slices.SortFunc(sections, func(a, b locatedSection) int {
 		return compareExtents(a.Extent, b.Extent)
 	})
+	var suspects [][]locatedSection
 	for _, s := range sections {
 		var last extent
 		if n := len(runs); n > 0 {
@@ -526,9 +528,10 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 			// gap between them.
 			runs = append(runs, []locatedSection{s})
 		case e.To > last.To:
-			// s continues the run. A section that ends no later than the run matches neither case,
-			// and is dropped.
+			// s continues the run.
 			runs[len(runs)-1] = append(runs[len(runs)-1], s)
+		case timesAreApart(e, last):
+			suspects = append(suspects, []locatedSection{s})
 		}
 	}
 
@@ -536,7 +539,7 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	for _, run := range runs {
 		split = append(split, splitAtFalls(run)...)
 	}
-	return split
+	return append(split, suspects...)
 }
 
 // splitAtFalls divides a run so that each section at which the times go backwards stands alone. A

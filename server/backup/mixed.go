@@ -300,7 +300,7 @@ func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) er
 	// furthest is the piece so far that reaches the highest index.
 	var furthest piece
 	for _, p := range history.ofKind(kindChanges) {
-		if p.From < furthest.To && (p.First > furthest.Last || furthest.First > p.Last) {
+		if p.From < furthest.To && timesAreApart(p.extent, furthest.extent) {
 			end := min(p.To, furthest.To)
 			one, err := r.lastParentHash(ctx, p, p.From, end)
 			other, otherErr := r.lastParentHash(ctx, furthest, p.From, end)
@@ -315,6 +315,9 @@ func (r *Reader) checkOverlaps(ctx context.Context, history *keyspaceHistory) er
 	}
 	return ctx.Err()
 }
+
+// timesAreApart reports whether one of the two extents ends before the other begins.
+func timesAreApart(a, b extent) bool { return a.First > b.Last || b.First > a.Last }
 
 // lastParentHash returns the hash of the piece's last command with an index in (from, to].
 func (r *Reader) lastParentHash(ctx context.Context, p piece, from, to flotilla.Index) (parentHash, error) {

@@ -3,6 +3,16 @@ package mutant
 // backupFaults are the faults of the continuous backup.
 var backupFaults = []Mutant{
 	{
+		Name:   "sort-drops-second-writer",
+		Breaks: "drops changes as duplicates although they are of another time, and perhaps of another writer",
+		Killer: "server/backup TestSortingKeepsCoveredChangesOfAnotherTime",
+		Edits: []Edit{{
+			"server/backup/maintenance.go",
+			"case timesAreApart(e, last):",
+			"case timesAreApart(e, last) && !FAULT:",
+		}},
+	},
+	{
 		Name: "shipped-unstored", Breaks: "a pack that was not stored counts as shipped",
 		Killer: "server/backup TestOutageIsReportedAndCaughtUp",
 		Edits: []Edit{{

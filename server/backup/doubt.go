@@ -15,7 +15,7 @@ import (
 
 // lookAhead is how far a restore at least reads commands past its point in time, in milliseconds,
 // to see whether their times go backwards. For later pieces it relies on their first and last
-// times, which are known without reading them. A sorting keeps falls visible there (splitAtFalls).
+// times, which are known without reading them. A sorting keeps falls visible there (splitRun).
 // The exception is a fall between two sortings, if the first section of the later one overlaps the
 // earlier one. The first time of that object belongs to an index before the fall.
 const lookAhead = 10 * 60 * 1000

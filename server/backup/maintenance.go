@@ -511,12 +511,14 @@ func (b *batch) downloadPack(
 // runsOf divides the sections of one group into runs, each of which becomes one object. A base is a
 // run of its own, and consecutive changes share a run unless their times go backwards. Changes that
 // earlier sections cover are dropped, unless they are from another time. Those may be of a second
-// writer, so each gets a run of its own, in which a reader can compare it (checkOverlaps).
+// writer. So both they and the section that covers them stand alone, and a reader sees their times
+// as it did in the packs (checkOverlaps).
 func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 	slices.SortFunc(sections, func(a, b locatedSection) int {
 		return compareExtents(a.Extent, b.Extent)
 	})
 	var suspects [][]locatedSection
+	contested := map[extent]bool{}
 	for _, s := range sections {
 		var last extent
 		if n := len(runs); n > 0 {
@@ -530,35 +532,38 @@ func runsOf(sections []locatedSection) (runs [][]locatedSection) {
 		case e.To > last.To:
 			// s continues the run.
 			runs[len(runs)-1] = append(runs[len(runs)-1], s)
+		case e == last || contested[e]:
+			// s would be stored under the key of another section.
 		case timesAreApart(e, last):
 			suspects = append(suspects, []locatedSection{s})
+			contested[e], contested[last] = true, true
 		}
 	}
 
 	var split [][]locatedSection
 	for _, run := range runs {
-		split = append(split, splitAtFalls(run)...)
+		split = append(split, splitRun(run, contested)...)
 	}
 	return append(split, suspects...)
 }
 
-// splitAtFalls divides a run so that each section at which the times go backwards stands alone. A
-// restore knows only the first and last time of an object that it does not read, so a fall within
-// an object would hide a wrong clock from it.
+// splitRun divides a run so that each contested section stands alone, and each at which the times
+// go backwards. A restore knows only the first and last time of an object that it does not read, so
+// a fall within an object would hide a wrong clock from it.
 //
 // To begin a new object with that section would not be enough. The fall may lie within the section.
 // And if another sorting has stored the same changes undivided, a timeline skips an object that
 // ends where that one does.
-func splitAtFalls(run []locatedSection) (runs [][]locatedSection) {
+func splitRun(run []locatedSection, contested map[extent]bool) (runs [][]locatedSection) {
 	var times timeline
-	hasFallen := false
+	previousIsAlone := false
 	for i, s := range run {
-		falls := times.fallsWith(s.Extent)
-		if i == 0 || falls || hasFallen {
+		isAlone := times.fallsWith(s.Extent) || contested[s.Extent]
+		if i == 0 || isAlone || previousIsAlone {
 			runs = append(runs, nil)
 		}
 		runs[len(runs)-1] = append(runs[len(runs)-1], s)
-		hasFallen = falls
+		previousIsAlone = isAlone
 	}
 	return runs
 }

@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"flotilla"
 )
@@ -26,11 +28,42 @@ func TestSortingKeepsCoveredChangesOfAnotherTime(t *testing.T) {
 	} {
 		want := [][]locatedSection{{before, covering, after}}
 		if c.isKept {
-			want = append(want, []locatedSection{c.covered})
+			// Within a longer object, the times of the two would not be apart.
+			want = [][]locatedSection{{before}, {covering}, {after}, {c.covered}}
 		}
-		got := runsOf([]locatedSection{after, c.covered, covering, before})
+		got := runsOf([]locatedSection{after, c.covered, covering, c.covered, before})
 		if !slices.EqualFunc(got, want, slices.Equal) {
 			t.Errorf("%s: the objects are %v, want %v", name, got, want)
 		}
 	}
+}
+
+func TestMixedHistoriesAreStillRefusedAfterASorting(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		for _, key := range []string{"earlier", "k"} {
+			c.apply(g, put(key, "of the original", 0))
+			c.wait(2 * shipInterval)
+		}
+
+		r := c.reader()
+		histories, err := r.histories(t.Context(), "a")
+		check(t, err)
+		changes := histories[0].ofKind(kindChanges)
+		e := changes[len(changes)-1].extent
+		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "of the clone", 0)}}, nil)
+		to := &target{bucket: r.bucket, lifeID: r.lifeID}
+		key := packKey(to.lifeID, 1, time.Now())
+		check(t, putObject(t.Context(), to.bucket, key, to.writer(), func(w *objectWriter) error {
+			return w.addSmall(e, parentHash{}, content)
+		}))
+
+		c.wait(shipInterval)
+		c.apply(g, put("later", "of the original", 0))
+		c.wait(2 * shipInterval)
+		c.sort()
+		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrMixed) {
+			t.Errorf("the restore ends with %v", err)
+		}
+	})
 }

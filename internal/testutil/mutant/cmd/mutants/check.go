@@ -104,8 +104,8 @@ func searchCheck(p mutant.Proof) check {
 		return check{
 			name:       "comparison",
 			source:     "raft/rafttest/diff",
-			args:       []string{"-schedules", "2000", "-seed", "1"},
-			passed:     regexp.MustCompile(`2000 schedules`),
+			args:       []string{"-schedules", "10000", "-seed", "1"},
+			passed:     regexp.MustCompile(`10000 schedules`),
 			randomized: true,
 		}
 	case mutant.ByStates:

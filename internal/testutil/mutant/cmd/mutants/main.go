@@ -9,6 +9,7 @@
 //
 //	scripts/mutants.sh                        # named tests, packages and broad proofs
 //	scripts/mutants.sh -quick                 # only each mutant's named test
+//	scripts/mutants.sh -claimed               # also the broad proofs that its row names
 //	scripts/mutants.sh two-votes skip-fsync   # only these mutants
 package main
 
@@ -24,11 +25,19 @@ import (
 
 func main() {
 	quick := flag.Bool("quick", false, "run each mutant against its named test only")
+	claimed := flag.Bool("claimed", false, "run each mutant against its named test, and the searches that its row names")
 	list := flag.Bool("list", false, "print the table and run nothing")
 	file := flag.String("json", "", "write the outcome to this file, too")
 	jobs := flag.Int("jobs", runtime.NumCPU(), "checks to run at a time")
 	flag.Parse()
-	if err := run(flag.Args(), options{quick: *quick, list: *list, file: *file, jobs: *jobs}); err != nil {
+
+	o := options{depth: allChecks, list: *list, file: *file, jobs: *jobs}
+	if *quick {
+		o.depth = namedTest
+	} else if *claimed {
+		o.depth = claimedChecks
+	}
+	if err := run(flag.Args(), o); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
 		os.Exit(1)
 	}
@@ -36,9 +45,10 @@ func main() {
 
 // options are what the command line says.
 type options struct {
-	quick, list bool
-	file        string
-	jobs        int
+	depth depth
+	list  bool
+	file  string
+	jobs  int
 }
 
 func run(names []string, o options) error {
@@ -60,7 +70,7 @@ func run(names []string, o options) error {
 	}
 	defer rn.close()
 
-	rows, err := rn.try(chosen, o.quick)
+	rows, err := rn.try(chosen, o.depth)
 	if err != nil {
 		return err
 	}

@@ -25,12 +25,31 @@ import (
 //   - The general searches, which try many random runs and know nothing of single faults. The code
 //     also calls them broad proofs (mutant.Proof).
 //
-// A quick run uses only the named tests.
+// A depth says which of them a run uses.
 type runner struct {
 	root string // the module's root directory
 	// scratch is a temporary directory for the patched source and the binaries.
 	scratch string
 	jobs    chan struct{} // a semaphore that limits concurrent builds and checks
+}
+
+// depth says which checks are run against a mutant.
+type depth int
+
+const (
+	// namedTest is only the mutant's named test.
+	namedTest depth = iota
+	// claimedChecks adds the searches that find the mutant according to the table (Mutant.Also).
+	claimedChecks
+	// allChecks adds the other searches that cover its code, and the tests of its package.
+	allChecks
+)
+
+// searches returns the general searches to run against m.
+func (d depth) searches(m mutant.Mutant) []mutant.Proof {
+	return slices.DeleteFunc(m.Proofs(), func(p mutant.Proof) bool {
+		return d == namedTest || d == claimedChecks && m.Also&p == 0
+	})
 }
 
 func newRunner(jobs int) (*runner, error) {
@@ -71,7 +90,7 @@ type row struct {
 
 // try verifies that every check passes without a mutant, and then runs the checks against each
 // chosen mutant. It returns one row of the report for each.
-func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
+func (rn *runner) try(chosen []mutant.Mutant, d depth) ([]row, error) {
 	named := make([]check, len(chosen))
 	var all []check
 	for i, m := range chosen {
@@ -81,9 +100,7 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 		}
 		named[i] = c
 		all = append(all, c)
-		if !quick {
-			all = append(all, rn.extraChecks(m)...)
-		}
+		all = append(all, d.extraChecks(m)...)
 	}
 
 	if err := rn.build(all); err != nil {
@@ -95,8 +112,8 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 
 	rows := make([]row, len(chosen))
 	err := rn.each(len(chosen), func(i int) (err error) {
-		rows[i], err = rn.tryMutant(chosen[i], named[i], quick)
-		if err == nil && !quick {
+		rows[i], err = rn.tryMutant(chosen[i], named[i], d)
+		if err == nil && d == allChecks {
 			fmt.Fprintf(os.Stderr, "%s: %s, %s\n", chosen[i].Name, rows[i].by(), proofs(&rows[i]))
 		}
 		return err
@@ -106,9 +123,11 @@ func (rn *runner) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
 
 // extraChecks returns a mutant's checks besides its named test: its whole package, and the general
 // searches.
-func (rn *runner) extraChecks(m mutant.Mutant) []check {
-	list := []check{wholePackage(m.Package())}
-	for _, p := range m.Proofs() {
+func (d depth) extraChecks(m mutant.Mutant) (list []check) {
+	if d == allChecks {
+		list = append(list, wholePackage(m.Package()))
+	}
+	for _, p := range d.searches(m) {
 		list = append(list, searchCheck(p))
 	}
 	return list
@@ -167,9 +186,9 @@ func (rn *runner) baseline(checks []check) error {
 	})
 }
 
-// tryMutant runs a mutant's named test. Unless quick is set, it also runs the general searches, and
+// tryMutant runs a mutant's named test. As far as d says, it also runs the general searches, and
 // the whole package if the named test has missed the mutant.
-func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, error) {
+func (rn *runner) tryMutant(m mutant.Mutant, named check, d depth) (row, error) {
 	r := row{
 		mutant:  m,
 		Name:    m.Name,
@@ -194,16 +213,13 @@ func (rn *runner) tryMutant(m mutant.Mutant, named check, quick bool) (row, erro
 	if !o.Killed {
 		r.Missed = append(r.Missed, named.name)
 	}
-	if quick {
-		return r, nil
-	}
-	if !o.Killed {
+	if !o.Killed && d == allChecks {
 		if _, err := runCheck(wholePackage(m.Package())); err != nil {
 			return r, err
 		}
 	}
 
-	for _, p := range m.Proofs() {
+	for _, p := range d.searches(m) {
 		o, err := runCheck(searchCheck(p))
 		if err != nil {
 			return r, err

@@ -120,8 +120,8 @@ func searchCheck(p mutant.Proof) check {
 		return check{
 			name:       "hosts",
 			source:     sim,
-			args:       []string{"-seeds", "40"},
-			passed:     regexp.MustCompile(`40 of 40 seeds`),
+			args:       []string{"-seeds", "100"},
+			passed:     regexp.MustCompile(`100 of 100 seeds`),
 			randomized: true,
 		}
 	}

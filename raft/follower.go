@@ -242,6 +242,9 @@ func (c *Core) handleVote(m wire.Message) error {
 	reply := newMessage(m.From, wire.MsgVoteReply)
 	hasBestLog := c.log.upToDate(m.Index, m.LogTerm)
 	if asksForRescue(&m) {
+		// The rise of our term need not have shown this rescue, because an earlier one may have
+		// taken us to a term close by.
+		c.forgetAnnouncedSnapshot()
 		hasBestLog = c.hasBestLogForRescue(&m)
 	}
 	// Besides Raft's rules, two more can refuse the vote. A rebuilt replica votes only for a

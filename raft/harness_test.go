@@ -1,6 +1,7 @@
 package raft
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"testing"
@@ -41,7 +42,7 @@ func newTestCore(t testing.TB, voters ...wire.NodeID) *testCore {
 
 func openTestCore(t testing.TB, cfg Config, disk *memoryLog) *testCore {
 	t.Helper()
-	cfg.Group, cfg.Log, cfg.Seed = testGroup, disk, 42
+	cfg.Group, cfg.Log, cfg.Seed = testGroup, disk, cmp.Or(cfg.Seed, 42)
 	if cfg.Self == wire.NoNode {
 		cfg.Self = 1
 	}

@@ -9,11 +9,16 @@ const (
 	// possible term would leave no term for another election.
 	maxTermJump = 1 << 40
 
-	// rescueTermLeap is the amount by which a rescue raises the term. A rescue restarts a group
-	// that has permanently lost a majority of its voters. The lost nodes may have written entries
-	// in the next terms. The rescue skips those terms, because an index and a term must never name
-	// two different entries.
+	// rescueTermLeap is the least amount by which a rescue raises the term. A rescue restarts a
+	// group that has permanently lost a majority of its voters. The lost nodes may have written
+	// entries in the next terms. The rescue skips those terms, because an index and a term must
+	// never name two different entries.
 	rescueTermLeap = 1 << 20
+	// rescueTermSpread bounds the random amount that a rescue adds to rescueTermLeap. The lost
+	// nodes may have begun a rescue of their own, and the same leap would lead into its terms. A
+	// wider spread makes that less likely. But all leaps of a group together must stay below
+	// maxTermJump, or a new replica refuses its leader. This spread leaves room for 60,000.
+	rescueTermSpread = 1 << 24
 	// rescueVoters is the number of voters that a group has after a rescue, if enough replicas
 	// survive. With three, the group can immediately survive another failure.
 	rescueVoters = 3

@@ -92,13 +92,11 @@ func (c *Core) setTermAndVote(term wire.Term, vote wire.NodeID) {
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
 	}
-	// A rescue restarts a group after the permanent loss of a majority, and raises the term by
-	// rescueTermLeap (rescue.go). No ordinary election raises it by even half as much, so a rise of
-	// that size shows a rescue.
+	// A rescue restarts a group after the permanent loss of a majority, and raises the term by at
+	// least rescueTermLeap (rescue.go). No ordinary election raises it by even half as much, so a
+	// rise of that size shows a rescue.
 	if term-c.term > rescueTermLeap/2 {
-		// Forget the index of a snapshot that an earlier leader has announced. That snapshot may
-		// have entries that the rescue gives up.
-		c.install.announced = 0
+		c.forgetAnnouncedSnapshot()
 	}
 	c.term, c.vote = term, vote
 	c.persist.termOrVoteDirty = true

@@ -43,7 +43,7 @@ type rescue struct {
 // so far that the survivors are a majority. The caller must not modify the arguments afterwards.
 func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 	c.Wake()
-	termCanLeap := c.term < wire.MaxNumber-rescueTermLeap
+	termCanLeap := c.term < wire.MaxNumber-rescueTermLeap-rescueTermSpread
 	if c.err != nil || !slices.Contains(survivors, c.self) || !termCanLeap {
 		return
 	}
@@ -60,8 +60,10 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 // campaignForRescue makes this replica the candidate of a rescue, and asks the survivors for votes.
 func (c *Core) campaignForRescue(survivors []wire.NodeID, first []byte) {
 	// Raise the term by a lot. The lost nodes may have written entries in the next terms, and one
-	// index and term must never name two different entries.
-	c.setTermAndVote(c.term+rescueTermLeap, c.self)
+	// index and term must never name two different entries. They may also have leapt, in a rescue
+	// of which no survivor has heard. The random part keeps this rescue away from that one.
+	leap := rescueTermLeap + wire.Term(c.rng.Uint64()%rescueTermSpread)
+	c.setTermAndVote(c.term+leap, c.self)
 	c.setRole(Candidate, wire.NoNode)
 	c.rescue = &rescue{survivors: survivors, firstEntryData: first}
 	// This replica's own vote counts only once it is durable. Writes to the disk are numbered by
@@ -92,6 +94,10 @@ func (c *Core) mayRescue() bool {
 func asksForRescue(m *wire.Message) bool {
 	return m.Context == transferContext && m.Term >= m.LogTerm+rescueTermLeap
 }
+
+// forgetAnnouncedSnapshot is called on learning of a rescue. A snapshot that an earlier leader has
+// announced may have entries that the rescue gives up, so it must not be installed afterwards.
+func (c *Core) forgetAnnouncedSnapshot() { c.install.announced = 0 }
 
 // hasBestLogForRescue reports whether the candidate that sent m may replace this replica's log. The
 // caller has already learned the commit index in m, if this log has that entry.

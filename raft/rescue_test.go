@@ -19,7 +19,7 @@ func rescuer(t *testing.T) *testCore {
 }
 
 func TestRescueNeedsEverySurvivor(t *testing.T) {
-	const term = 1 + rescueTermLeap
+	term := rescuer(t).core.term
 	rescuer(t).step(wire.Message{Type: wire.MsgVoteReply, From: 5, Reject: true}).wantRole(Follower, term, wire.NoNode)
 	rescuer(t).tick(100).wantRole(Follower, term, wire.NoNode)
 
@@ -41,6 +41,59 @@ func TestRescueNeedsEverySurvivor(t *testing.T) {
 	}
 	i := b.propose("a majority is enough again")
 	b.drain().sync().ack(3, i).wantCommit(i)
+}
+
+// The lost nodes may have begun a rescue from the same term, and held elections after it. So the
+// terms of rescues must lie apart, also if two nodes have the same seed.
+func TestRescuesFromOneTermLeapApart(t *testing.T) {
+	const before = 7
+	survivors := []wire.NodeID{3, 4, 5}
+	var terms []wire.Term
+	for _, self := range survivors {
+		for seed := range uint64(4) {
+			b := openTestCore(t, Config{
+				Self:       self,
+				Seed:       seed + 1,
+				Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3, 4, 5}},
+				HardState:  wire.HardState{Term: before},
+			}, newMemoryLog(1, 1))
+			b.core.Rescue(survivors, nil)
+			terms = append(terms, b.core.term)
+		}
+	}
+
+	slices.Sort(terms)
+	// Released versions know a rescue by a leap of at least 2^20.
+	if terms[0] < before+1<<20 {
+		t.Errorf("a rescue leaps only from term %d to %d", before, terms[0])
+	}
+	for i := 1; i < len(terms); i++ {
+		if terms[i]-terms[i-1] < 1000 {
+			t.Errorf("two rescues begin the terms %d and %d", terms[i-1], terms[i])
+		}
+	}
+}
+
+// A survivor may have followed the lost nodes into the terms after an earlier rescue. The next
+// rescue then raises its term only a little, and may still give up the announced snapshot.
+func TestRescueCancelsAnAnnouncementOfACloseTerm(t *testing.T) {
+	announcement := snapshotMsg(20, 3)
+	announcement.Term = 4 + rescueTermLeap
+	vote := wire.Message{
+		Type:    wire.MsgVote,
+		From:    3,
+		Term:    announcement.Term + 1,
+		Index:   8,
+		LogTerm: 2,
+		Context: transferContext,
+	}
+	b := laggingFollower(t).step(announcement)
+	if !b.core.WantsSnapshot(20) {
+		t.Fatal("the snapshot was not announced")
+	}
+	if err := b.step(vote).core.BeginInstall(snapshotAt(20, 3)); !errors.Is(err, ErrNotAnnounced) {
+		t.Errorf("an install after the vote: %v", err)
+	}
 }
 
 // A snapshot from a lost leader must not be installed on top of a rescue that lacks its entries.

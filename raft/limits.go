@@ -4,10 +4,11 @@ import "flotilla/raft/wire"
 
 // These are the limits of a Core that cannot be configured, each with its reason.
 const (
-	// maxTermJump is how far the term in a peer's message may lie above ours. No group ever holds a
-	// trillion elections, so such a message is wrong. Without a limit, one message with the largest
-	// possible term would leave no term for another election.
-	maxTermJump = 1 << 40
+	// maxTermJump is how far the term in a peer's message may lie above ours. Without a limit, one
+	// message with the largest possible term would leave no term for another election. A new
+	// replica is in term 0, so no group may ever get this far. Elections never do, and it would
+	// take a million attempts at a rescue.
+	maxTermJump = 1 << 44
 
 	// rescueTermLeap is the least amount by which a rescue raises the term. A rescue restarts a
 	// group that has permanently lost a majority of its voters. The lost nodes may have written
@@ -16,8 +17,7 @@ const (
 	rescueTermLeap = 1 << 20
 	// rescueTermSpread bounds the random amount that a rescue adds to rescueTermLeap. The lost
 	// nodes may have begun a rescue of their own, and the same leap would lead into its terms. A
-	// wider spread makes that less likely. But all leaps of a group together must stay below
-	// maxTermJump, or a new replica refuses its leader. This spread leaves room for 60,000.
+	// wider spread makes that less likely, but leaves room for fewer attempts below maxTermJump.
 	rescueTermSpread = 1 << 24
 	// rescueVoters is the number of voters that a group has after a rescue, if enough replicas
 	// survive. With three, the group can immediately survive another failure.

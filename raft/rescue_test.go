@@ -74,6 +74,15 @@ func TestRescuesFromOneTermLeapApart(t *testing.T) {
 	}
 }
 
+// Each attempt at a rescue leaps, also one that a survivor refuses. The recovery makes up to ten a
+// second, and even a day of those must leave a term that a new replica accepts.
+func TestNewReplicaFollowsAfterManyRescues(t *testing.T) {
+	const attempts = 10 * 24 * 60 * 60
+	const term = attempts * (rescueTermLeap + rescueTermSpread)
+	b := openTestCore(t, Config{}, newMemoryLog())
+	b.step(wire.Message{Type: wire.MsgHeartbeat, From: 2, Term: term}).wantRole(Follower, term, 2)
+}
+
 // A survivor may have followed the lost nodes into the terms after an earlier rescue. The next
 // rescue then raises its term only a little, and may still give up the announced snapshot.
 func TestRescueCancelsAnAnnouncementOfACloseTerm(t *testing.T) {

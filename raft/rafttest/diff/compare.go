@@ -187,11 +187,10 @@ func (w *simulation) matchOurReads(p *pair, stim *stimulus) {
 // if the voters have just changed, if the answer comes from a leader that has been removed
 // meanwhile, or if several reads have shared a round.
 func (w *simulation) explainEarlyRead(p *pair, stim *stimulus, answer readResult) {
-	members := p.now.voting() | p.now.learners
 	switch {
 	case !p.now.sameVoters(&p.before):
 		w.countDeparture(depReadAtChange)
-	case stim.kind == doDeliver && !members.has(stim.m.from):
+	case stim.kind == doDeliver && !p.now.members().has(stim.m.from):
 		w.countDeparture(depReadOfRemoved)
 	case w.readsSharedRound(p):
 		w.countDeparture(depRoundsBatched)

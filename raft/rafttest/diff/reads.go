@@ -60,7 +60,7 @@ func (p *pair) recordArrival(m *message) {
 // removed in this step. Our leader drops all that it knows of those. lastRead is the number of the
 // latest read that any node was asked for.
 func (p *pair) recordRemovals(lastRead uint64) {
-	removed := (p.before.voting() | p.before.learners) &^ (p.now.voting() | p.now.learners)
+	removed := p.before.members() &^ p.now.members()
 	for n, round := range p.answeredRound {
 		if round > 0 && removed.has(wire.NodeID(n)) {
 			p.lastReadAtRemoval[n] = lastRead
@@ -73,7 +73,7 @@ func (p *pair) recordRemovals(lastRead uint64) {
 func (p *pair) recordReturn(m *message) {
 	rounds := p.rounds[m.term]
 	isLatest := len(rounds) > 0 && m.round == rounds[len(rounds)-1].round
-	if isLatest && (p.now.voting() | p.now.learners).has(m.from) {
+	if isLatest && p.now.members().has(m.from) {
 		p.lastReadAtRemoval[m.from] = 0
 	}
 }

@@ -46,6 +46,9 @@ type state struct {
 // voting returns all voters, including the outgoing ones.
 func (s *state) voting() nodeSet { return s.voters | s.outgoing }
 
+// members returns all voters and learners.
+func (s *state) members() nodeSet { return s.voting() | s.learners }
+
 // sameVoters reports whether s and o have the same voters, and the same outgoing voters.
 func (s *state) sameVoters(o *state) bool {
 	return s.voters == o.voters && s.outgoing == o.outgoing

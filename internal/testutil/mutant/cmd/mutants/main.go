@@ -32,9 +32,13 @@ func main() {
 	flag.Parse()
 
 	o := options{depth: allChecks, list: *list, file: *file, jobs: *jobs}
-	if *quick {
+	switch {
+	case *quick && *claimed:
+		fmt.Fprintln(os.Stderr, "mutants: give either -quick or -claimed")
+		os.Exit(2)
+	case *quick:
 		o.depth = namedTest
-	} else if *claimed {
+	case *claimed:
 		o.depth = claimedChecks
 	}
 	if err := run(flag.Args(), o); err != nil {

@@ -52,9 +52,9 @@ var (
 	siteSteps = []phrase.Step{failOver, finishAll, CheckSite}
 )
 
-// reportedByStandby is the step of a problem that makes no finding, because the standby has a
-// better one for it.
-var reportedByStandby = phrase.Step{}
+// reportedElsewhere is the step of a problem that makes no finding, because another finding has a
+// better step for it.
+var reportedElsewhere = phrase.Step{}
 
 // rule gives the keyspaces for which applies holds another step, in findings of some kinds.
 type rule struct {
@@ -67,7 +67,9 @@ func of(kinds ...*findings.Kind) []*findings.Kind { return kinds }
 
 // rules is searched from the top, and the first match counts.
 var rules = []rule{
-	{of(findings.SourceReplaced), subject.isOrphan, reportedByStandby},
+	{of(findings.SourceReplaced), subject.isOrphan, reportedElsewhere},
+	// A member counts only once it has served a read of the original, so no URL could help.
+	{of(findings.SourceMembers), subject.hasLostOriginal, reportedElsewhere},
 	{of(findings.SourceUnreachable), subject.awaitsFailover, failOver},
 	{of(findings.SourceUnreachable, findings.SourceUnfenced), subject.hasFailedOver, finishAll},
 	{of(findings.SourceUnreachable), subject.isOfSite, CheckSite},
@@ -107,7 +109,7 @@ var rules = []rule{
 func Split(declared catalog.Standby, kind *findings.Kind, own phrase.Step, keyspaces []Keyspace) (shares []Share) {
 	for _, k := range keyspaces {
 		next := subject{k, declared}.step(kind, own)
-		if next == reportedByStandby {
+		if next == reportedElsewhere {
 			continue
 		}
 		i := slices.IndexFunc(shares, func(s Share) bool { return s.Next == next })
@@ -175,9 +177,15 @@ func (s subject) hasDeclaredURLs() bool {
 
 // mirrorsOriginal reports whether the standby gives the keyspace the quota and the access of its
 // original. It does not once that original is gone.
-func (s subject) mirrorsOriginal() bool {
-	isGone := func(p protocol.LinkProblem) bool { return p.Code == findings.SourceReplaced.Code }
-	return s.isCopy() && !slices.ContainsFunc(s.Link.Problems, isGone)
+func (s subject) mirrorsOriginal() bool { return s.isCopy() && !s.sourceIsReplaced() }
+
+// hasLostOriginal reports whether the standby or the link has seen that the original is gone.
+func (s subject) hasLostOriginal() bool { return s.isOrphan() || s.sourceIsReplaced() }
+
+// sourceIsReplaced reports whether the link's URLs lead to something else than its source.
+func (s subject) sourceIsReplaced() bool {
+	isReplaced := func(p protocol.LinkProblem) bool { return p.Code == findings.SourceReplaced.Code }
+	return s.Link != nil && slices.ContainsFunc(s.Link.Problems, isReplaced)
 }
 
 // IsAboutSite reports whether a share of a finding of this kind is reported as SiteUnreachable.

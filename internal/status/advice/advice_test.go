@@ -78,6 +78,21 @@ func TestTheStepDependsOnThePartInTheStandby(t *testing.T) {
 	}
 }
 
+// A member counts as named once it has served a read of the original. So no URL and no restart can
+// raise the count after the original is gone.
+func TestMembersAreNotMissedOnceTheOriginalIsGone(t *testing.T) {
+	deleted := linked("deleted", linkwire.Following, declared.Of...)
+	deleted.SourceDeleted = true
+	replaced := linked("replaced", linkwire.Following, "https://etcd:2379")
+	replaced.Link.Problems = []protocol.LinkProblem{{Code: findings.SourceReplaced.Code}}
+
+	for _, k := range []Keyspace{deleted, replaced} {
+		if shares := Split(declared, findings.SourceMembers, own, []Keyspace{k}); shares != nil {
+			t.Errorf("%s gets advice that cannot help: %+v", k.Name, shares)
+		}
+	}
+}
+
 func TestASiteHasOneStep(t *testing.T) {
 	ofEtcd := emit.OnNode(1, findings.SourceUnreachable, phrase.Words("an etcd is down"), own)
 	urgent := SiteUnreachable(declared, failOver)

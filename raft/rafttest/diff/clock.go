@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	etcd "go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
 
 	"flotilla/raft"
 )
@@ -27,6 +28,8 @@ var (
 	// receiver's commit index, and the reference has no such message. To keep the sides equal, the
 	// harness then sets this field directly.
 	theirCommit = fieldOf[etcd.RawNode, uint64]("raft", "raftLog", "committed")
+	// theirTracker holds the votes that the reference has got as a candidate.
+	theirTracker = fieldOf[etcd.RawNode, tracker.ProgressTracker]("raft", "trk")
 )
 
 // field locates an unexported field of type T within a struct of type S. It is a sequence of field

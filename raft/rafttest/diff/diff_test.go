@@ -36,6 +36,7 @@ func TestRareDepartures(t *testing.T) {
 		{"a leader appends in the step in which a follower becomes unreachable", 214292544483, depProbeUnreachable},
 		{"a follower confirms a read, is removed, and comes back", 3339224060005, depAnswerForgotten},
 		{"a notice and an answer to a heartbeat wait for the same write", 1472375346975, depNoticeSwapped},
+		{"a demoted pre-candidate has the vote of the only voter that is left", 3724103602159, depRemovedYields},
 	} {
 		sum := total{counts: tally{}}
 		if err := sum.playSchedule(c.seed, nil); err != nil {

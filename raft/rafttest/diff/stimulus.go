@@ -314,6 +314,10 @@ func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 // loseElection makes the reference lose its current election, by giving it a refusal from every
 // other voter.
 func (w *simulation) loseElection(p *pair) {
+	// Only a voter's first answer counts. So the reference must forget the votes that it has, which
+	// may be a majority after a change of the voters.
+	theirTracker.in(p.theirs.node).ResetVotes()
+
 	for _, n := range p.now.voting().list() {
 		s := p.theirs.state()
 		typ := pb.MsgPreVoteResp

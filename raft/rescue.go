@@ -60,8 +60,9 @@ func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
 // campaignForRescue makes this replica the candidate of a rescue, and asks the survivors for votes.
 func (c *Core) campaignForRescue(survivors []wire.NodeID, first []byte) {
 	// Raise the term by a lot. The lost nodes may have written entries in the next terms, and one
-	// index and term must never name two different entries. They may also have leapt, in a rescue
-	// of which no survivor has heard. The random part keeps this rescue away from that one.
+	// index and term must never name two different entries. They may also have begun a rescue of
+	// which no survivor has heard. With the same leap, both rescues would use the same terms, so a
+	// random amount is added.
 	leap := rescueTermLeap + wire.Term(c.rng.Uint64()%rescueTermSpread)
 	c.setTermAndVote(c.term+leap, c.self)
 	c.setRole(Candidate, wire.NoNode)

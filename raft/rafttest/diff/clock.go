@@ -1,10 +1,7 @@
 package main
 
 import (
-	"reflect"
-
 	etcd "go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/tracker"
 
 	"flotilla/raft"
 )
@@ -17,45 +14,14 @@ import (
 // reads our election clock, which is the ticks elapsed and the timeout, and copies it into the
 // reference. That also makes a run repeatable. The harness never writes into our core.
 //
-// The clocks are unexported fields, which the harness reaches by reflection through these
-// variables.
+// The clocks are unexported fields, which the harness reaches by reflection (fields.go) through
+// these variables.
 var (
 	ourElapsed   = fieldOf[raft.Core, int]("elapsed")
 	ourTimeout   = fieldOf[raft.Core, int]("electionTimeout")
 	theirElapsed = fieldOf[etcd.RawNode, int]("raft", "electionElapsed")
 	theirTimeout = fieldOf[etcd.RawNode, int]("raft", "randomizedElectionTimeout")
-	// theirCommit is the reference's commit index. A message of our elections can raise the
-	// receiver's commit index, and the reference has no such message. To keep the sides equal, the
-	// harness then sets this field directly.
-	theirCommit = fieldOf[etcd.RawNode, uint64]("raft", "raftLog", "committed")
-	// theirTracker holds the votes that the reference has got as a candidate.
-	theirTracker = fieldOf[etcd.RawNode, tracker.ProgressTracker]("raft", "trk")
 )
-
-// field locates an unexported field of type T within a struct of type S. It is a sequence of field
-// indexes, as reflect.Value.FieldByIndex takes it.
-type field[S, T any] []int
-
-// fieldOf returns the field that is reached from S by following the field names, as in
-// s.raft.raftLog.committed. Every name but the last must be that of a pointer. fieldOf panics if a
-// new version of either side has renamed a field.
-func fieldOf[S, T any](names ...string) (path field[S, T]) {
-	t := reflect.TypeFor[*S]()
-	for _, name := range names {
-		f, ok := t.Elem().FieldByName(name)
-		if !ok {
-			panic("no field " + name + " in " + t.String())
-		}
-		path, t = append(path, f.Index...), f.Type
-	}
-	return path
-}
-
-// in returns a pointer to the field within s, through which even an unexported field can be
-// written.
-func (f field[S, T]) in(s *S) *T {
-	return (*T)(reflect.ValueOf(s).Elem().FieldByIndex(f).Addr().UnsafePointer())
-}
 
 // alignClock makes both sides of the node p campaign at the same tick, by copying our election
 // clock to the reference. stim is the step that both have just taken. p.before and p.now are the

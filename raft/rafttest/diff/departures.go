@@ -122,7 +122,7 @@ var (
 	)
 	depPreCandidateYields = addDeparture(
 		"pre-candidate-yields",
-		"who votes for somebody while pre-candidate becomes follower; the reference stays pre-candidate (here: it is refused the rest of its pre-votes)",
+		"who votes for somebody while pre-candidate becomes follower; the reference stays pre-candidate (here: it loses the pre-election)",
 		"giving up a pre-election is always safe",
 	)
 	depQuorumClock = addDeparture(

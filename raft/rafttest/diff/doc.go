@@ -31,8 +31,9 @@
 // An intended difference is called a departure, and has a row in departures.go: what differs, on
 // which side, and why it is safe. Each occurrence is recognised by its circumstances, not by its
 // outcome alone, and counted. Where a departure changes a state, the reference is brought in line
-// by an extra input that it might have got anyway. A difference without a row ends the run, which
-// prints the seed, the step, both states and the command that replays it.
+// by an extra input. If no input can do that, the harness writes into its unexported fields
+// (fields.go). A difference without a row ends the run, which prints the seed, the step, both
+// states and the command that replays it.
 //
 //	go run . -schedules 1000 -seed 1     progress, steps a second, the table of departures
 //	go run . -seed 17 -v                 one schedule, every step of it

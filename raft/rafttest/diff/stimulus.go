@@ -318,7 +318,9 @@ func (w *simulation) loseElection(p *pair) {
 	// may be a majority after a change of the voters.
 	theirTracker.in(p.theirs.node).ResetVotes()
 
-	for _, n := range p.now.voting().list() {
+	// The reference may apply a change later than our core, so it is asked who its voters are.
+	before := p.theirs.state()
+	for _, n := range before.voting().list() {
 		s := p.theirs.state()
 		typ := pb.MsgPreVoteResp
 		switch {

@@ -44,11 +44,6 @@ var (
 		"our messages of elections carry a commit index and its term, and a log that holds that entry takes it (here: the reference is told)",
 		"a log that holds that entry is equal up to it, whichever node says so; elections then free nodes that cannot campaign",
 	)
-	depAdvisedNotToStand = addDeparture(
-		"advised-not-to-stand",
-		"any node that learns by such advice of a change that has not taken effect gives the election up (here: the reference loses it)",
-		"not campaigning is always safe; with the older membership it could win a majority that decides nothing",
-	)
 	depLearnerForgets = addDeparture(
 		"learner-forgets",
 		"a node that is no voter forgets a silent leader at its election timeout; the reference keeps it (here: it is told to forget)",

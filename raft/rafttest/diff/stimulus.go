@@ -63,9 +63,8 @@ func (w *simulation) deliver(inFlight inFlightMessage) {
 		if m.typ == wire.MsgSnapshot && p.ours.install(m.snap) {
 			w.total.installs++
 		}
-		if !w.applyCommitHint(p, m) {
-			w.deliverTheirs(p, m)
-		}
+		w.applyCommitHint(p, m)
+		w.deliverTheirs(p, m)
 		w.applyReadIndex(p, m)
 	})
 	if m.typ == wire.MsgSnapshot {
@@ -283,17 +282,14 @@ func (w *simulation) unreachable(p *pair, peer wire.NodeID) {
 // applyCommitHint handles the commit index that our core's election messages carry as a hint (also
 // called advice), and the reference's do not. If our core has taken a commit index from m,
 // applyCommitHint checks it, and writes it into the reference's private state.
-//
-// It reports whether m must be withheld from the reference. That is the case if m grants a vote,
-// but the new commit index has made our core give up the election.
-func (w *simulation) applyCommitHint(p *pair, m *message) bool {
+func (w *simulation) applyCommitHint(p *pair, m *message) {
 	if m.commitHint == 0 {
-		return false
+		return
 	}
 	s := p.ours.core.Status()
 	theirs := theirCommit.in(p.theirs.node)
 	if wire.Index(*theirs) == s.Commit {
-		return false
+		return
 	}
 	if s.Commit > m.commitHint || termAt(p.ours.log, m.commitHint) != m.commitHintTerm {
 		w.failf(p, "commit index %d after advice %d of term %d", s.Commit, m.commitHint, m.commitHintTerm)
@@ -301,14 +297,6 @@ func (w *simulation) applyCommitHint(p *pair, m *message) bool {
 
 	w.countDeparture(depCommitAdvice)
 	*theirs = uint64(s.Commit)
-	grant := (m.typ == wire.MsgVoteReply || m.typ == wire.MsgPreVoteReply) && !m.reject
-	// Withhold only a granted vote that has turned our candidate into a follower in the same term.
-	if !grant || s.Role != raft.Follower || p.now.role == raft.Follower || s.Term != p.now.term {
-		return false
-	}
-	w.countDeparture(depAdvisedNotToStand)
-	w.loseElection(p)
-	return true
 }
 
 // loseElection makes the reference lose its current election, by giving it a refusal from every

@@ -75,6 +75,12 @@ func Pins(l linkwire.Link, clusterID, tenant uint64) bool {
 	return l.ClusterID == clusterID && (pinned == 0 || tenant == 0 || pinned == tenant)
 }
 
+// PinsTenant reports whether l is a link to the keyspace with this tenant id, or to one that it has
+// replaced in a restore.
+func PinsTenant(l linkwire.Link, tenant uint64) bool {
+	return sameTenant(tenant, leaderStateOf(l).Tenant, l.ClusterID)
+}
+
 // storableTenant returns tenant if it may be stored in the leaderState, and otherwise 0. It may not
 // be stored while a node of version 0.4 can become the leader, because that node could not read
 // the field.

@@ -35,8 +35,8 @@ type comparison struct {
 	// the keyspaces that have no complete copy yet, and can get one.
 	needLink, incomplete []string
 	// copies are the keyspaces that follow their original, and so are to get its access and
-	// settings (its policy). outdated follow this source too, but their original has been replaced
-	// there by another keyspace of the same name.
+	// settings (its policy). That includes those whose original was restored. outdated follow this
+	// source too, but another tenant has the name of their original there.
 	copies, outdated []pair
 	// primary has the keyspaces that take their writes here.
 	primary  []string
@@ -59,6 +59,12 @@ type side struct {
 // a later keyspace of the same name does not match. other may be nil.
 func (k *side) isLinkedTo(other *side) bool {
 	return other != nil && k.link.State != linkwire.None && link.Pins(k.link, other.clusterID, other.ID)
+}
+
+// isLinkedToTenantOf is like isLinkedTo, but also matches if a restore has put other in the place
+// of the keyspace that k is linked to.
+func (k *side) isLinkedToTenantOf(other *side) bool {
+	return k.isLinkedTo(other) || (other != nil && k.link.State != linkwire.None && link.PinsTenant(k.link, other.ID))
 }
 
 // sidesOf returns the keyspaces in s, the description of one cluster, by name.
@@ -151,7 +157,10 @@ func (c *comparison) needsCopy(name string) {
 // catalog, so it can be copied without those replicas, for example when a tenant is suspended.
 func (c *comparison) compareUnanswered(p pair) {
 	c.problems.add(unanswered, p.name)
-	if p.here != nil && p.here.link.Follows() && p.here.isLinkedTo(p.there) {
+	if p.here == nil || !p.here.link.Follows() {
+		return
+	}
+	if p.here.isLinkedTo(p.there) || (p.here.isLinkedToTenantOf(p.there) && c.hasSourceURL(p)) {
 		c.copies = append(c.copies, p)
 	}
 }
@@ -191,6 +200,12 @@ func (c *comparison) compareFollower(p pair) {
 		c.problems.add(missingThere, p.name)
 	case p.there.link.Follows():
 		c.problems.add(bothFollow, p.name)
+	case p.here.isLinkedToTenantOf(p.there):
+		// The original was restored. Until the link has copied it anew, a failover would bring the
+		// tenant's clients to this copy, so it needs the policy. The link may also need the
+		// declaration's credentials, because its own cannot read a suspended keyspace.
+		c.compareCopy(p)
+		c.problems.add(replaced, p.name)
 	default:
 		// The source has a keyspace of this name, but it is not the one that the link follows.
 		c.outdated = append(c.outdated, p)
@@ -227,13 +242,22 @@ func (c *comparison) compareCopy(p pair) {
 }
 
 // hasSourceURL reports whether the URLs in the link of the keyspace here point to the keyspace of
-// the same name at the declared source.
+// the same name at the declared source. If they name no keyspace, the link's credentials choose
+// one, and only its ids show which.
 func (c *comparison) hasSourceURL(p pair) bool {
-	ports, keyspace := source.CutKeyspace(p.here.link.Endpoints)
-	return keyspace == p.name &&
-		slices.ContainsFunc(ports, func(port string) bool {
-			return slices.Contains(c.declared.Of, port)
-		})
+	keyspace, atSource := c.targetOf(p.here)
+	if keyspace == "" {
+		return atSource && p.here.isLinkedToTenantOf(p.there)
+	}
+	return atSource && keyspace == p.name
+}
+
+// targetOf returns the keyspace that the URLs in the link of k name, if any. It also reports
+// whether they lead to the declared source.
+func (c *comparison) targetOf(k *side) (keyspace string, atSource bool) {
+	ports, keyspace := source.CutKeyspace(k.link.Endpoints)
+	isDeclared := func(port string) bool { return slices.Contains(c.declared.Of, port) }
+	return keyspace, slices.ContainsFunc(ports, isDeclared)
 }
 
 // compareFenced handles a keyspace here that is fenced, because another has taken over from it. It

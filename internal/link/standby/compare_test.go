@@ -7,16 +7,20 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
 )
 
 // compareWith compares a source with a standby whose only keyspace, prod, follows the source's
 // group 5.
 func compareWith(there *ops.Site) *comparison {
+	return compareThrough("https://a:2379/keyspace/prod", there)
+}
+
+// compareThrough is compareWith for a link that has the given URL.
+func compareThrough(url string, there *ops.Site) *comparison {
 	d := catalog.Standby{Of: []string{"https://a:2379"}}
 	l := linkwire.Link{
 		State:     linkwire.Following,
-		Source:    linkwire.Source{Endpoints: source.OfKeyspace(d.Of, "prod")},
+		Source:    linkwire.Source{Endpoints: []string{url}},
 		ClusterID: catalog.EtcdClusterID(there.Cluster, 5),
 	}
 	here := &ops.Site{
@@ -52,5 +56,54 @@ func TestKeyspacesWhoseReplicasDoNotAnswer(t *testing.T) {
 	}
 	if c.seesAllOriginals() {
 		t.Error("a restored source would be accepted")
+	}
+}
+
+// The link has pinned no tenant id. A keyspace that is restored in its source's place then has that
+// source's cluster id as its tenant id.
+func TestOnlyARestoredOriginalKeepsItsCopy(t *testing.T) {
+	restored := ops.Tenant{Known: true, ID: catalog.EtcdClusterID(ops.Site{}.Cluster, 5)}
+	silent := ops.Tenant{ID: restored.ID}
+	recreated := ops.Tenant{Known: true, ID: 77}
+	for _, c := range []struct {
+		name, url             string
+		there                 ops.Tenant
+		takesPolicy, conflict bool
+	}{
+		{"restored", "https://a:2379/keyspace/prod", restored, true, false},
+		{"restored, and no replica answers", "https://a:2379/keyspace/prod", silent, true, false},
+		{"restored, and the credentials choose the keyspace", "https://a:2379", restored, true, false},
+		{"created again", "https://a:2379/keyspace/prod", recreated, false, false},
+		{"the credentials choose another keyspace", "https://a:2379", recreated, false, true},
+		{"the link leads to a clone of the cluster", "https://b:2379", restored, false, true},
+	} {
+		got := compareThrough(c.url, &ops.Site{
+			Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 6}}},
+			Tenants:     []ops.Tenant{c.there},
+		})
+		if takes := len(got.copies) > 0; takes != c.takesPolicy {
+			t.Errorf("%s: the copy gets the policy: %t", c.name, takes)
+		}
+		// A failover and the warnings of `apply` know the copies from the plan.
+		plan := got.plan([]string{"prod"})
+		if (len(plan.Conflicts) > 0) != c.conflict || (len(plan.Update) > 0) != c.takesPolicy {
+			t.Errorf("%s: the plan is %+v", c.name, plan)
+		}
+	}
+}
+
+// A rebuilt source must not be accepted before it has the original again. Its access rules would
+// then be copied unchecked.
+func TestAnOriginalIsMissedAlthoughTheURLsNameNoKeyspace(t *testing.T) {
+	if compareThrough("https://a:2379", &ops.Site{}).seesAllOriginals() {
+		t.Error("a source without the original would be accepted")
+	}
+
+	underAnotherName := compareThrough("https://a:2379", &ops.Site{
+		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "staging", Group: 5}}},
+		Tenants:     []ops.Tenant{{Known: true}},
+	})
+	if !underAnotherName.seesAllOriginals() {
+		t.Error("the follower of staging counts as a copy of prod")
 	}
 }

@@ -3,6 +3,7 @@
 package standby_test
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -276,6 +277,41 @@ func TestPolicyFollowsTheSource(t *testing.T) {
 		_, back := a.view().Keyspace("prod-new")
 		if back || !slices.Equal(b.show(ops.StandbyRequest{}).Orphans, []string{"prod-new"}) {
 			t.Errorf("back at the source: %t; %+v", back, b.show(ops.StandbyRequest{}))
+		}
+	})
+}
+
+// The link is made by hand. Its URLs name no keyspace, and its credentials cannot read a suspended
+// one. So it is still linked to the predecessor of the original when the declaration comes.
+func TestADeclarationTakesOverTheCopyOfARestoredOriginal(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("prod")
+		credentials := t.TempDir()
+		bundle, err := a.CA.IssueClientWithRights("test", ofKeyspace("prod"), time.Hour)
+		a.ok(bundle, err)
+		a.ok(nil, bundle.WriteDir(credentials))
+		b.ok(ops.Follow.Call(b.ctx(), b.admin, ops.FollowRequest{
+			Keyspace: "prod",
+			Source:   ops.Source{Endpoints: []string{a.URL(1)}, Credentials: credentials},
+		}))
+		before, _ := b.view().Keyspace("prod")
+
+		var file bytes.Buffer
+		a.ok(a.admin.ExportKeyspace(a.ctx(), "prod", &file))
+		a.apply("keyspaces: [{name: prod, suspended: true, quota: 1Gi}]")
+		a.ok(a.admin.RestoreKeyspace(a.ctx(), "prod", &file, client.RestoreOptions{Replace: true}))
+		b.awaitFinding("source_suspended")
+
+		if p := b.apply("%s", a.declaration("except: [default]")); len(p.Standby.Conflicts) > 0 {
+			t.Errorf("the plan is %+v", p.Standby)
+		}
+		b.within(time.Minute, "a new copy", func() bool {
+			now, _ := b.view().Keyspace("prod")
+			return now != before
+		})
+		b.awaitCopies("prod")
+		if got := b.policy("prod"); !got.Suspended || got.Quota != 1<<30 {
+			t.Errorf("the copy has %+v", got)
 		}
 	})
 }

@@ -185,7 +185,8 @@ func (c *comparison) compareFollower(p pair) {
 	l := p.here.link
 	switch {
 	case p.here.isLinkedTo(p.there):
-		c.compareCopy(p)
+		c.addCopy(p)
+		c.compareLink(p)
 	case !c.hasSourceURL(p):
 		// The link leads to another source. In the cases below it leads to the declared source, but
 		// its original is gone from there.
@@ -202,9 +203,9 @@ func (c *comparison) compareFollower(p pair) {
 		c.problems.add(bothFollow, p.name)
 	case p.here.isLinkedToTenantOf(p.there):
 		// The original was restored. Until the link has copied it anew, a failover would bring the
-		// tenant's clients to this copy, so it needs the policy. The link may also need the
-		// declaration's credentials, because its own cannot read a suspended keyspace.
-		c.compareCopy(p)
+		// tenant's clients to this copy, so it needs the policy. The link is left as it is, since
+		// it alone judges whether the restored keyspace may replace the copy.
+		c.addCopy(p)
 		c.problems.add(replaced, p.name)
 	default:
 		// The source has a keyspace of this name, but it is not the one that the link follows.
@@ -213,24 +214,25 @@ func (c *comparison) compareFollower(p pair) {
 	}
 }
 
-// compareCopy handles a keyspace here that follows its original at the declared source.
-func (c *comparison) compareCopy(p pair) {
-	l := p.here.link
+// addCopy records that the keyspace here is a copy of the tenant at the declared source.
+func (c *comparison) addCopy(p pair) {
 	c.copies = append(c.copies, p)
-	// A diverged copy differs from its original. Following again would discard its data, and
-	// only the operator may decide that.
-	if l.State == linkwire.Diverged {
+	switch p.here.link.State {
+	case linkwire.Diverged:
 		c.problems.add(diverged, p.name)
-		return
-	}
-	if l.State == linkwire.Copying {
+	case linkwire.Copying:
 		c.incomplete = append(c.incomplete, p.name)
 	}
+}
 
-	// Two kinds of link are never set up again. A switch that is under way must not be disturbed.
-	// And a link that forwards writes needs credentials that can write, which those of the
-	// declaration may not.
-	if l.State == linkwire.Switching || l.Forward {
+// compareLink decides whether the link of a copy that follows its original is set up again.
+func (c *comparison) compareLink(p pair) {
+	l := p.here.link
+	// Three kinds of link never are. A diverged copy differs from its original: following again
+	// would discard its data, and only the operator may decide that. A switch that is under way
+	// must not be disturbed. And a link that forwards writes needs credentials that can write,
+	// which those of the declaration may not.
+	if l.State == linkwire.Diverged || l.State == linkwire.Switching || l.Forward {
 		return
 	}
 	asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&

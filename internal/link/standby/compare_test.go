@@ -84,6 +84,9 @@ func TestOnlyARestoredOriginalKeepsItsCopy(t *testing.T) {
 		if takes := len(got.copies) > 0; takes != c.takesPolicy {
 			t.Errorf("%s: the copy gets the policy: %t", c.name, takes)
 		}
+		if len(got.needLink) > 0 {
+			t.Errorf("%s: the link is set up again, which may replace the copy", c.name)
+		}
 		// A failover and the warnings of `apply` know the copies from the plan.
 		plan := got.plan([]string{"prod"})
 		if (len(plan.Conflicts) > 0) != c.conflict || (len(plan.Update) > 0) != c.takesPolicy {

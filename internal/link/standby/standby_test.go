@@ -305,14 +305,17 @@ func TestADeclarationTakesOverTheCopyOfARestoredOriginal(t *testing.T) {
 		if p := b.apply("%s", a.declaration("except: [default]")); len(p.Standby.Conflicts) > 0 {
 			t.Errorf("the plan is %+v", p.Standby)
 		}
-		b.within(time.Minute, "a new copy", func() bool {
-			now, _ := b.view().Keyspace("prod")
-			return now != before
-		})
 		b.awaitCopies("prod")
 		if got := b.policy("prod"); !got.Suspended || got.Quota != 1<<30 {
 			t.Errorf("the copy has %+v", got)
 		}
+
+		a.apply("keyspaces: [{name: prod, suspended: false}]")
+		b.within(time.Minute, "a new copy", func() bool {
+			now, _ := b.view().Keyspace("prod")
+			return now != before
+		})
+		b.awaitGreen()
 	})
 }
 

@@ -120,7 +120,14 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	if !l.Follows() || (l.State != linkwire.Switching && len(l.Unlifted) == 0) {
 		return nil
 	}
-	if _, err := settleService.call(ctx, m, id, struct{}{}); err != nil {
+
+	var err error
+	if m.host.View().PausesLink(id) {
+		err = m.liftWithoutRunner(ctx, id, l)
+	} else {
+		_, err = settleService.call(ctx, m, id, struct{}{})
+	}
+	if err != nil {
 		return conflictf("a switch was interrupted, so check the source with `etcdctl alarm list`: %v", err)
 	}
 	return nil

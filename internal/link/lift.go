@@ -4,7 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"flotilla"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 )
 
@@ -45,6 +47,34 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 			continue
 		}
 		if err := r.liftAndRecord(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// liftWithoutRunner is liftAborted for a suspended keyspace, whose link l has no runner. Any node
+// may do that work, because it lifts an alarm only once the abort of its attempt is committed. The
+// attempts stay in Unlifted, so that a later runner still looks for an alarm that arrives late.
+func (m *Manager) liftWithoutRunner(ctx context.Context, id flotilla.GroupID, l linkwire.Link) error {
+	aborted := slices.Clone(l.Unlifted)
+	if l.State == linkwire.Switching {
+		abort := linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}
+		if _, _, err := m.node.ChangeLink(ctx, id, anyTerm, abort); err != nil {
+			return err
+		}
+		aborted = append(aborted, l.Attempt)
+	}
+
+	client, err := source.New(m.sourceConfig(id, l))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	for _, attempt := range aborted {
+		if err := client.Lift(ctx, attempt); err != nil {
 			return err
 		}
 	}

@@ -23,8 +23,6 @@ const (
 	// between two tries.
 	abortTimeout = 2 * time.Second
 	abortRetry   = 100 * time.Millisecond
-	// anyTerm is the Raft term of an abort, which must take effect whichever node leads.
-	anyTerm = 0
 	// lastCompactionTimeout is how long an attempt may spend on compacting the keyspace as far as
 	// the source is compacted.
 	lastCompactionTimeout = 250 * time.Millisecond
@@ -303,6 +301,8 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
+	// The abort must take effect in any Raft term, also after this leader is deposed.
+	const anyTerm = 0
 	group := a.runner.id
 	for {
 		_, _, err := a.m.node.ChangeLink(ctx, group, anyTerm, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})

@@ -108,11 +108,12 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	// Begin with the link as the local replica has it. If there is no replica, or it shows a
 	// keyspace that still follows, try to read the latest link.
 	l, here := m.node.LocalLink(id)
+	isLatest := false
 	if !here || l.Follows() {
 		reading, cancel := context.WithTimeout(ctx, abortTimeout)
 		defer cancel()
 		if latest, _, err := m.node.ReadLink(reading, id); err == nil {
-			l = latest
+			l, isLatest = latest, true
 		}
 	}
 	// Only a keyspace that still follows can have left an unwanted fence: by an attempt under way
@@ -121,8 +122,10 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 		return nil
 	}
 
+	// A suspended keyspace has no runner. This node can take its place, unless an attempt may still
+	// be under way at a leader that has not heard of the suspension.
 	var err error
-	if m.host.View().PausesLink(id) {
+	if m.host.View().PausesLink(id) && isLatest && l.State != linkwire.Switching {
 		err = m.liftWithoutRunner(ctx, id, l)
 	} else {
 		_, err = settleService.call(ctx, m, id, struct{}{})

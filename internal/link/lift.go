@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"flotilla"
@@ -53,29 +54,21 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 	return nil
 }
 
-// liftWithoutRunner is liftAborted for a suspended keyspace, whose link l has no runner. Any node
-// may do that work, because it lifts an alarm only once the abort of its attempt is committed. The
-// attempts stay in Unlifted, so that a later runner still looks for an alarm that arrives late.
+// liftWithoutRunner lifts the alarms of the aborted attempts in l, the link of a suspended
+// keyspace. Any node may do that, because their aborts are committed. The attempts stay in
+// Unlifted, so that a later runner still looks for an alarm that arrives late.
 func (m *Manager) liftWithoutRunner(ctx context.Context, id flotilla.GroupID, l linkwire.Link) error {
-	aborted := slices.Clone(l.Unlifted)
-	if l.State == linkwire.Switching {
-		abort := linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}
-		if _, _, err := m.node.ChangeLink(ctx, id, anyTerm, abort); err != nil {
-			return err
-		}
-		aborted = append(aborted, l.Attempt)
-	}
-
 	client, err := source.New(m.sourceConfig(id, l))
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	for _, attempt := range aborted {
-		if err := client.Lift(ctx, attempt); err != nil {
-			return err
+	for _, aborted := range l.Unlifted {
+		if err := client.Lift(ctx, aborted); err != nil {
+			return fmt.Errorf("%w; if another node reaches the source, run `flotilla keyspace resume` first", err)
 		}
 	}
 	return nil

@@ -175,23 +175,18 @@ func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "copy", true))
 		time.Sleep(5 * time.Second)
-		const aborted, interrupted = 1, 3
-		for _, c := range []linkwire.Change{
-			{Step: linkwire.Begin, Attempt: aborted},
-			{Step: linkwire.Abort, Attempt: aborted},
-			{Step: linkwire.Begin, Attempt: interrupted},
-		} {
-			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), c.Command()))
+		const attempt = 1
+		commit := func(step linkwire.Step) {
+			change := linkwire.Change{Step: step, Attempt: attempt}
+			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), change.Command()))
 		}
-		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, aborted)
-		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, interrupted)
+		commit(linkwire.Begin)
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, attempt)
+		w.wantErrorWith("keyspace resume", w.links().Settle(t.Context(), w.id()))
 
+		commit(linkwire.Abort)
 		w.ok(nil, w.links().Settle(t.Context(), w.id()))
 		w.put("after", "1")
-		l, _, err := w.running().Keyspaces.ReadLink(t.Context(), w.id())
-		if err != nil || l.State != linkwire.Following {
-			t.Errorf("the interrupted switch could still commit: %v, %v", l.State, err)
-		}
 
 		w.setProxies(refuse)
 		w.wantErrorWith("alarm list", w.links().Settle(t.Context(), w.id()))

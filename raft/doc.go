@@ -106,6 +106,6 @@
 //	     absent*.
 //	I21  A rebuilt replica helps nobody in a term before that of the change that has added it*,
 //	     and does not campaign before it has applied that change.
-//	I22  The winner of a rescue has every entry that a survivor knows to be committed*. Other
-//	     committed entries may be lost, which is the one exception to I6.
+//	I22  The winner of a rescue has every entry that a survivor knows to be committed* in an
+//	     earlier term. Other committed entries may be lost, which is the one exception to I6.
 package raft

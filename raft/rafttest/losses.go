@@ -121,7 +121,15 @@ func (c *Cluster) discardWhatRescueLacks(id wire.NodeID, term wire.Term) {
 	for kept < m.MaxCommit() && m.Replica(id).View.At(kept+1) == m.Committed[kept] {
 		kept++
 	}
-	if kept < m.MaxCommit() {
-		c.emit(&Event{Kind: eventDiscard, Node: id, Index: kept, Count: int(m.MaxCommit() - kept)})
+	if kept == m.MaxCommit() {
+		return
 	}
+	// A survivor may have voted, and then committed in a later term while its vote was under way.
+	// It refuses the winner, which so can commit nothing. Then nothing is lost, and the other
+	// checkers keep demanding those entries.
+	hasMovedOn := func(n wire.NodeID) bool { return m.Replica(n).Hard.Term > term }
+	if m.CommittedIn[kept] > term && slices.ContainsFunc(m.survivors(), hasMovedOn) {
+		return
+	}
+	c.emit(&Event{Kind: eventDiscard, Node: id, Index: kept, Count: int(m.MaxCommit() - kept)})
 }

@@ -126,8 +126,12 @@ func (c *Cluster) discardWhatRescueLacks(id wire.NodeID, term wire.Term) {
 	}
 	// A survivor may have voted, and then committed in a later term while its vote was under way.
 	// It refuses the winner, which so can commit nothing. Then nothing is lost, and the other
-	// checkers keep demanding those entries.
-	hasMovedOn := func(n wire.NodeID) bool { return m.Replica(n).Hard.Term > term }
+	// checkers keep demanding those entries. A survivor refuses from the moment that it hears of
+	// the later term, even before that term is on its disk.
+	hasMovedOn := func(n wire.NodeID) bool {
+		r := m.Replica(n)
+		return r.Hard.Term > term || (r.Alive && r.Now.Term > term)
+	}
 	if m.CommittedIn[kept] > term && slices.ContainsFunc(m.survivors(), hasMovedOn) {
 		return
 	}

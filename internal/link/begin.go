@@ -320,7 +320,7 @@ func (m *Manager) followAgain(
 // restore. It has a new cluster id, but the source's tenant id. Its revision must not be behind
 // copyRevision, the revision of the keyspace name.
 func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info source.Info) error {
-	if !sameTenant(info.Tenant, leaderStateOf(l).Tenant, l.ClusterID) {
+	if !PinsTenant(l, info.Tenant) {
 		return conflictf(
 			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
 				"another name, or add --anew to give up the copy",

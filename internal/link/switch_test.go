@@ -174,7 +174,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "copy", true))
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // simulated time, in which the link's runner stops
 		const attempt = 1
 		commit := func(step linkwire.Step) {
 			change := linkwire.Change{Step: step, Attempt: attempt}

@@ -126,11 +126,13 @@ func (c *Cluster) discardWhatRescueLacks(id wire.NodeID, term wire.Term) {
 	}
 	// A survivor may have voted, and then committed in a later term while its vote was under way.
 	// It refuses the winner, which so can commit nothing. Then nothing is lost, and the other
-	// checkers keep demanding those entries. A survivor refuses from the moment that it hears of
-	// the later term, even before that term is on its disk.
+	// checkers keep demanding those entries. A term that is not yet on disk counts only together
+	// with such a commit. A survivor's own rescue also raises its term, but if a crash erases that
+	// term, the survivor follows the winner after all.
 	hasMovedOn := func(n wire.NodeID) bool {
 		r := m.Replica(n)
-		return r.Hard.Term > term || (r.Alive && r.Now.Term > term)
+		knowsLaterCommit := r.Alive && r.Now.Term > term && r.Now.Commit > kept
+		return r.Hard.Term > term || knowsLaterCommit
 	}
 	if m.CommittedIn[kept] > term && slices.ContainsFunc(m.survivors(), hasMovedOn) {
 		return

@@ -97,9 +97,11 @@ func (g *given) results(s raceState, rivals []*given) (all []raceState) {
 		if g.deletes && slices.ContainsFunc(rivals, func(r *given) bool { return r.deletes }) && !applies {
 			all = append(all, s)
 		}
-		// A keyspace that is being deleted still passes its terms on to one that replaces it.
+		// A keyspace that is being deleted still passes its terms on to one that replaces it, and
+		// the link with which it keeps its former source fenced.
 		if g.deletes && slices.ContainsFunc(rivals, func(r *given) bool { return r.replaces }) && applies {
 			next.suspended, next.open, next.audits, next.quota = s.suspended, s.open, s.audits, s.quota
+			next.switched = s.switched
 			all = append(all, next)
 		}
 		// Only its replicas know that a keyspace follows. If none answers, a restore sets it aside.
@@ -131,6 +133,8 @@ func TestExplains(t *testing.T) {
 	withQuota := restored
 	withQuota.quota = true
 	overStandby := raceState{exists: true, keys: "a", replaced: "()"}
+	switched := raceState{exists: true, keys: "o", switched: true}
+	restoredWithLink := raceState{exists: true, keys: "a", switched: true}
 	killedFollow := give("follow", 1, 3, uncertain)
 	killedFollow.besideKill = true
 	warnedRestore := give("restore", 2, 4, succeeded)
@@ -165,6 +169,16 @@ func TestExplains(t *testing.T) {
 			old,
 			raceState{replaced: "(o)"},
 			false,
+		},
+		{
+			"a link passes from a keyspace that is being deleted",
+			[]*given{give("restore", 1, 4, succeeded), give("delete", 2, 3, succeeded)},
+			switched, restoredWithLink, true,
+		},
+		{
+			"a link passes from a keyspace that was deleted before",
+			[]*given{give("restore", 3, 4, succeeded), give("delete", 1, 2, succeeded)},
+			switched, restoredWithLink, false,
 		},
 		{
 			"a failure acts",

@@ -136,7 +136,11 @@ func (m *Manager) createFollower(
 	// nil stands for no snapshot, so the keyspace begins empty.
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
-		return none, err
+		replaced, isCopied := m.overtakenByCopy(ctx, name, info, err)
+		if !isCopied {
+			return none, err
+		}
+		empty.Group = replaced
 	}
 
 	m.log.Info("a keyspace begins to follow a source",
@@ -161,6 +165,34 @@ func (m *Manager) createFollower(
 		imported.Notes = append(imported.Notes, m.advise(ctx, imported.Group)...)
 	}
 	return imported, nil
+}
+
+// overtakenByCopy reports whether err, the error of the import of an empty follower, only says that
+// the first copy has replaced that group already. If so, it returns the id of the empty group.
+//
+// The import waits for all voters of the empty group, while its runner needs only a majority. So if
+// a voter is slow or has just died, the runner finishes the copy and deletes the empty group first.
+func (m *Manager) overtakenByCopy(
+	ctx context.Context,
+	name string,
+	info source.Info,
+	err error,
+) (empty flotilla.GroupID, isCopied bool) {
+	refusal, ok := errors.AsType[*flotilla.Error](err)
+	if !ok {
+		return 0, false
+	}
+	view := m.host.View()
+	imported, _ := view.FindGroup(refusal.Group)
+	holder, isNamed := view.Keyspace(name)
+	if !imported.Deleted || !isNamed {
+		return 0, false
+	}
+
+	// An operator may have deleted the empty group instead, and made another keyspace of that name.
+	l, _, err := m.node.ReadLink(ctx, holder)
+	hasCopy := l.State != linkwire.None && l.State != linkwire.Copying
+	return refusal.Group, err == nil && hasCopy && Pins(l, info.ClusterID, info.Tenant)
 }
 
 // Check returns an error if o is not valid for a link.

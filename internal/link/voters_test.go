@@ -267,3 +267,26 @@ func TestSuspendedSourceIsRecognized(t *testing.T) {
 		w.wantWriter("copy")
 	})
 }
+
+// The empty keyspace of a new follower waits for all its voters. If one has just died, its runner
+// can replace it by the first copy before that wait is over.
+func TestFollowSucceedsJustAfterAVoterHasDied(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, w *testCluster) {
+		w.put("before", "1")
+		w.Kill(3)
+		w.follow(link.Options{Endpoints: w.endpoints()[:2]})
+		w.put("after", "1")
+		w.awaitEqual()
+	})
+}
+
+func TestFollowAnewSucceedsJustAfterAVoterHasDied(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, w *testCluster) {
+		w.put("before", "1")
+		w.follow(link.Options{})
+		w.Kill(3)
+		w.follow(link.Options{Endpoints: w.endpoints()[:2], Anew: true})
+		w.put("after", "1")
+		w.awaitEqual()
+	})
+}

@@ -136,11 +136,10 @@ func (m *Manager) createFollower(
 	// nil stands for no snapshot, so the keyspace begins empty.
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
-		replaced, isCopied := m.overtakenByCopy(ctx, name, info, err)
-		if !isCopied {
+		empty.Group = m.overtakenImport(name, err)
+		if empty.Group == 0 {
 			return none, err
 		}
-		empty.Group = replaced
 	}
 
 	m.log.Info("a keyspace begins to follow a source",
@@ -167,32 +166,24 @@ func (m *Manager) createFollower(
 	return imported, nil
 }
 
-// overtakenByCopy reports whether err, the error of the import of an empty follower, only says that
-// the first copy has replaced that group already. If so, it returns the id of the empty group.
+// overtakenImport returns the group of an empty follower whose import has failed with err, if that
+// group is deleted and another has its name. Otherwise it returns 0.
 //
 // The import waits for all voters of the empty group, while its runner needs only a majority. So if
 // a voter is slow or has just died, the runner finishes the copy and deletes the empty group first.
-func (m *Manager) overtakenByCopy(
-	ctx context.Context,
-	name string,
-	info source.Info,
-	err error,
-) (empty flotilla.GroupID, isCopied bool) {
+// An operator may have deleted it instead, and used the name again. awaitCopy then fails, unless
+// the new keyspace has a link too.
+func (m *Manager) overtakenImport(name string, err error) flotilla.GroupID {
 	refusal, ok := errors.AsType[*flotilla.Error](err)
-	if !ok {
-		return 0, false
+	if !ok || refusal.Code != flotilla.CodeConflict {
+		return 0
 	}
 	view := m.host.View()
 	imported, _ := view.FindGroup(refusal.Group)
-	holder, isNamed := view.Keyspace(name)
-	if !imported.Deleted || !isNamed {
-		return 0, false
+	if _, isNamed := view.Keyspace(name); !isNamed || !imported.Deleted {
+		return 0
 	}
-
-	// An operator may have deleted the empty group instead, and made another keyspace of that name.
-	l, _, err := m.node.ReadLink(ctx, holder)
-	hasCopy := l.State != linkwire.None && l.State != linkwire.Copying
-	return refusal.Group, err == nil && hasCopy && Pins(l, info.ClusterID, info.Tenant)
+	return refusal.Group
 }
 
 // Check returns an error if o is not valid for a link.

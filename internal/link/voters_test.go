@@ -268,25 +268,43 @@ func TestSuspendedSourceIsRecognized(t *testing.T) {
 	})
 }
 
-// The empty keyspace of a new follower waits for all its voters. If one has just died, its runner
-// can replace it by the first copy before that wait is over.
-func TestFollowSucceedsJustAfterAVoterHasDied(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, w *testCluster) {
-		w.put("before", "1")
-		w.Kill(3)
-		w.follow(link.Options{Endpoints: w.endpoints()[:2]})
-		w.put("after", "1")
-		w.awaitEqual()
-	})
+// A follower begins as an empty group, and the command waits until all nodes have that or know of
+// it. If one has just fallen silent, the first copy can replace the group before that wait is over.
+func TestFirstCopyOvertakesTheCommand(t *testing.T) {
+	for _, anew := range []bool{false, true} {
+		t.Run(fmt.Sprint("anew=", anew), func(t *testing.T) {
+			simulate(t, 3, func(t *testing.T, w *testCluster) {
+				revision := w.put("before", "1")
+				if anew {
+					w.follow(link.Options{})
+				}
+				w.Isolate(3)
+				options := link.Options{Endpoints: w.endpoints()[:2], Anew: anew}
+				copied, err := w.links().Follow(t.Context(), "copy", options)
+				w.ok(copied, err)
+				if copied.Group != w.id() || copied.Revision != revision {
+					t.Errorf("Follow = %+v, want group %d at revision %d", copied, w.id(), revision)
+				}
+				w.put("after", "1")
+				w.awaitEqual()
+			})
+		})
+	}
 }
 
-func TestFollowAnewSucceedsJustAfterAVoterHasDied(t *testing.T) {
-	simulate(t, 3, func(t *testing.T, w *testCluster) {
-		w.put("before", "1")
+// A group that a copy has replaced is suspended, which must not be taken for the keyspace's
+// suspension. A slow node can hold the command up until then.
+func TestLateWaitForACopyReportsTheCopy(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
+		revision := w.put("before", "1")
 		w.follow(link.Options{})
-		w.Kill(3)
-		w.follow(link.Options{Endpoints: w.endpoints()[:2], Anew: true})
-		w.put("after", "1")
-		w.awaitEqual()
+		replaced := w.id()
+		w.follow(link.Options{Anew: true})
+
+		copied, err := link.AwaitReplacement(w.links(), t.Context(), "copy", 0, replaced, "")
+		w.ok(copied, err)
+		if copied.Group != w.id() || copied.Revision != revision || len(copied.Notes) > 0 {
+			t.Errorf("awaitReplacement = %+v, want group %d at revision %d", copied, w.id(), revision)
+		}
 	})
 }

@@ -174,10 +174,11 @@ func (m *Manager) awaitReplacement(
 		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s",
 			oldName, keptForText))
 	}
-	// A suspended keyspace copies nothing, so do not wait for it.
-	if view.PausesLink(empty) {
+	// A suspended keyspace copies nothing, so do not wait for it. Ask the group that has the name,
+	// because empty is suspended too once its copy has replaced it.
+	if holder, _ := view.Keyspace(name); view.PausesLink(holder) {
 		return flotilla.Imported{
-			Group: empty,
+			Group: holder,
 			Notes: append(notes, "the keyspace is suspended: see `flotilla keyspace resume`"),
 		}, nil
 	}

@@ -178,6 +178,10 @@ func (m *Manager) overtakenImport(name string, err error) flotilla.GroupID {
 	if !ok || refusal.Code != flotilla.CodeConflict {
 		return 0
 	}
+	// This refusal names the group of a rival, and not one that the import has made.
+	if errors.Is(err, flotilla.ErrKeyspaceExists) {
+		return 0
+	}
 	view := m.host.View()
 	imported, _ := view.FindGroup(refusal.Group)
 	if _, isNamed := view.Keyspace(name); !isNamed || !imported.Deleted {

@@ -44,9 +44,11 @@ const (
 	Version06 Level = 6
 	// Version07 is the level of version 0.7.
 	Version07 Level = 7
+	// Version08 is the level of version 0.8.
+	Version08 Level = 8
 
 	// Top is the highest level that this program knows.
-	Top = Version07
+	Top = Version08
 	// LastAutomatic is the highest level to which a cluster rises automatically, when one of the
 	// level's features is first used. Released versions have promised that behavior.
 	LastAutomatic = Tenants

@@ -15,6 +15,7 @@ var released = map[Level]uint32{
 	Numbered:  0xd4a288e1,
 	Version05: 0xed53083,
 	Version06: 0xbec52c4e,
+	Version07: 0xd790704c,
 }
 
 // A row that is copied from its neighbour would tell the cluster that a released version knows

@@ -159,4 +159,9 @@ var table = [Top + 1]additions{
 		fields:  []string{"RaiseLevel.Machine", "Group.Machine"},
 		formats: map[string]uint64{"catalog": 9, "snapshot": 2},
 	},
+	Version08: {
+		release: "0.8",
+		summary: "keyspaces that are set aside instead of deleted",
+		formats: map[string]uint64{"catalog": 10},
+	},
 }

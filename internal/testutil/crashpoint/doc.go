@@ -122,6 +122,16 @@ const (
 	RecoverGroups Point = "recover-groups"
 )
 
+// The steps of setting files aside in a numbered folder; see package aside.
+const (
+	AsideBegun Point = "aside-begun" // the folder has only its record
+	AsideMoved Point = "aside-moved" // one more part of the data directory is in the folder
+	// one more file of a part that is a volume has been moved within that volume
+	AsideMovedWithin Point = "aside-moved-within"
+	AsideFilled      Point = "aside-filled"    // the folder has all its files, and is not listed
+	AsideDiscarded   Point = "aside-discarded" // the folder is not listed any more, and has its files
+)
+
 // RecoveryAtNode returns the points that survivors pass when they recover group 0, one keyspace in
 // place and one from the backup.
 func RecoveryAtNode() []Point {

@@ -72,6 +72,9 @@ const (
 	kindSetTenant  = 46
 	kindSetStandby = 48
 	kindSetIssuers = 49
+
+	kindSetAside = 60
+	kindKeep     = 61
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the
@@ -117,6 +120,8 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetTenant:      read[SetTenant],
 	kindSetStandby:     read[SetStandby],
 	kindSetIssuers:     read[SetIssuers],
+	kindSetAside:       read[SetAside],
+	kindKeep:           read[Keep],
 }
 
 // Change is one command of group 0, which changes the catalog. Only types of this package

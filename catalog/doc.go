@@ -47,6 +47,7 @@
 //	recovery.go            a lost majority of group 0
 //	keyspace.go            names; import.go: imports
 //	swap.go                replacing a keyspace by its successor
+//	setaside.go            freeing a keyspace's name, and keeping its data
 //	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace

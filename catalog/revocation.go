@@ -149,7 +149,8 @@ type Unrevoke struct {
 	Name string `max:"revoked"`
 }
 
-// SetSuspended sets Access.Suspended of a keyspace.
+// SetSuspended sets Access.Suspended of a keyspace. From upgrade level 8 on, it also ends the expiry
+// of a keyspace that is set aside, if that is resumed before or after the command.
 type SetSuspended struct {
 	ID        wire.GroupID
 	Suspended bool
@@ -241,8 +242,12 @@ func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
 	return s.putClusterAccess(a)
 }
 
-func (c SetSuspended) apply(s *pendingView, _ wire.Term) Result {
-	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
+func (c SetSuspended) apply(s *pendingView, term wire.Term) Result {
+	r := s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
+	if g, _ := s.FindGroup(c.ID); r.Outcome == Done && g.Until != 0 && s.Level() >= level.Version08 {
+		Keep{ID: c.ID}.apply(s, term)
+	}
+	return r
 }
 
 // rememberDeletedName records the name of a keyspace that is deleted. Below upgrade level 3 it does

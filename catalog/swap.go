@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
 )
@@ -40,7 +41,8 @@ type Swap struct {
 
 // Discard deletes the keyspace ID if it is set aside under Name. Otherwise the outcome is
 // RefusedVersion, which says that the catalog has changed since the command was decided on. So a
-// Discard that arrives late cannot delete a successor that has got the real name meanwhile.
+// Discard that arrives late cannot delete a successor that has got the real name meanwhile. From
+// upgrade level 8 on, it cannot delete a keyspace that has been resumed or kept either.
 type Discard struct {
 	ID   wire.GroupID
 	Name string `max:"name"`
@@ -88,16 +90,21 @@ func (c PrepareSwap) apply(s *pendingView, _ wire.Term) Result {
 }
 
 // setAside returns a copy of g that is suspended, has the temporary name, and is to be deleted at
-// the time until.
+// the time until. A keyspace that is kept for good stays so.
 func (g Group) setAside(name string, until int64) Group {
 	g.Name = name
 	g.Access = Access{Suspended: true}
-	g.Until = until
+	if g.Until != Forever {
+		g.Until = until
+	}
 	return g
 }
 
 func (c Discard) apply(s *pendingView, term wire.Term) Result {
-	if g, _ := s.FindGroup(c.ID); g.Until == 0 || g.Name != c.Name {
+	g, _ := s.FindGroup(c.ID)
+	// Older versions discard a resumed keyspace too, and all replicas must do the same.
+	isKept := g.IsKept() && s.Level() >= level.Version08
+	if g.Until == 0 || g.Name != c.Name || isKept {
 		return Result{RefusedVersion, s.Topology.Version}
 	}
 	return DeleteGroup{ID: c.ID}.apply(s, term)

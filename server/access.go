@@ -136,6 +136,18 @@ func resumeKeyspace(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, false)
 }
 
+// setKeyspaceAside frees the name of a keyspace. Its link stops as in a suspension, so the same
+// check comes first.
+func setKeyspaceAside(ctx context.Context, t *task, q ops.KeyspaceRequest) (reply ops.SetAsideReply, _ error) {
+	t.keyspace.Name = q.Keyspace
+	setAside := func(ctx context.Context, t *task) (err error) {
+		reply.Name, err = t.host().Admin().SetKeyspaceAside(ctx, q.Keyspace)
+		return err
+	}
+	err := afterLinkCheck(ops.Links.BeforeSuspend, setAside)(ctx, t)
+	return reply, err
+}
+
 // readAccess replies with who may use the keyspace. The reply's Value is the trusted CAs in DER,
 // one after the other.
 func readAccess(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {

@@ -97,6 +97,9 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),
+	command(ops.SetAside, setKeyspaceAside, func(q ops.KeyspaceRequest) (keyspace, target string) {
+		return q.Keyspace, ""
+	}),
 	command(ops.PlanRecovery, planRecovery, goneText),
 	command(ops.Recover, recoverCatalog, goneText),
 	command(ops.PlanGroups, planGroups, nil),

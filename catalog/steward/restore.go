@@ -237,17 +237,20 @@ func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.Group
 }
 
 // DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name
-// yet. It refuses any other.
+// yet. It refuses any other, and one that is resumed or kept for good.
 func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	// Settings is called only because it brings this node's catalog up to date.
 	if _, err := a.Settings(ctx); err != nil {
 		return err
 	}
-	name := a.s.cfg.Meta.View().NameOf(id)
-	if name == "" {
+	g, _ := a.s.cfg.Meta.View().FindGroup(id)
+	if g.Name == "" {
 		return nil
 	}
-	r, err := a.s.propose(ctx, catalog.Discard{ID: id, Name: name})
+	if g.IsKept() {
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: g.Name + " is kept until an operator deletes it"}
+	}
+	r, err := a.s.propose(ctx, catalog.Discard{ID: id, Name: g.Name})
 	if err == nil && r.Outcome.Refused() {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
@@ -450,7 +453,7 @@ func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) boo
 // dueDiscards returns the commands that delete the keyspaces whose catalog.Group.Until has passed.
 func dueDiscards(v *catalog.View, now time.Time) (due []catalog.Discard) {
 	for g := range v.Live() {
-		if g.Until != 0 && g.Until < now.Unix() {
+		if g.Expires() && g.Until < now.Unix() {
 			due = append(due, catalog.Discard{ID: g.ID, Name: g.Name})
 		}
 	}

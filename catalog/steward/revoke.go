@@ -276,10 +276,17 @@ func revocationsForClient(list []catalog.Revocation) []catalog.Revocation {
 // all its clients, and its leases do not expire. Each lease gets its full TTL again when the
 // keyspace is resumed. Suspending is refused with CodeConflict while a node may run version 0.2
 // or older.
+//
+// A keyspace that was replaced no longer expires once it has been resumed, even if it is suspended
+// again.
 func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Suspended == suspended {
 			return nil, nil
+		}
+		// A suspension must work without the keyspace's quorum, so only a resumption fails here.
+		if err := a.keepBelowLevel8(ctx, g); err != nil && !suspended {
+			return nil, err
 		}
 		return catalog.SetSuspended{ID: g.ID, Suspended: suspended}, nil
 	}, property.Suspension, property.Terms)

@@ -1,13 +1,17 @@
 package keyspaces
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/cluster/peek"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/status/findings"
@@ -17,6 +21,7 @@ import (
 	"flotilla/internal/util/ticks"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // A restore in place creates a new group and gives it the keyspace's name. The old group is then
@@ -32,7 +37,8 @@ import (
 // An operator may "resume" the replaced keyspace, so that it serves clients under its temporary
 // name. A node whose catalog shows that the keyspace is resumed also knows of the restore, so its
 // writes do no harm. It marks them with DespiteRetirement, and the retired group accepts them
-// (ADR 0026).
+// (ADR 0026). A keyspace that has been resumed never expires, and neither does one that an operator
+// has set aside (ADR 0068).
 
 // askRetiredInterval is how often a node asks a replaced keyspace whether it is retired, until the
 // keyspace confirms it.
@@ -47,6 +53,39 @@ func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
 		}
 	}
 	return false
+}
+
+// Retire retires a keyspace that the steward has set aside, and waits for the nodes to learn of
+// that. It reports whether the keyspace has confirmed its retirement in time.
+func (n *Node) Retire(ctx context.Context, id flotilla.GroupID) bool {
+	retiring, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	retired := n.retire(retiring, id)
+
+	waiting, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	catalogsync.Unconfirmed(waiting, n.host, n.host.View())
+	return retired
+}
+
+// Unretire undoes the retirement of a replaced keyspace, which then does not expire. It refuses
+// while a node may not know of the replacement, since that node would take writes for the keyspace
+// under its old name.
+func (n *Node) Unretire(ctx context.Context, id flotilla.GroupID) error {
+	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
+	defer cancel()
+	waiting, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	if silent := catalogsync.Unconfirmed(waiting, n.host, n.host.View()); len(silent) > 0 {
+		return &flotilla.Error{
+			Code:  flotilla.CodeConflict,
+			Group: id,
+			Detail: "until the upgrade is finalized, resuming a replaced keyspace needs all nodes, and there is " +
+				"no answer from " + survey.Names("node", silent) + ": use `flotilla keyspace copy` instead",
+		}
+	}
+	_, err := n.host.Group(id).ProposeWait(ctx, mvccwire.Retire(false))
+	return err
 }
 
 // serveRetire proposes the retirement of group id for a peer. Retiring twice does no harm, so it
@@ -92,10 +131,10 @@ func (n *Node) watchReplaced() {
 			}
 		}
 		for g := range n.host.View().Live() {
-			// Skip the keyspaces that are not replaced: Until only says that a name is temporary,
-			// and IsReplaced that it is the name of a replaced keyspace. Also skip those on which
-			// this node must do no work at all (LeftClosed).
-			if g.Until == 0 || !catalog.IsReplaced(g.Name, g.ID) || n.guard.LeftClosed(g.ID) {
+			// Only a replaced keyspace that is to expire needs the check. Skip those on which this
+			// node must do no work at all (LeftClosed).
+			if !g.Expires() || !catalog.IsReplaced(g.Name, g.ID) || n.guard.LeftClosed(g.ID) {
+				n.retired.Delete(g.ID)
 				continue
 			}
 			if retired, asked := n.retired.Load(g.ID); !asked || !retired.(bool) {
@@ -108,23 +147,45 @@ func (n *Node) watchReplaced() {
 	}
 }
 
-// replacedFindings returns a finding for the node's status if there are replaced keyspaces that
-// have not confirmed their retirement. The steward does not delete those. The text names no node,
-// so the findings of all nodes are equal, and the cluster's status shows only one.
+// replacedFindings returns a finding for the node's status if keyspaces are set aside that the
+// steward does not delete. Those are kept for good, or have not confirmed their retirement. The
+// text names no node, so the findings of all nodes are equal, and the cluster's status shows only
+// one.
 func (n *Node) replacedFindings() []protocol.Finding {
+	view := n.host.View()
 	var kept []string
-	for id, retired := range n.retired.Range {
-		if name := n.nameOf(id.(flotilla.GroupID)); name != "" && !retired.(bool) {
-			kept = append(kept, name)
+	var first *catalog.Group
+	for g := range view.Live() {
+		if g.Until == 0 {
+			continue
+		}
+		if retired, asked := n.retired.Load(g.ID); g.IsKept() || (asked && !retired.(bool)) {
+			kept = append(kept, g.Name)
+			first = cmp.Or(first, g)
 		}
 	}
 	if kept == nil {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.ReplacedKept,
-		phrase.Of("writes that were acknowledged around a restore or a failover may be only in %s", phrase.Keyspaces(kept)),
-		phrase.Next("copy_and_look", "stop or reconnect any of its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes "+
-			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it"))}
+		phrase.Of("acknowledged writes may be only in %s", phrase.Keyspaces(kept)),
+		adviceForKept(view, first))}
+}
+
+// adviceForKept returns the step that makes a keyspace which serves the keys of g. A copy works for
+// every keyspace that is kept, whereas a resumed follower serves no linearizable read.
+func adviceForKept(view *catalog.View, g *catalog.Group) phrase.Step {
+	const longestName = 63
+	suffix := fmt.Sprint("-copy-", g.ID)
+	stem := cmp.Or(g.FormerName, g.Name)
+	name := strings.TrimRight(stem[:min(len(stem), longestName-len(suffix))], "-") + suffix
+
+	look := "`flotilla keyspace copy " + g.Name + " " + name + "` makes a keyspace that serves its keys; " +
+		"if it has no leader, first stop or reconnect any of its nodes that are cut off"
+	if _, exists := view.NameHolder(name); exists {
+		look = "look for such writes in its copy, keyspace " + name
+	}
+	return phrase.Next("copy_and_look", look+"; it does not expire, and stays until you delete it", g.Name, name)
 }
 
 // proposeUnlessReplaced proposes a command to a keyspace that may be retired, and is otherwise like

@@ -160,8 +160,9 @@ var table = [Top + 1]additions{
 		formats: map[string]uint64{"catalog": 9, "snapshot": 2},
 	},
 	Version08: {
-		release: "0.8",
-		summary: "keyspaces that are set aside instead of deleted",
-		formats: map[string]uint64{"catalog": 10},
+		release:  "0.8",
+		summary:  "keyspaces that are set aside instead of deleted",
+		commands: []string{"SetAside", "Keep"},
+		formats:  map[string]uint64{"catalog": 10},
 	},
 }

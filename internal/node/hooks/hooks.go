@@ -30,6 +30,10 @@ type Keyspaces interface {
 	// before it deletes a keyspace that the restore has replaced. The method is a part of its own.
 	// If it is missing, the steward never deletes such a keyspace.
 	Retired(context.Context, wire.GroupID) bool
+	// Retire ends the writes of a keyspace that is set aside, and Unretire allows them again. The
+	// two are one part. If it is missing, a keyspace that is set aside is not retired.
+	Retire(context.Context, wire.GroupID) bool
+	Unretire(context.Context, wire.GroupID) error
 	Storage
 	Guarded
 }

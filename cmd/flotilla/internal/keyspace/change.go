@@ -122,7 +122,11 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 				return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 					return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 						r.Suspended = &suspended
-						return c.SetKeyspaceSuspended(ctx, r.Name, suspended)
+						err := c.SetKeyspaceSuspended(ctx, r.Name, suspended)
+						if err == nil && !suspended {
+							noteEndOfExpiry(ctx, c, r)
+						}
+						return err
 					})
 				})
 			})
@@ -139,7 +143,7 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 		{
 			Name:      "resume",
 			ArgsUsage: "NAME...",
-			Usage:     "undo suspend; leases get their full TTL",
+			Usage:     "undo suspend; leases get their full TTL, and a replaced keyspace no longer expires",
 			Flags:     connect.Flags(),
 			Action:    set(false, "resumed"),
 		},

@@ -10,6 +10,7 @@
 //	access.go        trust, distrust, access and forget
 //	importexport.go  import and export; importprefix.go imports one prefix of a shared etcd
 //	copy.go          copy
+//	setaside.go      set-aside, and what resume says of a replaced keyspace
 //	usage.go         show and top
 //	callers.go       the clients, slow requests and expiring certificates in show
 //	space.go         why a keyspace is full, for show; compact

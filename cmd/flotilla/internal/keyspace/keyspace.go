@@ -82,7 +82,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Flags:     connect.Flags(),
 				Action:    sh.Action(keyspaceQuota),
 			},
-			backup.RestoreCommand(sh), copyCommand(sh),
+			backup.RestoreCommand(sh), copyCommand(sh), setAsideCommand(sh),
 		},
 			slices.Concat(
 				linkCommands(sh),
@@ -110,6 +110,8 @@ type result struct {
 
 	Suspended *bool `json:"suspended,omitempty"`
 	Revoked   bool  `json:"revoked,omitempty"`
+	// KeptAs is the name of a keyspace that is set aside, and stays until it is deleted.
+	KeptAs string `json:"kept_as,omitempty"`
 	// Warning is also printed on stderr.
 	Warning string `json:"warning,omitempty"`
 }
@@ -188,8 +190,12 @@ func (o *keyspaceOutcomes) add(r result, err error) {
 		return
 	}
 	o.accessRemoved = o.accessRemoved || r.takesAccessAway()
+	text := "keyspace " + r.Name + " is " + o.state
+	if r.KeptAs != "" {
+		text += "; it does not expire, and stays as " + r.KeptAs + " until you delete it"
+	}
 	// ShowDone turns a failure to print into a warning.
-	_ = o.sh.ShowDone(o.mode, "keyspace "+r.Name+" is "+o.state, r)
+	_ = o.sh.ShowDone(o.mode, text, r)
 }
 
 // worstFirst returns the failures, and merges those that have the same message. The worst comes

@@ -74,10 +74,12 @@ type Config struct {
 	// with other addresses, the cluster adopts those addresses (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
-	// FoundingWait is how long a node that bootstraps a cluster alone waits before it is ready.
+	// FoundingWait is how long a node that bootstraps a cluster alone holds requests back.
 	// Such a node may really be a member of an existing cluster that has lost its data. If a member
 	// of that cluster dials the node, during the wait or later, the node fails with an
-	// *UnsafeError. Running members dial within ElectionTimeout plus 1.5 s. The default is 0.
+	// *UnsafeError. If that member has another CA, the wait lasts as long as it dials. Running
+	// members dial within ElectionTimeout plus 1.5 s, which is the default, up to 10 s. A negative
+	// value means no wait, which is the default if Listen has the port 0.
 	FoundingWait time.Duration
 	// Join lists addresses of members of a running cluster. At the first start from Dir one of them
 	// admits this node, which then gets replicas automatically. Once Dir has taken part in a
@@ -318,6 +320,7 @@ func (c Config) withDefaults() Config {
 	c.Replication = cmp.Or(c.Replication, defaultReplication)
 	c.Heartbeat = cmp.Or(c.Heartbeat, defaultHeartbeat)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, defaultElection)
+	c.FoundingWait = cmp.Or(c.FoundingWait, c.defaultFoundingWait())
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultThreshold)
 	c.SnapshotChunk = cmp.Or(c.SnapshotChunk, snapshotstream.DefaultChunk)
 	c.SnapshotRate = cmp.Or(c.SnapshotRate, defaultRate)

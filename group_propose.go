@@ -37,11 +37,19 @@ type engineProposal func(*multiraft.Engine, context.Context, GroupID, []byte) (R
 
 func (g *Group) propose(ctx context.Context, data []byte, method engineProposal) (result Result, err error) {
 	began := time.Now()
-	err = g.checkCommandVersion(data)
+	err = g.admitProposal(ctx, data)
 	if err == nil {
 		result, err = method(g.host.engine, ctx, g.id, data)
 	}
 	return result, g.finishProposal(ctx, began, result, err)
+}
+
+// admitProposal returns an error if this node must not propose data now.
+func (g *Group) admitProposal(ctx context.Context, data []byte) error {
+	if err := g.awaitFounding(ctx); err != nil {
+		return err
+	}
+	return g.checkCommandVersion(data)
 }
 
 // ProposeWait is Propose for a caller that would rather wait than be refused. If too many bytes of
@@ -114,7 +122,7 @@ func (p *Proposal) Result() (Result, error) {
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	p := &Proposal{done: make(chan struct{})}
-	if err := g.checkCommandVersion(data); err != nil {
+	if err := g.admitProposal(ctx, data); err != nil {
 		go func() {
 			defer close(p.done)
 			p.err = g.finishProposal(ctx, began, Result{}, err)

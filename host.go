@@ -170,6 +170,8 @@ type Host struct {
 	// the cluster instead (host_wiped.go).
 	decided, knownByOtherDisk chan struct{}
 	lostDisk                  atomic.Bool
+	// lastPeerDial is the latest attempt to connect to this node while it was undecided.
+	lastPeerDial atomic.Pointer[peerDial]
 	// bootstrapped is set if this start has bootstrapped (founded) the cluster. earlierClusterSigns
 	// then receives any evidence that these nodes have an earlier cluster that still exists.
 	bootstrapped        bool

@@ -234,21 +234,19 @@ func (h *Host) awaitInitialMembers() {
 }
 
 // meetInitialMembers waits until every listed node has connected and its generation is saved on
-// this disk, until one of them has refused this node's data directory, or until ctx ends.
+// this disk, until one of them has refused this node's data directory, or until ctx ends. A node
+// that has bootstrapped alone listens for an earlier cluster instead.
 func (h *Host) meetInitialMembers(ctx context.Context) (refused bool) {
 	poll := time.NewTicker(h.cfg.Heartbeat / 4)
 	remind := time.NewTicker(bootstrapReminder)
 	defer poll.Stop()
 	defer remind.Stop()
 
-	for len(h.neverConnected()) > 0 || h.starts.Save() != nil {
+	for len(h.neverConnected()) > 0 || h.listensForEarlierCluster() || h.starts.Save() != nil {
 		select {
 		case <-poll.C:
 		case <-remind.C:
-			h.log.Warn("the first start waits for every node of the initial cluster", "missing", h.neverConnected(),
-				"next",
-				"start them with the same list and CA, and let UDP through the firewall; "+firstStartAdvice+
-					"; to enter a cluster that has run before, join it instead")
+			h.remindOfFirstStart()
 		case <-h.knownByOtherDisk:
 			return true
 		case <-ctx.Done():
@@ -256,6 +254,19 @@ func (h *Host) meetInitialMembers(ctx context.Context) (refused bool) {
 		}
 	}
 	return false
+}
+
+// remindOfFirstStart logs what an undecided node waits for.
+func (h *Host) remindOfFirstStart() {
+	if why := h.whyNotFounded(); why != "" {
+		h.alertLog.Error("this node founds no cluster, because " + why)
+	}
+	if missing := h.neverConnected(); len(missing) > 0 {
+		h.log.Warn("the first start waits for every node of the initial cluster", "missing", missing,
+			"next",
+			"start them with the same list and CA, and let UDP through the firewall; "+firstStartAdvice+
+				"; to enter a cluster that has run before, join it instead")
+	}
 }
 
 // expectedGeneration returns the generation (data directory) with which a peer must connect, or 0

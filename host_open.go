@@ -262,6 +262,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Starts:            h.starts,
 		RestrictedClients: h.cfg.RestrictedClients,
 		HandshakeFailed:   h.cfg.HandshakeFailed,
+		PeerDials:         h.notePeerDial,
 		ResetKey:          resetKey,
 		Events:            h.transportEvent,
 		Registration:      h.registration,
@@ -333,6 +334,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Stamp:           h.addTimestamp,
 		NoteRestore:     h.restores.Store,
 		NeededAfter:     h.keyspaces.LogNeededAfter,
+		HoldsElections:  h.isUndecided,
 		MayRefer:        func(id GroupID) bool { return h.repairer.MayRefer(id) },
 	})
 	if err != nil {
@@ -475,6 +477,7 @@ func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 		h.guard.Keep(stewardCtx, "freeing disk space", func() { reclaimer.Run(stewardCtx) })
 	})
 	h.tasks.Go(h.watchSplitBrain)
+	h.tasks.Go(h.registerAndServe)
 	h.tasks.Go(h.watchInitialStates)
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)

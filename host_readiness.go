@@ -127,6 +127,9 @@ func (h *Host) catalogLeaderless() bool {
 
 // whyUnready returns a message that says what keeps the node from being ready.
 func (h *Host) whyUnready() string {
+	if why := h.whyNotFounded(); why != "" {
+		return why
+	}
 	switch health := h.Health(); {
 	case health.Disk != nil:
 		return health.Disk.Error()

@@ -289,31 +289,15 @@ func (h *Host) isSignOfEarlierCluster(e quictransport.Event) bool {
 	return h.alone() && (foreign || knowsOtherDirectory)
 }
 
-// watchSplitBrain starts registerAndServe, which lets the node serve. A node that has just
-// bootstrapped alone first waits for Config.FoundingWait. If an earlier cluster shows up, then or
-// later, watchSplitBrain records that in the data directory and fails the node.
+// watchSplitBrain waits for a sign of an earlier cluster. It then records that in the data
+// directory, and fails the node.
 func (h *Host) watchSplitBrain() {
-	var waited <-chan time.Time
-	// If the node has bootstrapped alone, and the catalog does not have its data directory (its
-	// generation) yet, first give an earlier cluster time to dial it.
-	if h.cfg.FoundingWait > 0 && h.alone() && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
-		waited = time.After(h.cfg.FoundingWait)
-	} else {
-		h.tasks.Go(h.registerAndServe)
-	}
-
-	for {
-		select {
-		case <-waited:
-			h.tasks.Go(h.registerAndServe)
-		case e := <-h.earlierClusterSigns:
-			why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
-			h.quarantineAll(why)
-			h.fail(why)
-			return
-		case <-h.ctx.Done():
-			return
-		}
+	select {
+	case e := <-h.earlierClusterSigns:
+		why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
+		h.quarantineAll(why)
+		h.fail(why)
+	case <-h.ctx.Done():
 	}
 }
 

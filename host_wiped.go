@@ -28,8 +28,8 @@ import (
 //  4. It starts group 0 from the member's catalog, and removes the mark.
 //
 // The steward then creates the other replicas. Until the node knows which of the two it is, a
-// founder or a member that has lost its disk, it is undecided. It drops Raft messages, and neither
-// runs its steward nor registers.
+// founder or a member that has lost its disk, it is undecided (host_undecided.go). It drops Raft
+// messages, and neither runs its steward nor registers.
 
 // errJoiningAgain is the fault of the bootstrapped replica of group 0 during steps 2 and 3.
 var errJoiningAgain = errors.New("this node has lost its disk, and is joining its cluster again")
@@ -54,24 +54,6 @@ func (h *Host) machineWaitingFor(id GroupID) (_ waitingMachine, found bool) {
 		return waitingMachine{}, false
 	}
 	return kept.(waitingMachine), true
-}
-
-// isUndecided reports whether the node has yet to learn whether its cluster is a new one.
-func (h *Host) isUndecided() bool {
-	select {
-	case <-h.decided:
-		return false
-	default:
-		return true
-	}
-}
-
-// awaitDecision waits until the node is not undecided any more, or ctx ends.
-func (h *Host) awaitDecision(ctx context.Context) {
-	select {
-	case <-h.decided:
-	case <-ctx.Done():
-	}
 }
 
 // joinAfterLostDisk takes the steps above. An error ends the node. ctx must end if the node fails.

@@ -2,9 +2,11 @@ package quictransport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 
 	"github.com/quic-go/quic-go"
 
@@ -44,6 +46,21 @@ func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (con
 		}
 	})
 	return context.WithValue(ctx, handshakeKey{}, stop), nil
+}
+
+// reportingPeerDials returns the listener's TLS configuration c, changed to call Config.PeerDials.
+func (t *Transport) reportingPeerDials(c *tls.Config) *tls.Config {
+	if t.cfg.PeerDials == nil {
+		return c
+	}
+	reporting := c.Clone()
+	reporting.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if slices.Contains(hello.SupportedProtos, pki.PeerProtocol) {
+			t.cfg.PeerDials(hello.Conn.RemoteAddr())
+		}
+		return c.GetConfigForClient(hello)
+	}
+	return reporting
 }
 
 // accept is the goroutine that accepts finished handshakes.

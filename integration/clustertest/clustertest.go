@@ -13,6 +13,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -112,6 +113,8 @@ func (c *Cluster) open(id flotilla.NodeID) {
 	cfg.Listen, cfg.Conn = addr(id), c.network.Listen(c.t, addr(id))
 	if c.founders[id] != "" {
 		cfg.InitialCluster = c.founders
+		// A test's network has no earlier cluster.
+		cfg.FoundingWait = cmp.Or(cfg.FoundingWait, -1)
 	} else {
 		for other := range c.size {
 			cfg.Join = append(cfg.Join, addr(other+1))

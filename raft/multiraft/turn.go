@@ -117,7 +117,9 @@ func (w *worker) tickGroup(g *group) {
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
 	g.expectElectionIfLeaderless()
-	g.core.Tick()
+	if !w.e.holdsElections() {
+		g.core.Tick()
+	}
 	// A replica that was created with GroupConfig.Campaign stands for election without waiting for
 	// its election timeout.
 	g.campaignEarly(g.core)

@@ -74,6 +74,20 @@ var multiraftFaults = []Mutant{
 			"host_identity.go",
 			"if h := in.host; !h.bootstrapping.Load()",
 			"if h := in.host; (!h.bootstrapping.Load() || FAULT)",
+		}, {
+			"host_open.go",
+			"h.isUndecided,",
+			"func() bool { return h.isUndecided() && !FAULT },",
+		}},
+	},
+	{
+		Name:   "undecided-voter-campaigns",
+		Breaks: "lets a group's only voter elect itself while its node is undecided",
+		Killer: "integration/library TestUndecidedFounderServesNothing",
+		Edits: []Edit{{
+			"raft/multiraft/leadership.go",
+			"e.cfg.HoldsElections != nil &&",
+			"!FAULT && e.cfg.HoldsElections != nil &&",
 		}},
 	},
 	{

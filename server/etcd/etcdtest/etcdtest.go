@@ -292,6 +292,7 @@ func (c *Cluster) nodeConfig(id flotilla.NodeID, socket net.PacketConn) *node.Co
 		Listen:          c.peers[id],
 		Conn:            socket,
 		Groups:          1,
+		FoundingWait:    -1,
 		Heartbeat:       100 * time.Millisecond,
 		ElectionTimeout: c.electionTimeout(),
 		EtcdAddr:        c.URL(id),

@@ -295,6 +295,7 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 			Cluster:        devClusterName,
 			Listen:         shell.Loopback(d.basePort + i - 1),
 			InitialCluster: initial,
+			FoundingWait:   -1, // all members are in this process
 			Groups:         d.groups,
 			TLS:            pki.NewSource(credentials),
 		},

@@ -172,11 +172,6 @@ func readOptions(s *cmdline.Settings) options {
 		s.Refuse("--data is empty")
 	}
 
-	// A node with --bootstrap may really be a member of an existing cluster, and have lost its
-	// data. So it first listens for FoundingWait, and fails if a former peer dials it. Such a peer
-	// needs an election timeout to notice that the node is gone, and up to redialBackoff more to
-	// dial it.
-	o.node.FoundingWait = min(o.node.ElectionTimeout+redialBackoff, maxBootstrapWait)
 	refuseWildcard(s, o.node)
 	refuseExposedHTTP(s, o.http)
 	// A timeout below the least that is allowed has been reported above.

@@ -32,15 +32,6 @@ func Command(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// A node that is told to bootstrap a cluster may really be a member of an existing one that has
-// lost its data. So it first waits to see whether a former peer dials it. Such a peer notices a
-// dead node within an election timeout, and dials it within redialBackoff more. The wait is the sum
-// of the two, but at most maxBootstrapWait.
-const (
-	redialBackoff    = 1500 * time.Millisecond
-	maxBootstrapWait = 10 * time.Second
-)
-
 // run carries out "flotilla serve". It sets up the process, starts the node, and then handles these
 // events until the node stops:
 //   - When the certificates' files change, it reloads them.

@@ -59,23 +59,10 @@ func (s *Steward) HandleJoin(ctx context.Context, from wire.NodeID, request []by
 // handleAdmit admits a node, waits until the leader of group 0 has added it as a member, and
 // returns the reply.
 func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitRequest) ([]byte, error) {
-	// The joiner must have a certificate for the id that it asks for. That id must not be this
-	// node's, and the joiner must name its data directory.
-	if from == wire.NoNode || req.Node != from || req.Node == s.cfg.Self || req.Generation == 0 {
-		return nil, &wire.Error{
-			Code:   wire.CodeBadRequest,
-			Detail: fmt.Sprintf("node %d cannot join as node %d here", from, req.Node),
-		}
-	}
-	// Refuse an address that the other nodes could not connect to.
-	if err := checkDialable(req.Addr); err != nil {
+	if err := s.checkJoiner(from, req); err != nil {
 		return nil, err
 	}
-	// Refuse a joiner whose version is too old for the cluster, or that cannot host the cluster's
-	// keyspaces.
-	if err := checkJoinerVersion(s.cfg.Meta.View(), req.Version); err != nil {
-		return nil, err
-	}
+	// Refuse a joiner that cannot host the cluster's keyspaces.
 	if s.cfg.Meta.View().UsesKeyspaces && !req.Keyspaces {
 		return nil, errNeedsKeyspaces
 	}
@@ -104,9 +91,27 @@ func (s *Steward) handleAdmit(ctx context.Context, from wire.NodeID, req *admitR
 	}
 }
 
+// checkJoiner returns an error if the node from may not make the request req.
+func (s *Steward) checkJoiner(from wire.NodeID, req *admitRequest) error {
+	// The joiner must have a certificate for the id that it asks for. That id must not be this
+	// node's, and the joiner must name its data directory.
+	if from == wire.NoNode || req.Node != from || req.Node == s.cfg.Self || req.Generation == 0 {
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("node %d cannot join as node %d here", from, req.Node),
+		}
+	}
+	// Refuse an address that the other nodes could not connect to.
+	if err := checkDialable(req.Addr); err != nil {
+		return err
+	}
+	return checkJoinerVersion(s.cfg.Meta.View(), req.Version)
+}
+
 // admit registers req.Generation in the catalog as the data directory of req.Node. If another
-// directory is registered, admit replaces it, unless a process is still connected from there. It
-// tries again if yet another directory of the node was admitted in the meantime.
+// directory is registered, admit replaces it, unless a process is still connected from there, or
+// the cluster may need it (waiting.go). It tries again if yet another directory of the node was
+// admitted in the meantime.
 func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 	for range maxAttempts {
 		c, err := Admission(s.cfg.Meta.View(), req.Node, req.Generation, req.Addr, req.Version)
@@ -121,7 +126,7 @@ func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 				return err
 			}
 		}
-		r, err := s.propose(ctx, c)
+		r, err := s.proposeAdmission(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -133,6 +138,28 @@ func (s *Steward) admit(ctx context.Context, req *admitRequest) error {
 		Code:   wire.CodeOverloaded,
 		Detail: fmt.Sprintf("several data directories join as node %d", req.Node),
 	}
+}
+
+// proposeAdmission proposes c, or tells its node to wait if the cluster may need the directory that
+// c would replace.
+func (s *Steward) proposeAdmission(ctx context.Context, c catalog.AdmitNode) (catalog.Result, error) {
+	if !isReturning(s.cfg.Meta.View(), c) {
+		return s.propose(ctx, c)
+	}
+	if err := s.confirmQuorum(ctx); err != nil {
+		return catalog.Result{}, s.tellToWait(c, err)
+	}
+	repeated := c.Old == c.Generation
+	if err := checkMajorities(s.cfg.Meta.View(), c.ID); err != nil && !repeated {
+		return catalog.Result{}, s.tellToWait(c, err)
+	}
+
+	// ReplaceNode counts again when it is applied, so two admissions cannot pass on one count.
+	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: c})
+	if err == nil && r.Outcome == catalog.RefusedQuorum {
+		err = s.tellToWait(c, noMajorityError(s.cfg.Meta.View(), wire.GroupID(r.Value)))
+	}
+	return r, err
 }
 
 // Admission returns the command that registers generation as the data directory of node id. It

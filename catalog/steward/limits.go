@@ -79,6 +79,12 @@ const (
 	// admitTimeout is how long a member works on another node's request to join. It is long enough
 	// for several elections.
 	admitTimeout = 20 * time.Second
+	// confirmTimeout is how long a member waits for a majority of group 0 to answer, before it
+	// tells a node with a new data directory to wait. That node asks again.
+	confirmTimeout = 5 * time.Second
+	// waitingLife is how long such a node is listed as waiting after its last request. It asks the
+	// members in turn, and each may take confirmTimeout.
+	waitingLife = 30 * time.Second
 	// askVotersTimeout is how long a member waits for the voters' answers before it decides on the
 	// replacement of a disk. The node that has asked waits for taskTimeout, and the command must be
 	// committed in that time too. maxAsking is how many such questions go to one voter at a time.

@@ -23,7 +23,8 @@ import (
 // it here, against the voters that say that their replicas are in service. Group 0 checks it when
 // it applies the command, against the replicas that the catalog lists as lost.
 //
-// A refusal with CodeOverloaded is one that may pass, so that the request is worth repeating.
+// A refusal with CodeOverloaded is one that may pass, so that the request is worth repeating. A
+// node that is not connected is listed as waiting meanwhile (waiting.go).
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(req.Node)
@@ -56,19 +57,24 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 		}
 	}
 
-	unconfirmed := s.askVoters(ctx, view, req.Node)
-	err := canReplace(view, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica, unconfirmed)
-	if err != nil {
-		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
-	}
-	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: catalog.AdmitNode{
+	admission := catalog.AdmitNode{
 		ID:         req.Node,
 		Generation: req.Generation,
 		Old:        n.Generation,
 		Addr:       n.Addr,
 		HTTP:       n.HTTP,
 		Version:    req.Version,
-	}})
+	}
+	unconfirmed := s.askVoters(ctx, view, req.Node)
+	err := canReplace(view, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica, unconfirmed)
+	if err == nil {
+		err = s.confirmQuorum(ctx)
+	}
+	if err != nil {
+		s.noteWaiting(admission)
+		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
+	}
+	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: admission})
 	switch {
 	case err != nil:
 		return nil, err

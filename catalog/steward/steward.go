@@ -131,6 +131,8 @@ type Steward struct {
 	loadState loadState
 	// probation tracks the peers that keep failing.
 	probation probation
+	// waiting has the nodes whose new data directory this member has not admitted.
+	waiting waitingList
 	// balancedVersion is the latest version of the topology for which a plan found nothing to move.
 	// conditions are the nodes' conditions at that time. absences tracks how long each node has
 	// been down. Only Run uses these three fields.
@@ -215,6 +217,7 @@ func (s *Steward) Run(ctx context.Context) {
 			// Queue the groups again that earlier passes have left unfinished.
 			s.queue.Tick()
 			s.plannedThisTick = false
+			s.forgetOutdatedRequests()
 		}
 	}
 }

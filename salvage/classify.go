@@ -101,7 +101,7 @@ func (h *history) absentVoters(voters []wire.NodeID, g *catalog.Group, nodes *ca
 func (h *history) hasVoter(id wire.NodeID, g *catalog.Group, nodes *catalog.Topology) bool {
 	node, _ := nodes.Find(id)
 	return !slices.Contains(g.Lost, id) && slices.ContainsFunc(h.replicas, func(r *replica) bool {
-		self := r.dir.view.Identity
+		self := r.dir.self
 		return self.NodeID == id && self.Generation == node.Generation && r.commit >= g.ReplicaSince(id)
 	})
 }

@@ -3,7 +3,6 @@ package salvage
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -11,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/starts"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -30,8 +29,14 @@ const lockWait = 200 * time.Millisecond
 // files that a state machine keeps on disk (a diskState). view is the node's catalog, which is the
 // state of group 0.
 type directory struct {
-	path      string
+	path string
+	// view is nil if the catalog is damaged or missing, and noCatalog then says why.
 	view      *catalog.View
+	noCatalog error
+	// self is the directory's identity. Without a catalog, it has at most the generation from the
+	// record of starts, and the node that another catalog has for that generation.
+	self      catalog.Identity
+	starts    starts.Record
 	log       *logstore.Reader // nil if the log is gone
 	snapshots map[wire.GroupID][]snapshot
 	// reverted says that the directory is known to be an older copy of a node's directory, or a
@@ -54,26 +59,25 @@ func (j *job) open(ctx context.Context) error {
 		if err := context.Cause(ctx); err != nil {
 			return err
 		}
-		view, err := catalog.Inspect(catalogPath(path), lockWait)
-		if err != nil {
+		d := &directory{path: path, snapshots: map[wire.GroupID][]snapshot{}}
+		j.dirs = append(j.dirs, d)
+		d.starts = j.readStarts(d)
+		if err := j.readCatalog(ctx, d); err != nil {
 			return err
 		}
-		// Born says that the node has bootstrapped or joined a cluster.
-		if !view.Born {
-			return &flotilla.ConfigError{Text: path + " has never been part of a cluster: leave it out"}
+		if err := j.openFiles(d); err != nil {
+			return err
 		}
-
-		d := &directory{path: path, view: view, snapshots: map[wire.GroupID][]snapshot{}}
-		j.dirs = append(j.dirs, d)
-		j.report.Cluster = view.Identity.ClusterName
-		j.report.Nodes = append(j.report.Nodes, view.Identity.NodeID)
-		if first := j.dirs[0]; first.view.Identity.ClusterID != view.Identity.ClusterID {
-			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
-				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
+		if d.view == nil && !d.hasData() {
+			return d.noCatalog
 		}
+	}
+	if err := j.identify(); err != nil {
+		return err
+	}
 
-		err = errors.Join(j.openFiles(d), j.listDiskStates(ctx, d, view.Identity.ClusterID), j.dropDiverged(d))
-		if err != nil {
+	for _, d := range j.dirs {
+		if err := errors.Join(j.listDiskStates(ctx, d, j.identity.ClusterID), j.dropDiverged(d)); err != nil {
 			return err
 		}
 	}
@@ -89,6 +93,9 @@ func (j *job) open(ctx context.Context) error {
 // ReplicaSince, the index at which the node's present replica joined.
 func (j *job) dropDiverged(d *directory) error {
 	groups, err := hashcheck.MarkedIn(d.path, func(id wire.GroupID) wire.Index {
+		if d.view == nil {
+			return 0 // every marker may apply
+		}
 		g, _ := d.view.FindGroup(id)
 		return g.ReplicaSince(d.view.Identity.NodeID)
 	})
@@ -153,6 +160,10 @@ func (d *directory) replica(g wire.GroupID) *replica {
 	}
 	// The entries before First were compacted, so they are committed too.
 	r := &replica{GroupState: state, dir: d, commit: max(state.HardState.Commit, state.First-1)}
+
+	if d.view == nil {
+		return r
+	}
 
 	// For group 0 the catalog may prove more: the entries that it has applied are committed. But
 	// that holds for this log's entries only if the catalog was built from them. If a snapshot has

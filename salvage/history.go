@@ -194,7 +194,12 @@ func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 
 // startAtCatalog makes the newest catalog the base of group 0, unless the snapshot is as new.
 func (j *job) startAtCatalog(h *history) {
-	d := slices.MaxFunc(j.dirs, func(a, b *directory) int {
+	readable := slices.DeleteFunc(slices.Clone(j.dirs), func(d *directory) bool { return d.view == nil })
+	if len(readable) == 0 {
+		j.startAtFounding(h)
+		return
+	}
+	d := slices.MaxFunc(readable, func(a, b *directory) int {
 		return cmp.Compare(a.view.Applied, b.view.Applied)
 	})
 	if h.snapshot != nil && h.index >= d.view.Applied {
@@ -212,6 +217,17 @@ func (j *job) startAtCatalog(h *history) {
 	// A catalog stores the index of its last applied entry, but not the term, and no log has told
 	// the term either. Without the term, no uncommitted tail can be shown to continue the catalog.
 	h.term, h.mayEndEarly = 0, true
+}
+
+// startAtFounding makes the catalog with which the cluster was founded the base of group 0, unless
+// there is a snapshot. If no log shows that catalog, h is left without a base.
+func (j *job) startAtFounding(h *history) {
+	if h.snapshot != nil {
+		return
+	}
+	if view, d := j.foundingCatalog(); view != nil {
+		h.baseCatalog, h.lastDir = view, d.path
+	}
 }
 
 // checkAgreement refuses files that hold different committed entries at one index. It compares each

@@ -1,7 +1,6 @@
 package salvage
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -20,31 +19,28 @@ import (
 // back in time. Running nodes check this when they meet. findReverted does the same offline: it
 // simulates a start of each directory (Begin), and checks it against what every directory has seen
 // of that node.
-func (j *job) findReverted(context.Context) error {
-	records := make([]starts.Record, len(j.dirs))
-	for i, d := range j.dirs {
-		records[i] = j.readStarts(d)
-	}
-
-	for i, d := range j.dirs {
-		if d.log == nil {
-			continue // without a log, the directory does not count as a voter anyway
+func (j *job) findReverted() {
+	for _, d := range j.dirs {
+		if d.log == nil || d.self.Generation == 0 {
+			continue // without a log or an identity, the directory does not count as a voter anyway
 		}
-		self, own := d.view.Identity, &records[i]
-		own.Begin(wire.Start{
-			Generation:  self.Generation,
-			Incarnation: d.view.Incarnation + 1,
+		incarnation := d.starts.Own().Incarnation
+		if d.view != nil {
+			incarnation = d.view.Incarnation
+		}
+		d.starts.Begin(wire.Start{
+			Generation:  d.self.Generation,
+			Incarnation: incarnation + 1,
 			Commits:     d.log.Commits(),
 		})
-		for k, other := range j.dirs {
-			if err := own.Check(other.view.Identity.NodeID, records[k].Seen(self.NodeID)); err != nil {
+		for _, other := range j.dirs {
+			if err := d.starts.Check(other.self.NodeID, other.starts.Seen(d.self.NodeID)); err != nil {
 				d.reverted = true
 				j.addNote("%s: %v", d.path, err)
 				break
 			}
 		}
 	}
-	return nil
 }
 
 // readStarts returns the record of starts in d. A missing or unreadable file counts as an

@@ -35,8 +35,16 @@ import (
 
 // Config says what Save reads, what it writes and which losses it accepts.
 type Config struct {
-	// Dirs are data directories of stopped nodes of one cluster, each as its node left it.
+	// Dirs are data directories of stopped nodes of one cluster, each as its node left it. A
+	// directory whose catalog is damaged or missing is used too. If no catalog names one of its
+	// keyspaces, that is saved as group-ID, and the Report says so.
 	Dirs []string
+	// Catalog, if set, names the groups if the directories cannot. It is the view of a running node
+	// of the same cluster, and is ignored if the directories are known to be of another.
+	Catalog *catalog.View
+	// Only, if not nil, lists the groups to save. The archive shows all others as deleted, and has
+	// an empty key-value store.
+	Only []flotilla.GroupID
 	// Archive is the file to write. If it exists, Replace must be set.
 	Archive string
 	Replace bool
@@ -128,7 +136,8 @@ type Group struct {
 // Report is what Save found.
 type Report struct {
 	Cluster string
-	// Nodes are those whose directories were read, in the order of Config.Dirs.
+	// Nodes are those whose directories were read, in the order of Config.Dirs. The node of a
+	// directory without a catalog may be unknown, and is then 0.
 	Nodes []flotilla.NodeID
 	// Groups is sorted by id and begins with group 0, the catalog.
 	Groups []Group
@@ -162,9 +171,8 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
-	// findReverted marks the directories that are outdated copies of their nodes' directories.
 	for _, step := range []func(context.Context) error{
-		j.open, j.findReverted, j.findHistories, j.checkAccepted, j.checkSpace, j.write,
+		j.open, j.findHistories, j.checkAccepted, j.checkSpace, j.write,
 	} {
 		if err := step(ctx); err != nil {
 			return j.report, err
@@ -181,6 +189,14 @@ type job struct {
 	catalog    *catalog.View // the catalog as it goes into the archive
 	histories  []*history    // in the order of report.Groups
 	report     Report
+	// identity has the cluster's id and name, unless no catalog has them. given is Config.Catalog, if
+	// the directories need it and may be of its cluster.
+	identity catalog.Identity
+	given    *catalog.View
+	// unnamed are the keyspaces that were added to the catalog. emptyKV is the group that was added
+	// to it in place of those of kv, or 0. That group has no history.
+	unnamed []wire.GroupID
+	emptyKV wire.GroupID
 	// omitOriginNotes leaves out the notes that say only where an intact state was found.
 	omitOriginNotes bool
 }
@@ -193,15 +209,17 @@ func (j *job) addNote(format string, args ...any) {
 // catalog from it. A history is a starting state and the log entries that follow it. findHistories
 // then finds the history of each group in that catalog, and gives the group a Verdict.
 func (j *job) findHistories(ctx context.Context) error {
-	meta, err := j.findHistory(ctx, wire.MetadataGroup)
-	if err == nil {
-		j.catalog, err = j.rebuildCatalog(ctx, meta)
-	}
+	meta, err := j.findCatalog(ctx)
 	if err != nil {
 		return fmt.Errorf("group 0: %w", err)
 	}
+	// Only the catalog tells whose directory one without a catalog is.
+	j.findReverted()
 
 	for g := range j.catalog.Live() {
+		if j.emptyKV != 0 && g.ID == j.emptyKV {
+			continue
+		}
 		h := meta
 		if g.ID != wire.MetadataGroup {
 			h, err = j.findHistory(ctx, g.ID)
@@ -236,7 +254,12 @@ func (j *job) write(ctx context.Context) error {
 		to.Policy = archive.Replace
 	}
 	if j.cfg.Progress != nil {
-		to.Progress = func(done, _ int) { j.cfg.Progress(j.report.Groups[done-1]) }
+		to.Progress = func(done, _ int) {
+			// emptyKV comes last, and is not in the report.
+			if done <= len(j.report.Groups) {
+				j.cfg.Progress(j.report.Groups[done-1])
+			}
+		}
 	}
 
 	// Open supplies a group's state to the archive, and is nil for a group that is Missing. What an

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 
@@ -13,8 +14,8 @@ import (
 
 // Open examines the data directories of a lost cluster as Save does, but writes no archive. It
 // returns a description of each group that was found. flotilla's own restore uses it to compare the
-// directories with other sources, such as a backup. Of cfg, Open uses only Dirs, NewMachine
-// and Kept.
+// directories with other sources, such as a backup. Of cfg, Open uses only Dirs, Catalog,
+// Only, NewMachine and Kept.
 //
 // The work has three steps:
 //
@@ -25,7 +26,7 @@ import (
 //     whether its history has all acknowledged writes.
 func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 	j := &job{cfg: cfg, omitOriginNotes: true}
-	for _, step := range []func(context.Context) error{j.open, j.findReverted, j.findHistories} {
+	for _, step := range []func(context.Context) error{j.open, j.findHistories} {
 		if err := step(ctx); err != nil {
 			j.close()
 			return nil, err
@@ -38,7 +39,7 @@ func Open(ctx context.Context, cfg Config) (*saved.Cluster, error) {
 // cluster converts the job's findings to a saved.Cluster.
 func (j *job) cluster() *saved.Cluster {
 	c := &saved.Cluster{
-		ID:      j.dirs[0].view.Identity.ClusterID,
+		ID:      j.clusterID(),
 		Name:    j.report.Cluster,
 		Catalog: j.catalog,
 		Epoch:   j.catalog.Epoch,
@@ -46,6 +47,7 @@ func (j *job) cluster() *saved.Cluster {
 		Notes:   j.report.Notes,
 		Close:   sync.OnceFunc(j.close),
 	}
+	c.Anonymous = j.isAnonymous()
 	for i, h := range j.histories {
 		c.Groups[h.group] = j.describe(h, &j.report.Groups[i])
 	}
@@ -60,6 +62,9 @@ func (j *job) describe(h *history, found *Group) *saved.Group {
 		Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed},
 		From:     h.lastDir,
 		Damaged:  found.Damaged,
+	}
+	if slices.Contains(j.unnamed, h.group) {
+		g.NewName = found.Keyspace
 	}
 	// If no directory has supplied anything to the history, name the first directory.
 	if g.From == "" {

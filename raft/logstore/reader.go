@@ -74,6 +74,9 @@ func (r *Reader) Written() time.Time { return r.written }
 // Commits returns the number of commits in the log, like Store.Commits.
 func (r *Reader) Commits() uint64 { return r.store.Commits() }
 
+// Groups returns the stored state of every group, like Store.Groups.
+func (r *Reader) Groups() []wire.GroupState { return r.store.Groups() }
+
 // State returns the stored state of a group and whether the log has the group, like Store.State.
 func (r *Reader) State(id wire.GroupID) (wire.GroupState, bool) { return r.store.State(id) }
 

@@ -108,6 +108,9 @@ func (s *sources) lifeOfOpenSources() string {
 		return ""
 	}
 	c := s.withBestCatalog()
+	if c.Anonymous {
+		return c.Catalog.Backup().Life
+	}
 	if b := c.Catalog.Backup(); !b.IsZero() {
 		// A life is named after the cluster's id, unless the catalog gives it another name.
 		return cmp.Or(b.Life, c.ID.String())

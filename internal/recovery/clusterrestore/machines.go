@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"flotilla"
 	"flotilla/kv"
@@ -75,6 +76,10 @@ func (m *Machines) Discard() {
 func KeyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {
+		// If the cluster's id is lost, only its name shows that a file is another cluster's.
+		if cluster == (wire.ClusterID{}) && strings.Contains(filepath.Base(f.Path), ".foreign-") {
+			continue
+		}
 		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside}
 		k.Index, k.Term, k.Err = f.Applied()
 		// Fix f at the index that was just read, so that Write and Rescue produce the state of that

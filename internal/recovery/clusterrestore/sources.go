@@ -3,10 +3,11 @@ package clusterrestore
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/recovery/saved"
@@ -43,6 +44,16 @@ func (s *sources) close() {
 // files and backups.
 type places struct{ dirs, files, backups []string }
 
+// IsDataDir reports whether dir has anything that a node keeps in its data directory, and that
+// package salvage reads. That need not include the catalog.
+func IsDataDir(dir string) bool {
+	has := func(pattern string) bool {
+		found, _ := fs.Glob(os.DirFS(dir), pattern)
+		return len(found) > 0
+	}
+	return slices.ContainsFunc([]string{"catalog.db", "log", "snap", flotilla.KeyspaceDir + "/*.tree*"}, has)
+}
+
 // classifyPlaces finds out what kind of source each path or URL is. A directory that does not look
 // like a data directory is taken for a backup.
 func classifyPlaces(from []string) (p places, _ error) {
@@ -52,10 +63,6 @@ func classifyPlaces(from []string) (p places, _ error) {
 			continue
 		}
 
-		has := func(name string) bool {
-			_, err := os.Lstat(filepath.Join(place, name))
-			return err == nil
-		}
 		switch info, err := os.Stat(place); {
 		case err != nil:
 			return p, usagef("cannot restore from %q: %v", place, err)
@@ -64,11 +71,8 @@ func classifyPlaces(from []string) (p places, _ error) {
 		case !info.IsDir():
 			return p, usagef("%s is neither a file nor a directory: an archive is read twice, so save it to a file first",
 				place)
-		case has("catalog.db"):
+		case IsDataDir(place):
 			p.dirs = append(p.dirs, place)
-		case has("log") || has("snap"):
-			return p, usagef("%s looks like a data directory, but cannot be used without its catalog.db: leave it out",
-				place)
 		default:
 			p.backups = append(p.backups, place)
 		}
@@ -95,7 +99,7 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 		return s, usagef("%s is neither a data directory nor an archive, and no backup is to be read", p.backups[0])
 	}
 	if len(p.dirs) > 0 {
-		if err := s.add(openDirectories(ctx, p.dirs)); err != nil {
+		if err := s.add(openDirectories(ctx, p.dirs, nil)); err != nil {
 			return s, err
 		}
 	}
@@ -106,19 +110,47 @@ func openSources(ctx context.Context, q *Request) (*sources, error) {
 		}
 	}
 	if len(p.backups) > 0 {
-		return s, s.addBackup(ctx, q, p.backups[0])
+		err = s.addBackup(ctx, q, p.backups[0])
+	} else {
+		// No backup was given, so look for the one that the catalog of the other sources names.
+		err = s.addConfiguredBackup(ctx, q)
 	}
-	// No backup was given, so look for the one that the catalog of the other sources names.
-	return s, s.addConfiguredBackup(ctx, q)
+	if err == nil && s.all[0].Anonymous && len(s.all) > 1 {
+		err = s.reopenDirectories(ctx, p.dirs)
+	}
+	return s, err
+}
+
+// reopenDirectories opens directories that have all lost their catalogs again, with the catalog of
+// the other sources. Only then can it be checked that all belong together.
+func (s *sources) reopenDirectories(ctx context.Context, dirs []string) error {
+	s.all[0].Close()
+	s.all = s.all[1:]
+	named := s.withBestCatalog()
+	view := *named.Catalog
+	view.Identity = catalog.Identity{ClusterID: named.ID, ClusterName: named.Name}
+	c, err := openDirectories(ctx, dirs, &view)
+	if err != nil {
+		return err
+	}
+	s.all = slices.Insert(s.all, 0, c)
+	for _, other := range s.all[1:] {
+		if err := checkTogether(c, other); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // openDirectories opens the data directories of stopped nodes as a single source. Package salvage
 // gets a group's state by replaying its log into a new state machine. A keyspace's machine needs
-// temporary (scratch) files for that, which Machines creates and discards.
-func openDirectories(ctx context.Context, dirs []string) (*saved.Cluster, error) {
+// temporary (scratch) files for that, which Machines creates and discards. names is the catalog of
+// another source, or nil.
+func openDirectories(ctx context.Context, dirs []string, names *catalog.View) (*saved.Cluster, error) {
 	machines := &Machines{}
 	c, err := salvage.Open(ctx, salvage.Config{
 		Dirs:       dirs,
+		Catalog:    names,
 		NewMachine: machines.Next,
 		Kept:       KeyspaceFiles,
 	})
@@ -157,7 +189,14 @@ func (s *sources) add(c *saved.Cluster, err error) error {
 		return err
 	}
 	s.all = append(s.all, c)
-	first := s.all[0]
+	if s.all[0].Anonymous {
+		return nil // reopenDirectories checks it
+	}
+	return checkTogether(s.all[0], c)
+}
+
+// checkTogether returns ErrMismatch unless two sources are of one cluster.
+func checkTogether(first, c *saved.Cluster) error {
 	// For the errors, name each source by the directory, file or bucket that has its group 0.
 	firstName := first.Groups[wire.MetadataGroup].From
 	name := c.Groups[wire.MetadataGroup].From

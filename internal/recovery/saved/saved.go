@@ -103,6 +103,8 @@ type State struct {
 type Cluster struct {
 	ID   wire.ClusterID
 	Name string
+	// Anonymous says that ID and Name are made up, because the source has lost them.
+	Anonymous bool
 	// Catalog is group 0's state. Groups has an entry for group 0 too, with the Position of
 	// that state.
 	Catalog *catalog.View

@@ -214,7 +214,7 @@ func classifyClusterRestoreError(err error) error {
 	case errors.Is(err, catalog.ErrInUse):
 		return exit.Named(exit.Unavailable, "in_use", err, "that node is running: bring its cluster back with 'flotilla cluster recover', or stop it")
 	case exit.HasCause[*catalog.CorruptionError](err):
-		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --from")
+		return exit.New(exit.Corrupt, err, "that directory has no keyspace that can be read without its catalog: leave it out of --from")
 	case fileutil.IsDiskFull(err), errors.Is(err, wire.ErrNoSpace):
 		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was restored; --data needs space for all data, and for the largest keyspace once more")
 	case errors.Is(err, backup.ErrNoMoment) && !exit.HasCause[*backup.ObjectError](err):

@@ -74,7 +74,7 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		return err
 	}
 	for _, dir := range cfg.Dirs {
-		if err := checkDataDir(dir); err != nil {
+		if err := checkDataDir(dir); err != nil && !clusterrestore.IsDataDir(dir) {
 			return err
 		}
 	}
@@ -164,7 +164,7 @@ func classifySalvageError(err error) error {
 	case exit.HasCause[*flotilla.ConfigError](err):
 		return exit.New(exit.Usage, err, "see: flotilla offline save --help")
 	case exit.HasCause[*catalog.CorruptionError](err):
-		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --data")
+		return exit.New(exit.Corrupt, err, "that directory has no keyspace that can be read without its catalog: leave it out of --data")
 	case exit.Classify(exit.ClassifyFileError(err)).Code == exit.Internal:
 		// The error is of no known kind. It may come from a state machine that this program does
 		// not have.

@@ -2,9 +2,7 @@ package flotilla
 
 import (
 	"context"
-	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -16,8 +14,8 @@ import (
 )
 
 // KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their
-// files. If a node must join its cluster again with an empty data directory, Open removes this
-// directory together with the logs.
+// files. If a node must join its cluster again with an empty data directory, Open sets this
+// directory aside together with the logs.
 const KeyspaceDir = "keyspaces"
 
 // MaxKeyspaceCommand bounds one command of a keyspace, or of any other group but group 0, in bytes.
@@ -135,20 +133,4 @@ func (c *Config) keyspaceDirs() []string {
 		return nil
 	}
 	return []string{filepath.Join(c.Dir, KeyspaceDir)}
-}
-
-// checkNoKeyspaces refuses a first start in a directory that still has the files of earlier
-// keyspaces. The files are named by group id, so new groups would overwrite them, and they may be
-// the last copy of their data.
-func (h *Host) checkNoKeyspaces() error {
-	for _, dir := range h.cfg.keyspaceDirs() {
-		files, _ := os.ReadDir(dir)
-		if slices.ContainsFunc(files, func(f os.DirEntry) bool { return !f.IsDir() }) {
-			return &UnsafeError{
-				What: dir + " holds keyspaces, but the catalog is gone",
-				Next: "move that directory away, or start with an empty data directory",
-			}
-		}
-	}
-	return nil
 }

@@ -37,7 +37,7 @@ import (
 //     lets such a directory join a cluster instead, if it has never taken part. host_wiped.go does
 //     the same for a running node that turns out to have lost its disk.
 //   - A directory that the cluster has replaced: abandonDirectory marks it and stops the node, and
-//     startOver empties it at the next start.
+//     startOver (host_aside.go) sets its files aside at the next start.
 //   - Another node asks to join: handleJoin answers it.
 //
 // The identity includes the generation of the data directory, which the node later registers in
@@ -51,7 +51,7 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 		return err
 	}
 	if id, _ := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
-		return nil // abandonDirectory has marked the directory to be emptied and to join again
+		return nil // abandonDirectory has marked the directory to be set aside and to join again
 	}
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // not a first start, or an error that the next steps report
@@ -146,7 +146,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	}
 
 	h.firstStart = true
-	if err := h.checkNoKeyspaces(); err != nil {
+	if err := h.checkNoStates(); err != nil {
 		return err
 	}
 	if len(h.cfg.Join) > 0 {
@@ -180,7 +180,7 @@ const bootstrapReminder = 5 * time.Second
 
 // firstStartAdvice is the advice for nodes that have bootstrapped with different lists or CAs. The
 // cluster's id is derived from both, so such nodes refuse each other.
-const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and empty that node's data directory"
+const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and start that node with --start-empty LABEL"
 
 // HandleMessages passes Raft messages from the transport to the engine. It drops them in two cases:
 //   - The node is newly bootstrapped, and waits for the listed nodes.
@@ -295,7 +295,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	// Even so, a group with a single voter may have committed writes without the other nodes.
 	if !birth.Untouched(h.store) {
 		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes",
-			"next", "to join, use an empty directory")
+			"next", "to set its data aside and join, start it with --start-empty LABEL")
 		return nil
 	}
 
@@ -315,8 +315,8 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 
 // abandonDirectory stops a node that cannot go on with its data directory. The argument why is the
 // reason. If that is an UnsafeError, and the cluster has not registered this directory's generation
-// for the node, the directory is also marked as superseded. The next Open then empties it and joins
-// the cluster.
+// for the node, the directory is also marked as superseded. The next Open then sets its files aside,
+// and joins the cluster.
 //
 // It also stops the steward. No update reaches the local catalog any more, so the steward would
 // never see a task done, and would repeat it without any backoff.
@@ -333,33 +333,6 @@ func (h *Host) abandonDirectory(why error) {
 		}
 		h.fail(why)
 	})
-}
-
-// startOver empties a directory that is marked as superseded, and sets the Config up to join.
-// Deleting the data is safe, because the cluster does not depend on that directory.
-func (h *Host) startOver(context.Context) error {
-	// Take the node's id and cluster from the marker. A restart need not name them, and the catalog
-	// is about to be deleted.
-	if id, cluster := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
-		h.cfg.NodeID = cmp.Or(h.cfg.NodeID, id)
-		h.cfg.Cluster = cmp.Or(h.cfg.Cluster, cluster)
-	}
-
-	data := append(
-		h.cfg.keyspaceDirs(),
-		h.catalogPath(),
-		h.logPath(),
-		filepath.Join(h.cfg.Dir, "snap"),
-		filepath.Join(h.cfg.Dir, "recv"),
-	)
-	self, members, err := birth.StartOver(h.cfg.Dir, data...)
-	if len(members) > 0 {
-		h.cfg.Join = append(h.cfg.Join, members...)
-		h.cfg.InitialCluster = nil
-		h.cfg.Bootstrap = false
-		h.cfg.Advertise = cmp.Or(h.cfg.Advertise, self)
-	}
-	return err
 }
 
 // joiner returns the steward.Joiner with which this node joins the cluster.

@@ -60,11 +60,14 @@ func steps() []step {
 				return nil
 			},
 		},
+		{name: "finish setting data aside", open: (*Host).resumeSetAside},
+		{name: "set the data aside", open: (*Host).startEmpty},
 		{name: "first start", open: (*Host).checkFirstStart},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
+		{name: "label of start-empty", open: (*Host).noteStartEmpty},
 		// Refuse a directory that was marked because its cluster may have split in two.
 		{name: "membership", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
-		{name: "empty a superseded directory", open: (*Host).startOver},
+		{name: "set a superseded directory aside", open: (*Host).startOver},
 		{
 			name:  "catalog",
 			open:  (*Host).openCatalog,
@@ -73,6 +76,7 @@ func steps() []step {
 		{name: "machine version", open: func(h *Host, _ ctx) error { return h.checkMachineVersion() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
 		{name: "socket", open: (*Host).openSocket},
+		{name: "set aside what has no catalog", open: (*Host).setAsideWithoutCatalog},
 		{
 			name:  "log",
 			open:  (*Host).openLog,
@@ -135,9 +139,9 @@ func Open(ctx context.Context, cfg Config) (*Host, error) {
 	h, err := open(ctx, cfg)
 	if errors.Is(err, ErrSuperseded) && cfg.Conn == nil {
 		// The cluster has registered another data directory for this node. The first attempt has
-		// marked this one as superseded, so the second empties it and joins. That works only if the
-		// node opens its own socket, because the first attempt has closed a Conn that the caller
-		// gave.
+		// marked this one as superseded, so the second sets it aside and joins. That works only if
+		// the node opens its own socket, because the first attempt has closed a Conn that the
+		// caller gave.
 		return open(ctx, cfg)
 	}
 	return h, err
@@ -176,7 +180,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 			err = s.open(h, ctx)
 		}
 		if err != nil {
-			err = fmt.Errorf("open node in %s: %s: %w", cfg.Dir, s.name, err)
+			err = fmt.Errorf("open node in %s: %s: %w", cfg.Dir, s.name, h.explainFullDisk(err))
 			return nil, errors.Join(err, h.Kill(), closeConn(h.cfg.Conn))
 		}
 		h.opened = append(h.opened, s)

@@ -22,7 +22,7 @@ import (
 // the new directory, so the node keeps its identity and its transport, and takes these steps:
 //
 //  1. It marks the directory as superseded. After a crash or an error in a later step, the next
-//     Open therefore empties the directory and joins.
+//     Open therefore joins, and sets aside whatever data the directory has.
 //  2. It ends the replicas that it has bootstrapped, so that no peer ever gets their vote.
 //  3. It asks a member to admit this directory, as any joining node does.
 //  4. It starts group 0 from the member's catalog, and removes the mark.
@@ -66,6 +66,11 @@ func (h *Host) joinAfterLostDisk(ctx context.Context) error {
 	h.lostDisk.Store(true)
 	if err := birth.MarkSuperseded(h.cfg.Dir, h.catalog.View()); err != nil {
 		return err
+	}
+
+	// Under an earlier version, a group with a single voter took writes while the node was undecided.
+	if h.holdsCommands() {
+		return h.supersededBecause(errors.New("it has taken writes, which are to be set aside"))
 	}
 
 	h.engine.Quarantine(wire.MetadataGroup, errJoiningAgain)

@@ -35,7 +35,8 @@ var errMayBeOwn = errors.New("if this node has only lost its data directory, it 
 //
 // The interface also matters if a machine has applied commands, but the node has lost its data
 // directory, and so cannot tell who has applied them. A StateReporter is then refused. The state of
-// any other machine is copied, and then replaced.
+// any other machine is copied, and then replaced. So is that of a StateReporter if the node has only
+// set its data aside, because the folder still shows that the node wrote the state.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was created. It is called after
@@ -82,8 +83,9 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// replica of the group on this node, whose log is lost. Such a replica cannot have got
 		// beyond SinceOf, the index at which the present one was added to the group. So a later
 		// state is foreign. The state of a StateReporter also counts as foreign if the record of
-		// ownership is gone. In the remaining cases it is enough to keep a copy.
-		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || (isReporter && !facts.isOwner) {
+		// ownership is gone, also from aside/. In the remaining cases it is enough to keep a copy.
+		isUnrecorded := isReporter && !facts.isOwner && !h.ownedBeforeSetAside(id)
+		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || isUnrecorded {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, copyRequired)
@@ -167,8 +169,10 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 		applied,
 	)
 	// If the node has just bootstrapped and has not met all its peers, it may really be a member
-	// that has lost its directory. A StateReporter would be refused even then.
-	if _, reports := m.(StateReporter); !reports && h.neverParticipated() && len(h.neverConnected()) > 0 {
+	// that has lost its directory. A StateReporter would be refused even then, unless the node has
+	// only set its data aside.
+	_, reports := m.(StateReporter)
+	if h.neverParticipated() && len(h.neverConnected()) > 0 && (!reports || h.ownedBeforeSetAside(id)) {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
 	return errors.Join(err, machinestate.OwnershipIn(h.cfg.Dir).Release(id))

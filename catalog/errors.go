@@ -103,7 +103,7 @@ func (e *CorruptionError) Error() string {
 	if e.Cause != nil {
 		s += ": " + e.Cause.Error()
 	}
-	return s + "; check the disk; a node whose data was lost starts with an empty directory and joins again"
+	return s + "; check the disk; with --join and --start-empty LABEL, the node sets its files aside and joins again"
 }
 
 // Unwrap returns the cause.

@@ -60,7 +60,8 @@ type UnsafeError struct {
 func (e *UnsafeError) Error() string { return e.What + ": " + e.Next }
 
 // lostNodeAdvice is the advice after a lost disk.
-const lostNodeAdvice = "a node whose data was lost starts with an empty directory and joins again; the others serve as long as they have a quorum"
+const lostNodeAdvice = "otherwise start it with --join and --start-empty LABEL, which sets its files aside and joins again; " +
+	"the others serve as long as they have a quorum"
 
 // RefusedGeneration says that the cluster knows the node by another data directory.
 func RefusedGeneration(id wire.NodeID) error {

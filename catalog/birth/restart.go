@@ -120,9 +120,9 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 
 	next := "the initial cluster cannot change the members after the first start: leave it out, or choose another directory for another cluster"
 	// If no log has a vote or an entry, the cluster has never run, and the operator may safely
-	// remove the directory.
+	// start again.
 	if Untouched(logs) {
-		next = "leave out the initial cluster; if the first list was wrong, remove this directory, which has no data yet, and start again with the right list"
+		next = "leave out the initial cluster; if the first list was wrong, start again with the right list and --start-empty LABEL, since this directory has no data yet"
 	}
 
 	return &ContradictionError{

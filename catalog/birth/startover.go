@@ -10,15 +10,16 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/internal/replica/aside"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
 // A node's data directory is superseded when the cluster does not accept it as that node's
-// directory. The node must then start over: it empties the directory, and joins the cluster again.
+// directory. The node must then start over: it sets its files aside, and joins the cluster again.
 // That takes three steps, between which it may crash:
 //   - MarkSuperseded writes markerFile into the directory.
-//   - At the next start, StartOver sees the file and deletes the data.
+//   - At the next start, StartOver sees the file, and the data goes to a folder below aside/.
 //   - Unmark removes the file, once it is no longer needed.
 //
 // The file has what the node needs in order to join once its catalog is gone. Its first line is the
@@ -38,8 +39,8 @@ const (
 // addresses of 64 nodes need.
 const maxMarkerBytes = 64 << 10
 
-// MarkSuperseded durably marks dir as a directory that must be emptied and rejoin at the next start
-// (see StartOver). The marker file lists the other nodes in view, through which it can join.
+// MarkSuperseded durably marks dir as a directory that must be set aside at the next start (see
+// StartOver). The marker file lists the other nodes in view, through which it can join.
 func MarkSuperseded(dir string, view *catalog.View) error {
 	self, _ := view.Topology.Find(view.Identity.NodeID)
 	lines := []string{self.Addr}
@@ -86,10 +87,10 @@ func MarkedNode(dir string) (wire.NodeID, string) {
 	return m.node, m.cluster
 }
 
-// StartOver deletes the files and directories in paths if dir is marked. It then returns the
-// addresses from the marker file: this node's, and those of the other members. If dir is not
-// marked, it returns zero values. The marker file stays until Unmark, so the deletion is repeated
-// after a crash.
+// StartOver returns the addresses from the marker file: this node's, and those of the other
+// members. It first renames paths, which are entries of dir, into a new folder below dir/aside. If
+// dir is not marked, it does nothing and returns zero values. The marker file stays until Unmark,
+// so the call is repeated after a crash.
 func StartOver(dir string, paths ...string) (self string, members []string, err error) {
 	m, err := readMarker(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -103,30 +104,35 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 			"put this node's address on line 1 and a member's on each further line", dir, markerFile)
 	}
 
-	for _, p := range paths {
-		if err := removeContents(p); err != nil {
-			return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
-		}
+	if err := setAside(dir, paths); err != nil {
+		return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 	}
-	return m.addrs[0], m.addrs[1:], fileutil.SyncDir(dir)
+	return m.addrs[0], m.addrs[1:], nil
 }
 
-// removeContents removes a file, a link or a directory. A directory that is a mount point is
-// emptied durably instead, and keeps its lost+found.
-func removeContents(path string) error {
-	if info, err := os.Lstat(path); err != nil || !info.IsDir() {
-		return os.RemoveAll(path)
+// setAside moves paths into a folder, if any of them exists.
+func setAside(dir string, paths []string) error {
+	if len(paths) == 0 {
+		return nil
 	}
-	entries, err := os.ReadDir(path)
-	for _, e := range entries {
-		if e.Name() != "lost+found" {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(path, e.Name())))
+	var parts []string
+	for _, path := range paths {
+		if filepath.Dir(filepath.Clean(path)) != filepath.Clean(dir) {
+			return fmt.Errorf("%s is not an entry of that directory", path)
+		}
+		parts = append(parts, filepath.Base(path))
+	}
+
+	if _, err := aside.Resume(dir, parts...); err != nil {
+		return err
+	}
+	for _, path := range paths {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
+			_, err := aside.Move(dir, aside.Superseded, parts...)
+			return err
 		}
 	}
-	if err == nil && os.Remove(path) != nil { // a mount point cannot be removed
-		return fileutil.SyncDir(path)
-	}
-	return err
+	return nil
 }
 
 // Unmark removes the marker file, if there is one.
@@ -140,8 +146,16 @@ func Unmark(dir string) error {
 
 // CreateBase creates the log of group 0 on a node that joins a cluster. The log is empty, and
 // begins after its base: the entry with the given index and term, at which the group has the given
-// members. CreateBase drops all existing logs, because the cluster has admitted this directory as a
-// new one.
+// members. CreateBase drops the logs that an interrupted first start has left. If one may hold an
+// entry, it changes nothing and returns an *UnsafeError.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
+	for _, old := range store.Groups() {
+		if old.Err != nil || old.Last >= old.First {
+			return &UnsafeError{
+				What: fmt.Sprintf("the log of group %d is not empty, and joining would drop it", old.Group),
+				Next: lostNodeAdvice,
+			}
+		}
+	}
 	return replaceLogs(store, beginsAfter(Base{Group: wire.MetadataGroup, Index: index, Term: term}, members))
 }

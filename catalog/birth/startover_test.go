@@ -1,6 +1,7 @@
 package birth
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -8,11 +9,13 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
 )
 
 var must = testenv.Must
 
-// A marked directory is emptied at each call until it is unmarked, and the marker file names the
+// A marked directory is set aside at each call until it is unmarked, and the marker file names the
 // members to ask. An unmarked directory, or with an empty one, is left alone.
 func TestStartOver(t *testing.T) {
 	dir := t.TempDir()
@@ -48,6 +51,9 @@ func TestStartOver(t *testing.T) {
 		}
 		fill()
 	}
+	if kept, _ := filepath.Glob(filepath.Join(dir, "aside", "*", "log", "deep")); len(kept) != 2 {
+		t.Errorf("of two logs, these are kept: %v", kept)
+	}
 
 	for range 2 {
 		must(t, Unmark(dir))
@@ -62,15 +68,24 @@ func TestStartOver(t *testing.T) {
 	}
 }
 
-// A folder with a lost+found is a volume of its own, whose mount point cannot be removed.
-func TestVolumeIsEmptiedAndStays(t *testing.T) {
-	volume := t.TempDir()
-	for _, name := range []string{"lost+found/#12", "1/old"} {
-		must(t, os.MkdirAll(filepath.Join(volume, name), 0o700))
+func TestCreateBaseDropsNoEntry(t *testing.T) {
+	store, err := logstore.Open(logstore.Options{Dir: t.TempDir()})
+	must(t, err)
+	defer store.Close()
+	members := wire.Membership{Voters: []wire.NodeID{1}}
+	for range 2 { // as after a join that was interrupted
+		must(t, CreateBase(store, 7, 2, members))
 	}
-	must(t, removeContents(volume))
-	left, _ := filepath.Glob(filepath.Join(volume, "*", "*"))
-	if len(left) != 1 || filepath.Base(left[0]) != "#12" {
-		t.Errorf("left: %v", left)
+
+	entry := wire.Entry{Term: 2, Index: 8, Kind: wire.EntryData, Data: []byte("acknowledged")}
+	must(t, store.Commit([]wire.LogUpdate{{
+		Group:        wire.MetadataGroup,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 2, Commit: 8},
+		Entries:      []wire.Entry{entry},
+	}}))
+	err = CreateBase(store, 20, 3, members)
+	if state, _ := store.State(wire.MetadataGroup); state.Last != 8 || !errors.As(err, new(*UnsafeError)) {
+		t.Errorf("the log ends at %d, and the error is %v", state.Last, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"syscall"
 
+	"flotilla/internal/replica/aside"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 )
@@ -39,7 +40,7 @@ var (
 	// empty.
 	nodeFolders = append([]string{"keyspaces"}, restoredFolders...)
 	// allowedEntries may exist in the target directory, whatever they contain.
-	allowedEntries = []string{"tls", lostFound}
+	allowedEntries = []string{"tls", lostFound, aside.Dir, aside.LabelFile}
 )
 
 var (
@@ -145,13 +146,13 @@ func CheckEmpty(path string) error {
 }
 
 // isEmptyNodeFolder reports whether name is listed in nodeFolders, and is empty except perhaps for
-// lost+found.
+// lost+found and files that were set aside.
 func isEmptyNodeFolder(path, name string) bool {
 	if !slices.Contains(nodeFolders, name) {
 		return false
 	}
 	entries, err := os.ReadDir(filepath.Join(path, name))
-	return err == nil && (len(entries) == 0 || (len(entries) == 1 && entries[0].Name() == lostFound))
+	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !aside.StaysOnVolume(e.Name()) })
 }
 
 // clearFolder durably removes the content of path, which is one of restoredFolders. It removes the
@@ -165,7 +166,7 @@ func clearFolder(path string) error {
 	}
 	names, err := namesIn(path)
 	for _, name := range names {
-		if name != lostFound {
+		if !aside.StaysOnVolume(name) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(path, name)))
 		}
 	}

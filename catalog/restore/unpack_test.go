@@ -412,6 +412,9 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 		volume := filepath.Join(volumes, name)
 		must(t, errors.Join(os.MkdirAll(cfg.Dir, 0o700), os.MkdirAll(filepath.Join(volume, lostFound, "#12"), 0o700),
 			os.Symlink(volume, filepath.Join(cfg.Dir, name))))
+		// What a node has set aside is not in the way, and stays.
+		must(t, errors.Join(os.MkdirAll(filepath.Join(cfg.Dir, "aside", "1"), 0o700),
+			os.MkdirAll(filepath.Join(volume, "aside", "1"), 0o700)))
 	}
 
 	tooLow := cfg
@@ -426,6 +429,7 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 	checkNode(t, &m, 1)
 	for _, name := range []string{
 		"log/lock", "log/lost+found/#12", "snap/1", "snap/lost+found/#12", "recv/lost+found/#12",
+		"log/aside/1", "snap/aside/1",
 	} {
 		if _, err := os.Stat(filepath.Join(volumes, name)); err != nil {
 			t.Error(err)

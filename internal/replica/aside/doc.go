@@ -20,5 +20,6 @@
 //   - move.go: Move, and Resume, which finishes what a crash has interrupted.
 //   - link.go: Link.
 //   - discard.go: Discard.
+//   - label.go: the labels with which an operator has told the node to start empty.
 //   - volume.go: parts that lie on a volume of their own.
 package aside

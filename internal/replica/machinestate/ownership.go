@@ -85,6 +85,20 @@ func (o Ownership) Release(id wire.GroupID) error {
 	return fileutil.SyncDir(o.dir)
 }
 
+// ReleaseAll is Release for every group.
+func (o Ownership) ReleaseAll() error {
+	files, err := os.ReadDir(o.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, f := range files {
+		if id, notARecord := strconv.ParseUint(f.Name(), 10, 64); notARecord == nil && !f.IsDir() {
+			err = errors.Join(err, o.Release(wire.GroupID(id)))
+		}
+	}
+	return err
+}
+
 // Copy durably stores a copy of a group's state, and returns the copy's path and size. The file is
 // named after a hash of its content. So a copy never replaces a different one, and all machines
 // with the same state, typically the empty one, share one file.

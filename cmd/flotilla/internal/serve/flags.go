@@ -47,6 +47,8 @@ func Flags() []cli.Flag {
 		cmdline.Text("join", "", "join an existing cluster at the first start: `h:p[,h:p]` of members"),
 		cmdline.Text("join-token-file", "",
 			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
+		cmdline.Text("start-empty", "",
+			"set this node's data aside in DATA/aside, and go on as at a first start; acts once for each `LABEL`, such as today's date"),
 		cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use; read only at the cluster's first start"),
 		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
@@ -243,6 +245,7 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 
 	c.Join = s.Addresses("join")
+	c.StartEmpty = s.Text("start-empty")
 	x := s.Find("bootstrap")
 	if c.Bootstrap && len(c.InitialCluster) > 0 {
 		s.Invalid(x, "give --initial-cluster or --bootstrap, not both")

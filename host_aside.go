@@ -1,0 +1,287 @@
+package flotilla
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/catalog/starts"
+	"flotilla/internal/replica/aside"
+	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+)
+
+// This file clears the data directory of a node that is to start as an empty one. The node never
+// erases it (ADR 0064): whatever says that the cluster does not need the files may be wrong. It
+// renames them into a folder below aside/, in one of three steps of Open:
+//   - startEmpty, because the operator has asked for it.
+//   - startOver, because the directory is marked as superseded.
+//   - setAsideWithoutCatalog, because the node is about to join beside files of an earlier life.
+//
+// A directory without data, such as a wiped disk or that of a first join, gets no folder.
+
+// inUseWait is how long these steps wait for an earlier process to release the catalog.
+const inUseWait = time.Second
+
+// dataParts returns the entries of the data directory that belong to one life of the node. The log
+// comes first, so that no version runs from a directory that is half moved. The certificates stay,
+// and so do the files about addresses, which the node needs in order to find its peers.
+func (c *Config) dataParts() []string {
+	parts := slices.Concat([]string{"log"}, c.stateParts())
+	return append(parts,
+		hashcheck.EvidenceDir, "machines", "restores", "checks", "gone", "split", starts.FileName, "catalog.db")
+}
+
+// stateParts returns the directories in which every file may hold a group's state. Without
+// Config.Keyspaces, a directory with the name KeyspaceDir may be the program's own.
+func (c *Config) stateParts() []string {
+	if c.Keyspaces {
+		return []string{KeyspaceDir, "snap", "recv"}
+	}
+	return []string{"snap", "recv"}
+}
+
+// resumeSetAside finishes a folder that a crash has interrupted.
+func (h *Host) resumeSetAside(context.Context) error {
+	if aside.Interrupted(h.cfg.Dir) {
+		if _, err := catalog.Inspect(h.catalogPath(), inUseWait); errors.Is(err, catalog.ErrInUse) {
+			return err
+		}
+	}
+	finished, err := aside.Resume(h.cfg.Dir, h.cfg.dataParts()...)
+	for _, folder := range finished {
+		h.logSetAside(folder)
+	}
+	return explainNotSetAside(err)
+}
+
+// startEmpty acts on Config.StartEmpty. The label is stored after the files have moved, and before
+// the node makes new ones. So a crash neither skips the request nor repeats it on new data.
+func (h *Host) startEmpty(context.Context) error {
+	dir, label := h.cfg.Dir, h.cfg.StartEmpty
+	if label == "" {
+		return nil
+	}
+	if used, err := aside.LabelIsUsed(dir, label); err != nil {
+		return err
+	} else if used {
+		h.log.Info("start-empty does nothing, because this directory knows its label", "label", label,
+			"next", "remove the setting; to set the data aside again, give it another label")
+		return nil
+	}
+
+	view, err := catalog.Inspect(h.catalogPath(), inUseWait)
+	switch _, errDir := os.Lstat(dir); {
+	case errors.Is(errDir, fs.ErrNotExist):
+		return nil // noteStartEmpty stores the label once there is a directory
+	case err == nil && view.Born && view.Incarnation == 0:
+		// A restore has just made this directory, and the setting is left from an earlier one.
+		h.log.Warn("start-empty does nothing, because no node has run from this directory yet", "label", label)
+		return nil
+	case h.cfg.NodeID == wire.NoNode || !h.cfg.Bootstrap && len(h.cfg.InitialCluster) == 0 && len(h.cfg.Join) == 0:
+		return &ConfigError{Text: "start-empty needs the settings of a first start: the node's id, and members to join"}
+	}
+	if err := h.giveUpDirectory(aside.Requested); err != nil {
+		return err
+	}
+	return birth.Unmark(dir)
+}
+
+// noteStartEmpty stores the label of Config.StartEmpty, so that it never acts here again.
+func (h *Host) noteStartEmpty(context.Context) error {
+	if h.cfg.StartEmpty == "" {
+		return nil
+	}
+	return aside.UseLabel(h.cfg.Dir, h.cfg.StartEmpty)
+}
+
+// startOver clears a directory that is marked as superseded, and sets the Config up to join.
+func (h *Host) startOver(context.Context) error {
+	self, members, err := birth.StartOver(h.cfg.Dir)
+	if err != nil || len(members) == 0 {
+		return err
+	}
+
+	// Take the node's id and cluster from the marker. A restart need not name them, and the catalog
+	// is about to leave.
+	id, cluster := birth.MarkedNode(h.cfg.Dir)
+	h.cfg.NodeID = cmp.Or(h.cfg.NodeID, id)
+	h.cfg.Cluster = cmp.Or(h.cfg.Cluster, cluster)
+	h.cfg.Join = append(h.cfg.Join, members...)
+	h.cfg.InitialCluster = nil
+	h.cfg.Bootstrap = false
+	h.cfg.Advertise = cmp.Or(h.cfg.Advertise, self)
+	return h.giveUpDirectory(aside.Superseded)
+}
+
+// giveUpDirectory leaves the directory without an identity and without data. It removes only a
+// catalog that has applied nothing here, and records about replicas that never had an entry.
+func (h *Host) giveUpDirectory(why aside.Reason) error {
+	view, err := catalog.Inspect(h.catalogPath(), inUseWait)
+	if errors.Is(err, catalog.ErrInUse) {
+		return err
+	}
+	hasData := err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && view.Applied > 0 && view.Incarnation > 0
+	if !hasData {
+		if hasData, err = h.replicasMayHoldData(); err != nil {
+			return err
+		}
+	}
+	if hasData {
+		return h.setAside(why, h.cfg.dataParts())
+	}
+
+	if err := machinestate.OwnershipIn(h.cfg.Dir).ReleaseAll(); err != nil {
+		return err
+	}
+	for _, name := range []string{"split", starts.FileName, "catalog.db"} {
+		if err := os.Remove(filepath.Join(h.cfg.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return fileutil.SyncDir(h.cfg.Dir)
+}
+
+// setAsideWithoutCatalog keeps the files of a node that has lost its catalog, and is about to join.
+// The catalog that is open by now is a new and empty one, and stays.
+func (h *Host) setAsideWithoutCatalog(context.Context) error {
+	if h.catalog.View().Born || len(h.cfg.Join) == 0 {
+		return nil
+	}
+	hasData, err := h.replicasMayHoldData()
+	if err != nil {
+		return err
+	}
+	if !hasData {
+		return machinestate.OwnershipIn(h.cfg.Dir).ReleaseAll()
+	}
+	isCatalog := func(part string) bool { return part == "catalog.db" }
+	return h.setAside(aside.NoCatalog, slices.DeleteFunc(h.cfg.dataParts(), isCatalog))
+}
+
+func (h *Host) setAside(why aside.Reason, parts []string) error {
+	folder, err := aside.Move(h.cfg.Dir, why, parts...)
+	if err == nil {
+		h.logSetAside(folder)
+	}
+	return explainNotSetAside(err)
+}
+
+func (h *Host) logSetAside(folder aside.Folder) {
+	h.alertLog.Warn("this node starts as an empty one, and its earlier data is set aside",
+		"path", folder.Path, "reason", folder.Why,
+		"next", "it may have writes that the cluster lacks; it stays until you discard it")
+}
+
+func explainNotSetAside(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case fileutil.IsDiskFull(err):
+		return fmt.Errorf("%w; nothing was deleted: make some space, and start the node again", err)
+	}
+	return fmt.Errorf("%w; nothing was deleted, and the next start goes on with it", err)
+}
+
+// explainFullDisk adds to an error of Open that the folders in aside/ take some of the space.
+func (h *Host) explainFullDisk(err error) error {
+	if !fileutil.IsDiskFull(err) {
+		return err
+	}
+	if folders, _ := aside.List(h.cfg.Dir); len(folders) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w; data that was set aside takes space, and is never deleted to make room: "+
+		"enlarge the disk, or see `flotilla aside list --data %s`", err, h.cfg.Dir)
+}
+
+// replicasMayHoldData is false only if the directory has no file with a state, and no log that has
+// been used. What cannot be read may hold data. It fails only if another process has the log open.
+func (h *Host) replicasMayHoldData() (bool, error) {
+	damaged := false
+	log, err := logstore.OpenReader(h.logPath(), func(c logstore.Corrupted) { damaged = damaged || !c.Harmless })
+	switch {
+	case errors.Is(err, logstore.ErrInUse):
+		return false, err
+	case err == nil:
+		defer log.Close()
+		if damaged || slices.ContainsFunc(log.Groups(), h.logIsInTheWay) {
+			return true, nil
+		}
+	default:
+		if _, err := os.Lstat(h.logPath()); !errors.Is(err, fs.ErrNotExist) {
+			return true, nil
+		}
+	}
+	return h.partWithState() != "", nil
+}
+
+// logIsInTheWay reports whether a first start would refuse to replace the log g. A join that was
+// interrupted leaves a log of group 0 with only a base, which the next join may replace.
+func (h *Host) logIsInTheWay(g wire.GroupState) bool {
+	if g.Group == wire.MetadataGroup && len(h.cfg.Join) > 0 {
+		g.HardState = wire.HardState{Vote: g.HardState.Vote}
+	}
+	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
+}
+
+// partWithState returns the path of a directory that may have a group's state, or "".
+func (h *Host) partWithState() string {
+	for _, part := range h.cfg.stateParts() {
+		if path := filepath.Join(h.cfg.Dir, part); mayHoldFiles(path) {
+			return path
+		}
+	}
+	return ""
+}
+
+// mayHoldFiles is false only if dir is known to have no file below it, apart from those that were
+// set aside there.
+func mayHoldFiles(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+		return !aside.StaysOnVolume(e.Name()) && (!e.IsDir() || mayHoldFiles(filepath.Join(dir, e.Name())))
+	})
+}
+
+// checkNoStates refuses to found a cluster in a directory that still has the states of earlier
+// groups. Their files are named by group id, so new groups would overwrite them, and they may be
+// the last copy of their data.
+func (h *Host) checkNoStates() error {
+	path := h.partWithState()
+	if path == "" {
+		return nil
+	}
+	return &UnsafeError{
+		What: path + " holds keyspaces or snapshots, but the catalog is gone",
+		Next: "to set the files aside and go on as an empty node, start it with --start-empty LABEL",
+	}
+}
+
+// holdsCommands reports whether a replica of a data group may have applied a command.
+func (h *Host) holdsCommands() bool {
+	return slices.ContainsFunc(h.store.Groups(), func(g wire.GroupState) bool {
+		return g.Group != wire.MetadataGroup && !h.neverApplied(&g)
+	})
+}
+
+// ownedBeforeSetAside reports whether a folder in aside/ records that this node wrote the state of
+// the group's machine.
+func (h *Host) ownedBeforeSetAside(id GroupID) bool {
+	folders, _ := aside.List(h.cfg.Dir) // without the record the state is refused, and so stays
+	return slices.ContainsFunc(folders, func(f aside.Folder) bool { return machinestate.OwnershipIn(f.Path).Has(id) })
+}

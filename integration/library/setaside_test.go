@@ -1,0 +1,205 @@
+//go:build integration
+
+package library_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/internal/replica/aside"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+)
+
+// wantFolders checks that node 3 has set its data aside for these reasons, and for no others.
+func (c *testCluster) wantFolders(want ...aside.Reason) []aside.Folder {
+	c.t.Helper()
+	folders, err := aside.List(c.dirOf(3))
+	check(c.t, err)
+	var got []aside.Reason
+	for _, f := range folders {
+		got = append(got, f.Why)
+	}
+	if !slices.Equal(got, want) {
+		c.t.Fatalf("the folders have the reasons %q, want %q", got, want)
+	}
+	return folders
+}
+
+// wantCommandIn checks that the log of a group in dir has a command.
+func wantCommandIn(t *testing.T, dir string, group flotilla.GroupID) {
+	t.Helper()
+	log, err := logstore.OpenReader(filepath.Join(dir, "log"), func(logstore.Corrupted) {})
+	check(t, err)
+	defer log.Close()
+	state, _ := log.State(group)
+	entries, err := log.Entries(group, nil, state.First, state.Last+1, 1<<20)
+	if !slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind == wire.EntryData }) {
+		t.Errorf("%s has no command of group %d: %v", dir, group, err)
+	}
+}
+
+func joining(c *testCluster) func(*flotilla.Config) {
+	return func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1], c.addrs[2]} }
+}
+
+func TestNodeThatStartsEmptyKeepsItsData(t *testing.T) {
+	supersede := func(c *testCluster, view *catalog.View) { check(c.t, birth.MarkSuperseded(c.dirOf(3), view)) }
+	damageCatalog := func(c *testCluster) {
+		check(c.t, os.WriteFile(filepath.Join(c.dirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
+	}
+	cases := []struct {
+		name   string
+		why    aside.Reason
+		mishap func(*testCluster, *catalog.View)
+	}{
+		{"superseded", aside.Superseded, supersede},
+		{"the log is on another volume", aside.Superseded, func(c *testCluster, view *catalog.View) {
+			log, volume := filepath.Join(c.dirOf(3), "log"), c.dirOf(3)+"-log"
+			check(c.t, errors.Join(os.Rename(log, volume), os.Symlink(volume, log)))
+			supersede(c, view)
+		}},
+		{"a crash has left it half moved", aside.Unknown, func(c *testCluster, view *catalog.View) {
+			folder := filepath.Join(c.dirOf(3), aside.Dir, "1.moving")
+			check(c.t, os.MkdirAll(folder, 0o700))
+			check(c.t, os.Rename(filepath.Join(c.dirOf(3), "log"), filepath.Join(folder, "log")))
+			supersede(c, view)
+		}},
+		{"the catalog is lost", aside.NoCatalog, func(c *testCluster, _ *catalog.View) {
+			check(c.t, os.Remove(filepath.Join(c.dirOf(3), "catalog.db")))
+			c.change = joining(c)
+		}},
+		{"told to, with members to join", aside.Requested, func(c *testCluster, _ *catalog.View) {
+			damageCatalog(c)
+			c.change = func(cfg *flotilla.Config) {
+				joining(c)(cfg)
+				cfg.StartEmpty = "monday"
+			}
+		}},
+		{"told to, with the first list", aside.Requested, func(c *testCluster, _ *catalog.View) {
+			c.change = func(cfg *flotilla.Config) { cfg.StartEmpty = "monday" }
+		}},
+	}
+	for _, tc := range cases {
+		t.Run(tc.name, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.openAll()
+				add(t, c.hosts[3], 1, 5)
+				sum(t, c.hosts[3], 1)
+				view := c.hosts[3].View()
+				c.close(3)
+				tc.mishap(c, view)
+
+				for range 2 { // the second start has the same settings, and must set nothing aside
+					time.Sleep(2 * time.Second)
+					c.open(3)
+					c.awaitReady(3)
+					if got := sum(t, c.hosts[3], 1); got != 5 {
+						t.Errorf("the sum is %d", got)
+					}
+					c.close(3)
+				}
+				wantCommandIn(t, c.wantFolders(tc.why)[0].Path, 1)
+			})
+		})
+	}
+}
+
+func TestDirectoryWithoutDataGetsNoFolder(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		add(t, c.hosts[3], 1, 5)
+		startEmpty := func(cfg *flotilla.Config) { cfg.StartEmpty = "monday" }
+		for _, c.change = range []func(*flotilla.Config){nil, joining(c), startEmpty} {
+			for _, wipes := range []bool{true, false} {
+				c.close(3)
+				if wipes {
+					check(t, os.RemoveAll(c.dirOf(3)))
+				}
+				time.Sleep(2 * time.Second)
+				c.open(3)
+				c.awaitReady(3)
+				sum(t, c.hosts[3], 1)
+			}
+			if _, err := os.Stat(filepath.Join(c.dirOf(3), aside.Dir)); !errors.Is(err, os.ErrNotExist) {
+				t.Fatalf("a wiped disk has %s: %v", aside.Dir, err)
+			}
+		}
+	})
+}
+
+func TestStartEmptyMovesNothingThatItCannotReplace(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		second := flotilla.Config{
+			Dir: c.dirOf(3), NodeID: 3, Join: []string{c.addrs[1]}, StartEmpty: "monday",
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },
+		}
+		if _, err := flotilla.Open(t.Context(), second); !errors.Is(err, catalog.ErrInUse) {
+			t.Errorf("beside a running node: %v", err)
+		}
+
+		c.close(3)
+		second.Join = nil
+		if _, err := flotilla.Open(t.Context(), second); !errors.As(err, new(*flotilla.ConfigError)) {
+			t.Errorf("without a way to join: %v", err)
+		}
+		c.wantFolders()
+	})
+}
+
+func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
+	for _, reports := range []bool{false, true} {
+		for _, why := range []aside.Reason{aside.Superseded, aside.Requested} {
+			t.Run(fmt.Sprintf("%s, reports %v", why, reports), func(t *testing.T) {
+				simulated(t, 3, func(t *testing.T, c *testCluster) {
+					own := &persistentCounter{}
+					var m flotilla.StateMachine = own
+					if reports {
+						m = reportingCounter{own}
+					}
+					c.change = withMachine(3, 1, m)
+					c.openAll()
+					add(t, c.hosts[3], 1, 5)
+					sum(t, c.hosts[3], 1)
+					view := c.hosts[3].View()
+					c.close(3)
+
+					own.sum = 999 // a write that only this machine has
+					if why == aside.Superseded {
+						check(t, birth.MarkSuperseded(c.dirOf(3), view))
+					} else {
+						c.change = func(cfg *flotilla.Config) {
+							withMachine(3, 1, m)(cfg)
+							cfg.StartEmpty = "monday"
+						}
+					}
+					time.Sleep(2 * time.Second)
+					c.open(3)
+					c.awaitReady(3)
+					sum(t, c.hosts[3], 1)
+					c.close(3)
+
+					copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+					copied := slices.ContainsFunc(copies, func(path string) bool {
+						data, err := os.ReadFile(path)
+						var kept persistentCounter
+						return err == nil && kept.Restore(1, bytes.NewReader(data)) == nil && kept.sum == 999
+					})
+					if !copied || own.sum != 5 {
+						t.Errorf("the sum is %d, want 5; the earlier state was copied: %v", own.sum, copied)
+					}
+				})
+			})
+		}
+	}
+}

@@ -97,8 +97,8 @@
 //	host_open.go             the steps of Open and Close
 //	host_identity.go         bootstrapping a cluster, joining one, or recognising it again
 //	host_certificate.go      the node's certificate and its renewal; revoked certificates of peers
-//	host_splitbrain.go       staying out of a cluster that has gone on without the node; noticing
-//	                         one that was bootstrapped over an earlier one
+//	host_splitbrain.go       staying out of a cluster that has gone on without the node
+//	host_refounded.go        stopping a cluster that was founded over an earlier one
 //	host_rejoin.go           replacing a data directory that is unreadable, went back in time or
 //	                         is refused; shutting out lost nodes
 //	host_undecided.go        serving nothing until it is known that the cluster is a new one

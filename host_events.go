@@ -130,6 +130,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	// handleRefusal stops the node if the answer is no. noteAnswer counts the answers, and lets the
 	// replicas start after the last one. So handleRefusal must come first.
 	h.handleRefusal(e)
+	h.noteLaterCluster(e)
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {
 		syncutil.Notify(h.peerConnected)

@@ -253,54 +253,6 @@ func (h *Host) closeTransport(ctx context.Context) error {
 	return h.transport.Close(ctx)
 }
 
-// The rest of this file guards against another way in which a second cluster can arise. A member
-// loses its disk, and is started again with the setting to bootstrap a cluster alone. It has nobody
-// to ask whether an earlier cluster exists, and finds out only when a member of that cluster dials
-// it. It then stops. This applies only while the new cluster has a single node. Later, such a
-// caller is taken to be outdated, and stops nothing.
-
-// alone reports whether the cluster has never had another node.
-func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
-
-// detectSplitBrain reports whether the transport's event e is a sign of an earlier cluster. If so,
-// it also passes e to watchSplitBrain.
-func (h *Host) detectSplitBrain(e quictransport.Event) bool {
-	if !h.isSignOfEarlierCluster(e) {
-		return false
-	}
-	// Do not block if the channel cannot take e. One sign is enough to stop the node.
-	select {
-	case h.earlierClusterSigns <- e:
-	default:
-	}
-	return true
-}
-
-// isSignOfEarlierCluster reports whether this node is alone, and e shows that a member of an
-// earlier cluster has dialled it.
-func (h *Host) isSignOfEarlierCluster(e quictransport.Event) bool {
-	// A caller with another cluster id counts only while a newly bootstrapped node has not served
-	// yet. After a restore from a backup, the nodes of the old cluster may dial the restored node
-	// too, and must not stop it.
-	otherClusterID := closeErrorOf(e.Err).Reason == quictransport.ReasonWrongCluster
-	foreign := otherClusterID && h.bootstrapped && !h.hasServed()
-	// A caller that has another data directory on record for this node always counts.
-	knowsOtherDirectory := e.Said() == quictransport.ReasonGeneration
-	return h.alone() && (foreign || knowsOtherDirectory)
-}
-
-// watchSplitBrain waits for a sign of an earlier cluster. It then records that in the data
-// directory, and fails the node.
-func (h *Host) watchSplitBrain() {
-	select {
-	case e := <-h.earlierClusterSigns:
-		why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
-		h.quarantineAll(why)
-		h.fail(why)
-	case <-h.ctx.Done():
-	}
-}
-
 // foreignAndReverted returns two kinds of members that are not connected. A member is foreign if a
 // node of another cluster answers at its address. It is reverted if it has said that its data
 // directory is an older copy.
@@ -309,7 +261,7 @@ func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 		switch end := closeErrorOf(p.LastError); {
 		case p.Connected || p.Addr == "":
 			// A peer that is connected, or has no known address, belongs in neither list.
-		case end.Reason == quictransport.ReasonWrongCluster:
+		case end.Reason == quictransport.ReasonWrongCluster || isOfAnotherFounding(end):
 			foreign = append(foreign, p.ID)
 		case end.Reason == quictransport.ReasonReverted && end.Remote:
 			reverted = append(reverted, p.ID)

@@ -70,6 +70,7 @@ func (s *View) validateShared() error {
 		validTenants(s),
 		validStandby(s),
 		validMachine(s),
+		validFounding(s),
 	)
 }
 

@@ -127,6 +127,7 @@ func (g *Group) equal(o *Group) bool {
 		equalLists(g.Missing, o.Missing) &&
 		g.Tenant == o.Tenant &&
 		g.Standby.Equal(o.Standby) &&
+		g.Founding == o.Founding &&
 		g.Machine == o.Machine
 }
 

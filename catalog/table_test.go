@@ -53,6 +53,7 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		1,
 		Standby{Life: 1},
 		level.Machine{Required: 1},
+		2,
 	})
 	for i := range full.NumField() {
 		var g Group

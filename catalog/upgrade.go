@@ -146,6 +146,8 @@ type RaiseLevel struct {
 	// that knows Machine.Required. Only founders may make a version usable that an earlier command
 	// has not made required.
 	Machine level.Machine `record:",optional"`
+	// Founding becomes View.Founded. Only founders may give it, from level 8 on.
+	Founding wire.Founding `record:",optional"`
 }
 
 // Append implements Change.
@@ -154,7 +156,7 @@ func (c RaiseLevel) Append(dst []byte) []byte { return appendChange(dst, kindRai
 func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	machine := s.Machine().Max(c.Machine)
 	switch {
-	case c.To <= level.LastAutomatic || !c.hasValidMachine(s.View):
+	case c.To <= level.LastAutomatic || !c.hasValidMachine(s.View) || !c.hasValidFounding():
 		return Result{RefusedInvalid, uint64(c.To)}
 	case c.To <= s.Level() && machine == s.Machine(), len(c.Founders) > 0 && s.AnyRegistered():
 		return Result{Unchanged, 0}
@@ -174,12 +176,21 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 		meta.Machine = machine
 		s.putGroup(meta)
 	}
+	if meta, _ := s.FindGroup(wire.MetadataGroup); c.Founding != wire.FoundingUnknown {
+		meta.Founding = c.Founding
+		s.putGroup(meta)
+	}
 	if was < level.Version05 && c.To >= level.Version05 {
 		// Level 5 stores the revocations of keyspaces in a compact table, so move them there.
 		s.putClusterAccess(s.ClusterAccess().Packed())
 	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}
+}
+
+// hasValidFounding reports whether c may have the founding mark that it has.
+func (c RaiseLevel) hasValidFounding() bool {
+	return c.Founding == wire.FoundingUnknown || (len(c.Founders) > 0 && c.To >= level.Version08)
 }
 
 // hasValidMachine reports whether c.Machine keeps the invariants of level.Machine in the catalog s.

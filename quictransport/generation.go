@@ -23,6 +23,7 @@ type peerRequirements struct {
 	registered wire.Generation // the peer's generation in this node's catalog; 0 if unknown
 	own        wire.Generation // this node's generation
 	applied    wire.Index      // how far this node's catalog has applied its log
+	founded    wire.Founding   // the founding mark in this node's catalog
 }
 
 // requirementsFor asks the catalog about a peer. It reads the applied index last. If the catalog
@@ -43,7 +44,8 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 		req.machine = t.cfg.Machine()
 	}
 	if t.cfg.Registration != nil {
-		req.applied = t.cfg.Registration(peer).Applied
+		own := t.cfg.Registration(peer)
+		req.applied, req.founded = own.Applied, own.Founded
 	}
 	return req
 }
@@ -82,6 +84,14 @@ func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
 		return nil
 	}
 
+	// The directory of another founding was never replaced, so its node must not give it up.
+	const foundedTwice = "the cluster was founded twice, and node %d has a data directory of the %s one"
+	switch theirs := p.Registration.Founded; {
+	case theirs.Before(req.founded):
+		return &CloseError{Reason: ReasonFoundedEarlier, Text: fmt.Sprintf(foundedTwice, p.Node, "first")}
+	case req.founded.Before(theirs):
+		return &CloseError{Reason: ReasonFoundedLater, Text: fmt.Sprintf(foundedTwice, p.Node, "second")}
+	}
 	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
 		"node %d came with data generation %d, %d is registered: its directory was replaced",
 		p.Node,

@@ -62,6 +62,10 @@ const (
 	// ReasonOutdated means that the other side's program knows too low a version of its own state
 	// machines. The cluster never goes back to that version.
 	ReasonOutdated Reason = 20
+	// ReasonFoundedEarlier and ReasonFoundedLater mean that the other side's cluster has the same id
+	// as that of the closing node, but was founded before it or after it.
+	ReasonFoundedEarlier Reason = 21
+	ReasonFoundedLater   Reason = 22
 )
 
 // The reasons that are never sent. A node derives them from the way in which a connection ended.
@@ -76,7 +80,7 @@ const (
 	// ReasonOther stands for any other cause, which is usually a network error.
 	ReasonOther Reason = 16
 
-	numReasons = 21
+	numReasons = 23
 )
 
 // Reasons returns all reasons.
@@ -88,27 +92,29 @@ func Reasons() (all []Reason) {
 }
 
 var reasonText = [numReasons]string{
-	ReasonNone:         "done",
-	ReasonShutdown:     "shutdown",
-	ReasonStaleEpoch:   "stale epoch",
-	ReasonWrongCluster: "wrong cluster",
-	ReasonDuplicate:    "duplicate",
-	ReasonBadFrame:     "bad frame",
-	ReasonOverload:     "overload",
-	ReasonRemoved:      "removed",
-	ReasonVersion:      "version",
-	ReasonGeneration:   "generation",
-	ReasonIdentity:     "identity",
-	ReasonSilence:      "silence",
-	ReasonRefused:      "refused",
-	ReasonIdle:         "idle",
-	ReasonReset:        "reset",
-	ReasonKilled:       "killed",
-	ReasonOther:        "other",
-	ReasonReverted:     "reverted",
-	ReasonClone:        "clone",
-	ReasonShutOut:      "shut out",
-	ReasonOutdated:     "outdated",
+	ReasonNone:           "done",
+	ReasonShutdown:       "shutdown",
+	ReasonStaleEpoch:     "stale epoch",
+	ReasonWrongCluster:   "wrong cluster",
+	ReasonDuplicate:      "duplicate",
+	ReasonBadFrame:       "bad frame",
+	ReasonOverload:       "overload",
+	ReasonRemoved:        "removed",
+	ReasonVersion:        "version",
+	ReasonGeneration:     "generation",
+	ReasonIdentity:       "identity",
+	ReasonSilence:        "silence",
+	ReasonRefused:        "refused",
+	ReasonIdle:           "idle",
+	ReasonReset:          "reset",
+	ReasonKilled:         "killed",
+	ReasonOther:          "other",
+	ReasonReverted:       "reverted",
+	ReasonClone:          "clone",
+	ReasonShutOut:        "shut out",
+	ReasonOutdated:       "outdated",
+	ReasonFoundedEarlier: "founded earlier",
+	ReasonFoundedLater:   "founded later",
 }
 
 // String returns the reason in words, as it is labelled in metrics.
@@ -121,7 +127,7 @@ func (r Reason) String() string {
 
 // sendable reports whether r may be sent to a peer.
 func (r Reason) sendable() bool {
-	return (r >= ReasonShutdown && r <= ReasonRefused) || (r >= ReasonReverted && r <= ReasonOutdated)
+	return (r >= ReasonShutdown && r <= ReasonRefused) || (r >= ReasonReverted && r <= ReasonFoundedLater)
 }
 
 // reasonOf converts a QUIC application error code to a Reason. It returns fallback if the code is

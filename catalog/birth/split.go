@@ -15,8 +15,8 @@ import (
 // splitFile is the name of a file that marks a data directory as unfit to serve, because it would
 // form a second cluster beside the real one (split brain). That can happen in two ways:
 //
-//   - The node has lost its disk, and was started with bootstrap instead of join. So it has founded
-//     a new cluster, while its peers still count it as a member of theirs (MarkSplit).
+//   - The node has started without its data directory, and has founded a new cluster, alone or with
+//     other such nodes. A peer still counts it as a member of the first one (MarkSplit).
 //   - The cluster has gone on without the node (Refusal). It has either removed the node, or shut
 //     it out, which means that a recovery has declared the node permanently lost.
 //
@@ -109,8 +109,10 @@ func splitError(dir, text string) error {
 	return &UnsafeError{
 		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first",
 			text),
-		Next: fmt.Sprintf("after a lost disk, move the contents of %s away and start with join instead of bootstrap; "+
-			"`flotilla offline save` exports what was written here; to keep this cluster instead, stop all nodes of the first and remove %s",
+		Next: fmt.Sprintf("if this node has started without its volume or with a wrong directory, give it the right one at %s, "+
+			"and likewise all other nodes that have stopped; the first cluster then goes on with all its writes; "+
+			"if its disk is lost, start it with --start-empty and --join; `flotilla offline save` exports what was written here; "+
+			"to keep this cluster instead, stop all nodes of the first and remove %s",
 			dir, path),
 	}
 }

@@ -3,6 +3,7 @@ package steward
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
@@ -205,7 +206,12 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 	v := s.cfg.Meta.View()
 	unconfirmed = v.Doubtful(func(n catalog.Node) bool { return s.advertisedLevel(n) >= level.Top })
 	if len(unconfirmed) == 0 {
-		begin := catalog.RaiseLevel{To: level.Top, Founders: v.Members(), Machine: s.foundersMachine(v)}
+		begin := catalog.RaiseLevel{
+			To:       level.Top,
+			Founders: v.Members(),
+			Machine:  s.foundersMachine(v),
+			Founding: wire.FoundingAt(time.Now()),
+		}
 		_, err = s.propose(ctx, begin)
 	}
 	return unconfirmed, err

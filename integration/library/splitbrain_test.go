@@ -84,15 +84,14 @@ func TestSecondBootstrap(t *testing.T) {
 			t.Errorf("sum %d, want 7", got)
 		}
 	})
-	withLostBootstrapNode(t, "a stale node does not stop a grown cluster", 0, func(t *testing.T, c *testCluster) {
+	withLostBootstrapNode(t, "it stops although it has grown", 0, func(t *testing.T, c *testCluster) {
 		c.close(2)
 		c.close(3)
 		c.open(1)
 		c.awaitReady(c.open(4).NodeID())
 		c.open(2)
 		time.Sleep(5 * time.Second)
-		check(t, c.hosts[1].Err())
-		add(t, c.hosts[1], 1, 1)
+		wantSplitBrain(t, c.hosts[1].Err())
 	})
 }
 

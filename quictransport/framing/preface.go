@@ -21,6 +21,7 @@ var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 //   - 13 is Profile.Upgraded. It is sent if it is true.
 //   - 14 is Profile.Level. It is sent if Upgraded is true and Level is not 0.
 //   - 15 is Profile.Machine. It is sent with Level, unless it is 0.
+//   - 16 is Registration.Founded. It is sent with Level, unless it is 0, and 15 is then sent too.
 //
 // A reader skips any fields that a later release appends.
 const (
@@ -30,6 +31,7 @@ const (
 	fieldsWithUpgraded   = 13
 	fieldsWithLevel      = 14
 	fieldsWithMachine    = 15
+	fieldsWithFounding   = 16
 )
 
 // Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
@@ -131,6 +133,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	if fields >= fieldsWithMachine {
 		dst = wire.AppendUint(dst, uint64(p.Profile.Machine))
 	}
+	if fields >= fieldsWithFounding {
+		dst = wire.AppendUint(dst, uint64(p.Registration.Founded))
+	}
 	binary.BigEndian.PutUint16(dst[lengthAt:], uint16(len(dst)-lengthAt-2))
 	return dst
 }
@@ -144,6 +149,8 @@ func (p *Preface) fieldCount() int {
 		return fieldsWithProfile
 	case p.Profile.Level == 0:
 		return fieldsWithUpgraded
+	case p.Registration.Founded != wire.FoundingUnknown:
+		return fieldsWithFounding
 	case p.Profile.Machine == 0:
 		return fieldsWithLevel
 	}
@@ -206,7 +213,7 @@ func parsePreface(body []byte) (Preface, error) {
 		p.Seen = wire.ReadStart(r)
 	}
 
-	// Read those of the fields 11 to 15 that the sender has sent.
+	// Read those of the fields 11 to 16 that the sender has sent.
 	if fields > minPrefaceFields {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
@@ -223,6 +230,9 @@ func parsePreface(body []byte) (Preface, error) {
 	}
 	if fields >= fieldsWithMachine && p.Profile.Level != 0 {
 		p.Profile.Machine = uint32(r.UintMax(math.MaxUint32))
+	}
+	if fields >= fieldsWithFounding && p.Profile.Level != 0 {
+		p.Registration.Founded = wire.Founding(r.Uint())
 	}
 
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {

@@ -10,6 +10,8 @@ type Registration struct {
 	// Peer is the generation that the sender's catalog registers for the receiver. It is 0 if the
 	// sender does not itself run from its registered data directory.
 	Peer Generation
+	// Founded is the founding mark in the sender's catalog.
+	Founded Founding
 }
 
 // Overrules reports whether a node must accept the sender of r, although the node's catalog has

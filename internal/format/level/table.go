@@ -163,6 +163,7 @@ var table = [Top + 1]additions{
 		release:  "0.8",
 		summary:  "keyspaces that are set aside instead of deleted",
 		commands: []string{"SetAside", "Keep"},
+		fields:   []string{"RaiseLevel.Founding", "Group.Founding"},
 		formats:  map[string]uint64{"catalog": 10},
 	},
 }

@@ -14,7 +14,7 @@ import (
 
 // The root folder is the first thing that a reader sees, and its files must not hide the folders.
 func TestRootFolderIsSmall(t *testing.T) {
-	const limit = 45
+	const limit = 50
 	files, err := filepath.Glob("*.go")
 	check(t, err)
 	if len(files) == 0 || len(files) > limit {

@@ -12,10 +12,12 @@ import (
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
 	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/cluster/clocks"
 	"flotilla/internal/cluster/closing"
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/replica/machinestate"
 	"flotilla/internal/replica/repair"
+	"flotilla/internal/testutil/probe"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -67,6 +69,7 @@ func (h *Host) newSteward() *steward.Steward {
 		},
 		Incarnations: h.incarnations,
 		StageState:   stewardHost{h}.StageState,
+		Clock:        h.newClock(),
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 		Revoked:      h.hasRevokedCertificate,
@@ -74,6 +77,23 @@ func (h *Host) newSteward() *steward.Steward {
 	h.Handle(loadService, s.ServeWeighing)
 	initialSizeService.Serve(h.calls, h.serveInitialSize)
 	return s
+}
+
+// newClock returns the clock by which things expire, and lets the peers ask it.
+func (h *Host) newClock() steward.Clock {
+	wall := probe.From(h.ctx).WallClock
+	if wall == nil {
+		wall = time.Now
+	}
+	seen := clocks.Load(clocks.Config{
+		Dir:     h.cfg.Dir,
+		Level:   func() catalog.Level { return h.catalog.View().Level() },
+		Wall:    wall,
+		Peers:   h.calls,
+		Reached: h.Reached,
+	})
+	seen.Serve(h.calls)
+	return seen
 }
 
 // incarnations returns the connected peers, each with the count of its starts. The steward uses it

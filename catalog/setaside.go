@@ -1,6 +1,8 @@
 package catalog
 
 import (
+	"strings"
+
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
@@ -76,3 +78,9 @@ func (g *Group) Expires() bool { return g.Until != 0 && g.Until != Forever && g.
 
 // IsKept reports whether g is set aside, and stays until an operator deletes it.
 func (g *Group) IsKept() bool { return g.Until != 0 && !g.Expires() }
+
+// AwaitsBackup reports whether g was deleted, and is set aside until the backup has its last
+// changes. Until is then the time of the deletion. Resuming g ends the wait, and keeps g for good.
+func (g *Group) AwaitsBackup() bool {
+	return g.Expires() && g.FormerName != "" && strings.HasSuffix(g.Name, DeletedSuffix(g.ID))
+}

@@ -174,11 +174,15 @@ func validSwaps(s *View) error {
 // new copy has replaced it. It is exported for flotilla's own packages.
 func ReplacedSuffix(id wire.GroupID) string { return fmt.Sprint("-replaced-", id) }
 
-// IsReplaced reports whether the keyspace with this name and id has been replaced. It looks at the
-// name's suffix, because nothing else in a node's status shows a replacement. It is exported for
-// flotilla's own packages.
+// DeletedSuffix returns the suffix of the name under which the deleted keyspace id awaits the
+// backup. It is exported for flotilla's own packages.
+func DeletedSuffix(id wire.GroupID) string { return fmt.Sprint("-deleted-", id) }
+
+// IsReplaced reports whether the keyspace with this name and id is kept after it has lost its real
+// name, be that to a successor or to none. It looks at the name's suffix, because nothing else in a
+// node's status shows that. It is exported for flotilla's own packages.
 func IsReplaced(name string, id wire.GroupID) bool {
-	return strings.HasSuffix(name, ReplacedSuffix(id))
+	return strings.HasSuffix(name, ReplacedSuffix(id)) || strings.HasSuffix(name, DeletedSuffix(id))
 }
 
 // successorSuffix matches the end of the name that a keyspace has until its restore is done.

@@ -7,6 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/ops/requestop"
+	"flotilla/internal/admin/remarks"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
@@ -36,7 +37,8 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 }
 
 // DeleteKeyspace deletes a keyspace and its data permanently. If there is none of that name, the
-// error is ErrNotFound.
+// error is ErrNotFound. If the continuous backup lacks some of its changes, the name is free at
+// once, but the nodes keep the data as NAME-deleted-GROUP until those are uploaded.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
 	return err
@@ -65,7 +67,11 @@ func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64)
 }
 
 func (c *Client) changeKeyspace(ctx context.Context, k protocol.Keyspace) (protocol.Reply, error) {
-	return c.sendKeyspaceChange(ctx, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k})
+	r, err := c.sendKeyspaceChange(ctx, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k})
+	if err == nil {
+		remarks.Add(ctx, r.Text)
+	}
+	return r, err
 }
 
 func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (protocol.Reply, error) {

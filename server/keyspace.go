@@ -10,6 +10,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/remarks"
 	"flotilla/raft/wire"
 )
 
@@ -38,6 +39,15 @@ func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, strin
 func keyspaceChange(op *ops.Op, do func(context.Context, *task) error) handler {
 	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) {
 		return 0, "", do(ctx, t)
+	})
+}
+
+// keyspaceDeletion is like keyspaceChange, but the reply's Text says what the backup lacks.
+func keyspaceDeletion(op *ops.Op, do func(context.Context, *task) error) handler {
+	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) {
+		ctx, said := remarks.Collect(ctx)
+		err := do(ctx, t)
+		return 0, said.String(), err
 	})
 }
 

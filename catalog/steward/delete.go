@@ -142,11 +142,14 @@ func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, err
 
 // DeleteKeyspace deletes a keyspace as DeleteGroup does, or cancels its import. The name is free
 // again afterwards.
+//
+// If the continuous backup lacks some of its changes, the nodes keep the keyspace, suspended, as
+// NAME-deleted-GROUP until those are uploaded. That needs upgrade level 8.
 func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
 	return a.deleteKeyspace(ctx, name, Gently)
 }
 
-// ForceDeleteKeyspace deletes a keyspace as ForceDeleteGroup does.
+// ForceDeleteKeyspace deletes a keyspace as ForceDeleteGroup does. It does not wait for the backup.
 func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
 	return a.deleteKeyspace(ctx, name, Force)
 }
@@ -204,6 +207,8 @@ func closedNotDeleted(id wire.GroupID, cause error) error {
 //  2. cfg.Close closes the group: a last entry in the group's own log stops all further writes.
 //     This is left out if how is Force, or if the steward is configured without a Close.
 //  3. The command DeleteGroup removes the group from the catalog.
+//
+// A keyspace whose backup lags goes to deleteAfterBackup instead, unless how is Force.
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if err := checkDeletable(v, id); err != nil {
@@ -212,7 +217,12 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 		return catalog.DeleteGroup{ID: id}, a.beforeDelete(ctx, id)
 	}
 	if how == Force || a.s.cfg.Close == nil {
-		return a.decideAndPropose(ctx, decide)
+		name, lag := a.s.cfg.Meta.View().NameOf(id), a.s.backupLag(ctx, id)
+		if err := a.decideAndPropose(ctx, decide); err != nil {
+			return err
+		}
+		lag.remarkOnLoss(ctx, name, Force)
+		return nil
 	}
 
 	if err := a.s.cfg.Administrable(); err != nil {
@@ -230,8 +240,13 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	}
 	// There is nothing to close if the group is deleted already, or is still being imported and so
 	// has acknowledged nothing.
-	if g, found := v.FindGroup(id); !found || g.Deleted {
+	g, found := v.FindGroup(id)
+	if !found || g.Deleted {
 		return a.decideAndPropose(ctx, decide)
+	}
+	lag := a.s.backupLag(ctx, id)
+	if lag.mustWait(v) {
+		return a.deleteAfterBackup(ctx, &g, lag)
 	}
 	if err := a.beforeDelete(ctx, id); err != nil {
 		return err
@@ -244,6 +259,7 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	if err != nil || r.Outcome.Refused() {
 		return closedNotDeleted(id, err)
 	}
+	lag.remarkOnLoss(ctx, g.Name, Gently)
 	return nil
 }
 

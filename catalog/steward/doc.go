@@ -32,6 +32,8 @@
 //	standby.go             the declaration of a standby, and the access that it copies
 //	keyspace.go            keyspaces; etcdfile.go: import and export; restore.go: restore and copy
 //	setaside.go            freeing a name without deleting; ending an expiry
+//	expiry.go              deleting a replaced keyspace after a day
+//	deletewait.go          a deletion that waits for the backup
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations
 //	binding.go             keeping clients with their keyspace when trust changes

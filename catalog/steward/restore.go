@@ -14,20 +14,11 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
-	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
-const (
-	// replacedTTL is how long an old keyspace is kept after a restore has given its name to a
-	// new one.
-	replacedTTL = 24 * time.Hour
-	// expireInterval is how often the leader of group 0 looks for keyspaces whose time to be kept
-	// is over.
-	expireInterval = time.Minute
-	// swapTimeout bounds the last step of a restore, which goes on even if its caller has left.
-	swapTimeout = 30 * time.Second
-)
+// swapTimeout bounds the last step of a restore, which goes on even if its caller has left.
+const swapTimeout = 30 * time.Second
 
 // RestoreOptions configure Admin.RestoreKeyspace, which creates a keyspace from a saved copy.
 //
@@ -237,7 +228,8 @@ func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.Group
 }
 
 // DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name
-// yet. It refuses any other, and one that is resumed or kept for good.
+// yet. It also finishes the deletion of a keyspace that awaits the backup, once that has all its
+// changes. It refuses any other, and one that is resumed or kept for good.
 func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	// Settings is called only because it brings this node's catalog up to date.
 	if _, err := a.Settings(ctx); err != nil {
@@ -250,6 +242,12 @@ func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
 	if g.IsKept() {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: g.Name + " is kept until an operator deletes it"}
 	}
+	if g.AwaitsBackup() {
+		if err := a.s.checkBackedUp(ctx, id); err != nil {
+			return err
+		}
+	}
+
 	r, err := a.s.propose(ctx, catalog.Discard{ID: id, Name: g.Name})
 	if err == nil && r.Outcome.Refused() {
 		return &wire.Error{
@@ -301,7 +299,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 
 	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}
 	prepare := func(ctx context.Context, id wire.GroupID) error { return a.s.prepareSwap(ctx, id, name) }
-	id, err = a.importStaged(ctx, successor, time.Now().Add(replacedTTL).Unix(), staged, prepare)
+	id, err = a.importStaged(ctx, successor, a.s.replacedUntil(), staged, prepare)
 	if id == 0 {
 		return 0, "", err
 	}
@@ -396,7 +394,7 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 		Old:     old,
 		Name:    name,
 		OldName: oldName,
-		Until:   time.Now().Add(replacedTTL).Unix(),
+		Until:   s.replacedUntil(),
 	})
 	switch {
 	case err != nil:
@@ -415,47 +413,4 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 		return "", nil
 	}
 	return oldName, nil
-}
-
-// expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads
-// group 0. A group is normally closed by a last log entry before it is deleted. These need none,
-// because they are suspended.
-func (s *Steward) expireLoop(ctx context.Context) {
-	for syncutil.Sleep(ctx, expireInterval) == nil {
-		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
-			continue
-		}
-		for _, c := range dueDiscards(s.cfg.Meta.View(), time.Now()) {
-			bounded, cancel := context.WithTimeout(ctx, taskTimeout)
-			if !s.mayHaveLaterWrites(bounded, c) {
-				_, _ = s.propose(bounded, c) // the next round tries again
-			}
-			cancel()
-		}
-	}
-}
-
-// mayHaveLaterWrites reports whether c would delete a replaced keyspace that is not known to have
-// retired, that is, to have stopped taking writes. Its majority may have been partitioned during
-// the restore, and have acknowledged writes that exist nowhere else. Only an operator deletes such
-// a keyspace.
-func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) bool {
-	if !catalog.IsReplaced(c.Name, c.ID) {
-		return false
-	}
-	// Retired is an optional method of the Restorer. Without it, assume the worst.
-	keyspaces, ok := s.restorer.(interface {
-		Retired(context.Context, wire.GroupID) bool
-	})
-	return !ok || !keyspaces.Retired(ctx, c.ID)
-}
-
-// dueDiscards returns the commands that delete the keyspaces whose catalog.Group.Until has passed.
-func dueDiscards(v *catalog.View, now time.Time) (due []catalog.Discard) {
-	for g := range v.Live() {
-		if g.Expires() && g.Until < now.Unix() {
-			due = append(due, catalog.Discard{ID: g.ID, Name: g.Name})
-		}
-	}
-	return due
 }

@@ -25,34 +25,35 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 	if err := a.RequireLevel(ctx, level.Version08, "setting a keyspace aside"); err != nil {
 		return "", err
 	}
-	err := a.changeByName(ctx, name, func(id wire.GroupID) (err error) {
+	err := a.changeByName(ctx, name, func(id wire.GroupID) error {
 		if g, _ := a.s.cfg.Meta.View().FindGroup(id); g.Name == name && g.Until != 0 {
 			newName = name
 			return a.KeepKeyspace(ctx, id)
 		}
-		newName, err = a.setAside(ctx, id, name, catalog.Forever)
-		return err
+		newName = derivedName(name, catalog.ReplacedSuffix(id))
+		return a.setAside(ctx, id, name, newName, catalog.Forever)
 	})
-	return newName, err
-}
-
-// setAside takes name from the keyspace id, which is then kept up to the time until. It returns the
-// keyspace's new name.
-func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name string, until int64) (newName string, _ error) {
-	// The keyspace loses its CAs and its name, so its clients must not land in another keyspace.
-	if err := a.beforeDelete(ctx, id); err != nil {
+	if err != nil {
 		return "", err
 	}
+	return newName, nil
+}
 
-	newName = derivedName(name, catalog.ReplacedSuffix(id))
+// setAside takes name from the keyspace id, which is then kept as newName up to the time until.
+func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name, newName string, until int64) error {
+	// The keyspace loses its CAs and its name, so its clients must not land in another keyspace.
+	if err := a.beforeDelete(ctx, id); err != nil {
+		return err
+	}
+
 	r, err := a.s.propose(ctx, catalog.SetAside{ID: id, Name: name, NewName: newName, Until: until})
 	switch {
 	case err != nil:
-		return "", err
+		return err
 	case r.Outcome == catalog.RefusedName:
-		return "", &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "another keyspace has the name " + newName}
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "another keyspace has the name " + newName}
 	case r.Outcome.Refused():
-		return "", &wire.Error{
+		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,
 			Detail: "nothing was set aside, because the keyspaces have changed meanwhile: " + r.Outcome.String(),
@@ -64,7 +65,7 @@ func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name string, unti
 	if keyspaces, ok := a.s.restorer.(retirer); ok {
 		keyspaces.Retire(ctx, id)
 	}
-	return newName, nil
+	return nil
 }
 
 // KeepKeyspace ends the expiry of a keyspace that is set aside, so that only an operator deletes

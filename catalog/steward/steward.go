@@ -90,6 +90,8 @@ type Config struct {
 	// Gauge measures the load of the nodes. If it is nil, no replica or leader is moved because of
 	// load or disk space.
 	Gauge Gauge
+	// Clock gives the time by which replaced keyspaces expire. If it is nil, the wall clock does.
+	Clock Clock
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.

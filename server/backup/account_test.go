@@ -224,7 +224,7 @@ func TestDeletedKeyspaceIsLostUntilItWouldHaveExpired(t *testing.T) {
 		c.killAll()
 
 		// The marker of the deletion is known only from its intent.
-		_, err := applyRetention(t.Context(), to, s.host.View, time.Now())
+		_, err := applyRetention(t.Context(), to, s.host.View, retentionTime{time.Now(), time.Now()})
 		check(t, err)
 		c.remove(c.files("keyspaces/a")...)
 		if err := readers["verify"](t.Context(), c.reader(), g); !errors.Is(err, ErrNoMoment) {

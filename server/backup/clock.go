@@ -1,26 +1,28 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"sync"
+	"maps"
+	"slices"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// The retention deletes old objects by this node's clock, so a clock that jumps ahead would delete
-// the whole history. Before each run, checkClock therefore asks the other nodes for their time. The
-// run is skipped if most of those that answer disagree with this node. If none answers, a jumpWatch
-// decides: the run is skipped for a while after this node's own clock has jumped.
+// The retention deletes objects by their age, so a clock that jumps ahead would delete the whole
+// history. It therefore goes by the slowest clock that any node has seen within the retention
+// period (steward.Clock). That may keep objects longer, and needs no operator once the clocks are
+// right again. Only clocks that go on differing are reported.
 
 const (
-	// maxClockError is the largest difference between clocks, or jump of a clock, at which the
-	// retention still runs.
+	// maxClockError is the largest difference between clocks that is not reported.
 	maxClockError = 10 * time.Minute
-	// jumpTrustedAfter is how long after a jump the clock's new time is accepted as right.
-	jumpTrustedAfter = retentionInterval
+	// maxLagUnlogged is how much longer objects may be kept without a line in the log. Ordinary
+	// restarts stay below it.
+	maxLagUnlogged = 12 * time.Hour
 )
 
 // clockReading is the request and the reply of clockService, with which a node asks another for its
@@ -32,71 +34,48 @@ var clockService = peerrpc.NewService(
 )
 
 func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
-	return clockReading{time.Now().UnixMilli()}, nil
+	return clockReading{s.host.Admin().Clock().Now().UnixMilli()}, nil
 }
 
-// jumpWatch detects jumps of the wall clock. It compares the wall clock with the process's uptime,
-// which is measured by the monotonic clock and cannot jump.
-type jumpWatch struct {
-	mu sync.Mutex
-	// processStart is the wall time at which the process started, according to the last trusted
-	// reading. It is unset before the first reading.
-	processStart time.Time
-	// trustedAt is the uptime at which the wall clock last agreed with processStart.
-	trustedAt time.Duration
+// retentionTime has the two times of one run of the retention.
+type retentionTime struct {
+	// wall dates the markers that the run writes. Objects expire by slowest, which is never later.
+	wall, slowest time.Time
 }
 
-// observe takes a reading of the wall clock, and returns by how much the clock has recently jumped.
-// It returns 0 while the clock is trusted. A jump stops counting once jumpTrustedAfter has passed
-// since the last trusted reading, and the new time is trusted from then on.
-func (w *jumpWatch) observe(wall time.Time, uptime time.Duration) time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	// Work out when the process started according to this reading. The result stays the same unless
-	// the wall clock jumps. Round(0) strips Go's monotonic reading, which would hide a jump.
-	processStart := wall.Round(0).Add(-uptime)
-	jump := processStart.Sub(w.processStart)
-	if !w.processStart.IsZero() && jump.Abs() > maxClockError && uptime-w.trustedAt < jumpTrustedAfter {
-		return jump
-	}
-	w.processStart, w.trustedAt = processStart, uptime
-	return 0
-}
+// readClocks returns the times for a run of the retention on t. They are valid even with an error,
+// which says that the nodes' clocks differ.
+func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime, differ error) {
+	clock := s.host.Admin().Clock()
+	now.slowest = clock.Slowest(ctx, t.keep())
 
-func (s *Shipper) observeClock() time.Duration {
-	return s.jumps.observe(time.Now(), time.Since(s.began))
-}
-
-// checkClock returns why this node's clock cannot be trusted, or nil.
-func (s *Shipper) checkClock(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	readings := clockService.Gather(ctx, s.host, s.host.Reached(), clockReading{})
-	delete(readings, s.host.NodeID())
-	var differing int
-	for _, theirs := range readings {
-		if time.Since(timeAt(theirs.UnixMilli)).Abs() > maxClockError {
-			differing++
+	now.wall = clock.Now()
+	for _, node := range slices.Sorted(maps.Keys(readings)) {
+		// Nodes before release 0.8 tell only their present time, so Slowest has not seen it.
+		theirs := timeAt(readings[node].UnixMilli)
+		if theirs.Before(now.slowest) {
+			now.slowest = theirs
+		}
+		if difference := now.wall.Sub(theirs).Abs(); difference > maxClockError && differ == nil {
+			differ = fmt.Errorf(
+				"old objects are kept longer, because this node's clock differs from that of node %d by %v: set the clocks",
+				node, difference.Round(time.Minute),
+			)
 		}
 	}
-
-	switch jump := s.observeClock(); {
-	case 2*differing > len(readings):
-		// Most of the nodes that have answered disagree with this clock.
-		return fmt.Errorf("old objects are kept, because this node's clock differs from those of %d other nodes by over %v: set the clocks",
-			differing, maxClockError)
-	case jump != 0 && len(readings) == 0:
-		return fmt.Errorf("old objects are kept for up to %v, because this node's clock has jumped by %v: check it",
-			jumpTrustedAfter, jump.Round(time.Second))
-	}
-	return nil
+	return now, differ
 }
 
-// retain applies the retention, unless the clock is in doubt.
+// retain applies the retention.
 func (s *Shipper) retain(ctx context.Context, t *target) (next time.Time, _ error) {
-	now := time.Now() // Read the clock before the check, so that the check covers this reading.
-	if err := s.checkClock(ctx); err != nil {
-		return time.Time{}, err
+	now, clocksDiffer := s.readClocks(ctx, t)
+	if lag := now.wall.Sub(now.slowest); lag > maxLagUnlogged && clocksDiffer == nil {
+		s.log.Warn("old objects of the backup are kept longer, because a node was down or a clock has jumped",
+			"by_up_to", min(lag, t.keep()).Round(time.Second))
 	}
-	return applyRetention(ctx, t, s.host.View, now)
+	next, err := applyRetention(ctx, t, s.host.View, now)
+	return next, cmp.Or(err, clocksDiffer)
 }

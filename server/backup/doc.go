@@ -67,12 +67,13 @@
 //	audit.go           comparing the folder with what was shipped
 //	lifecycle.go       the bucket's lifecycle rules, and archived objects
 //	refill.go          shipping again what is missing
-//	finalflush.go      the last commands of a deleted keyspace
+//	deletions.go       keeping a deleted keyspace until it is shipped
+//	finalflush.go      the commands that arrive during a deletion
 //	rekey.go           continuing with new encryption keys
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders
 //	readback.go        reading an object back before deleting those that it replaces
-//	clock.go           whether the clock can be trusted with the retention
+//	clock.go           the time by which the retention goes
 //	retention.go       removing what no kept moment needs
 //
 // Reading:

@@ -14,7 +14,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/replica/guard"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 
@@ -46,6 +45,9 @@ const (
 //  1. BeforeDelete calls serveFinalFlush on each member, which copies the backlog from its log.
 //  2. keyspaceObserver.Commands appends whatever the keyspace applies until it closes.
 //  3. Once the catalog shows the deletion, a round uploads the commands (shipFinalFlushes).
+//
+// From upgrade level 8 on, a deletion first waits for the backlog (deletions.go). A finalFlush then
+// has only the commands that arrive during the deletion.
 type finalFlush struct {
 	// location is where the backup was stored when the flush began.
 	location backupLocation
@@ -180,7 +182,8 @@ func (s *Shipper) serveFinalFlush(
 
 	f := &finalFlush{location: backupLocationOf(s.host.View().Backup()), began: time.Now()}
 	if s.leads(id) {
-		if s.confirmUpToDate(ctx, id) {
+		// A keyspace with a temporary name (Until is not 0) has stopped being its tenant's earlier.
+		if g, _ := s.host.View().FindGroup(id); g.Until == 0 && s.readsLatest(ctx, id) {
 			f.completeUntil = f.began.UnixMilli()
 		}
 		// Upload now, unless the backup is known to reach the last index that was applied here.
@@ -225,17 +228,6 @@ func (s *Shipper) serveFinalFlush(
 		Detail: "the backup lacks too many of its changes: " +
 			"repeat this once it has caught up, or give them up with --unsafe-force",
 	}
-}
-
-// confirmUpToDate makes a linearizable read of a keyspace, and reports whether it has succeeded.
-// This replica then has every command that was acknowledged before the call. The result is always
-// false for a keyspace with a temporary name (Until is not 0).
-func (s *Shipper) confirmUpToDate(ctx context.Context, id flotilla.GroupID) bool {
-	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
-	defer cancel()
-	g, _ := s.host.View().FindGroup(id)
-	_, err := s.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-	return err == nil && g.Until == 0
 }
 
 // addBacklog puts the backlog in front of the commands that f has collected meanwhile, and reports

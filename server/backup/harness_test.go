@@ -51,6 +51,8 @@ type cluster struct {
 	change func(*flotilla.Config)
 	// top, unless 0, is the highest upgrade level that the nodes know.
 	top level.Level
+	// wallClock, if set, returns the wall clock of a node.
+	wallClock func(flotilla.NodeID) func() time.Time
 	// probe is that of the node that was started last.
 	probe *testprobe.Node
 }
@@ -120,6 +122,9 @@ func (c *cluster) start(id flotilla.NodeID) {
 		c.change(&cfg)
 	}
 	c.probe = &testprobe.Node{TopLevel: c.top}
+	if c.wallClock != nil {
+		c.probe.WallClock = c.wallClock(id)
+	}
 	s, kill, err := startNode(testprobe.With(c.t.Context(), c.probe), cfg)
 	check(c.t, err)
 	c.nodes[id], c.kills[id] = s, kill

@@ -111,8 +111,8 @@ func (s *Shipper) runMaintenance() {
 	started, overdueChecked := time.Now(), time.Now()
 	sealChecked := false
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
-		// Watch for jumps of the wall clock, by which the retention judges the age of objects.
-		s.observeClock()
+		// Read the wall clock, which dates the uploads, so that the retention learns of its steps.
+		s.host.Admin().Clock().Now()
 		view := s.host.View()
 		// Any node sorts in place of a coordinator that has failed to do so for too long.
 		if time.Since(overdueChecked) >= sortInterval {
@@ -253,10 +253,11 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if s.mayApplyRetention() {
 		_, retentionErr = s.retain(ctx, t)
 	}
+	now, _ := s.readClocks(ctx, t)
 	packs, err := s.listPacksToSort(ctx, t)
 	for i := 0; i < maxPacksSortedSingly && len(packs) > 0 && err == nil; i++ {
 		// A batch with the limit 0 takes only one pack.
-		packs, err = (&batch{log: s.log.Warn}).sort(ctx, t, s.dir, packs)
+		packs, err = (&batch{now: now.slowest, log: s.log.Warn}).sort(ctx, t, s.dir, packs)
 	}
 	if err == nil {
 		err = s.sortPacks(ctx, t)
@@ -271,8 +272,9 @@ func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	packs, err := s.listPacksToSort(ctx, t)
 	for len(packs) > 0 && err == nil {
+		now, _ := s.readClocks(ctx, t) // The retention reports clocks that differ.
 		free, _ := fileutil.FreeSpace(s.dir)
-		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
+		b := &batch{limit: min(maxSpoolBytes, free/8), now: now.slowest, log: s.log.Warn}
 		packs, err = b.sort(ctx, t, s.dir, packs)
 	}
 	if err != nil {
@@ -336,8 +338,10 @@ func listPacksFrom(
 // batch is a set of packs that are sorted together. They are downloaded into the temporary file
 // spool, and the offsets of their sections refer to that file. size is the bytes of the packs in
 // the spool, and limit is the most that size may be. count is the number of their sections.
-// toDelete has the keys of the packs to delete at the end.
+// toDelete has the keys of the packs to delete at the end. now is the time by which a damaged pack
+// expires.
 type batch struct {
+	now      time.Time
 	limit    int64
 	log      func(string, ...any)
 	spool    *os.File
@@ -450,7 +454,7 @@ func (b *batch) addPack(ctx context.Context, t *target, o bucket.Object) error {
 		t.reportDamage(pieceID{o.Key, s.offset})
 	}
 	createdAt, _ := packTime(o.Key)
-	pastRetention := time.Since(time.UnixMilli(createdAt)) > t.keep()
+	pastRetention := b.now.Sub(time.UnixMilli(createdAt)) > t.keep()
 	// A pack with a bad section counts as unreadable during the retention period. After that it is
 	// sorted and not just deleted, because its intact sections may be bases that are still needed.
 	if len(bad) > 0 && !pastRetention {

@@ -388,9 +388,15 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	now := time.Now().UnixMilli()
 	// For a keyspace's first base, First is when the keyspace got its name, or else when it was
 	// found to lack a base. A restore can then tell that the keyspace existed before its base.
-	first := now
+	first, last := now, now
 	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
+	}
+	// A deleted keyspace has had this state since its deletion. Dated so, the base comes before those
+	// of a later keyspace of the name.
+	if g, _ := s.host.View().FindGroup(at.Group); g.AwaitsBackup() && at.Shipped == 0 {
+		last = min(time.Unix(g.Until, 0).UnixMilli(), now)
+		first = min(first, last)
 	}
 
 	// BaseAt is the time of the keyspace's last base. A base replaces an earlier one only if its
@@ -416,6 +422,6 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 		To:       c.Index,
 		Revision: c.Revision,
 		First:    first,
-		Last:     now,
+		Last:     last,
 	}, at
 }

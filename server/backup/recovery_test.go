@@ -93,7 +93,7 @@ func newLostCluster(c *cluster) *lostCluster {
 	c.wait(2 * shipInterval)
 	target, err := s.open(s.host.View().Backup())
 	check(c.t, err)
-	_, err = applyRetention(ctx, target, s.host.View, time.Now())
+	_, err = applyRetention(ctx, target, s.host.View, retentionTime{time.Now(), time.Now()})
 	check(c.t, err)
 	c.killAll()
 	return x

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/cluster/clocks"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -113,6 +115,8 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		made := c.replace(c.nodes[1], "a", old)
 		c.killAll() // a day with a node's timers would take long
 		c.wait(24*time.Hour - 2*time.Minute)
+		// The downtime counts only if the node has forgotten its former clock.
+		c.remove(filepath.Join(c.dir, "1", clocks.File))
 		c.startAll()
 		c.wait(90 * time.Second)
 		if isDeleted(c.nodes[1].host.View(), old) {

@@ -140,6 +140,8 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		)
 	}
 
+	list = append(list, s.deletions.findings(s.host.View())...)
+
 	// Warn about the bucket's own rules for expiring objects (lifecycle rules), and then about what
 	// an earlier history of the cluster has left in the bucket.
 	if text, next, found := s.audits.lifecycle.Load().describe(); found {

@@ -33,7 +33,7 @@ func applyRetention(
 	ctx context.Context,
 	t *target,
 	view func() *catalog.View,
-	now time.Time,
+	now retentionTime,
 ) (next time.Time, err error) {
 	next, err = applyRetentionOnce(ctx, t, view, now)
 	// A full bucket refuses the marker objects. It may accept them after the deletions of the first
@@ -50,7 +50,7 @@ func applyRetentionOnce(
 	ctx context.Context,
 	t *target,
 	view func() *catalog.View,
-	now time.Time,
+	now retentionTime,
 ) (next time.Time, _ error) {
 	pass := &retentionPass{target: t, view: view, now: now}
 	visit := func(history *keyspaceHistory) error {
@@ -69,7 +69,7 @@ func applyRetentionOnce(
 type retentionPass struct {
 	target *target
 	view   func() *catalog.View
-	now    time.Time
+	now    retentionTime
 
 	// toDelete has the keys of the expired objects.
 	toDelete []string
@@ -87,7 +87,7 @@ func (r *retentionPass) visit(ctx context.Context, history *keyspaceHistory) {
 		r.markEnded(ctx, history)
 	}
 
-	expired, due, err := history.safelyExpired(ctx, r.target, deleted, r.now)
+	expired, due, err := history.safelyExpired(ctx, r.target, deleted, r.now.slowest)
 	r.readErr = cmp.Or(r.readErr, err)
 	partlyExpired := len(expired) > 0 && len(expired) < len(history.pieces)
 	if partlyExpired && expired[0].Kind == kindBase && len(history.ofKind(kindBegan)) == 0 {
@@ -110,17 +110,20 @@ func (r *retentionPass) visit(ctx context.Context, history *keyspaceHistory) {
 	}
 }
 
-// markEnded writes the end marker of a deleted group and adds it to history, unless it has one.
+// markEnded writes the end marker of a deleted group and adds it to history, unless it has one. A
+// marker in the future does not count, or a clock that was ahead would keep the data for that long.
 func (r *retentionPass) markEnded(ctx context.Context, history *keyspaceHistory) {
-	if slices.ContainsFunc(history.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
+	now := r.now.wall.UnixMilli()
+	isMarker := func(p piece) bool { return p.Kind == kindEnded && !isFuture(p.Last, now) }
+	if slices.ContainsFunc(history.pieces, isMarker) {
 		return
 	}
 	ended := extent{
 		Kind:  kindEnded,
 		Group: history.pieces[0].Group,
 		Name:  history.pieces[0].Name,
-		First: r.now.UnixMilli(),
-		Last:  r.now.UnixMilli(),
+		First: now,
+		Last:  now,
 	}
 	if r.putMarker(ctx, ended) {
 		history.pieces = append(history.pieces, piece{extent: ended})

@@ -42,8 +42,8 @@ const (
 //
 // A keyspace's backup begins with a base, which is a full copy, and goes on with the commands from
 // its Raft log. Its position says how far it has been shipped, and its backlog is what has been
-// applied beyond that. The tracker holds both, and the log is kept from the position on. The last
-// commands of a deleted keyspace are shipped separately, in a final flush.
+// applied beyond that. The tracker holds both, and the log is kept from the position on. A deletion
+// waits until the backlog is shipped. Commands that arrive during it go into a final flush.
 //
 // A restore in place gives the new keyspace a temporary name, and then swaps the names. The
 // replaced keyspace is set aside under a temporary name, and its FormerName is the real one. In the
@@ -105,7 +105,7 @@ type Shipper struct {
 	//   - finalFlushes has the last commands of deleted keyspaces.
 	//   - leftBehind tracks the cluster's earlier histories in the bucket.
 	//   - comparisons and past serve searches in the backup.
-	//   - jumps notices jumps of the wall clock.
+	//   - deletions has the deleted keyspaces that wait long for their last upload.
 	jobs         jobs
 	workErrors   workErrors
 	forkDetector forkDetector
@@ -116,8 +116,7 @@ type Shipper struct {
 	leftBehind   leftBehind
 	comparisons  comparisons
 	past         *pastSearch
-	jumps        jumpWatch
-	began        time.Time
+	deletions    waitingDeletions
 
 	ctx           context.Context
 	cancel        context.CancelFunc
@@ -167,8 +166,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.workErrors.log = s.log
 	s.gaps = map[flotilla.GroupID]flotilla.Index{}
-	s.began, s.past = time.Now(), newPastSearch()
-	s.observeClock()
+	s.past = newPastSearch()
 	s.tracker.reset(0)
 	s.namingTimes = map[flotilla.GroupID]int64{}
 	s.fence.turn = make(chan struct{}, 1)
@@ -186,6 +184,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	auditService.Serve(s.host, s.serveAudit)
 	takeOverService.Serve(s.host, s.serveTakeOver)
 	finalFlushService.Serve(s.host, s.serveFinalFlush)
+	lagService.Serve(s.host, s.serveLag)
 	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
 	entriesService.Serve(s.host, s.serveEntries)
@@ -196,6 +195,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.tasks.Go(s.run)
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
+	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.finishDeletions) })
 	return s
 }
 
@@ -316,11 +316,12 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 
 // hadRealName reports whether a keyspace with a temporary name has had a real name during the
 // series, and was then replaced. Any other keyspace with a temporary name must get no base, because
-// that base would pass for the state of the keyspace that has the real name.
+// that base would pass for the state of the keyspace that has the real name. The exception is
+// a deleted keyspace that awaits the backup, whose base is dated back to its deletion (baseOf).
 func (s *Shipper) hadRealName(g *catalog.Group) bool {
 	s.seriesMu.Lock()
 	defer s.seriesMu.Unlock()
-	return g.FormerName != "" && !s.replacedEarlier[g.ID]
+	return g.AwaitsBackup() || (g.FormerName != "" && !s.replacedEarlier[g.ID])
 }
 
 // Close ships the last changes if that is quick, and stops. Call it once, before the host closes.

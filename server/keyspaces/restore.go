@@ -84,6 +84,7 @@ func (n *Node) RestoreKeyspace(
 		produce = rewritten(produce, rewrite)
 	}
 
+	awaitingBackup := n.awaitingBackupNotes(name)
 	var imported flotilla.Imported
 	// Recover means that the state replaces a keyspace that has lost its quorum.
 	switch {
@@ -101,6 +102,7 @@ func (n *Node) RestoreKeyspace(
 		// fails too, the only harm is that status wrongly reports a missing link.
 		_ = n.host.Admin().SettleMissing(ctx, name, property.Link)
 	}
+	imported.Notes = append(imported.Notes, awaitingBackup...)
 	return imported, err
 }
 

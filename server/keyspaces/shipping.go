@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/internal/node/hooks"
 )
 
@@ -25,6 +26,7 @@ type Shipper interface {
 // implementations.
 type deletionShipper interface {
 	hooks.Deletion
+	BackupLag(context.Context, flotilla.GroupID) steward.BackupLag
 	// Commands is called after each call of Applied, with the commands that were applied. batch is
 	// nil if a snapshot was restored instead. Commands must not block, and must copy what it keeps.
 	Commands(g flotilla.GroupID, batch []flotilla.Command)
@@ -44,6 +46,26 @@ func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
 		return s.BeforeDelete(ctx, g)
 	}
 	return nil
+}
+
+// BackupLag says what the backup lacks of a keyspace. The steward calls it before a deletion.
+func (n *Node) BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag {
+	if s := n.deletionShipper(); s != nil {
+		return s.BackupLag(ctx, g)
+	}
+	return steward.BackupLag{}
+}
+
+// awaitingBackupNotes tells a restore of name about the deleted keyspaces of that name whose last
+// changes the backup lacks.
+func (n *Node) awaitingBackupNotes(name string) (notes []string) {
+	for g := range n.host.View().Live() {
+		if g.FormerName == name && g.AwaitsBackup() {
+			notes = append(notes, "the backup may lack the last writes of the deleted "+name+
+				", which the nodes keep as "+g.Name+" until they are uploaded")
+		}
+	}
+	return notes
 }
 
 // SetShipper makes s the node's Shipper, which is told of all commands from now on. Call it once.

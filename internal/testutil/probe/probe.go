@@ -7,6 +7,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"time"
 
 	"flotilla/catalog/steward"
 	"flotilla/internal/cluster/peerrpc"
@@ -14,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Node is a test's access to one node. The test may set the first four fields before it calls Open,
+// Node is a test's access to one node. The test may set the first five fields before it calls Open,
 // to change how the node behaves. A successful Open sets the other fields, through which the test
 // can then act on the node.
 type Node struct {
@@ -31,6 +32,9 @@ type Node struct {
 	// the recovery of a lost quorum. dir is the node's data directory. If it returns an error, the
 	// peer's call fails without any effect.
 	BeforeRecoveryCall func(ctx context.Context, dir, service string, request []byte) error
+	// WallClock, if set, is read in place of the wall clock for deadlines, for the expiry of replaced
+	// keyspaces, and for the backup's retention. Uploads are still dated by time.Now.
+	WallClock func() time.Time
 
 	// Steward is the interface through which the node's steward acts on the node.
 	Steward steward.Engine

@@ -19,6 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/remarks"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 
@@ -347,7 +348,10 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			}
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
-				return remove(c.Client, canvass.Checked(ctx), r.Name)
+				ctx, said := remarks.Collect(canvass.Checked(ctx))
+				err := remove(c.Client, ctx, r.Name)
+				r.Warning = said.String()
+				return err
 			})
 		})
 	})

@@ -1,0 +1,209 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/client/protocol"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/phrase"
+	"flotilla/internal/util/ticks"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// A deletion waits for the backup (ADR 0067). The steward asks BackupLag before it deletes a
+// keyspace. If the backup lacks changes, the keyspace only loses its name, and then "awaits the
+// backup" (catalog.Group.AwaitsBackup). The rounds ship it like any other, under its former name,
+// and finishDeletions has it discarded afterwards. All of that follows from the catalog, so it goes
+// on after a restart, at another leader, and at another location.
+
+// finishTimeout bounds one attempt to discard a deleted keyspace.
+const finishTimeout = 10 * time.Second
+
+// lagService asks a member how far the backup of a keyspace lags behind its replica.
+var lagService = peerrpc.NewService("backup.lag", peerrpc.GroupID, peerrpc.Record[replicaLag](&codec))
+
+// replicaLag is the reply of lagService.
+type replicaLag struct {
+	// InService says that the node has a replica that works. Confirmed says that this leads, and
+	// has every command that was acknowledged before the call.
+	InService, Confirmed bool
+	// Lags says that the backup lacks some of the replica's commands, and Failing that the node's
+	// uploads fail.
+	Lags, Failing bool
+	// Shipped is the revision that the backup has, or 0 if it has nothing. Latest is the replica's.
+	Shipped, Latest int64
+}
+
+// describe names the changes that the backup lacks, or returns "".
+func (r replicaLag) describe() string {
+	switch {
+	case !r.Lags:
+		return ""
+	case r.Shipped == 0:
+		return fmt.Sprintf("all writes up to revision %d", r.Latest)
+	case r.Shipped < r.Latest:
+		return fmt.Sprintf("the writes of revisions %d to %d", r.Shipped+1, r.Latest)
+	}
+	return "the last changes"
+}
+
+// BackupLag asks the members of a keyspace what the backup lacks of it. The leader first tries to
+// ship that.
+func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (lag steward.BackupLag) {
+	g, _ := o.host.View().FindGroup(id)
+	if o.syncSeries() == 0 || g.Name == "" {
+		return lag
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
+	defer cancel()
+
+	var inService []flotilla.NodeID
+	var furthest replicaLag
+	for a := range lagService.Each(ctx, o.host, o.reachedMembers(&g), id) {
+		if a.Reply.Confirmed {
+			return steward.BackupLag{Lacks: a.Reply.describe(), Confirmed: true, Failing: a.Reply.Failing}
+		}
+		if a.Reply.InService {
+			inService = append(inService, a.Node)
+		}
+		if a.Reply.Lags && a.Reply.Latest >= furthest.Latest {
+			furthest = a.Reply
+		}
+	}
+	return steward.BackupLag{
+		Lacks:    furthest.describe(),
+		Electing: hasMajority(g.Members.Voters, inService),
+		Failing:  furthest.Failing,
+	}
+}
+
+// serveLag answers lagService. Only the commands from before the call count, or else a keyspace
+// under load would always lag. Those that follow are left to its final flush.
+func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaLag, error) {
+	m := s.node.Store().Lookup(id)
+	r, here := s.host.Replica(id)
+	if m == nil || !here || r.Err != nil {
+		return replicaLag{}, nil
+	}
+
+	lag := replicaLag{InService: true, Confirmed: s.leads(id) && s.readsLatest(ctx, id)}
+	index, revision := m.Latest()
+	if lag.Confirmed && !s.hasShipped(id, index) {
+		s.shipNow(ctx)
+	}
+
+	at, _, since := s.tracker.position(id)
+	// A follower nearly always has commands that its leader is just about to ship.
+	isLeadersTurn := r.Leader != wire.NoNode && !s.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
+	lag.Lags = !s.hasShipped(id, index) && !isLeadersTurn
+	lag.Failing = s.workErrors.first(workShipping, workBases) != ""
+	lag.Shipped, lag.Latest = at.Revision, revision
+	return lag, nil
+}
+
+// readsLatest makes a linearizable read of a keyspace, and reports whether it has succeeded. A
+// leader then has every command that was acknowledged before the call.
+func (s *Shipper) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
+	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	_, err := s.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	return err == nil
+}
+
+// hasShipped reports whether the backup at its present location has all that it is to have of a
+// keyspace, up to index.
+func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
+	s.syncSeries()
+	g, _ := s.host.View().FindGroup(id)
+	at, known, _ := s.tracker.position(id)
+	if !known {
+		return s.isUnfinishedRestore(&g)
+	}
+	return !s.isUnverified(id) && s.isFullyShipped(id, &g, at, index)
+}
+
+// waitingDeletions has the names of the deleted keyspaces that this node has seen awaiting the
+// backup for lateAfter.
+type waitingDeletions struct{ late atomic.Pointer[[]string] }
+
+// finishDeletions discards the deleted keyspaces once they are shipped, and notes which ones wait
+// for long. It runs until the Shipper stops.
+func (s *Shipper) finishDeletions() {
+	var firstSeen map[flotilla.GroupID]time.Time
+	for ticks.Sleep(s.ctx, shipInterval) == nil {
+		waiting := map[flotilla.GroupID]time.Time{}
+		var late []string
+		for g := range s.host.View().Live() {
+			if !g.AwaitsBackup() || s.discardIfShipped(g) {
+				continue
+			}
+			since, seen := firstSeen[g.ID]
+			if !seen {
+				since = time.Now()
+			}
+			waiting[g.ID] = since
+			if time.Since(since) >= lateAfter {
+				late = append(late, g.Name)
+			}
+		}
+		firstSeen = waiting
+		s.deletions.late.Store(&late)
+	}
+}
+
+// discardIfShipped discards the deleted keyspace g if this node is the one to do so, and reports
+// whether it has. It wakes no keyspace while the backup lags.
+func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
+	defer s.guard.Recover(g.ID, panicLabel, nil)
+	m := s.node.Store().Lookup(g.ID)
+	r, _ := s.host.Replica(g.ID)
+	// Without a leader any replica tries, since a group that sleeps elects one only on a request.
+	mayAct := s.leads(g.ID) || (r.Leader == wire.NoNode && hasMajority(r.Voters, s.host.Reached()))
+	if m == nil || !mayAct {
+		return false
+	}
+	if index, _ := m.Latest(); !s.hasShipped(g.ID, index) {
+		return false
+	}
+
+	// DiscardKeyspace checks again, with a quorum. After a failure the next pass tries again.
+	ctx, cancel := context.WithTimeout(s.ctx, finishTimeout)
+	defer cancel()
+	return s.host.Admin().DiscardKeyspace(ctx, g.ID) == nil
+}
+
+// findings returns a warning if deletions wait for long. Its text names no node, so the cluster's
+// status shows it once.
+func (d *waitingDeletions) findings(view *catalog.View) []protocol.Finding {
+	late := d.late.Load()
+	if late == nil {
+		return nil
+	}
+	var names []string
+	for _, name := range *late {
+		id, _ := view.Keyspace(name)
+		if g, _ := view.FindGroup(id); g.AwaitsBackup() {
+			names = append(names, name)
+		}
+	}
+	if names == nil {
+		return nil
+	}
+
+	next := "let the backup catch up, or choose another destination with `flotilla backup configure`"
+	if view.Backup().IsZero() {
+		next = "the backup is stopped, so start it again with `flotilla backup configure`"
+	}
+	return []protocol.Finding{emit.Finding(findings.DeletionWaits,
+		phrase.Of("the backup lacks the last changes of the deleted %s", phrase.Keyspaces(names)),
+		phrase.Next("let_backup_catch_up", next+"; the nodes keep the data until it is uploaded"))}
+}

@@ -1,0 +1,207 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/remarks"
+	"flotilla/internal/format/level"
+	"flotilla/mvcc/mvccwire"
+)
+
+// saidBy runs a deletion, which must succeed, and returns its remarks.
+func (c *cluster) saidBy(remove func(context.Context, string) error, name string) string {
+	c.t.Helper()
+	ctx, said := remarks.Collect(c.t.Context())
+	check(c.t, remove(ctx, name))
+	return said.String()
+}
+
+// writeInOutage makes the keyspace "a", whose last write the backup lacks. The bucket stays down.
+func (c *cluster) writeInOutage() (flotilla.GroupID, recordedState) {
+	c.t.Helper()
+	g := c.create("a")
+	c.apply(g, put("k", "1", 0))
+	c.configure(catalog.Backup{})
+	c.setBucketUp(false)
+	return g, c.apply(g, put("k", "2", 0))
+}
+
+// expectRevision is like expect for a keyspace that was retired, which changes its hash.
+func (c *cluster) expectRevision(name string, m Moment, want int64) {
+	c.t.Helper()
+	if got, err := c.restored(name, m); err != nil || got.revision != want {
+		c.t.Errorf("%s at %+v: revision %d, %v; want %d", name, m, got.revision, err, want)
+	}
+}
+
+func (c *cluster) expectKept(g flotilla.GroupID, kept bool) {
+	c.t.Helper()
+	for id, s := range c.nodes {
+		if entry, _ := s.host.View().FindGroup(g); entry.AwaitsBackup() != kept || entry.Deleted == kept {
+			c.t.Fatalf("at node %d, keyspace %q is deleted: %v; want it kept: %v", id, entry.Name, entry.Deleted, kept)
+		}
+	}
+}
+
+func (c *cluster) moveBackup() {
+	c.t.Helper()
+	c.source.URL = filepath.Join(c.dir, "elsewhere")
+	c.configure(catalog.Backup{})
+}
+
+func TestDeletionWaitsForTheBackup(t *testing.T) {
+	for name, tc := range map[string]struct {
+		nodes int
+		// mend ends the outage.
+		mend func(*cluster, flotilla.GroupID)
+	}{
+		"the backup moves": {1, func(c *cluster, _ flotilla.GroupID) { c.moveBackup() }},
+		"the node restarts": {1, func(c *cluster, _ flotilla.GroupID) {
+			c.killAll()
+			c.setBucketUp(true)
+			c.startAll()
+		}},
+		"the leader fails": {3, func(c *cluster, g flotilla.GroupID) {
+			c.kill(c.leader(g).host.NodeID())
+			c.setBucketUp(true)
+		}},
+		"all restart, and the backup moves": {3, func(c *cluster, _ flotilla.GroupID) {
+			c.killAll()
+			c.startAll()
+			c.moveBackup()
+		}},
+		"the backup is stopped first": {1, func(c *cluster, g flotilla.GroupID) {
+			check(c.t, c.nodes[1].Configure(c.t.Context(), catalog.Backup{}))
+			c.wait(3 * shipInterval)
+			c.expectKept(g, true)
+			c.moveBackup()
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, tc.nodes, func(t *testing.T, c *cluster) {
+				g, last := c.writeInOutage()
+				s := c.leader(g)
+				said := c.saidBy(s.host.Admin().DeleteKeyspace, "a")
+				if !strings.Contains(said, "revisions 3 to 3") || !strings.Contains(said, fmt.Sprint("a-deleted-", g)) {
+					t.Errorf("the deletion says %q", said)
+				}
+				if err := c.write(s, g, put("k", "3", 0)); err != mvccwire.ErrRetired {
+					t.Errorf("a write after the deletion: %v", err)
+				}
+				c.wait(lateAfter + 2*shipInterval)
+				c.expectKept(g, true)
+				if !slices.Contains(c.findings(), "deletion_waits") {
+					t.Errorf("the findings are %v", c.findings())
+				}
+
+				tc.mend(c, g)
+				c.wait(6 * shipInterval)
+				c.expectKept(g, false)
+				c.expectRevision("a", Moment{}, last.revision)
+				if slices.Contains(c.findings(), "deletion_waits") {
+					t.Error("the finding stays")
+				}
+			})
+		})
+	}
+}
+
+func TestMovedBackupTellsADeletedKeyspaceFromALaterOne(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, last := c.writeInOutage()
+		c.saidBy(c.nodes[1].host.Admin().DeleteKeyspace, "a")
+		c.wait(2 * time.Second)
+		between := time.Now()
+		c.wait(2 * time.Second)
+		later := c.apply(c.create("a"), put("other", "1", 0))
+
+		c.moveBackup()
+		c.wait(2 * shipInterval)
+		c.expectKept(g, false)
+		c.expect("a", Moment{}, later)
+		c.expectRevision("a", Moment{Time: between}, last.revision)
+		if _, faults := c.verify(); faults != nil {
+			t.Error(faults)
+		}
+	})
+}
+
+func TestDeletionThatWaitedKeepsThePolicyInTheBackup(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, admin := c.create("a"), c.nodes[1].host.Admin()
+		check(t, admin.SetKeyspaceOpen(t.Context(), "a", true))
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		c.apply(g, put("k", "1", 0))
+		c.saidBy(admin.DeleteKeyspace, "a")
+		c.setBucketUp(true)
+		c.wait(4 * shipInterval)
+		if policy, err := c.reader().Terms(t.Context(), "a", g); err != nil || !policy.Access.Open {
+			t.Errorf("the policy is %+v, %v", policy, err)
+		}
+	})
+}
+
+func TestOnlyForceEndsTheWaitOfADeletion(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, _ := c.writeInOutage()
+		admin, keptAs := c.nodes[1].host.Admin(), fmt.Sprint("a-deleted-", g)
+		c.saidBy(admin.DeleteKeyspace, "a")
+		if admin.DeleteKeyspace(t.Context(), keptAs) == nil || admin.DiscardKeyspace(t.Context(), g) == nil {
+			t.Error("a second deletion is not refused")
+		}
+		c.expectKept(g, true)
+		if said := c.saidBy(admin.ForceDeleteKeyspace, keptAs); !strings.Contains(said, "revisions 3 to 3") {
+			t.Errorf("the deletion says %q", said)
+		}
+		c.expectKept(g, false)
+	})
+}
+
+func TestResumedKeyspaceIsNotDeletedAfterItsUpload(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, _ := c.writeInOutage()
+		s, keptAs := c.nodes[1], fmt.Sprint("a-deleted-", g)
+		c.saidBy(s.host.Admin().DeleteKeyspace, "a")
+		check(t, s.host.Admin().SetKeyspaceSuspended(t.Context(), keptAs, false))
+		c.setBucketUp(true)
+		c.wait(4 * shipInterval)
+		if name := s.host.View().NameOf(g); name != keptAs {
+			t.Errorf("the keyspace is called %q", name)
+		}
+	})
+}
+
+func TestDeletionWithAHealthyBackupIsImmediateAndSilent(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		s := c.leader(g)
+		check(t, c.write(s, g, put("k", "1", 0)))
+		began := time.Now()
+		said := c.saidBy(s.host.Admin().DeleteKeyspace, "a")
+		if entry, _ := s.host.View().FindGroup(g); said != "" || !entry.Deleted || time.Since(began) > time.Second {
+			t.Errorf("after %v it is deleted: %v, and says %q", time.Since(began), entry.Deleted, said)
+		}
+		c.expectRevision("a", Moment{}, 2)
+	})
+}
+
+func TestDeletionBelowLevel8SaysWhatTheBackupLacks(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.top = level.Version07
+		c.startAll()
+		g, _ := c.writeInOutage()
+		if said := c.saidBy(c.nodes[1].host.Admin().DeleteKeyspace, "a"); !strings.Contains(said, "revisions 3 to 3") {
+			t.Errorf("the deletion says %q", said)
+		}
+		c.expectKept(g, false)
+	})
+}

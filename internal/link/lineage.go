@@ -73,7 +73,12 @@ func (l *lineage) addSourceKey(ours, theirs *mvccpb.KeyValue) error {
 		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy",
 			theirs.CreateRevision, l.copyRevision)
 	case theirs.ModRevision > l.copyRevision && theirs.Version > ours.Version:
-		// The key was updated after the copy.
+		// The key was updated after the copy. A revision puts a key at most once, so more puts than
+		// revisions show that some were made before the copy's revision, in another history.
+		if theirs.Version-ours.Version > theirs.ModRevision-l.copyRevision {
+			return restoredf("the key that was written at revision %d has more versions there than revisions have passed",
+				ours.ModRevision)
+		}
 		l.puts += theirs.Version - ours.Version
 		l.lastCommon = max(l.lastCommon, ours.CreateRevision)
 	case theirs.ModRevision != ours.ModRevision || theirs.Version != ours.Version:

@@ -20,6 +20,8 @@ func TestLineage(t *testing.T) {
 		{"unchanged", kv(5, 9, 2), kv(5, 9, 2), 20, false},
 		{"written again", kv(5, 9, 2), kv(5, 30, 3), 20, false},
 		{"written a million times", kv(5, 9, 2), kv(5, 1e6+10, 1e6), 1e6, false},
+		{"written in every revision", kv(5, 9, 2), kv(5, 30, 22), 20, false},
+		{"written more often than revisions have passed", kv(5, 9, 2), kv(5, 30, 23), 20, true},
 		{"deleted", kv(5, 9, 2), nil, 20, false},
 		{"created again", kv(5, 9, 2), kv(900, 900, 1), 1000, false},
 		{"older", kv(5, 9, 2), kv(5, 5, 1), 20, true},

@@ -180,13 +180,23 @@ func (c *comparison) compareAbsent(p pair, hadName bool) {
 	}
 }
 
-// compareFollower handles a keyspace here that follows some source.
+// compareFollower handles a keyspace here that follows some source. The ids are tested before the
+// URLs, because a site that was restored or rebuilt may have other addresses.
 func (c *comparison) compareFollower(p pair) {
 	l := p.here.link
 	switch {
 	case p.here.isLinkedTo(p.there):
 		c.addCopy(p)
 		c.compareLink(p)
+	case p.there != nil && p.there.link.Follows() &&
+		(p.here.isLinkedToTenantOf(p.there) || p.there.isLinkedToTenantOf(p.here)):
+		c.problems.add(bothFollow, p.name)
+	case p.here.isLinkedToTenantOf(p.there) && !c.hasSourceURL(p) && mayLinkAgain(l):
+		// The original was restored at other addresses. Once the link has those, it goes on as in
+		// the case below of a restore in place, and keeps this copy if it may have lost writes.
+		c.addCopy(p)
+		c.problems.add(replaced, p.name)
+		c.needLink = append(c.needLink, p.name)
 	case !c.hasSourceURL(p):
 		// The link leads to another source. In the cases below it leads to the declared source, but
 		// its original is gone from there.
@@ -228,11 +238,7 @@ func (c *comparison) addCopy(p pair) {
 // compareLink decides whether the link of a copy that follows its original is set up again.
 func (c *comparison) compareLink(p pair) {
 	l := p.here.link
-	// Three kinds of link never are. A diverged copy differs from its original: following again
-	// would discard its data, and only the operator may decide that. A switch that is under way
-	// must not be disturbed. And a link that forwards writes needs credentials that can write,
-	// which those of the declaration may not.
-	if l.State == linkwire.Diverged || l.State == linkwire.Switching || l.Forward {
+	if !mayLinkAgain(l) {
 		return
 	}
 	asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
@@ -241,6 +247,14 @@ func (c *comparison) compareLink(p pair) {
 	if !asDeclared || cameWithRestoredCluster {
 		c.needLink = append(c.needLink, p.name)
 	}
+}
+
+// mayLinkAgain reports whether the declaration may set the link l up again. Three kinds never are.
+// A diverged copy differs from its original: following again would replace it, and only the operator
+// may decide that. A switch that is under way must not be disturbed. And a link that forwards writes
+// needs credentials that can write, which those of the declaration may not.
+func mayLinkAgain(l linkwire.Link) bool {
+	return l.State != linkwire.Diverged && l.State != linkwire.Switching && !l.Forward
 }
 
 // hasSourceURL reports whether the URLs in the link of the keyspace here point to the keyspace of

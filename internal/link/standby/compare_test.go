@@ -75,7 +75,7 @@ func TestOnlyARestoredOriginalKeepsItsCopy(t *testing.T) {
 		{"restored, and the credentials choose the keyspace", "https://a:2379", restored, true, false},
 		{"created again", "https://a:2379/keyspace/prod", recreated, false, false},
 		{"the credentials choose another keyspace", "https://a:2379", recreated, false, true},
-		{"the link leads to a clone of the cluster", "https://b:2379", restored, false, true},
+		{"a stranger at other addresses", "https://b:2379/keyspace/prod", recreated, false, true},
 	} {
 		got := compareThrough(c.url, &ops.Site{
 			Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 6}}},
@@ -92,6 +92,25 @@ func TestOnlyARestoredOriginalKeepsItsCopy(t *testing.T) {
 		if (len(plan.Conflicts) > 0) != c.conflict || (len(plan.Update) > 0) != c.takesPolicy {
 			t.Errorf("%s: the plan is %+v", c.name, plan)
 		}
+	}
+}
+
+func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
+	const oldURL = "https://b:2379/keyspace/prod"
+	there := &ops.Site{
+		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 6}}},
+		Tenants:     []ops.Tenant{{Known: true, ID: catalog.EtcdClusterID(ops.Site{}.Cluster, 5)}},
+	}
+	got := compareThrough(oldURL, there)
+	if !slices.Equal(got.needLink, []string{"prod"}) || len(got.copies) != 1 || got.problems.findings() != nil {
+		t.Errorf("restored: %q get new URLs, and the findings are %+v", got.needLink, got.problems.findings())
+	}
+
+	// The original was restored from a time when it was a follower itself.
+	there.Tenants[0].Link = linkwire.Link{State: linkwire.Following, ClusterID: 7}.Append(nil)
+	got = compareThrough(oldURL, there)
+	if len(got.needLink) > 0 || got.problems.names[bothFollow] == nil {
+		t.Errorf("a follower: %q get new URLs, and the findings are %+v", got.needLink, got.problems.findings())
 	}
 }
 

@@ -33,7 +33,7 @@ type Options struct {
 	// Quota is the keyspace's quota in bytes. If it is 0, a new keyspace gets a quota that fits the
 	// source, and an existing keyspace keeps the quota that it has.
 	Quota int64
-	// Anew discards the keyspace's content, and copies the source from the beginning. It overrides
+	// Anew sets the keyspace's content aside, and copies the source from the beginning. It overrides
 	// two refusals:
 	//   - A follower is replaced even if the source does not continue the follower's history.
 	//   - A fenced keyspace, which refuses writes because another keyspace has taken over from it,
@@ -324,7 +324,7 @@ func (m *Manager) followAgain(
 	if sameSource && l.Replays() {
 		notes := []string{"it followed this source already, so only the link's options were set"}
 		if reason := leaderStateOf(l).Restored; reason != "" {
-			notes = append(notes, reason+"; to give up this copy, add --anew")
+			notes = append(notes, reason+"; to set this copy aside for a new one, add --anew")
 		}
 		return flotilla.Imported{Group: id, Revision: revision, Notes: notes}, nil
 	}
@@ -350,20 +350,21 @@ func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info sou
 	if !PinsTenant(l, info.Tenant) {
 		return conflictf(
 			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
-				"another name, or add --anew to give up the copy",
+				"another name, or add --anew to set the copy aside for a new one",
 			name,
 			l.ClusterID,
 			info.ClusterID,
 		)
 	}
 	if isBehindCopy(l, copyRevision, info.Revision) {
-		return conflictf("%s; to give up the copy, add --anew", successorBehind)
+		return conflictf("%s; to set the copy aside for a new one, name the source with --from and add --anew", successorBehind)
 	}
 	return nil
 }
 
 // copyAnew replaces the follower id by an empty keyspace that copies the source from the beginning.
-// The old follower is kept for a day.
+// The old follower is kept until an operator deletes it. Below upgrade level 8, the runner of the
+// new copy lets it expire if it has no write that the source lacks (replaced.go).
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
@@ -382,8 +383,12 @@ func (m *Manager) copyAnew(
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
-	m.log.Warn("an administrator has given up a copy for a new one", "keyspace", name, "source", s.Endpoints)
-	return m.awaitReplacement(ctx, name, id, empty.Group, "for a day")
+	m.log.Warn("an administrator has set a copy aside for a new one", "keyspace", name, "source", s.Endpoints)
+	keptForText := "until you delete it"
+	if old, _ := m.host.View().FindGroup(id); !old.IsKept() {
+		keptForText = "for a day, or until you delete it if it may have writes that the source lacks"
+	}
+	return m.awaitReplacement(ctx, name, id, empty.Group, keptForText)
 }
 
 // serveConfigure stores new settings in the link. It is configureService's handler at the

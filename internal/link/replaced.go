@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/recovery/revisions"
@@ -29,7 +30,8 @@ import (
 //     command in the old one's log. A retired copy is deleted automatically when it expires.
 //   - Otherwise the old copy stays. The status lists it, and only an operator deletes it.
 //
-// A copy is kept until it is retired, so a crash at any moment loses nothing.
+// A copy is kept until it is retired, so a crash at any moment loses nothing. The same comparison
+// is made for the fenced keyspace that a copy has replaced on the way back (wayback.go).
 
 // authBump is what a recovery adds to a keyspace's Auth revision, the count of changes to its users
 // and roles.
@@ -54,33 +56,77 @@ func (r *runner) discardReplaced(ctx context.Context) {
 	kept := map[flotilla.GroupID]bool{}
 	_ = r.retireReplaced(ctx, kept) // after an error, the loop below tries again
 	for syncutil.Sleep(ctx, discardInterval) == nil {
-		if errors.Join(r.retireReplaced(ctx, kept), r.discardSurplus(ctx)) == nil {
+		if errors.Join(r.retireReplaced(ctx, kept), r.keepFenced(ctx), r.discardSurplus(ctx)) == nil {
 			return
 		}
 	}
 }
 
-// replacedCopies returns the replaced copies whose link can be read, oldest first. The error joins
-// the failures to read the others.
-//
-// A restore replaces a keyspace in the same way, but such a keyspace may have writes of its own,
-// and is left out. A replaced copy is recognized by its link, which still follows the source and
-// names the new copy as its Successor.
-func (r *runner) replacedCopies(ctx context.Context) (copies []replacedCopy, failed error) {
+// predecessors returns the keyspaces that had the runner's name, are to expire, and whose link can
+// be read, oldest first. The error joins the failures to read the others.
+func (r *runner) predecessors(ctx context.Context) (list []replacedCopy, failed error) {
 	name := r.name()
 	for g := range r.m.host.View().Live() {
-		if name == "" || g.FormerName != name || !g.Access.Suspended {
+		if name == "" || g.FormerName != name || !g.Expires() {
 			continue
 		}
 		reading, cancel := context.WithTimeout(ctx, tryTimeout)
 		l, revision, err := r.m.node.ReadLink(reading, g.ID)
 		cancel()
 		failed = errors.Join(failed, err)
-		if err == nil && l.Follows() && l.Successor != 0 {
-			copies = append(copies, replacedCopy{g.ID, l, revision})
+		if err == nil {
+			list = append(list, replacedCopy{g.ID, l, revision})
 		}
 	}
-	return copies, failed
+	return list, failed
+}
+
+// replacedCopies returns the predecessors that were copies.
+//
+// A restore replaces a keyspace in the same way, but such a keyspace may have writes of its own,
+// and is left out. A replaced copy is recognized by its link, which still follows the source and
+// names the new copy as its Successor.
+func (r *runner) replacedCopies(ctx context.Context) ([]replacedCopy, error) {
+	list, failed := r.predecessors(ctx)
+	isNoCopy := func(old replacedCopy) bool { return !old.link.Follows() || old.link.Successor == 0 }
+	return slices.DeleteFunc(list, isNoCopy), failed
+}
+
+// keepFenced ends the expiry of a fenced predecessor if the present copy may lack its writes.
+// turnAround has let it expire because the source had copied all of them. But the source may have
+// been restored or recovered since, which only its keys can show.
+func (r *runner) keepFenced(ctx context.Context) error {
+	if r.link().State == linkwire.Copying {
+		return errStillEmpty
+	}
+	list, failed := r.predecessors(ctx)
+	for _, old := range list {
+		if !old.link.Follows() && r.m.node.Retired(ctx, old.id) {
+			failed = errors.Join(failed, r.keepIfFencedAndAhead(ctx, old))
+		}
+	}
+	return failed
+}
+
+func (r *runner) keepIfFencedAndAhead(ctx context.Context, old replacedCopy) error {
+	reading, cancel := context.WithTimeout(ctx, tryTimeout)
+	head, err := r.m.node.ReadHead(reading, old.id)
+	cancel()
+	if err != nil || len(fencesOf(head)) == 0 {
+		return err
+	}
+	if lacks, err := r.mayLackWritesOf(ctx, old); !lacks {
+		return err
+	}
+
+	r.log.Warn("a fenced keyspace may have writes that its successor has lost, and stays until it is deleted",
+		"old_group", old.id, "old_revision", old.revision)
+	ctx, cancel = context.WithTimeout(ctx, tryTimeout)
+	defer cancel()
+	if r.m.host.View().Level() < level.Version08 {
+		return r.m.node.Unretire(ctx, old.id)
+	}
+	return r.m.host.Admin().KeepKeyspace(ctx, old.id)
 }
 
 // retireReplaced retires each replaced copy whose writes are all in the present copy. It adds the
@@ -110,23 +156,29 @@ func (r *runner) retireReplaced(ctx context.Context, kept map[flotilla.GroupID]b
 	return failed
 }
 
-// mayLackWritesOf reports whether the present copy may lack writes that old has. That is so if the
-// source was recovered or restored since old was its copy, and the present copy does not prove that
-// the source has kept all of old.
+// mayLackWritesOf reports whether the present copy may lack writes that old has. That is so in
+// three cases:
+//   - old has diverged, so it is known to differ from its source.
+//   - The keys of the two contradict each other.
+//   - The source was recovered or restored since, and the present copy does not prove that the
+//     source has kept all of old.
 func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, error) {
-	l, now := r.link(), r.machine.Summary()
-	// There are three signs that the source was recovered or restored: a leader of the old copy has
-	// recorded that in its link (Restored), the source's cluster id has changed, or its revision
-	// has jumped (Skipped). A jump compacts the history at the new revision, so it shows in
-	// now.Compacted.
-	sameHistory := leaderStateOf(old.link).Restored == "" &&
-		old.link.ClusterID == l.ClusterID &&
-		!revisions.Skipped(old.revision, now.Compacted)
-	if sameHistory {
-		return false, nil
+	if old.link.State == linkwire.Diverged {
+		return true, nil
 	}
-	if lacks, err := r.mayLackUsersOf(ctx, old); lacks || err != nil {
-		return lacks, err
+	l, now := r.link(), r.machine.Summary()
+	// There are three signs that the source was recovered or restored: its revision has jumped
+	// (Skipped), a leader of the old copy has recorded that in its link (Restored), or the source's
+	// cluster id has changed. A jump compacts the history at the new revision, so it shows in
+	// now.Compacted. A fenced keyspace has no link to this source, so it can show only the first.
+	sameHistory := !revisions.Skipped(old.revision, now.Compacted)
+	if old.link.Follows() {
+		sameHistory = sameHistory && leaderStateOf(old.link).Restored == "" && old.link.ClusterID == l.ClusterID
+	}
+	if old.link.Follows() && !sameHistory {
+		if lacks, err := r.mayLackUsersOf(ctx, old); lacks || err != nil {
+			return lacks, err
+		}
 	}
 
 	// Compare the keys of the two copies. traceLineage checks whether the present copy's keys can
@@ -146,9 +198,9 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 		err = checkValue(ctx, oldKeys, r.rangeOfCopy, descent.newestUnchanged)
 	}
 	if err == nil {
-		// Nothing contradicts the old copy, but the source may still have lost its newest writes.
-		// hasLastWrite says whether the keys prove that the last of them has survived.
-		return !descent.hasLastWrite(), nil
+		// Nothing contradicts the old copy, but a source with another history may still have lost
+		// its newest writes. hasLastWrite says whether the keys prove that the last has survived.
+		return !sameHistory && !descent.hasLastWrite(), nil
 	} else if problemFromError(err).Kind == Restored {
 		return true, nil
 	}
@@ -213,23 +265,33 @@ func readUsers(ctx context.Context, g *flotilla.Group) (copiedUsers, error) {
 
 // discardSurplus deletes the replaced copies that are empty, and all retired ones except the oldest
 // and the newest. Those two are kept until they expire, because the comparison of keys (lineage.go)
-// can miss a restore of the source.
+// can miss a restore of the source. So is any other whose writes the present copy may lack: it was
+// retired by comparison with an earlier copy, and the source may have lost writes since.
 func (r *runner) discardSurplus(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, discardInterval)
-	defer cancel()
-	var surplus, retired []flotilla.GroupID
+	var surplus []flotilla.GroupID
+	var retired []replacedCopy
 	copies, failed := r.replacedCopies(ctx)
 	for _, old := range copies {
 		if old.link.State == linkwire.Copying {
 			surplus = append(surplus, old.id)
 		} else if r.m.node.Retired(ctx, old.id) {
-			retired = append(retired, old.id)
+			retired = append(retired, old)
 		}
 	}
 
-	if len(retired) > 2 {
-		surplus = append(surplus, retired[1:len(retired)-1]...)
+	// An empty copy would pass for one that has all their writes.
+	if len(retired) > 2 && r.link().State != linkwire.Copying {
+		for _, old := range retired[1 : len(retired)-1] {
+			lacks, err := r.mayLackWritesOf(ctx, old)
+			if !lacks && err == nil {
+				surplus = append(surplus, old.id)
+			}
+			failed = errors.Join(failed, err)
+		}
 	}
+
+	ctx, cancel := context.WithTimeout(ctx, discardInterval)
+	defer cancel()
 	for _, id := range surplus {
 		failed = errors.Join(failed, r.m.host.Admin().DiscardKeyspace(ctx, id))
 	}

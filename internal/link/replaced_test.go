@@ -5,6 +5,7 @@ package link_test
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
@@ -124,5 +126,68 @@ func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
 				t.Errorf("a later runner has given up group %d", id)
 			}
 		}
+	})
+}
+
+// wantKeptWith requires that the group old does not expire, and that a copy of it serves the value.
+func (w *testCluster) wantKeptWith(old flotilla.GroupID, value string) {
+	w.t.Helper()
+	time.Sleep(untilCopiesAreJudged)
+	g, _ := w.running().Host.View().FindGroup(old)
+	if !g.IsKept() {
+		w.t.Fatalf("group %d is not kept: %+v", old, g)
+	}
+	w.ok(w.Client().CopyKeyspace(w.t.Context(), g.Name, "look", 0))
+	r, err := w.client(1, "look").Range(w.t.Context(), &pb.RangeRequest{Key: []byte("k")})
+	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != value {
+		w.t.Errorf("its copy has %v, %v", r, err)
+	}
+}
+
+func TestCopyThatAnOperatorReplacesIsKept(t *testing.T) {
+	for name, replace := range map[string]func(b *testCluster){
+		"anew": func(b *testCluster) { b.follow(link.Options{Anew: true}) },
+		"diverged": func(b *testCluster) {
+			diverge := linkwire.Change{Step: linkwire.Diverge, Cause: "test"}
+			_, _, err := b.running().Keyspaces.ChangeLink(b.t.Context(), b.id(), 0, diverge)
+			b.ok(nil, err)
+			b.follow(link.Options{})
+		},
+		"set aside": func(b *testCluster) {
+			b.ok(b.running().Host.Admin().SetKeyspaceAside(b.t.Context(), "copy"))
+			b.follow(link.Options{})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			twoSites(t, func(t *testing.T, a, b *testCluster) {
+				old := b.id()
+				replace(b)
+				a.put("k", "later")
+				b.awaitValue("later")
+				b.wantKeptWith(old, "saved")
+			})
+		})
+	}
+}
+
+// The successor has copied every write of the old primary, and then loses one in a restore.
+func TestFencedKeyspaceStaysIfItsSuccessorHasLostItsWrites(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		time.Sleep(27 * 365 * 24 * time.Hour) // the clock gives revisions from 2025 on
+		a := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		b := a.standbySite(1)
+		a.put("k", "saved")
+		saved := a.saved("default")
+		a.put("k", "lost")
+		b.follow(link.Options{})
+		b.wantSwitch(despiteWriters)
+		b.restore("copy", saved, false)
+
+		old, _ := a.running().Host.View().Keyspace("default")
+		notes, err := a.tryFollow("default", b.backTo("copy"))
+		if err != nil || !strings.Contains(notes, "for a day") {
+			t.Fatalf("the test needs a successor that has copied all writes: %q, %v", notes, err)
+		}
+		a.wantKeptWith(old, "lost")
 	})
 }

@@ -260,7 +260,7 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 		notes, err := b.tryFollow("copy", o)
 		b.ok(notes, err)
 		g, _ := b.running().Host.View().FindGroup(b.id())
-		if valueAt(b.copy) != "new tenant" || !g.Wishes.AuditWrites || !strings.Contains(notes, "for a day") {
+		if valueAt(b.copy) != "new tenant" || !g.Wishes.AuditWrites || strings.Contains(notes, "for a day") {
 			t.Errorf("the value is %q, the settings %+v, and the notes %q", valueAt(b.copy), g.Wishes, notes)
 		}
 	})

@@ -60,14 +60,15 @@ func (m *Manager) turnAround(
 		// restored keyspace, and fence it again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
-	// The old content expires automatically only if the source has all its writes. keptForText
-	// tells the operator for how long it stays.
+	// The old content expires automatically only if the source has copied all its writes, and the
+	// new copy's runner finds them still there (keepFenced). keptForText tells the operator for how
+	// long it stays.
 	keptForText := "until you delete it, because it may have writes that the source lacks"
 	expires := func(ctx context.Context) bool {
-		if !m.nothingLeftBehind(ctx, id, info) {
+		if o.Anew || !m.nothingLeftBehind(ctx, id, info) {
 			return false
 		}
-		keptForText = "for a day; it has no write that the source lacks"
+		keptForText = "for a day, because the source has copied all its writes; if it may have lost some since, status says so"
 		return true
 	}
 	// A link keeps the encoded state of its leader in s.Options. Set the initial state.
@@ -117,8 +118,8 @@ func (m *Manager) checkTakenOver(
 	switch fences := fencesOf(head); {
 	case len(fences) == 0:
 		return refuse(
-			" has data of its own, so follow under another name, or delete it first, as you can if `flotilla apply` has only just " +
-				"made it; after a failover, wait until the other site has fenced it",
+			" has data of its own, so follow under another name, or free this one with `flotilla keyspace set-aside " +
+				name + "`; after a failover, wait until the other site has fenced it",
 		)
 	case info.Fenced:
 		return refuse(" is fenced, and so is this source: name the keyspace that takes the writes")
@@ -141,8 +142,8 @@ func fencesOf(h state.Head) (attempts []uint64) {
 
 // nothingLeftBehind reports whether the successor, the keyspace that has taken over, is known to
 // have every write of the fenced keyspace id. A successor whose link has ended no longer knows what
-// it has copied, so the result is false then. What an operator has since discarded at the
-// successor, by a deletion or a restore, counts as copied.
+// it has copied, so the result is false then. What the successor has lost since, by a
+// restore or a recovery, counts as copied here.
 func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, successor source.Info) bool {
 	head, err := m.node.ReadHead(ctx, id)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
@@ -121,17 +122,16 @@ func (n *Node) CopyAgainIf(ctx context.Context, g flotilla.GroupID, snapshot io.
 		return flotilla.Imported{}, err
 	}
 	setClusterID := func(link *linkwire.Link) { link.ClusterID = clusterID }
-	// The snapshot must be at least as new as g. The argument true lets g expire after it is
-	// replaced.
-	return n.replaceCopy(ctx, g, snapshot, summary.Revision, setClusterID, check, true)
+	// The snapshot must be at least as new as g.
+	return n.replaceCopy(ctx, g, snapshot, summary.Revision, setClusterID, check, copyExpires)
 }
 
 // CopyAnew is like CopyAgain, but for a source whose history may differ from that of g. The
 // snapshot must have reached the revision minRevision. edit adjusts the link of the new group. If
 // snapshot is nil, the new group is empty, and waits for its first copy.
 //
-// If there is a snapshot, g may have writes that the source has lost. So in that case CopyAnew
-// keeps g, instead of letting it expire.
+// g may have writes that the source has lost, so it does not expire by itself. Without a snapshot,
+// an operator has asked for the new copy, and g is kept for good.
 func (n *Node) CopyAnew(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -139,15 +139,30 @@ func (n *Node) CopyAnew(
 	minRevision int64,
 	edit func(*linkwire.Link),
 ) (flotilla.Imported, error) {
-	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil, snapshot == nil)
+	fate := copyIsJudged
+	if snapshot == nil {
+		fate = copyIsKept
+	}
+	return n.replaceCopy(ctx, g, snapshot, minRevision, edit, nil, fate)
 }
 
-// replaceCopy implements CopyAgainIf and CopyAnew. If expires is set, it retires g after the
-// replacement, which means that g is deleted after a while.
-//
-// There is one exception, which applies only if check is not nil. If the source's revision has made
-// a large jump, as it does in a recovery or a restore, g is not retired. It may then have writes
-// that the source has lost.
+// copyFate says what becomes of a copy once a successor has replaced it.
+type copyFate int
+
+const (
+	// copyExpires: it is retired, and so is deleted after a day.
+	copyExpires copyFate = iota
+	// copyIsJudged: it stays until the successor's runner has found all its writes in the successor.
+	copyIsJudged
+	// copyIsKept: it stays until an operator deletes it. Below upgrade level 8 it is judged.
+	copyIsKept
+)
+
+// replaceCopy implements CopyAgainIf and CopyAnew. fate is that of g, with two exceptions, in which
+// g may have writes that the source lacks:
+//   - If g has diverged from its source, it is kept.
+//   - If check is not nil, and the source's revision has made a large jump, as it does in a
+//     recovery or a restore, g is judged.
 func (n *Node) replaceCopy(
 	ctx context.Context,
 	g flotilla.GroupID,
@@ -155,13 +170,16 @@ func (n *Node) replaceCopy(
 	minRevision int64,
 	edit func(*linkwire.Link),
 	check func(*flotilla.Group, mvccwire.Summary) error,
-	expires bool,
+	fate copyFate,
 ) (flotilla.Imported, error) {
 	old, _, err := n.ReadLink(ctx, g)
 	if err != nil {
 		return flotilla.Imported{}, err
 	} else if !old.Follows() || old.State == linkwire.Switching {
 		return flotilla.Imported{}, mvccwire.ErrLinkChanged
+	}
+	if old.State == linkwire.Diverged {
+		fate = copyIsKept
 	}
 
 	summary, err := dryrun.Summary(ctx, n.host.Group(g))
@@ -182,7 +200,9 @@ func (n *Node) replaceCopy(
 				return err
 			}
 			// Skipped detects the jump, from g's revision to the successor's last compaction.
-			expires = expires && !revisions.Skipped(summary.Revision, s.Compacted)
+			if fate == copyExpires && revisions.Skipped(summary.Revision, s.Compacted) {
+				fate = copyIsJudged
+			}
 		}
 		if err := n.inheritQuotaOfCopy(ctx, g, successor, &quota); err != nil {
 			return err
@@ -205,7 +225,7 @@ func (n *Node) replaceCopy(
 		if err := n.inheritQuotaOfCopy(ctx, g, imported.Group, &quota); err != nil {
 			n.log.Warn("a new copy may lack a quota that was set at the last moment", "keyspace", name, "error", err)
 		}
-		n.retireCopy(g, old.State, expires)
+		n.retireCopy(g, old.State, fate)
 		return imported, nil
 	}
 	return n.createWith(ctx, name, share, withLink(produce, next, minRevision), install)
@@ -251,14 +271,20 @@ func (n *Node) seal(ctx context.Context, g, successor flotilla.GroupID, old link
 // retireCopy disposes of the copy g after a successor has replaced it. oldState is the State that
 // g's link had.
 //
-// If expires is set, g is retired, so that it is deleted after a while. It is not deleted
-// immediately, because it may have the only trace of keys that the source has lost. If oldState is
-// Copying, g is the empty keyspace from before the first copy. It is then deleted as soon as the
-// nodes know of its successor.
-func (n *Node) retireCopy(g flotilla.GroupID, oldState linkwire.State, expires bool) {
+// No fate deletes g immediately, because it may have the only trace of keys that the source has
+// lost. But if oldState is Copying, g is the empty keyspace from before the first copy. It is then
+// deleted as soon as the nodes know of its successor.
+func (n *Node) retireCopy(g flotilla.GroupID, oldState linkwire.State, fate copyFate) {
 	notifyCtx, cancel := context.WithTimeout(n.ctx, swapTimeout)
 	defer cancel()
-	if expires || oldState == linkwire.Copying {
+	if fate == copyIsKept && oldState != linkwire.Copying {
+		if err := n.host.Admin().KeepKeyspace(notifyCtx, g); err != nil {
+			n.log.Warn("a replaced copy stays only if it may have writes that its source lacks", "group", g, "error", err)
+		}
+	}
+	// A copy that the catalog keeps may be retired, since that no longer lets it expire.
+	entry, _ := n.host.View().FindGroup(g)
+	if fate == copyExpires || entry.Until == catalog.Forever || oldState == linkwire.Copying {
 		n.retire(notifyCtx, g)
 	}
 	// Wait until the connected nodes have the catalog with the successor. Unconfirmed does the

@@ -55,9 +55,13 @@ var problemKinds = []problemKind{
 	},
 	{findings.SourceUnfenced, "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish {keyspace} --force`"},
 	{findings.LinkDiverged, "`flotilla keyspace show {keyspace}` names the key; check the source, then copy it again with `flotilla keyspace follow {keyspace}`"},
-	{findings.SourceRestored, "the keyspace may have writes that the source has lost; to give them up, run `flotilla keyspace follow {keyspace} --anew`"},
+	{
+		findings.SourceRestored,
+		"the keyspace may have writes that the source has lost; " +
+			"`flotilla keyspace follow {keyspace} --anew` sets it aside, and copies the source again",
+	},
 	{findings.SourceMoved, "find out where the clients write, and follow that with `flotilla keyspace follow {keyspace} --from URLS --anew`"},
-	{findings.SourceReplaced, "correct the URLs with `flotilla keyspace follow {keyspace} --from URLS`, or add --anew to give up the copy for one of that cluster"},
+	{findings.SourceReplaced, "correct the URLs with `flotilla keyspace follow {keyspace} --from URLS`, or add --anew to set the copy aside for one of that cluster"},
 	{findings.SourceSuspended, "resume the keyspace at its cluster, or take over with `flotilla keyspace switch {keyspace} --source-lost`"},
 	{findings.SourceCredentials, "correct the files in the directory of credentials on every node; no restart is needed"},
 	{findings.LinkQuota, "raise the quota with `flotilla keyspace quota {keyspace} SIZE`"},

@@ -57,8 +57,8 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 	}
 	if l.State != linkwire.Switched {
 		return reply, conflictf(
-			"the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or give up the copy "+
-				"with `flotilla keyspace delete`, which leaves the source as it is",
+			"the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or stop following "+
+				"with `flotilla keyspace set-aside`, which keeps the copy and leaves the source as it is",
 			l.State,
 		)
 	}

@@ -58,7 +58,7 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 		list = append(list, emit.OnNode(self, findings.LeftClosed,
 			phrase.Of("node %d has left closed %s", self, phrase.Keyspaces(closed)),
 			phrase.Next("reopen", "its replica there does not vote, so keep the other nodes running; "+
-				"once the cause is fixed, start the node without --leave-closed; or restore or delete the keyspace")))
+				"once the cause is fixed, start the node without --leave-closed; or restore the keyspace")))
 	}
 	return list
 }

@@ -96,7 +96,7 @@ func (n *Node) planRestore(ctx context.Context, name string, o flotilla.RestoreO
 			Code:  flotilla.CodeConflict,
 			Group: id,
 			Detail: "the keyspace follows a source, and after a restore both would take writes: " +
-				"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace delete`; " +
+				"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace set-aside`; " +
 				"if it has lost its quorum, `flotilla cluster recover` brings it back with its link",
 		}
 	}

@@ -442,10 +442,7 @@ func (l *lostGroups) add(g *protocol.GroupStatus, name string) {
 // advice returns the operator's next step. There must be at least one group.
 func (l *lostGroups) advice() phrase.Step {
 	if len(l.replaced) == len(l.ids) {
-		next := phrase.Next("delete_replaced",
-			"a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete {keyspace}`",
-		)
-		return next.For(l.replaced[0])
+		return phrase.Next("delete_replaced", "it is set aside; "+saveReplaced).For(l.replaced[0])
 	}
 	if l.hasOtherKind {
 		return phrase.Next("restore_cluster",

@@ -24,12 +24,15 @@ import (
 // up with `flotilla cluster recover --gone IDS`. All findings name that command with the
 // same nodes.
 //
-// A keyspace that a restore has replaced is an exception. No client uses it, so the advice is to
-// delete it.
+// A keyspace that is set aside, as after a restore, is an exception. No client uses it, so it need
+// not come back. But it may have the only copy of some writes, so the advice is to save it first.
+
+const saveReplaced = "it may have writes that no other keyspace has, so save them with " +
+	"`flotilla keyspace export {keyspace} {keyspace}.db --stale`; " +
+	"only once you have that file, or know that you need none, delete the keyspace"
 
 var deleteReplaced = phrase.Next("delete_replaced",
-	"no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; "+
-		"once you have checked the data there, use `flotilla keyspace delete {keyspace} --unsafe-force`")
+	"no tenant is affected by this, because it is set aside; "+saveReplaced+" with --unsafe-force")
 
 // maxGoneBytes bounds the length of the list of ids after --gone, so that the advice fits into
 // protocol.MaxTextBytes.

@@ -118,7 +118,7 @@ var Tenant = Table{
 		Name:   Link,
 		Fields: []string{"Head.Link"},
 		Rules:  Rules{Live, Adjusted, Live, Dropped, Dropped, Adjusted},
-		Back: "only if the source has all writes, delete the keyspace and run " +
+		Back: "only if the source has all writes, run `flotilla keyspace set-aside NAME` and then " +
 			"`flotilla keyspace follow NAME --from VALUE`",
 		Dismiss: "`flotilla keyspace finish NAME`",
 		Remark:  "See [standbys](#standbys)",

@@ -28,6 +28,11 @@ type cause struct {
 	next phrase.Step
 }
 
+// setAsideOrExcept is the advice for a keyspace that is in the way of a copy. No advice here deletes
+// a keyspace, because the comparison cannot know that its data exists elsewhere.
+const setAsideOrExcept = "run `flotilla keyspace set-aside {keyspace}` here, which keeps its data under another name, " +
+	"after which that of the source is copied; or list it under `except` in the declaration"
+
 var (
 	// These are the fixed causes. StandbyConflict means that the two clusters disagree about a
 	// keyspace. StandbyOrphan means that a copy has no keyspace at the source any more.
@@ -35,17 +40,17 @@ var (
 	ownData = cause{
 		findings.StandbyConflict,
 		phrase.Words("both this cluster and its source have data under the name, so it is not protected"),
-		phrase.Next("own_data", "keep the data here with `flotilla keyspace copy` and delete the keyspace, or list it under `except` in the declaration"),
+		phrase.Next("own_data", setAsideOrExcept),
 	}
 	emptyInTheWay = cause{
 		findings.StandbyConflict,
 		phrase.Words("an empty keyspace has the name here, so that of the source is not protected"),
-		phrase.Next("empty_in_the_way", "run `flotilla keyspace delete {keyspace}` here, after which it is copied, or list it under `except` in the declaration"),
+		phrase.Next("empty_in_the_way", setAsideOrExcept),
 	}
 	followsAnother = cause{
 		findings.StandbyConflict,
 		phrase.Words("the name belongs to the copy of another source here, so that of the declared one is not protected"),
-		phrase.Next("follows_another", "delete the keyspace here, or list it under `except` in the declaration"),
+		phrase.Next("follows_another", setAsideOrExcept),
 	}
 	notFencedYet = cause{
 		findings.StandbyConflict,
@@ -70,7 +75,8 @@ var (
 	deletedThere = cause{
 		findings.StandbyOrphan,
 		phrase.Words("it was deleted at the source, and the copy here stays as it was"),
-		phrase.Next("deleted_there", "if that was on purpose, run `flotilla keyspace delete {keyspace}` here; if not, take over with `flotilla keyspace switch {keyspace} --source-lost`"),
+		phrase.Next("deleted_there", "if that was on purpose, run `flotilla keyspace set-aside {keyspace}` here; "+
+			"if not, take over with `flotilla keyspace switch {keyspace} --source-lost`"),
 	}
 	missingThere = cause{
 		findings.StandbyOrphan,
@@ -85,7 +91,8 @@ var (
 	sourceFenced = cause{
 		findings.StandbyIncomplete,
 		phrase.Words("it is fenced at the source, so it has no copy here"),
-		phrase.Next("source_fenced", "if the tenant has left, delete the keyspace at the source; if not, run `etcdctl alarm disarm` there"),
+		phrase.Next("source_fenced", "if the tenant has left, run `flotilla keyspace set-aside {keyspace}` at the source; "+
+			"if not, run `etcdctl alarm disarm` there"),
 	}
 	unanswered = cause{
 		findings.StandbyIncomplete,

@@ -83,7 +83,7 @@ var rules = []rule{
 			"or list the keyspace under `except`, and run `flotilla apply`")},
 	{of(findings.SourceReplaced), subject.hasDeclaredURLs, phrase.Next("declare_or_copy_anew",
 		"if the source has other addresses now, correct the declaration, and run `flotilla apply`; "+
-			"to give up the copy for what has its name there, run `flotilla keyspace follow {keyspace} --anew`")},
+			"to set the copy aside for what has its name there, run `flotilla keyspace follow {keyspace} --anew`")},
 	{of(findings.KeyspaceSuspended), subject.mirrorsOriginal, phrase.Next("resume_at_source",
 		"a copy is suspended while its original is, so run `flotilla keyspace resume {keyspace}` at the source")},
 	{

@@ -86,7 +86,7 @@ var (
 		Reason: "Fenced",
 		Text:   "refuses writes, because another has taken over from it",
 		Next: phrase.Next("move_clients", "send the clients to the keyspace that has taken over; after the failover of a site, declare this cluster the standby of that with `flotilla apply`; "+
-			"otherwise follow it with `flotilla keyspace follow {keyspace} --from URLS`, or delete this one"),
+			"otherwise follow it with `flotilla keyspace follow {keyspace} --from URLS`, or free its name with `flotilla keyspace set-aside {keyspace}`"),
 	}
 	Alarmed = Obstacle{
 		Reason: "Alarm",

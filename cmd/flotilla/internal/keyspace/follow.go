@@ -138,7 +138,8 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 		if exists && !mayChangeLink(s, oldLink) {
 			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and is not a follower", name),
-				"choose another name, or delete that keyspace first; if another has taken over from it, name that one with --from")
+				"choose another name, or free this one with 'flotilla keyspace set-aside "+name+"'; "+
+					"if another has taken over from it, name that one with --from")
 		}
 		if len(request.Source.Endpoints) == 0 {
 			errorf := cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]", name)
@@ -206,7 +207,8 @@ func costsOfReplacing(q ops.FollowRequest, oldLink ops.Link) []string {
 	switch {
 	case oldLink.State == linkwire.Diverged.String():
 		return []string{
-			"this replaces the diverged data of keyspace " + q.Keyspace + " by a new copy of the source",
+			"this replaces the diverged data of keyspace " + q.Keyspace +
+				" by a new copy of the source, and sets it aside under another name",
 		}
 	case q.Anew:
 		return []string{

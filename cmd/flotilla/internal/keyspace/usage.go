@@ -358,8 +358,9 @@ func leaderAdvice(k protocol.KeyspaceStatus) string {
 	case k.State != protocol.GroupLeaderless:
 		return ""
 	case catalog.IsReplaced(k.Name, k.Group):
-		return "A restore has replaced this keyspace, and clients use the restored one. Once you have checked the data there:\n" +
-			"  flotilla keyspace delete " + k.Name + " --unsafe-force"
+		return "This keyspace is set aside, so no client uses it. It may have writes that no other has, so save them:\n" +
+			"  flotilla keyspace export " + k.Name + " " + k.Name + ".db --stale\n" +
+			"Only once you have that file, or know that you need none, delete the keyspace with --unsafe-force."
 	}
 	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause and the nodes.\n" +
 		"Start the nodes that are down, which loses nothing; " + findings.CutOffCaution + ".\n" +

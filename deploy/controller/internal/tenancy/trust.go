@@ -61,7 +61,8 @@ func (p *reconciliation) loadCA() error {
 			return refuse(
 				reasonKeyspaceMissing,
 				"a restore has not given keyspace %s its CAs back yet. If it was interrupted or not confirmed, the operator can "+
-					"delete the keyspace and repeat `flotilla keyspace restore %[1]s --yes`, or end the old certificates with `flotilla keyspace distrust %[1]s all`",
+					"run `flotilla keyspace set-aside %[1]s` and repeat `flotilla keyspace restore %[1]s --yes`, "+
+					"or end the old certificates with `flotilla keyspace distrust %[1]s all`",
 				main.Keyspace,
 			)
 		}

@@ -4,7 +4,6 @@ package backup
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -16,7 +15,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"

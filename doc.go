@@ -122,6 +122,7 @@
 //	host_health.go           what is wrong with the node
 //	host_events.go           events, and the log lines made of them
 //	host_diskusage.go        the size of the data directory
+//	host_kept.go             listing, saving and discarding what the node has set aside
 //
 // A group:
 //

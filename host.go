@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/replica/kept"
 	"flotilla/internal/replica/machinestate"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/replica/scrub"
@@ -94,6 +95,7 @@ type Host struct {
 	stewardFeed   *multiraft.Feed // the replicas that the steward must check again
 	scrub         *scrub.Scrubber
 	checker       *hashcheck.Checker
+	kept          *kept.Keeper // what the node has set aside
 	// restores records from which snapshot each state machine was last restored.
 	restores *machinestate.RestoreNotes
 	repairer *repair.Repairer

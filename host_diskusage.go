@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/replica/kept"
 	"flotilla/internal/sys/fileutil"
 )
 
@@ -26,11 +27,13 @@ type DiskUsage struct {
 	// Evidence is the size of the states that are kept for inspection, because a check has found
 	// that a replica differed from its peers.
 	Evidence int64
+	// Aside is the size of the folders that the node has set aside (see Host.ListAside).
+	Aside int64
 }
 
 // Total returns the disk space that the node uses.
 func (u DiskUsage) Total() int64 {
-	return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence
+	return u.Log + u.Snapshots + u.Catalog + u.Keyspaces + u.Evidence + u.Aside
 }
 
 const (
@@ -110,6 +113,7 @@ func (h *Host) measureDisk() {
 
 	// Nobody is writing the evidence, so none of it counts as unfinished, whatever its names.
 	u.Evidence = sizeBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir)).total
+	u.Aside = kept.FolderBytes(h.cfg.Dir)
 	if free, err := fileutil.FreeSpace(h.cfg.Dir); err == nil {
 		u.Free = free
 	}

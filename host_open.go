@@ -103,6 +103,7 @@ func steps() []step {
 		},
 		// Set up the remote calls between nodes.
 		{name: "calls", open: (*Host).openCalls},
+		{name: "kept files", open: (*Host).openKept, close: (*Host).closeKept},
 		// Set up the comparison of the replicas' hashes.
 		{name: "checks", open: (*Host).openChecker},
 		{name: "courier", open: (*Host).openCourier, close: func(h *Host, _ ctx) error {

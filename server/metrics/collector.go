@@ -140,8 +140,9 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 		"catalog":   r.disk.Catalog,
 		"keyspaces": r.disk.Keyspaces,
 		"evidence":  r.disk.Evidence,
+		"aside":     r.disk.Aside,
 	} {
-		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence. With many files, it is measured once a minute.",
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence, aside. With many files, it is measured once a minute.",
 			float64(n), "kind", kind)
 	}
 

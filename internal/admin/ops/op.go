@@ -18,6 +18,7 @@
 //	describe.go        the read behind `flotilla apply`
 //	past.go            which free names belonged to keyspaces with data
 //	bundle.go          `flotilla debug bundle`
+//	aside.go           `flotilla aside`
 //	connect.go         how a client reaches a keyspace
 //	diagnosis.go       explaining and compacting a keyspace
 //	recovery.go        bringing groups back after the loss of their quorum

@@ -1,0 +1,65 @@
+package kept
+
+import (
+	"slices"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/phrase"
+	"flotilla/raft/wire"
+)
+
+// standingTexts says what each standing means for the operator. None claims that the cluster has
+// all of the data.
+var standingTexts = map[ops.Standing]string{
+	ops.StandingUnknown:   "the cluster has never known %s, so this may be the only copy",
+	ops.StandingNoReplica: "the cluster has no replica of %s, so this may be the only copy",
+	ops.StandingReplaced:  "the cluster may lack writes of %s, after a recovery, a restore or the replacement of most replicas",
+	ops.StandingUnchecked: "the cluster may lack writes of %s, which cannot be checked without the old catalog",
+	ops.StandingDeleted:   "the cluster has deleted %s, so this may be the only copy",
+	ops.StandingContinued: "the cluster knows of no break in the history of %s, which does not prove that it has every write",
+}
+
+// Explain returns a clause for each standing among groups, which are sorted by that.
+func Explain(groups []ops.AsideGroup) (clauses []phrase.Phrase) {
+	for _, alike := range ByStanding(groups) {
+		text, known := standingTexts[alike[0].Standing]
+		if !known { // it is from a newer node
+			text = "the cluster may lack writes of %s"
+		}
+		clauses = append(clauses, phrase.Of(text, NameGroups(alike)))
+	}
+	return clauses
+}
+
+// ByStanding splits groups, which are sorted by standing, into runs with the same one.
+func ByStanding(groups []ops.AsideGroup) (runs [][]ops.AsideGroup) {
+	for len(groups) > 0 {
+		n := slices.IndexFunc(groups, func(g ops.AsideGroup) bool { return g.Standing != groups[0].Standing })
+		if n < 0 {
+			n = len(groups)
+		}
+		runs, groups = append(runs, groups[:n]), groups[n:]
+	}
+	return runs
+}
+
+// NameGroups returns a phrase such as "keyspaces a, b and group 1".
+func NameGroups(groups []ops.AsideGroup) phrase.Phrase {
+	var names []string
+	var others []wire.GroupID
+	for _, g := range groups {
+		if g.Keyspace != "" {
+			names = append(names, g.Keyspace)
+		} else {
+			others = append(others, g.ID)
+		}
+	}
+	var parts []phrase.Phrase
+	if len(names) > 0 {
+		parts = append(parts, phrase.Keyspaces(names))
+	}
+	if len(others) > 0 {
+		parts = append(parts, phrase.List("group", others))
+	}
+	return phrase.Join(parts, " and ")
+}

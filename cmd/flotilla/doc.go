@@ -13,6 +13,7 @@
 //	data        etcd, kv
 //	keyspace    keyspace
 //	backup      backup, keyspace restore, snapshot, offline
+//	aside       aside
 //	cluster     status, cluster, member, group, apply, debug, kubernetes
 //	cert        cert
 //	bench       bench

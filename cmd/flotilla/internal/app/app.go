@@ -9,6 +9,7 @@ import (
 	_ "net/http/pprof"
 	"os"
 
+	"flotilla/cmd/flotilla/internal/aside"
 	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/bench"
 	"flotilla/cmd/flotilla/internal/cert"
@@ -88,6 +89,7 @@ func newApp(sh *shell.Shell) *cli.App {
 			cluster.StatusCommand(sh), explainCommand(sh), serve.HealthCommand(sh), cluster.GroupCommand(sh),
 			cluster.MemberCommand(sh), cluster.Command(sh), bench.Command(sh),
 			cert.Command(sh), backup.OfflineCommand(sh), backup.SnapshotCommand(sh), backup.Command(sh),
+			aside.Command(sh),
 			serve.ConfigCommand(sh), cluster.DebugCommand(sh), cluster.KubernetesCommand(sh), versionCommand(sh),
 			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),
 		},

@@ -159,6 +159,13 @@ var examples = map[string][]string{
 	"offline dump":   {"flotilla offline dump --data /var/lib/flotilla"},
 	"offline save":   {"flotilla offline save rescued.snap --data copy-of-1,copy-of-2"},
 
+	"aside list": {"flotilla aside list", "flotilla aside list --data /var/lib/flotilla"},
+	"aside save": {
+		"flotilla aside save aside/1 old.snap --node 2",
+		"flotilla aside save diverged/7.state 7.state --node 2",
+	},
+	"aside discard": {"flotilla aside discard aside/1 --node 2"},
+
 	"backup configure": {
 		"flotilla backup configure --to /mnt/backups",
 		"flotilla backup configure --to s3://backups/flotilla --s3-endpoint https://s3.example.com --credentials /etc/flotilla/s3 --keep 30d",

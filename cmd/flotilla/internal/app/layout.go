@@ -18,7 +18,7 @@ var layout = cmdline.Layout{
 		"": {
 			{Title: "Get started", Names: "dev keyspace etcd status explain"},
 			{Title: "Run a cluster", Names: "serve cert apply member cluster backup"},
-			{Title: "Diagnose", Detail: cmdline.Named, Names: "health bench debug config offline"},
+			{Title: "Diagnose", Detail: cmdline.Named, Names: "health bench debug config offline aside"},
 			{Title: "More", Detail: cmdline.Named, Names: "snapshot version completion"},
 			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "group kv kubernetes"},
 		},

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"flotilla/cmd/flotilla/internal/aside"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
@@ -111,6 +112,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			sh.PrintNotes([]string{fmt.Sprintf("the backup has another history, life %s, which is not purged: "+
 				"see 'flotilla backup list %s --life %.8s'", life, name, life)})
 		}
+		sh.PrintNotes(aside.AfterPurge(c, name, toPurge))
 		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
 			name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/aside"
 	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
@@ -113,6 +114,8 @@ type result struct {
 	Revoked   bool  `json:"revoked,omitempty"`
 	// KeptAs is the name of a keyspace that is set aside, and stays until it is deleted.
 	KeptAs string `json:"kept_as,omitempty"`
+	// StillIn names the places that have, or may have, the data of a deleted keyspace.
+	StillIn []string `json:"still_in,omitempty"`
 	// Warning is also printed on stderr.
 	Warning string `json:"warning,omitempty"`
 }
@@ -346,11 +349,18 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			if err := guard(); err != nil {
 				return err
 			}
+			places := aside.BeforeDeletion(c, names)
+			if !yes || c.Mode != "json" {
+				defer func() { sh.PrintNotes(places.OfDeleted()) }()
+			}
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
 				ctx, said := remarks.Collect(canvass.Checked(ctx))
 				err := remove(c.Client, ctx, r.Name)
 				r.Warning = said.String()
+				if err == nil {
+					r.StillIn = places.Deleted(r.Name)
+				}
 				return err
 			})
 		})

@@ -12,6 +12,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	"flotilla/internal/util/phrase"
 )
 
 // The intervals between updates on a terminal and elsewhere.
@@ -136,12 +138,4 @@ func formatTransfer(done, total int64, separator string, moved int64, took time.
 }
 
 // Size formats n bytes for people to read, as in "1.5 GiB".
-func Size(n int64) string {
-	for i, unit := range []string{"GiB", "MiB", "KiB"} {
-		// The units are 2^30, 2^20 and 2^10 bytes.
-		if size := int64(1) << (30 - 10*i); n >= size {
-			return fmt.Sprintf("%.1f %s", float64(n)/float64(size), unit)
-		}
-	}
-	return fmt.Sprintf("%d B", n)
-}
+func Size(n int64) string { return phrase.Size(n) }

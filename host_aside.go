@@ -268,7 +268,7 @@ func (h *Host) checkNoStates() error {
 	}
 	return &UnsafeError{
 		What: path + " holds keyspaces or snapshots, but the catalog is gone",
-		Next: "to set the files aside and go on as an empty node, start it with --start-empty LABEL",
+		Next: "to set the files aside and go on as an empty node, start it with --start-empty ID:LABEL",
 	}
 }
 

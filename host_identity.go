@@ -180,7 +180,7 @@ const bootstrapReminder = 5 * time.Second
 
 // firstStartAdvice is the advice for nodes that have bootstrapped with different lists or CAs. The
 // cluster's id is derived from both, so such nodes refuse each other.
-const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and start that node with --start-empty LABEL"
+const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and start that node with --start-empty ID:LABEL"
 
 // HandleMessages passes Raft messages from the transport to the engine. It drops them in two cases:
 //   - The node is newly bootstrapped, and waits for the listed nodes.
@@ -295,7 +295,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 	// Even so, a group with a single voter may have committed writes without the other nodes.
 	if !birth.Untouched(h.store) {
 		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes",
-			"next", "to set its data aside and join, start it with --start-empty LABEL")
+			"next", "to set its data aside and join, start it with --start-empty ID:LABEL")
 		return nil
 	}
 

@@ -82,7 +82,7 @@ func (h *Host) noteLaterCluster(e quictransport.Event) {
 	}
 	h.alertLog.Error(fmt.Sprintf("node %d runs from a data directory on which this cluster was founded a second time", e.Peer),
 		"next", "mount its volume or correct its data directory, and start it again; "+
-			"if the second cluster is the one to keep, start this node with --start-empty, which sets its data aside")
+			"if the second cluster is the one to keep, start this node with --start-empty ID:LABEL, which sets its data aside")
 }
 
 // watchSplitBrain waits for a sign of an earlier cluster. It then records that in the data

@@ -390,7 +390,7 @@ func (h *Host) leaveClosed() {
 // both groups.
 var ErrSharedMachine = errors.New("one state machine was returned for several groups")
 
-const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
+const sharedMachineAdvice = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in a new directory"
 
 // registerMachine records that group id uses m, and reports whether another group uses m already.
 // If so it logs an error, unless m implements Shared. It refuses nothing, because a program that

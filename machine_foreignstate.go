@@ -84,8 +84,12 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// beyond SinceOf, the index at which the present one was added to the group. So a later
 		// state is foreign. The state of a StateReporter also counts as foreign if the record of
 		// ownership is gone, also from aside/. In the remaining cases it is enough to keep a copy.
-		isUnrecorded := isReporter && !facts.isOwner && !h.ownedBeforeSetAside(id)
-		if applied > h.catalogGroup(id).SinceOf(h.NodeID()) || isUnrecorded {
+		//
+		// A state that the node wrote before it set its data aside may be later too, because a
+		// recovery may have gone back in the group's log. A new replica begins without that state.
+		wasOwner := h.ownedBeforeSetAside(id)
+		isLater := applied > h.catalogGroup(id).SinceOf(h.NodeID()) && (facts.hasLog || !wasOwner)
+		if isLater || (isReporter && !facts.isOwner && !wasOwner) {
 			return h.refuseState(id, m, applied)
 		}
 		return h.copyState(id, m, applied, copyRequired)

@@ -94,10 +94,10 @@ var (
 	// ErrRemoved says that this node was removed from its cluster and must not come back.
 	ErrRemoved = birth.ErrRemoved
 	// ErrSuperseded says that the cluster has registered another data directory for this node, and
-	// so does not rely on the data in this one. Call Open again: the node then empties the
-	// directory and rejoins the cluster. It happens after damage to the node's log, or to a
-	// directory that is an older copy. A node that starts with an empty directory normally rejoins
-	// by itself.
+	// so does not rely on the data in this one. Call Open again: the node then sets its files
+	// aside in Dir/aside, and rejoins the cluster. It happens after damage to the node's log, or to
+	// a directory that is an older copy. A node that starts with an empty directory normally
+	// rejoins by itself.
 	ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")
 	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing
 	// because the disk is too full. The call is repeated later.

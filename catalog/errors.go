@@ -103,7 +103,7 @@ func (e *CorruptionError) Error() string {
 	if e.Cause != nil {
 		s += ": " + e.Cause.Error()
 	}
-	return s + "; check the disk; with --join and --start-empty LABEL, the node sets its files aside and joins again"
+	return s + "; check the disk; with --join and --start-empty ID:LABEL, the node sets its files aside and joins again"
 }
 
 // Unwrap returns the cause.

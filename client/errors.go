@@ -147,7 +147,7 @@ func noEffectError(op string, key []byte, err error) *Error {
 	case errors.Is(err, ErrOtherCluster):
 		e.Code = codeOtherCluster
 		e.Hint = "give only endpoints of one cluster; after a restore, stop every node of the old cluster; " +
-			"if several nodes were each restored alone, keep one, and let the others join it with empty data directories"
+			"if several nodes were each restored alone, keep one, and start the others with --join and --start-empty ID:LABEL"
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
 		// The node does not know the outcome, but the caller need not care. noEffectError gets such

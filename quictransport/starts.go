@@ -69,7 +69,7 @@ func (c *conn) refuseOlderImage(p *framing.Preface) error {
 		return nil
 	}
 	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
-		"node %d came with start number %d, but %d was seen before: its directory is an older copy; join with an empty one",
+		"node %d came with start number %d, but %d was seen before: its directory is an older copy; join with --start-empty ID:LABEL",
 		p.Node, p.Incarnation, seen.Incarnation)}
 }
 

@@ -60,7 +60,7 @@ type UnsafeError struct {
 func (e *UnsafeError) Error() string { return e.What + ": " + e.Next }
 
 // lostNodeAdvice is the advice after a lost disk.
-const lostNodeAdvice = "otherwise start it with --join and --start-empty LABEL, which sets its files aside and joins again; " +
+const lostNodeAdvice = "otherwise start it with --join and --start-empty ID:LABEL, which sets its files aside and joins again; " +
 	"the others serve as long as they have a quorum"
 
 // RefusedGeneration says that the cluster knows the node by another data directory.

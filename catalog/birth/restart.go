@@ -122,7 +122,7 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 	// If no log has a vote or an entry, the cluster has never run, and the operator may safely
 	// start again.
 	if Untouched(logs) {
-		next = "leave out the initial cluster; if the first list was wrong, start again with the right list and --start-empty LABEL, since this directory has no data yet"
+		next = "leave out the initial cluster; if the first list was wrong, start again with the right list and --start-empty ID:LABEL, since this directory has no data yet"
 	}
 
 	return &ContradictionError{

@@ -111,7 +111,8 @@ func splitError(dir, text string) error {
 			text),
 		Next: fmt.Sprintf("if this node has started without its volume or with a wrong directory, give it the right one at %s, "+
 			"and likewise all other nodes that have stopped; the first cluster then goes on with all its writes; "+
-			"if its disk is lost, start it with --start-empty and --join; `flotilla offline save` exports what was written here; "+
+			"if its disk is lost, start it with --join and --start-empty ID:LABEL; "+
+			"`flotilla offline save` exports what was written here; "+
 			"to keep this cluster instead, stop all nodes of the first and remove %s",
 			dir, path),
 	}

@@ -110,13 +110,13 @@ func TestWrongFirstList(t *testing.T) {
 		return contradiction.Next
 	}
 	text := next(moved(c.addrs))
-	if !strings.Contains(text, "has no data yet") || !strings.Contains(text, "remove this directory") {
+	if !strings.Contains(text, "has no data yet") || !strings.Contains(text, "--start-empty") {
 		t.Errorf("before anything has happened: %s", text)
 	}
 
 	c.openAll()
 	c.closeAll()
-	if text := next(without(c.addrs, 3)); strings.Contains(text, "remove this directory") ||
+	if text := next(without(c.addrs, 3)); strings.Contains(text, "--start-empty") ||
 		strings.Contains(text, "has no data") {
 		t.Errorf("after the cluster was up: %s", text)
 	}

@@ -174,7 +174,7 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 					view := c.hosts[3].View()
 					c.close(3)
 
-					own.sum = 999 // a write that only this machine has
+					own.sum, own.applied = 999, 500 // writes that only this machine has
 					if why == aside.Superseded {
 						check(t, birth.MarkSuperseded(c.dirOf(3), view))
 					} else {

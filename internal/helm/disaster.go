@@ -180,7 +180,8 @@ func (r *Release) refuseUnproven(ordinal int, prefix string) error {
 	return &RefusalError{
 		fmt.Sprintf("%s pod %s does not say that its volume is empty, so it may have data: nothing was changed",
 			prefix, r.pod(ordinal)),
-		fmt.Sprintf("if it can come back, wait for it, which loses nothing; if its volume is lost for good, run "+
+		fmt.Sprintf("if it can come back, wait for it, which loses nothing; if its volume is lost for good, "+
+			"keep it in case it returns (docs/reference/helm.md#keep-a-volume), run "+
 			"'kubectl -n %s delete --ignore-not-found job/%s-disaster pod/%s pvc/%s', and repeat the step",
 			r.API.Namespace, r.Name, r.pod(ordinal), r.claim(ordinal)),
 	}

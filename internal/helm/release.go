@@ -465,7 +465,8 @@ func (r *Release) awaitOrRefuse(ctx context.Context, check func() error) error {
 // both labels, because another namespace may have a release of this name, and other charts may use
 // this instance label.
 func (r *Release) reinstallAdvice() string {
-	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap,service -l %s', and install again",
+	return fmt.Sprintf("keep each volume that may have data (docs/reference/helm.md#keep-a-volume), "+
+		"uninstall, run 'kubectl -n %s delete pvc,secret,configmap,service -l %s', and install again",
 		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)
 }
 

@@ -63,7 +63,7 @@ func offlineVerify(sh *shell.Shell, mode, dir string) error {
 		}
 		return exit.New(exit.Corrupt, fmt.Errorf("%d %s in %s", bad, what, dir),
 			"start the node while its peers run: damaged data is never served, and is repaired from the peers; if the catalog is damaged, "+
-				"move the directory away and let the node --join")
+				"start it with --join and --start-empty ID:LABEL, which sets its files aside")
 	}
 
 	if unread > 0 {

@@ -124,7 +124,7 @@ func classifyNodeError(err error) *Error {
 	case HasCause[*logstore.FormatError](err):
 		return Named(Refused, "format", err, "start it with the flotilla version that wrote it, or a newer one")
 	case errors.Is(err, flotilla.ErrRemoved):
-		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id and an empty directory")
+		return New(Removed, err, "a removed node cannot rejoin: give the machine a new node id, and another --data or --start-empty ID:LABEL, which keeps the old data")
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
 		// After a failed commit, the log or the catalog is fenced: it takes no more writes. If a
 		// full disk was the cause, classifyGeneralError reports "no_space" instead.

@@ -48,7 +48,7 @@ func Flags() []cli.Flag {
 		cmdline.Text("join-token-file", "",
 			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
 		cmdline.Text("start-empty", "",
-			"set this node's data aside in DATA/aside, and go on as at a first start; acts once for each `LABEL`, such as today's date"),
+			"`ID:LABEL`: node ID sets its data aside in DATA/aside, and goes on as at a first start; each label, such as the date, acts once"),
 		cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use; read only at the cluster's first start"),
 		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
@@ -245,7 +245,7 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 
 	c.Join = s.Addresses("join")
-	c.StartEmpty = s.Text("start-empty")
+	c.StartEmpty = readStartEmpty(s, c.NodeID)
 	x := s.Find("bootstrap")
 	if c.Bootstrap && len(c.InitialCluster) > 0 {
 		s.Invalid(x, "give --initial-cluster or --bootstrap, not both")
@@ -261,6 +261,25 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 		}
 		c.JoinToken = token
 	}
+}
+
+// readStartEmpty returns the label of --start-empty, unless it is meant for another node. The flag
+// names its node because all nodes may share their settings, as the pods of the Helm chart do.
+func readStartEmpty(s *cmdline.Settings, self flotilla.NodeID) string {
+	x := s.Find("start-empty")
+	if x.Value == "" {
+		return ""
+	}
+	number, label, _ := strings.Cut(x.Value, ":")
+	id, err := strconv.ParseUint(number, 10, 64)
+	if err != nil || id == 0 || label == "" {
+		s.Invalid(x, "give the node's id and a label that is new to it, as in 2:monday")
+		return ""
+	}
+	if self != wire.NoNode && self != flotilla.NodeID(id) {
+		return ""
+	}
+	return label
 }
 
 // refuseWildcard refuses --bootstrap if the node listens on a wildcard address such as 0.0.0.0 and

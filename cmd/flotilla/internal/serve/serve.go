@@ -37,8 +37,8 @@ func Command(sh *shell.Shell) *cli.Command {
 //   - When the certificates' files change, it reloads them.
 //   - When the node is ready, it prints the "ready" line, for which scripts wait.
 //   - When the node fails, it returns the error. But if the node's data is no longer usable
-//     (flotilla.ErrSuperseded), it starts the node again, which then joins the cluster with an
-//     empty directory.
+//     (flotilla.ErrSuperseded), it starts the node again, which then sets that data aside and
+//     joins the cluster.
 //   - SIGHUP reloads the certificates and the log level. SIGINT and SIGTERM stop the node.
 //
 // If systemd has started the process, run also reports each change of state to systemd.

@@ -30,3 +30,23 @@ func TestEtcdClientsAreSentToTheNameThatWasGiven(t *testing.T) {
 		}
 	}
 }
+
+// The pods of the Helm chart share their settings, and must not all give up their data.
+func TestStartEmptyActsOnlyAtTheNodeThatItNames(t *testing.T) {
+	for _, c := range []struct {
+		value, want string
+		valid       bool
+	}{
+		{"2:monday", "monday", true},
+		{"3:monday", "", true},
+		{"", "", true},
+		{"monday", "", false},
+		{"2", "", false},
+		{"true", "", false},
+	} {
+		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: c.value}}}
+		if got := readStartEmpty(s, 2); got != c.want || (s.Err() == nil) != c.valid {
+			t.Errorf("%q at node 2 gives the label %q and the error %v", c.value, got, s.Err())
+		}
+	}
+}

@@ -283,6 +283,13 @@ var Cluster = Table{
 		Remark: "It rises with the upgrade level. A restore requires the highest of its sources",
 	},
 	{
+		// A restored cluster has an id of its own, which tells it apart already.
+		Name:        "founding mark",
+		Fields:      []string{"Group.Founding"},
+		Rules:       Rules{Live, Live, Live, Live, Live, Dropped},
+		Bookkeeping: true,
+	},
+	{
 		Name:        "shards of kv",
 		Fields:      []string{"View.Settings.Groups", "View.Routing.Shards"},
 		Rules:       withTheCluster,

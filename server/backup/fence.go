@@ -19,9 +19,12 @@ import (
 // fenceCheckLasts is how long a node goes on writing after it has found that it is not shut out.
 const fenceCheckLasts = time.Second
 
+// fenceListingLasts is how long a node that writes relies on the answers of the members alone.
+const fenceListingLasts = time.Minute
+
 // errShutOut is the error of every change that a node tries after it was given up.
 var errShutOut = errors.New("the backup shows that the cluster was recovered without this node: " +
-	"stop it, or if it is to go on, give its backup another place")
+	"stop it, or if it is to go on, as after a recovery of a clone, give its backup another place")
 
 // fence remembers the last check that found this node not to be shut out.
 type fence struct {
@@ -32,8 +35,8 @@ type fence struct {
 	// cluster had then.
 	location backupLocation
 	members  []wire.NodeID
-	// checkedAt is when the last check began.
-	checkedAt time.Time
+	// checkedAt is when the last check began, and listedAt the last that has listed the markers.
+	checkedAt, listedAt time.Time
 }
 
 // fencedBucket is a bucket that stores and deletes only while check returns nil.
@@ -93,7 +96,8 @@ func (check checkedEnd) Read([]byte) (int, error) {
 //
 // The survivors of a recovery refuse the nodes that were given up. So while all members answer,
 // there has been no recovery, and the bucket need not be asked. That holds only for the members at
-// the last listing, because nodes that were given up may since have removed the survivors.
+// the last listing, because nodes that were given up may since have removed the survivors. Nor
+// does it hold if the survivor is a clone of a member's disk, so the bucket is asked now and then.
 func (s *Shipper) checkFence(ctx context.Context, t *target) error {
 	f := &s.fence
 	select {
@@ -112,10 +116,11 @@ func (s *Shipper) checkFence(ctx context.Context, t *target) error {
 		return nil
 	}
 
-	if !wasListed || !s.allAnswer(ctx, members) {
+	if !wasListed || now.Sub(f.listedAt) >= fenceListingLasts || !s.allAnswer(ctx, members) {
 		if err := t.checkNotShutOut(ctx, view, s.host.NodeID()); err != nil {
 			return err
 		}
+		f.listedAt = now
 	}
 	f.location, f.members, f.checkedAt = location, members, now
 	return nil

@@ -265,7 +265,7 @@ func TestForkMarkerSurvivesARestart(t *testing.T) {
 		c.startAll()
 		for range 3 * shipInterval / pollInterval {
 			c.wait(pollInterval)
-			if c.findings() != nil {
+			if slices.Contains(c.findings(), "backup_failing") {
 				t.Fatalf("beginning a life is no failure, but status has %v", c.findings())
 			}
 		}

@@ -107,6 +107,10 @@ type comparison struct {
 	lives []*lifeEnds
 	// shipped says how far each group was shipped, as this node knew it before the listing.
 	shipped map[wire.GroupID]position
+	// settings say which place was listed. elsewhere is true if that is not the cluster's own (see
+	// namedplace.go). All its lives then count as earlier ones, since the cluster ships to none.
+	settings  catalog.Backup
+	elsewhere bool
 }
 
 // Compare reports what the backup has of the given groups, which have lost their quorum, and which
@@ -128,7 +132,11 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 		return ops.BackupComparison{}, err
 	}
 
-	result := ops.BackupComparison{Copies: copies, ReplacedUpTo: c.replacedUpTo(list, copies)}
+	result := ops.BackupComparison{
+		Copies:       copies,
+		ReplacedUpTo: c.replacedUpTo(list, copies),
+		Elsewhere:    c.elsewhere,
+	}
 	for _, k := range c.lostKeyspaces() {
 		// k.Only is true if the cluster has no keyspace of that name. The reply can list only
 		// MaxGroupsPerRequest of them. The operator finds the others by running the recovery again.
@@ -242,7 +250,7 @@ func (s *Shipper) listLives(
 	for i, id := range ids {
 		c.lives = append(c.lives, &lifeEnds{
 			Reader:  readerOf(t.bucket, id),
-			earlier: i > 0,
+			earlier: i > 0 || c.elsewhere,
 			byName:  map[string][]groupEnd{},
 		})
 	}
@@ -295,11 +303,16 @@ func (s *Shipper) listNeededLives(ctx context.Context, c *comparison, groups []s
 			return nil
 		}
 		// Reuse the indexes that an earlier comparison has read, and keep them for the next one.
-		s.comparisons.lendIndexes(life.Reader)
-		defer s.comparisons.keepIndexes(life.Reader)
+		// A life at another place may have the same id, but has its own inventory.
+		if c.elsewhere {
+			defer s.comparisons.share(life.Reader)()
+		} else {
+			s.comparisons.lendIndexes(life.Reader)
+			defer s.comparisons.keepIndexes(life.Reader)
+		}
 		return life.list(ctx, c.view, groups)
 	}
-	dependsOnNewer := func(life *lifeEnds) bool { return life.earlier && len(life.forks) == 0 }
+	dependsOnNewer := func(life *lifeEnds) bool { return life != c.lives[0] && len(life.forks) == 0 }
 	independent := slices.DeleteFunc(slices.Clone(c.lives), dependsOnNewer)
 	if err := eachLifeConcurrently(ctx, independent, list); err != nil {
 		return err

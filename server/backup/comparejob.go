@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -55,22 +56,34 @@ func (s *Shipper) compare(
 	ctx context.Context,
 	groups []survivors,
 ) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
-	view := s.host.View()
-	if view.Backup().IsZero() {
+	view, named := s.host.View(), ops.BackupPlaceOf(ctx)
+	if view.Backup().IsZero() && named.URL == "" {
 		return &comparison{view: view}, nil, nil
 	}
 
 	// The question has everything that the result depends on, so a job is reused only if none of
 	// that has changed.
-	question := fmt.Sprint(view.Backup(), view.Recovery().Index, s.catalogHasLeader(), groups)
-	work := func(ctx context.Context) (comparisonAnswer, error) { return s.listAndCompare(ctx, view, groups) }
-	answer, err := s.comparisons.jobs.await(ctx, s, view.Backup(), question, work)
+	question := fmt.Sprint(view.Backup(), named, view.Recovery().Index, s.catalogHasLeader(), groups)
+	work := func(ctx context.Context) (comparisonAnswer, error) {
+		return s.listAndCompare(ctx, view, named, groups)
+	}
+	forMessages := catalog.Backup{To: cmp.Or(named.URL, view.Backup().To)}
+	answer, err := s.comparisons.jobs.await(ctx, s, forMessages, question, work)
 	return answer.listing, answer.copies, err
 }
 
 // listAndCompare lists the backup's lives, and finds the groups' copies in them.
-func (s *Shipper) listAndCompare(ctx context.Context, view *catalog.View, groups []survivors) (comparisonAnswer, error) {
+func (s *Shipper) listAndCompare(
+	ctx context.Context,
+	view *catalog.View,
+	named ops.BackupPlace,
+	groups []survivors,
+) (_ comparisonAnswer, err error) {
 	c := &comparison{view: view}
+	c.settings, c.elsewhere, err = s.locate(ctx, view.Backup(), named)
+	if err != nil {
+		return comparisonAnswer{}, err
+	}
 	var copies map[wire.GroupID]ops.BackupCopy
 	read := func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (err error) {
 		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
@@ -83,7 +96,7 @@ func (s *Shipper) listAndCompare(ctx context.Context, view *catalog.View, groups
 		}
 		return err
 	}
-	if err := s.readLives(ctx, view.Backup(), reachTimeout, read); err != nil {
+	if err := s.readLives(ctx, c.settings, reachTimeout, read); err != nil {
 		return comparisonAnswer{}, err
 	}
 	return comparisonAnswer{c, copies}, nil

@@ -64,6 +64,11 @@
 //	listingjob.go      letting a listing outlast a request
 //	survivorlogs.go    whether a survivor's log has the backup's last command
 //	leftbehind.go      what a recovery has left in an earlier life
+//	namedplace.go      finding the place that a recovery is told to compare
+//	lacking.go         tracking the writes of earlier lives that the cluster lacks
+//	lackingjudge.go    whether the Raft logs have those writes
+//	lackingrecord.go   storing the result
+//	lackingreport.go   warning of it, and settling it
 //	audit.go           comparing the folder with what was shipped
 //	lifecycle.go       the bucket's lifecycle rules, and archived objects
 //	refill.go          shipping again what is missing

@@ -146,7 +146,8 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 				_, err := groupsAt(c.nodes[1].host).RecoverOne(t.Context(), 1)
 				check(t, err)
 				c.writeAndExpect(g, "recovered")
-				if _, faults := c.verify(); faults != nil || c.findings() != nil {
+				// The lost nodes have acknowledged what they have uploaded.
+				if _, faults := c.verify(); faults != nil || !slices.Equal(c.findings(), []string{"backup_left_behind"}) {
 					t.Errorf("verify finds %v, and status %v", faults, c.findings())
 				}
 			})
@@ -255,6 +256,22 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		c.sort()
 		if _, err := Open(t.Context(), latest); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("after a sorting, the choice of the latest life ends with %v", err)
+		}
+	})
+}
+
+// A recovery that is rehearsed on a clone of one disk leaves such markers, while all members answer.
+func TestStatusShowsThatACloneWasRecovered(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		to := c.openTarget()
+		check(t, to.bucket.Put(t.Context(), reconciledKey(to.lifeID, wire.MaxNumber), strings.NewReader("")))
+		c.wait(fenceListingLasts)
+		packs := c.files("packs/*")
+		c.apply(g, put("k", "v", 0))
+		c.wait(2 * shipInterval)
+		if !slices.Contains(c.findings(), "backup_failing") || !slices.Equal(packs, c.files("packs/*")) {
+			t.Errorf("the findings are %v, and the packs have gone from %q to %q", c.findings(), packs, c.files("packs/*"))
 		}
 	})
 }

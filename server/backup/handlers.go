@@ -11,8 +11,12 @@ import (
 // because a program may put a wrapper around its Shipper into server.Config.
 func init() {
 	ops.Register(ops.ReviewBackup, handleReview)
+	ops.Register(ops.ReviewBackupAt, handleReviewAt)
 	ops.Register(ops.SettleBackup, handleSettle)
 	ops.Register(ops.RestoreGroup, handleRestoreGroup)
+	// These two are not in that interface, which cannot grow.
+	ops.Register(ops.ShowLacking, handleShowLacking)
+	ops.Register(ops.SettleLacking, handleSettleLacking)
 }
 
 // handleReview reports what the backup has that the cluster lacks. If the backup cannot be read, it
@@ -28,16 +32,20 @@ func handleReview(b ops.BackupRecovery, ctx context.Context, q ops.KeyspaceReque
 	return review, nil
 }
 
+func handleReviewAt(b ops.BackupRecovery, ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
+	return handleReview(b, ops.WithBackupPlace(ctx, place), ops.KeyspaceRequest{})
+}
+
 // handleSettle records that the operator has dealt with the data that recoveries have lost from the
 // given lives. A life is one history of the cluster in the bucket.
 func handleSettle(b ops.BackupRecovery, ctx context.Context, q ops.Lives) (ops.None, error) {
-	return ops.None{}, b.Settle(ctx, q.IDs)
+	return ops.None{}, b.Settle(ops.WithBackupPlace(ctx, q.From), q.IDs)
 }
 
 // handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the
 // successor, starts from the last snapshot in the backup.
 func handleRestoreGroup(b ops.BackupRecovery, ctx context.Context, q ops.SavedGroup) (ops.GroupRecovery, error) {
-	successor, err := b.RestoreGroup(ctx, q)
+	successor, err := b.RestoreGroup(ops.WithBackupPlace(ctx, q.From), q)
 	return ops.GroupRecovery{
 		Group:     q.Group,
 		Done:      err == nil,

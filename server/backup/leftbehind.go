@@ -27,7 +27,8 @@ import (
 //     about them.
 //  3. `flotilla cluster recover` brings back or reports what the review lists.
 //  4. That command then "settles" each such life, by having a marker object written to its folder.
-//     That ends the warning.
+//     That ends this part of the warning. For the keyspaces that it has not brought back, the
+//     warning goes on (see lacking.go).
 //
 // No later recovery takes anything from the catalog of a settled life. So a keyspace that is
 // deleted afterwards stays deleted.
@@ -106,7 +107,11 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 		}
 	}
 
-	t, err := s.open(view.Backup())
+	settings, elsewhere, err := s.locate(ctx, view.Backup(), ops.BackupPlaceOf(ctx))
+	if err != nil {
+		return &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
+	}
+	t, err := s.open(settings)
 	if err != nil {
 		return err
 	}
@@ -115,7 +120,8 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 	for _, life := range lives {
 		id, _ := parseID(life)
 		err := t.bucket.Put(ctx, settledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
-		if err != nil {
+		// A copy of the backup may be read-only, and the cluster does not warn about it.
+		if err != nil && !elsewhere {
 			return &wire.Error{
 				Code:   wire.CodeConflict,
 				Detail: fmt.Sprintf("node %d cannot write to %s: %v", s.host.NodeID(), t.settings.To, err),
@@ -225,8 +231,8 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 		strings.Join(review.Lives(), " or "), phrase.Join(parts, ", and "))
 	gone := ops.NodeList(view.Recovery().Gone)
 	next = phrase.Next("repeat_recovery", fmt.Sprintf(
-		"run `flotilla cluster recover --gone %s`, which brings that back; with --without-backup it only ends "+
-			"this warning, which stays while a group without any replica is neither restored nor deleted",
+		"run `flotilla cluster recover --gone %s`, which brings that back unless you add --without-backup; "+
+			"this warning stays while a group without any replica is neither restored nor deleted",
 		gone), gone)
 	return text, next, true
 }

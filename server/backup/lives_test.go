@@ -115,7 +115,7 @@ func TestRevertedClusterBeginsANewLife(t *testing.T) {
 				c.source.Life = c.lives(2)[i].ID
 				c.expect("a", Moment{}, want)
 			}
-			if c.findings() != nil || len(c.files("forks/*")) != 1 {
+			if !slices.Equal(c.findings(), []string{"backup_left_behind"}) || len(c.files("forks/*")) != 1 {
 				t.Errorf("%+v: %v", x, c.findings())
 			}
 		})

@@ -241,14 +241,16 @@ func (s *Shipper) PrepareRecovery(
 	}
 	g, _ := s.host.View().FindGroup(id)
 	left := survivors{group: id, name: g.Name, nodes: s.reachedMembers(&g), keptUpTo: keptUpTo}
-	_, copies, err := s.compare(ctx, []survivors{left})
+	c, copies, err := s.compare(ctx, []survivors{left})
 	shipped, _, _ := s.tracker.position(id)
 	found := copies[id]
 	// found is the backup's copy of the group, and shipped is how far this node knows the group to
 	// be uploaded. The life can continue if the copy belongs to an earlier life. It can also
 	// continue if the copy has no more than the survivors (it is not Ahead), and neither
-	// found.Index nor shipped.Index exceeds keptUpTo.
-	if err == nil && (found.Earlier || (!found.Ahead && max(found.Index, shipped.Index) <= keptUpTo)) {
+	// found.Index nor shipped.Index exceeds keptUpTo. But a comparison with another place says
+	// nothing of this folder.
+	mayContinue := found.Earlier || (!found.Ahead && max(found.Index, shipped.Index) <= keptUpTo)
+	if err == nil && !c.elsewhere && mayContinue {
 		return false, nil
 	}
 

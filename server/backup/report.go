@@ -89,17 +89,23 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 // while nothing fails.
 const firstLateAfter = 15 * time.Minute
 
+// IsOverdue reports whether a keyspace's backup is so far behind that status warns of it, and
+// `flotilla backup verify` fails.
+func IsOverdue(b *protocol.KeyspaceBackup) bool {
+	limit := lateAfter
+	if b.Shipped.IsZero() && b.Error == "" {
+		limit = firstLateAfter
+	}
+	return b.BehindSeconds >= limit.Seconds()
+}
+
 // laggingKeyspaces returns the names of the keyspaces led here whose backup is late. worst is the
 // largest lag in seconds, including that of keyspaces that are not late yet.
 func (s *Shipper) laggingKeyspaces() (names []string, worst float64) {
 	for _, id := range s.tracker.pendingGroups() {
 		if f := s.keyspaceStatus(id); f != nil {
-			limit := lateAfter
-			if f.Shipped.IsZero() && f.Error == "" {
-				limit = firstLateAfter
-			}
 			worst = max(worst, f.BehindSeconds)
-			if f.BehindSeconds >= limit.Seconds() {
+			if IsOverdue(f) {
 				g, _ := s.host.View().FindGroup(id)
 				names = append(names, g.Name)
 			}
@@ -147,7 +153,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	if text, next, found := s.audits.lifecycle.Load().describe(); found {
 		warn(findings.BackupLifecycle, text, next)
 	}
-	if text, next, found := s.leftBehind.describe(s.host.View()); found {
+	if text, next, found := s.describeLeftBehind(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
 	// A fork means that the bucket holds another history of this cluster. The cluster then
@@ -222,6 +228,7 @@ const (
 	workAuditing     = "checking the bucket"
 	workFinalFlushes = "uploading a deleted keyspace"
 	workLeftBehind   = "reading an earlier history"
+	workLacking      = "comparing an earlier history"
 	workGoneNodes    = "looking for uploads of lost nodes"
 )
 
@@ -236,6 +243,7 @@ var allWork = []string{
 	workAuditing,
 	workFinalFlushes,
 	workLeftBehind,
+	workLacking,
 	workGoneNodes,
 }
 

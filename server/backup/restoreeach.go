@@ -304,12 +304,12 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 
 	// Compare the backup with the members that can still be reached. Ahead says that the backup has
 	// more than they do.
-	_, copies, err := s.compare(ctx, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
+	compared, copies, err := s.compare(ctx, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
 		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
 	}
 
-	target, err := s.open(view.Backup())
+	target, err := s.open(compared.settings)
 	if err != nil {
 		return 0, refusal(err)
 	}

@@ -104,6 +104,7 @@ type Shipper struct {
 	//   - audits has the results of checking what the bucket really holds.
 	//   - finalFlushes has the last commands of deleted keyspaces.
 	//   - leftBehind tracks the cluster's earlier histories in the bucket.
+	//   - lacking tracks their writes that the cluster lacks.
 	//   - comparisons and past serve searches in the backup.
 	//   - deletions has the deleted keyspaces that wait long for their last upload.
 	jobs         jobs
@@ -114,6 +115,7 @@ type Shipper struct {
 	audits       audits
 	finalFlushes finalFlushes
 	leftBehind   leftBehind
+	lacking      lackingWatch
 	comparisons  comparisons
 	past         *pastSearch
 	deletions    waitingDeletions
@@ -170,6 +172,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.tracker.reset(0)
 	s.namingTimes = map[flotilla.GroupID]int64{}
 	s.fence.turn = make(chan struct{}, 1)
+	s.lacking.turn = make(chan struct{}, 1)
 	s.roundRequests = make(chan func(), 1)
 	s.audits.results = map[flotilla.GroupID]auditResult{}
 	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
@@ -190,11 +193,14 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	entriesService.Serve(s.host, s.serveEntries)
 	clockService.Serve(s.host, s.serveClock)
 	probeService.Serve(s.host, s.serveProbe)
+	leadersService.Serve(s.host, s.serveLeaders)
+	lackingService.Serve(s.host, s.serveLacking)
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
+	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchLacking) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.finishDeletions) })
 	return s
 }

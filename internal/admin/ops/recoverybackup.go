@@ -61,6 +61,8 @@ type BackupComparison struct {
 	ReplacedUpTo map[wire.GroupID]wire.Index
 	// OnlyInBackup lists the keyspaces that the backup has, but the catalog has lost.
 	OnlyInBackup []GroupRecovery
+	// Elsewhere says that the place which was compared is not the one that the cluster ships to.
+	Elsewhere bool
 }
 
 // BackupCopy describes the copy of one group that the backup holds.
@@ -192,10 +194,16 @@ type SavedGroup struct {
 	// For is the state for which the restore was planned. It must be zero while a node runs version
 	// 0.5, which cannot decode it.
 	For LostState `record:",optional"`
+	// From is where the backup is.
+	From BackupPlace `record:",optional"`
 }
 
 // Lives is the request of SettleBackup. It has the ids of the lives that need no more attention.
-type Lives struct{ IDs []string }
+type Lives struct {
+	IDs []string
+	// From is where the backup is.
+	From BackupPlace `record:",optional"`
+}
 
 // BackupReview is the result of ReviewBackup.
 type BackupReview struct {

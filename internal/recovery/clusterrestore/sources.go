@@ -204,24 +204,11 @@ func checkTogether(first, c *saved.Cluster) error {
 	case c == first:
 	case c.ID != first.ID:
 		return fmt.Errorf("%w: %s is of cluster %s, and %s of cluster %s", ErrMismatch, firstName, first.ID, name, c.ID)
-	case !shareDisk(first.Catalog, c.Catalog):
+	case !saved.ShareDisk(first.Catalog, c.Catalog):
 		return fmt.Errorf("%w: %s and %s have no node's disk in common, so the cluster may have been bootstrapped again between them",
 			ErrMismatch, firstName, name)
 	}
 	return nil
-}
-
-// shareDisk reports whether two catalogs list the same data directory for some node. A node's
-// Generation identifies its directory.
-//
-// The cluster's id is not enough to show that two catalogs belong to one history. A cluster that is
-// bootstrapped again with the same flags gets the id and the group numbers of the lost one, but has
-// new directories.
-func shareDisk(a, b *catalog.View) bool {
-	return slices.ContainsFunc(a.Topology.Nodes, func(n catalog.Node) bool {
-		other, _ := b.Topology.Find(n.ID)
-		return n.Generation != 0 && n.Generation == other.Generation
-	})
 }
 
 // withBestCatalog returns the source whose catalog the restore uses.

@@ -45,6 +45,8 @@ type BackupOptions struct {
 type Bucket struct {
 	cluster *client.Client
 	options BackupOptions
+	// place is the result of Locate.
+	place ops.BackupPlace
 	// readers caches an open reader for each life.
 	readers map[string]*backup.Reader
 	// deleted has the keyspaces that only the backup knows, and that were deleted before the loss.
@@ -294,7 +296,7 @@ func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 		setBackupProblem(g, err)
 		return
 	}
-	q := ops.SavedGroup{Group: g.Group}
+	q := ops.SavedGroup{Group: g.Group, From: b.place}
 	if known >= level.Version06 {
 		q.For = g.LostState()
 	}

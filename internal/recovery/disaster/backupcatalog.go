@@ -47,7 +47,11 @@ type lostChange struct {
 func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error) {
 	err = saved.WhileListing(ctx, b.options.Timeout, func() (uint64, error) {
 		err := b.call(ctx, func(ctx context.Context) (err error) {
-			review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
+			if b.place.URL != "" {
+				review, err = ops.ReviewBackupAt.Call(ctx, b.cluster, b.place)
+			} else {
+				review, err = ops.ReviewBackup.Call(ctx, b.cluster, ops.KeyspaceRequest{})
+			}
 			return err
 		})
 		return review.Listed, err
@@ -319,6 +323,11 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 		how := fmt.Sprintf("`flotilla keyspace restore %s --life %s`", k.Name, k.Life)
 		switch {
 		case b.deleted[k.Name]:
+			// The nodes cannot read of the deletion. If this fails, status only warns needlessly.
+			_ = b.call(ctx, func(ctx context.Context) error {
+				_, err := ops.SettleLacking.Call(ctx, b.cluster, ops.LackingRequest{Life: k.Life, Keyspace: k.Name})
+				return err
+			})
 			notes = append(notes, fmt.Sprintf(
 				"keyspace %s was created and deleted on the gone nodes; if it is wanted, use %s",
 				k.Name,
@@ -343,7 +352,7 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 
 	if lives := review.Lives(); len(lives) > 0 {
 		err = b.call(ctx, func(ctx context.Context) error {
-			_, err := ops.SettleBackup.Call(ctx, b.cluster, ops.Lives{IDs: lives})
+			_, err := ops.SettleBackup.Call(ctx, b.cluster, ops.Lives{IDs: lives, From: b.place})
 			return err
 		})
 	}

@@ -175,6 +175,7 @@ var examples = map[string][]string{
 	"backup list":     {"flotilla backup list team-a"},
 	"backup lives":    {"flotilla backup lives --from /mnt/backups"},
 	"backup verify":   {"flotilla backup verify --identity key.txt"},
+	"backup settle":   {"flotilla backup settle --dry-run", "flotilla backup settle team-a"},
 	"backup purge":    {"flotilla backup purge team-a"},
 	"backup assemble": {"flotilla backup assemble cluster.snap --from /mnt/backups"},
 

@@ -51,7 +51,7 @@ var layout = cmdline.Layout{
 		},
 		"backup": {
 			{Title: "Set up", Names: "configure show stop"},
-			{Title: "Check and clean up", Names: "list verify lives purge"},
+			{Title: "Check and clean up", Names: "list verify lives settle purge"},
 			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "assemble"},
 		},
 		"bench": {

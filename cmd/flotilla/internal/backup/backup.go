@@ -114,6 +114,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Action: sh.Action(backupAssemble),
 			},
 			purgeCommand(sh, from),
+			settleCommand(sh),
 		},
 	}
 }
@@ -490,13 +491,14 @@ func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
 // verifiedSpan is the JSON form of a line of backup verify.
 type verifiedSpan struct {
 	backup.Verdict
+	lag
 	Intact bool   `json:"sound"`
 	Error  string `json:"error,omitzero"`
 }
 
 // backupVerify restores the backup on this machine, and prints a verdict for each span and for each
 // saved group that is not a keyspace. If a cluster is running, it also checks that the backup
-// reaches the revisions that the cluster has shipped.
+// reaches the revisions that the cluster has shipped, and says how far it is behind (verifylag.go).
 func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readOptionalName(s)
 	verify := (*backup.Reader).Verify
@@ -507,7 +509,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
 		runningKeyspaces := runningKeyspaces(c)
-		tally := verifyTally{sh: sh, mode: c.Mode, reached: map[wire.GroupID]int64{}}
+		tally := verifyTally{sh: sh, mode: c.Mode, running: runningKeyspaces, reached: map[wire.GroupID]int64{}}
 		listing, endListing := ShowListing(c.BaseCtx, sh)
 		err := verify(r, listing, name, live, func(v backup.Verdict) {
 			endListing()
@@ -521,6 +523,7 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		for id := range live {
 			tally.checkReached(id, runningKeyspaces[id])
 		}
+		tally.checkLags(name)
 		return tally.result()
 	})
 }
@@ -531,21 +534,27 @@ type verifyTally struct {
 	mode     string // the output format
 	verdicts int
 	failures []error
+	// running has the cluster's keyspaces as they were before the backup was read.
+	running map[wire.GroupID]protocol.KeyspaceStatus
 	// reached has the revision at which the last reported span of each group ends.
 	reached map[wire.GroupID]int64
 }
 
 // report prints and counts one verdict.
 func (t *verifyTally) report(v backup.Verdict) {
-	line := verifiedSpan{Verdict: v, Intact: v.Err == nil}
+	line := verifiedSpan{Verdict: v, lag: t.lagAfter(v), Intact: v.Err == nil}
 	t.verdicts++
 	if v.Err != nil {
 		t.failures = append(t.failures, v.Err)
 		line.Error = v.Err.Error()
 	}
 	t.reached[v.Group] = v.ToRevision
+	text := describeVerification(v)
+	if behind := line.lag.describe(); behind != "" && v.Err == nil {
+		text += "; " + behind
+	}
 	// The exit code carries the result even if printing fails.
-	_ = t.sh.Show(t.mode, describeVerification(v), line)
+	_ = t.sh.Show(t.mode, text, line)
 }
 
 // checkReached reports a failure if the cluster has shipped the keyspace k, whose group is id,
@@ -564,6 +573,10 @@ func (t *verifyTally) result() error {
 	}
 	if len(t.failures) == 0 {
 		return nil
+	}
+	// checkLags reports last, so no other fault has come before.
+	if errors.Is(t.failures[0], errOverdue) {
+		return overdueError(t.failures[0])
 	}
 	// The backup is not shown to be corrupt if the private key does not fit, or if no failure is
 	// due to damaged or missing data.

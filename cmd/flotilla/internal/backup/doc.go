@@ -6,6 +6,8 @@
 //	backup.go           configures, lists, verifies and assembles the continuous backup
 //	source.go           finds and opens the backup that a command reads
 //	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
+//	settle.go           lists and settles the writes that only an earlier life has
+//	verifylag.go        says how far a verified backup is behind the running keyspaces
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace

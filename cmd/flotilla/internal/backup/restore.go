@@ -287,7 +287,13 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		x.lossWarnings = nil
 	}
 	x.noteGaps(state, live, moment)
-	return x.sendState(reader, state, clusterShips)
+	if err := x.sendState(reader, state, clusterShips); err != nil {
+		return err
+	}
+	if moment == (backup.Moment{}) && x.presentLife == nil {
+		x.settleRestored(reader)
+	}
+	return nil
 }
 
 // openIfLifeChanged returns a reader of the cluster's present life, if that is wanted and is no

@@ -73,7 +73,7 @@ func identityFlag() cli.Flag {
 // among its lives (histories) automatically.
 func OwnSourceFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
-		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if this machine reaches it under another name"),
+		cmdline.Text("from", "", "the `PLACE` of the cluster's backup, if it has moved, is a copy, or has another name on this machine"),
 		identityFlag())
 }
 

@@ -1,0 +1,108 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/server/backup"
+
+	"github.com/urfave/cli/v2"
+)
+
+// settleCommand returns "backup settle", which ends the warning about the writes that an earlier
+// life of the backup has and the cluster lacks.
+func settleCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name:      "settle",
+		ArgsUsage: "[NAME]",
+		Usage:     "do without the writes that only an earlier history of the backup has; deletes nothing",
+		Flags: connect.FlagsWithTimeout("1m", "`DURATION` to wait for the cluster, which reads the backup",
+			cmdline.Text("life", "", "only the history with this `ID`, or a prefix of it"),
+			cmdline.Toggle("dry-run", "only list those writes, with the commands that bring them back"),
+			shell.YesFlag()),
+		Action: sh.Action(backupSettle),
+	}
+}
+
+// settledLine is the JSON form of a line of "backup settle".
+type settledLine struct {
+	ops.Lacking
+	Command string `json:"command"`
+}
+
+func backupSettle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	q := ops.LackingRequest{Life: strings.ToLower(s.Text("life")), Keyspace: readOptionalName(s)}
+	dryRun, yes := s.On("dry-run"), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		list, err := ops.ShowLacking.Call(ctx, c, q)
+		if err == nil && !dryRun && len(list.Keyspaces) > 0 {
+			loss := shell.Loss{
+				Question: "Do without them?",
+				Costs:    []string{describeSettling(list)},
+				Yes:      yes,
+			}
+			err = c.ConfirmAndRun(sh, loss, func(ctx context.Context) (err error) {
+				list, err = ops.SettleLacking.Call(ctx, c, q)
+				return err
+			})
+		}
+		if err != nil {
+			return err
+		}
+		return printLacking(sh, c.Mode, list)
+	})
+}
+
+func describeSettling(list ops.LackingList) string {
+	what := "earlier changes"
+	if name := list.Keyspaces[0].Keyspace; name != "" {
+		what = "writes of keyspace " + name
+	}
+	if others := uint64(len(list.Keyspaces)-1) + list.More; others > 0 {
+		what += fmt.Sprintf(" and of %d more", others)
+	}
+	return "status no longer warns that the cluster lacks " + what + "; they stay in the backup"
+}
+
+func printLacking(sh *shell.Shell, mode string, list ops.LackingList) (err error) {
+	if list.More > 0 {
+		sh.PrintNotes([]string{fmt.Sprintf("%d more are not listed", list.More)})
+	}
+	t := shell.NewTable("name", "revision", "command")
+	for _, k := range list.Keyspaces {
+		line := settledLine{k, k.Command().String()}
+		t.Row(cmp.Or(k.Keyspace, "-"), fmt.Sprint(k.Revision), line.Command)
+		if mode == "json" {
+			err = errors.Join(err, shell.PrintJSON(sh.Out, line))
+		}
+	}
+	switch {
+	case mode == "json":
+		return err
+	case len(list.Keyspaces) == 0:
+		return sh.Show(mode, "there is nothing to settle", nil)
+	}
+	return t.Print(sh.Out)
+}
+
+// settleRestored ends the warning about a keyspace whose last state was just restored from the life
+// that r reads, if that is an earlier life. The restore is done, so a failure is only noted.
+func (x *restorer) settleRestored(r *backup.Reader) {
+	ctx, cancel := x.OperationContext()
+	defer cancel()
+	_, err := ops.SettleLacking.Call(ctx, x.Connection, ops.LackingRequest{Life: r.Life(), Keyspace: x.name})
+	// ErrUsage comes from a node that gives no such warning.
+	if err != nil && !errors.Is(err, client.ErrUsage) {
+		x.sh.PrintNotes([]string{
+			"if status still warns that the cluster lacks these writes, run 'flotilla backup settle " + x.name + "'",
+		})
+	}
+}

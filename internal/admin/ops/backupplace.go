@@ -1,0 +1,53 @@
+package ops
+
+import (
+	"context"
+
+	"flotilla/internal/format/level"
+)
+
+// BackupPlace is the place that the operator has named with `cluster recover --from`. The zero
+// value means the place in the cluster's settings. Nodes before version 0.8 refuse a request that
+// has any other value, so they never compare with the wrong place.
+type BackupPlace struct {
+	URL      string `max:"text"`
+	Endpoint string `max:"text"`
+	Region   string `max:"text"`
+	// Credentials is the path of a file, or a keyword. No secret is sent.
+	Credentials string `max:"text"`
+	// Lives are the cluster's lives as the command sees them there. One name can lead to different
+	// directories at two machines, and two names to one, so a node recognizes the place by these.
+	Lives []SeenLife `max:"groups"`
+}
+
+// SeenLife says when a life began, and when it was last written to, in Unix milliseconds.
+type SeenLife struct {
+	ID          string `max:"text"`
+	Began, Last int64
+}
+
+// ReviewBackupAt is ReviewBackup of all that recoveries have lost, at a given place. It is a
+// command of its own because only an administrator may make a node read a place.
+var ReviewBackupAt = NewCommand[BackupPlace, BackupReview](Op{
+	Name:   "backup review --from",
+	Action: "compare the backup",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  Quiet,
+	Traits: LongTimeout,
+}).inPart(partRow[BackupPlace, BackupReview]{part: backupPart})
+
+type backupPlaceKey struct{}
+
+// WithBackupPlace returns a context with which the methods of BackupRecovery use the given place.
+// They cannot take it as an argument, because their signatures are released.
+func WithBackupPlace(ctx context.Context, place BackupPlace) context.Context {
+	return context.WithValue(ctx, backupPlaceKey{}, place)
+}
+
+// BackupPlaceOf returns the place given to WithBackupPlace, or the zero value.
+func BackupPlaceOf(ctx context.Context) BackupPlace {
+	place, _ := ctx.Value(backupPlaceKey{}).(BackupPlace)
+	return place
+}

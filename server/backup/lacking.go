@@ -1,0 +1,275 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// This file keeps track of the writes that an earlier life of the backup has and the cluster lacks
+// (ADR 0070). It does not matter why that life was left: a revert of all disks, a recovery, a
+// restore of the cluster or a new bootstrap. The leader of group 0 does the work:
+//
+//  1. It lists each earlier life once, and notes where the last keyspace of each name ends.
+//  2. It judges those ends against the Raft logs (lackingjudge.go), and drops the ones that the
+//     cluster has. That must happen soon, because the logs are compacted.
+//  3. It stores what remains in the present life's folder (lackingrecord.go), where later leaders
+//     and later lives find it.
+//  4. Status warns until the operator settles an entry, or its data has left the bucket
+//     (lackingreport.go).
+//
+// Nothing of an earlier life expires, so the writes stay for as long as the warning does.
+
+const (
+	// A life with lacking writes is listed again, to see whether they were purged. The pause begins
+	// at leftBehindInterval, and grows to 1/relistShare of the time for which the node has watched,
+	// up to maxRelistPause.
+	relistShare    = 10
+	maxRelistPause = time.Hour
+)
+
+// lackingWatch is what the leader of group 0 knows of the lacking writes.
+type lackingWatch struct {
+	// shown is the record for readers, or nil. A record never changes once it is stored here.
+	shown atomic.Pointer[lackingRecord]
+
+	// turn is a lock that guards the other fields, and is held during a review. It is a channel so
+	// that a caller can give up.
+	turn chan struct{}
+	// record belongs to the folder of settings. It is current if this node has read it from there
+	// since it became the leader. Otherwise it serves only to follow a move of the backup.
+	record    lackingRecord
+	settings  catalog.Backup
+	isCurrent bool
+	// loadedAt is when the record was read, and listedAt when its lives were last listed.
+	loadedAt, listedAt time.Time
+}
+
+func (w *lackingWatch) lock(ctx context.Context) (unlock func(), _ error) {
+	select {
+	case w.turn <- struct{}{}:
+		return func() { <-w.turn }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// isCurrentFor reports whether the record is that of the folder which settings name.
+func (w *lackingWatch) isCurrentFor(settings catalog.Backup) bool {
+	return w.isCurrent && backupLocationOf(w.settings) == backupLocationOf(settings)
+}
+
+func (w *lackingWatch) isRelistDue() bool {
+	pause := min(max(time.Since(w.loadedAt)/relistShare, leftBehindInterval), maxRelistPause)
+	return len(w.record.Entries) > 0 && time.Since(w.listedAt) >= pause
+}
+
+// watchLacking reviews the earlier lives while this node leads group 0. It is no part of
+// runMaintenance, where a long sorting would hold it up.
+func (s *Shipper) watchLacking() {
+	for syncutil.Sleep(s.ctx, shipInterval) == nil {
+		unlock, err := s.lacking.lock(s.ctx)
+		if err != nil {
+			return
+		}
+		func() {
+			defer unlock()
+			s.reviewLackingIfDue()
+		}()
+	}
+}
+
+// reviewLackingIfDue is one step of watchLacking. The caller holds the lock.
+func (s *Shipper) reviewLackingIfDue() {
+	w, settings := &s.lacking, s.host.View().Backup()
+	if !s.leads(wire.MetadataGroup) || settings.IsZero() {
+		w.isCurrent = false
+		w.shown.Store(nil)
+		if !settings.IsZero() {
+			w.record = lackingRecord{} // The leader may change it, so it is not to be carried.
+		}
+		s.workErrors.record(workLacking, nil)
+		return
+	}
+	if w.isCurrentFor(settings) && !w.record.hasUndecided() && !w.isRelistDue() {
+		s.workErrors.record(workLacking, nil)
+		return
+	}
+
+	ctx, cancel := s.whileFollowed(s.ctx, settings)
+	defer cancel()
+	err := s.guard.Do(guard.NoGroup, workLacking, func() error { return s.reviewLacking(ctx, settings, nil) })
+	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
+		s.workErrors.record(workLacking, err)
+	}
+}
+
+// reviewLacking brings the record up to date, and stores it if it has changed. edit, unless it is
+// nil, may change it before that. The caller holds the lock.
+func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, edit func(*lackingRecord)) error {
+	t, err := s.openFenced(settings)
+	if err != nil {
+		return err
+	}
+	defer t.close()
+
+	w := &s.lacking
+	stored, next := w.record, w.record.clone()
+	wasCurrent := w.isCurrentFor(settings)
+	if !wasCurrent {
+		stored, next, err = s.loadLacking(ctx, t)
+		if err != nil {
+			return err
+		}
+		next.carry(w.record, w.settings, settings)
+	} else if w.isRelistDue() && edit == nil {
+		w.listedAt = time.Now()
+		if err := s.dropVanished(ctx, t, &next); err != nil {
+			return err
+		}
+	}
+	if err := s.judgeUndecided(ctx, t, &next); err != nil {
+		return err
+	}
+	if edit != nil {
+		edit(&next)
+	}
+
+	if !next.equal(stored) {
+		err = next.store(ctx, t)
+	}
+	// A bucket that is full or read-only must not hide a loss. But it must not confirm an edit.
+	if err == nil || edit == nil {
+		w.shown.Store(&next)
+	}
+	if err != nil {
+		return err
+	}
+	w.record, w.settings, w.isCurrent = next, settings, true
+	if !wasCurrent {
+		w.loadedAt, w.listedAt = time.Now(), time.Now()
+	}
+	return nil
+}
+
+// loadLacking returns the record that the present life has stored, and that record with the entries
+// of each earlier life that it does not cover yet.
+func (s *Shipper) loadLacking(ctx context.Context, t *target) (stored, next lackingRecord, _ error) {
+	found, err := findLives(ctx, t.bucket)
+	if err != nil {
+		return stored, next, err
+	}
+	stored, exists, err := readLackingRecord(ctx, t.bucket, t.lifeID)
+	if err != nil {
+		return stored, next, err
+	}
+
+	own := found[t.lifeID]
+	if own.began == 0 {
+		// The life is not announced yet, or the announcement is lost.
+		own = foundLife{id: t.lifeID, cluster: s.cluster(), began: time.Now().UnixMilli()}
+	}
+	if len(found) == 0 && t.settings.Life != "" {
+		return stored, next, fmt.Errorf("%s has nothing of this cluster", t.settings.To)
+	}
+	since := time.Now().Add(-max(t.keep(), DefaultKeep)).UnixMilli()
+	lives, err := lineage(ctx, retryingBucket{t.bucket}, found, own, s.host.View().Identity.ClusterName, since)
+	if err != nil {
+		return stored, next, err
+	}
+	// The ids show the lives before a recovery even if a clock was wrong.
+	earlier := slices.Concat(lives[1:], earlierLives(found, t.lifeID))
+
+	next = stored.clone()
+	if !exists {
+		next, err = s.inheritLacking(ctx, t, earlier)
+		if err != nil {
+			return stored, next, err
+		}
+	}
+	for _, id := range earlier {
+		if slices.Contains(next.Covered, id) {
+			continue
+		}
+		entries, err := s.listEnds(ctx, t, found[id])
+		if err != nil {
+			return stored, next, err
+		}
+		next.Covered = append(next.Covered, id)
+		next.Entries = append(next.Entries, entries...)
+	}
+	return stored, next, nil
+}
+
+// inheritLacking returns the record of the newest among the earlier lives that has one. It leaves
+// out the writes that the cluster has got back, as when the right disks have returned.
+func (s *Shipper) inheritLacking(ctx context.Context, t *target, earlier []wire.ClusterID) (lackingRecord, error) {
+	for _, id := range earlier {
+		record, exists, err := readLackingRecord(ctx, t.bucket, id)
+		if err != nil {
+			return record, err
+		} else if !exists {
+			continue
+		}
+		for i := range record.Entries {
+			e := &record.Entries[i]
+			e.Undecided = e.Undecided || (e.End.Name != "" && e.Place == "")
+		}
+		return record, nil
+	}
+	return lackingRecord{}, nil
+}
+
+// lastHolders returns the end of the last keyspace of each name in a life. isWhole is false if some
+// pack could not be read.
+func (s *Shipper) lastHolders(
+	ctx context.Context,
+	t *target,
+	life wire.ClusterID,
+) (ends map[string]groupEnd, isWhole bool, _ error) {
+	r := readerOf(t.bucket, life)
+	defer s.comparisons.share(r)()
+	ends = map[string]groupEnd{}
+	err := r.eachKeyspace(ctx, "", newestState, func(history *keyspaceHistory) error {
+		end := history.findEnd()
+		end.holder = holderOf(nil, history)
+		if other, found := ends[end.last.Name]; !found || compareHolders(other.holder, end.holder) < 0 {
+			ends[end.last.Name] = end
+		}
+		return nil
+	})
+	return ends, len(r.unreadable) == 0, err
+}
+
+// dropVanished removes the entries whose data is no longer in the bucket.
+func (s *Shipper) dropVanished(ctx context.Context, t *target, record *lackingRecord) error {
+	// A mount point without its volume would look as if everything had vanished.
+	if _, exists, err := readLackingRecord(ctx, t.bucket, t.lifeID); err != nil || !exists {
+		return err
+	}
+	for _, life := range record.livesHere() {
+		has, err := hasHistory(ctx, t.bucket, life)
+		if err != nil {
+			return err
+		}
+		ends, isWhole := map[string]groupEnd{}, true
+		if has {
+			ends, isWhole, err = s.lastHolders(ctx, t, life)
+			if err != nil {
+				return err
+			}
+		}
+		record.Entries = slices.DeleteFunc(record.Entries, func(e lackingEntry) bool {
+			isThere := ends[e.End.Name].revision > EmptyRevision || (e.End.Name == "" && has)
+			return e.Life == life && e.Place == "" && isWhole && !isThere
+		})
+	}
+	return nil
+}

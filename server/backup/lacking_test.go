@@ -1,0 +1,218 @@
+//go:build integration
+
+package backup
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// expectLacking checks the names that the cluster lists, and that it warns once if there are any.
+func (c *cluster) expectLacking(want ...string) []ops.Lacking {
+	c.t.Helper()
+	c.wait(4 * shipInterval)
+	var wantFindings []string
+	if len(want) > 0 {
+		wantFindings = []string{"backup_left_behind"}
+	}
+	if got := c.findings(); !slices.Equal(got, wantFindings) {
+		c.t.Errorf("the findings are %v, want %v", got, wantFindings)
+	}
+
+	list := c.callLacking(lackingCall{})
+	var names []string
+	for _, k := range list {
+		names = append(names, k.Keyspace)
+	}
+	if !slices.Equal(names, want) {
+		c.t.Fatalf("the cluster lacks writes of %q, want %q", names, want)
+	}
+	return list
+}
+
+func (c *cluster) callLacking(q lackingCall) (list []ops.Lacking) {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, s *Shipper) error {
+		reply, err := s.callLacking(ctx, q)
+		list = reply.Keyspaces
+		return err
+	})
+	return list
+}
+
+// image stops the nodes, copies their disks, and starts them again.
+func (c *cluster) image() string {
+	c.killAll()
+	dir := c.t.TempDir()
+	check(c.t, os.CopyFS(dir, os.DirFS(c.dir)))
+	c.startAll()
+	return dir
+}
+
+// revert lets the nodes ship, and then starts them from image.
+func (c *cluster) revert(image string) {
+	c.wait(2 * shipInterval)
+	c.killAll()
+	c.replaceDisks(image)
+	c.startAll()
+}
+
+// loseWrites reverts the disks, so that the keyspaces a and newcomer lose a write, and idle none.
+// It returns the image of the disks that had those writes.
+func (c *cluster) loseWrites(b catalog.Backup) (present string) {
+	a, idle := c.create("a"), c.create("idle")
+	c.apply(idle, put("k", "before the backup", 0))
+	c.configure(b)
+	c.apply(a, put("k", "old", 0))
+	c.wait(2 * shipInterval)
+	old := c.image()
+	c.apply(a, put("k", "lost", 0))
+	c.apply(c.create("newcomer"), put("k", "lost", 0))
+	c.wait(2 * shipInterval)
+	present = c.image()
+
+	c.setBucketUp(false)
+	c.revert(old)
+	// The keyspace gets the lost revision again, and its log grows beyond the lost entry.
+	c.apply(a, put("k", "new", 0))
+	c.apply(idle, put("k", "new", 0))
+	c.setBucketUp(true)
+	c.wait(4 * shipInterval)
+	return present
+}
+
+func TestRevertedWritesAreReportedUntilTheyAreSettled(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		c.loseWrites(b)
+		life := c.lives(2)[0].ID
+		list := c.expectLacking("a", "newcomer")
+		for i, want := range []string{
+			fmt.Sprintf("flotilla keyspace restore a --life %s --as a-%.8s", life, life),
+			"flotilla keyspace restore newcomer --life " + life,
+		} {
+			if got := list[i].Command().String(); got != want {
+				t.Errorf("the advice is %q, want %q", got, want)
+			}
+		}
+
+		c.callLacking(lackingCall{ops.LackingRequest{Keyspace: "newcomer"}, true})
+		var leader flotilla.NodeID
+		for id, s := range c.nodes {
+			if s.leads(wire.MetadataGroup) {
+				leader = id
+			}
+		}
+		c.kill(leader)
+		c.expectLacking("a")
+		c.killAll()
+		c.startAll()
+		c.expectLacking("a")
+		c.callLacking(lackingCall{Settles: true})
+		c.expectLacking()
+	})
+}
+
+func TestLackingWritesOutlastTheRetentionButNotAPurge(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.loseWrites(catalog.Backup{KeepSeconds: 60})
+		c.wait(3 * time.Minute)
+		list := c.expectLacking("a", "newcomer")
+		c.source.Life = list[0].Life
+		if got, err := c.restored("a", Moment{}); err != nil || got.revision != list[0].Revision {
+			t.Fatalf("the earlier life has revision %d, and not %d: %v", got.revision, list[0].Revision, err)
+		}
+
+		r := c.reader()
+		groups, err := r.Groups(t.Context(), "a")
+		check(t, err)
+		_, err = r.Purge(t.Context(), groups)
+		check(t, err)
+		c.wait(time.Minute)
+		c.expectLacking("newcomer")
+		check(t, os.RemoveAll(filepath.Join(c.source.URL, c.source.Life)))
+		c.wait(time.Minute)
+		c.expectLacking()
+	})
+}
+
+func TestLackingWritesAreRememberedWhenTheBackupMoves(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.loseWrites(catalog.Backup{})
+		c.expectLacking("a", "newcomer")
+		was := c.source.URL
+		c.source.URL = t.TempDir()
+		c.configure(catalog.Backup{})
+		c.killAll()
+		c.startAll()
+		if advice := c.expectLacking("a", "newcomer")[0].Command().String(); !strings.Contains(advice, "--from "+was) {
+			t.Errorf("the advice does not name the old place: %s", advice)
+		}
+	})
+}
+
+// The first life then lacks nothing any more. The one in between has writes of its own.
+func TestTheRightDisksEndTheWarningAboutTheirLife(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		present := c.loseWrites(catalog.Backup{})
+		c.expectLacking("a", "newcomer")
+		c.revert(present)
+		c.wait(2 * shipInterval)
+		between := c.lives(3)[1].ID
+		for _, k := range c.expectLacking("a", "idle") {
+			if k.Life != between {
+				t.Errorf("it lacks %+v, and not writes of life %s", k, between)
+			}
+		}
+	})
+}
+
+func TestARevertThatLosesOnlyTheCatalogIsReported(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.apply(c.createBackedUp("a"), put("k", "v", 0))
+		old := c.image()
+		for i := range 5 {
+			c.retry(func(ctx context.Context, s *Shipper) error {
+				return s.host.Admin().SetKeyspaceOpen(ctx, "a", i%2 == 0)
+			})
+		}
+		c.revert(old)
+		c.expectLacking("")
+	})
+}
+
+func TestANewBootstrapLacksWhatThePlaceHas(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.apply(c.createBackedUp("a"), put("k", "lost", 0))
+		c.revert("")
+		c.apply(c.create("a"), put("k", "new", 0))
+		c.configure(catalog.Backup{})
+		c.expectLacking("a")
+	})
+}
+
+func TestMovingTheBackupAndBackRaisesNoWarning(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, first := c.createBackedUp("a"), c.source.URL
+		c.apply(g, put("k", "first", 0))
+		c.wait(shipInterval)
+		c.source.URL = t.TempDir()
+		c.configure(catalog.Backup{})
+		c.apply(g, put("k", "second", 0))
+		c.image() // The node forgets the first place, and so begins a new life there.
+		c.source.URL = first
+		c.configure(catalog.Backup{})
+		c.lives(2)
+		c.expectLacking()
+	})
+}

@@ -1,0 +1,37 @@
+package backup
+
+import "testing"
+
+func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
+	const at = 1_800_000_000_000
+	changes := extent{Kind: kindChanges, To: 9, Revision: 5, Last: at}
+	base := extent{Kind: kindBase, To: 9, Revision: 5, Last: at}
+	command := func(time int64) leaderEntry { return leaderEntry{Revision: 7, Hash: parentHash{1}, Time: time} }
+	encrypted, same, other := parentHash{}, parentHash{1}, parentHash{2}
+	for name, c := range map[string]struct {
+		end    extent
+		log    leaderEntry
+		stored parentHash
+		want   lackVerdict
+	}{
+		"the same command":                 {changes, command(at), encrypted, lackDisproved},
+		"a leader whose clock was ahead":   {changes, command(at + 9000), same, lackDisproved},
+		"a later command":                  {changes, command(at + 1), encrypted, lackFound},
+		"a clock that was reverted too":    {changes, command(at - 1), other, lackFound},
+		"a much earlier command":           {changes, command(at - 60_000), encrypted, lackFound},
+		"a smoothed time":                  {changes, command(at - 10), encrypted, lackUnlikely},
+		"an election in its place":         {changes, leaderEntry{Revision: 7}, encrypted, lackFound},
+		"restored from an older state":     {changes, leaderEntry{Revision: 1e12, Beyond: true}, same, lackFound},
+		"restored from this state":         {changes, leaderEntry{Revision: 1e12, Compacted: true}, same, lackUnlikely},
+		"a lower revision":                 {changes, leaderEntry{Revision: 4, Compacted: true}, same, lackFound},
+		"a command before the base":        {base, command(at - 60_000), encrypted, lackUnlikely},
+		"an older command of another life": {base, command(at - 60_000), other, lackFound},
+		"a command after the base":         {base, command(at + 1), encrypted, lackFound},
+		"a command from before the backup": {base, command(0), same, lackDisproved},
+		"an election in the base's place":  {base, leaderEntry{Revision: 7}, other, lackFound},
+	} {
+		if got := judgeEntry(c.end, c.log, false, func() parentHash { return c.stored }); got != c.want {
+			t.Errorf("%s: the verdict is %d, want %d", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/util/phrase"
+	"flotilla/raft/wire"
+)
+
+// This file shows the operator which writes of earlier lives the cluster lacks (see lacking.go),
+// and takes the decision about them.
+
+// lackingService passes ops.ShowLacking and ops.SettleLacking on to the leader of group 0.
+var lackingService = peerrpc.NewService(
+	"backup.lacking", peerrpc.Record[lackingCall](&codec), peerrpc.Record[ops.LackingList](&codec),
+)
+
+// lackingCall is the request of lackingService.
+type lackingCall struct {
+	Selection ops.LackingRequest
+	Settles   bool
+}
+
+func handleShowLacking(s *Shipper, ctx context.Context, q ops.LackingRequest) (ops.LackingList, error) {
+	return s.callLacking(ctx, lackingCall{Selection: q})
+}
+
+func handleSettleLacking(s *Shipper, ctx context.Context, q ops.LackingRequest) (ops.LackingList, error) {
+	return s.callLacking(ctx, lackingCall{Selection: q, Settles: true})
+}
+
+var errNoCatalogLeader = &wire.Error{Code: wire.CodeNoLeader, Detail: "that needs a leader of group 0"}
+
+func (s *Shipper) callLacking(ctx context.Context, q lackingCall) (ops.LackingList, error) {
+	meta, _ := s.host.Replica(wire.MetadataGroup)
+	if !s.catalogHasLeader() {
+		return ops.LackingList{}, errNoCatalogLeader
+	}
+	return lackingService.Call(ctx, s.host, meta.Leader, q)
+}
+
+// serveLacking lists the selected entries, and removes them if the call settles them. It reviews
+// the record first, so that the answer does not depend on when watchLacking has last run.
+func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lackingCall) (list ops.LackingList, _ error) {
+	unlock, err := s.lacking.lock(ctx)
+	if err != nil {
+		return list, err
+	}
+	defer unlock()
+	view := s.host.View()
+	if !s.leads(wire.MetadataGroup) {
+		return list, errNoCatalogLeader
+	} else if view.Backup().IsZero() {
+		return list, nil
+	}
+
+	err = s.reviewLacking(ctx, view.Backup(), func(record *lackingRecord) {
+		selected := slices.DeleteFunc(record.lacking(view), func(k ops.Lacking) bool { return !q.Selection.Selects(k) })
+		list.Keyspaces = selected[:min(len(selected), ops.MaxGroupsPerRequest)]
+		list.More = uint64(len(selected) - len(list.Keyspaces))
+		// The operator has not seen an undecided entry, so only its life and its name settle it.
+		isNamed := q.Selection.Life != "" && q.Selection.Keyspace != ""
+		record.Entries = slices.DeleteFunc(record.Entries, func(e lackingEntry) bool {
+			return q.Settles && (e.Lacks || isNamed) && q.Selection.Selects(e.describe(view))
+		})
+	})
+	if err != nil {
+		return list, &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: fmt.Sprintf("node %d cannot use %s: %.300v", s.host.NodeID(), view.Backup().To, err),
+		}
+	}
+	return list, nil
+}
+
+func (e lackingEntry) describe(view *catalog.View) ops.Lacking {
+	_, nameTaken := view.Keyspace(e.End.Name)
+	return ops.Lacking{
+		Keyspace:  e.End.Name,
+		Life:      e.Life.String(),
+		Revision:  e.End.Revision,
+		Time:      e.End.Last,
+		Place:     e.Place,
+		Endpoint:  e.Endpoint,
+		NameTaken: nameTaken && e.End.Name != "",
+	}
+}
+
+// lacking returns the entries that are known to show a loss. r may be nil.
+func (r *lackingRecord) lacking(view *catalog.View) (list []ops.Lacking) {
+	if r == nil {
+		return nil
+	}
+	for _, e := range r.Entries {
+		if e.Lacks {
+			list = append(list, e.describe(view))
+		}
+	}
+	return list
+}
+
+// describeLeftBehind returns the one warning about all that earlier lives have and the cluster
+// lacks. An unfinished recovery comes first, because it may have lost revocations.
+func (s *Shipper) describeLeftBehind(view *catalog.View) (text phrase.Phrase, next phrase.Step, found bool) {
+	text, next, isUnfinished := s.leftBehind.describe(view)
+	list := s.lacking.shown.Load().lacking(view)
+	if len(list) == 0 {
+		return text, next, isUnfinished
+	}
+	lacks, advice := describeLacking(list), adviseOnLacking(list, len(view.Backup().Recipients) > 0)
+	if isUnfinished {
+		both := phrase.Next(next.Name, next.String()+"; also "+advice, next.Target)
+		return phrase.Of("%s; and %s", text, lacks), both, true
+	}
+	return lacks, phrase.Next("restore_or_settle", advice, list[0].Keyspace), true
+}
+
+func describeLacking(list []ops.Lacking) phrase.Phrase {
+	var lives, names []string
+	for _, k := range list {
+		lives = append(lives, k.Life)
+		if k.Keyspace != "" {
+			names = append(names, k.Keyspace)
+		}
+	}
+	var parts []phrase.Phrase
+	if len(names) > 0 {
+		parts = append(parts, phrase.Keyspaces(slices.Compact(slices.Sorted(slices.Values(names)))))
+	}
+	if len(names) < len(list) {
+		parts = append(parts, phrase.Words("the catalog, or groups that are not keyspaces"))
+	}
+	slices.Sort(lives)
+	return phrase.Of("the backup's earlier life %s has acknowledged writes that the cluster lacks, in %s",
+		strings.Join(slices.Compact(lives), " or "), phrase.Join(parts, ", and in "))
+}
+
+func adviseOnLacking(list []ops.Lacking, isEncrypted bool) string {
+	advice := fmt.Sprintf("get them with `%s`", list[0].Command())
+	if isEncrypted {
+		advice += " and --identity"
+	}
+	if len(list) > 1 {
+		return advice + "; `flotilla backup settle --dry-run` prints the commands for all, " +
+			"and without that flag ends this warning"
+	}
+	return advice + ", or do without them: `flotilla backup settle` ends this warning"
+}

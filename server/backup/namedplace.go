@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/replica/guard"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// A recovery may be told where the backup is (`cluster recover --from`). That can mean two things:
+//
+//   - The command's machine reaches the cluster's own place under another name.
+//   - The survivors' settings are of no use. The backup was moved or begun while they were down, or
+//     only a copy of it is left.
+//
+// This file tells them apart, by the lives that the command has seen. A node never compares with a
+// place that lacks something which the command has seen.
+
+// locate returns the settings with which to read the backup for a recovery. elsewhere is false if
+// they are the cluster's own.
+func (s *Shipper) locate(
+	ctx context.Context,
+	own catalog.Backup,
+	named ops.BackupPlace,
+) (_ catalog.Backup, elsewhere bool, _ error) {
+	if named.URL == "" {
+		return own, false, nil
+	}
+	// The cluster's own place comes first, because it may have more than a copy of it.
+	if !own.IsZero() {
+		if _, err := s.findSeenLife(ctx, own, named.Lives); err == nil {
+			return own, false, nil
+		}
+	}
+
+	// The command's file of credentials need not exist here.
+	credentials := []string{""}
+	if bucket.IsS3(named.URL) {
+		credentials = slices.Compact([]string{named.Credentials, own.Credentials, ""})
+	}
+	var failure error
+	for _, c := range credentials {
+		b := catalog.Backup{To: named.URL, Endpoint: named.Endpoint, Region: named.Region, Credentials: c}
+		life, err := s.findSeenLife(ctx, b, named.Lives)
+		if err == nil {
+			b.Life = life.String()
+			return b, true, nil
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return own, false, fmt.Errorf("node %d cannot read %s, and has that backup under no other name: %w",
+		s.host.NodeID(), named.URL, failure)
+}
+
+// findSeenLife checks that the place of b has all that the command has seen, and returns the life
+// there that continues the survivors' history. It returns in time even if a directory hangs.
+func (s *Shipper) findSeenLife(ctx context.Context, b catalog.Backup, seen []ops.SeenLife) (wire.ClusterID, error) {
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	var life wire.ClusterID
+	done := make(chan error, 1)
+	go func() {
+		done <- s.guard.Do(guard.NoGroup, panicLabel, func() error {
+			t, err := s.open(b)
+			if err != nil {
+				return err
+			}
+			defer t.close()
+			life, err = s.chooseSeenLife(ctx, t, seen)
+			return err
+		})
+	}()
+	select {
+	case err := <-done:
+		return life, err
+	case <-ctx.Done():
+		return wire.ClusterID{}, errors.New("it does not answer in time")
+	}
+}
+
+func (s *Shipper) chooseSeenLife(ctx context.Context, t *target, seen []ops.SeenLife) (none wire.ClusterID, _ error) {
+	found, err := findLives(ctx, t.bucket)
+	if err != nil {
+		return none, err
+	}
+	maps.DeleteFunc(found, func(id wire.ClusterID, _ foundLife) bool {
+		return !slices.ContainsFunc(seen, func(l ops.SeenLife) bool { return l.ID == id.String() })
+	})
+	lives, err := describeLives(ctx, t.bucket, found)
+	if err != nil {
+		return none, err
+	}
+	for _, theirs := range seen {
+		if !slices.ContainsFunc(lives, func(l Life) bool { return hasAllOf(l, theirs) }) {
+			return none, fmt.Errorf("it sees less of life %s there than the command does", theirs.ID)
+		}
+	}
+
+	// A copy has the life to which this node has shipped. After a move, only the times can tell.
+	var followed foundLife
+	for _, life := range found {
+		wasJoined := slices.ContainsFunc(life.series, func(series uint64) bool {
+			_, joined := s.joinedSeries.Load(series)
+			return joined
+		})
+		if wasJoined && life.began > followed.began {
+			followed = life
+		}
+	}
+	if followed.began != 0 {
+		return followed.id, nil
+	}
+	latest, isClear, err := latestOf(ctx, t.bucket, lives)
+	if err == nil && !isClear {
+		err = fmt.Errorf("none of its lives is clearly the last of this cluster: %s", formatLives(lives))
+	}
+	return latest, err
+}
+
+// hasAllOf reports whether l is the life that the command has seen, and goes at least as far.
+func hasAllOf(l Life, seen ops.SeenLife) bool {
+	if l.ID != seen.ID {
+		return false
+	}
+	return seen.Began == 0 || (l.Began.UnixMilli() == seen.Began && l.Last.UnixMilli() >= seen.Last)
+}

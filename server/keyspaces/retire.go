@@ -153,39 +153,48 @@ func (n *Node) watchReplaced() {
 // one.
 func (n *Node) replacedFindings() []protocol.Finding {
 	view := n.host.View()
-	var kept []string
-	var first *catalog.Group
+	var kept []*catalog.Group
+	var names []string
 	for g := range view.Live() {
 		if g.Until == 0 {
 			continue
 		}
 		if retired, asked := n.retired.Load(g.ID); g.IsKept() || (asked && !retired.(bool)) {
-			kept = append(kept, g.Name)
-			first = cmp.Or(first, g)
+			kept, names = append(kept, g), append(names, g.Name)
 		}
 	}
 	if kept == nil {
 		return nil
 	}
 	return []protocol.Finding{emit.Finding(findings.ReplacedKept,
-		phrase.Of("acknowledged writes may be only in %s", phrase.Keyspaces(kept)),
-		adviceForKept(view, first))}
+		phrase.Of("acknowledged writes may be only in %s", phrase.Keyspaces(names)),
+		adviceForKept(view, kept))}
 }
 
-// adviceForKept returns the step that makes a keyspace which serves the keys of g. A copy works for
-// every keyspace that is kept, whereas a resumed follower serves no linearizable read.
-func adviceForKept(view *catalog.View, g *catalog.Group) phrase.Step {
-	const longestName = 63
-	suffix := fmt.Sprint("-copy-", g.ID)
-	stem := cmp.Or(g.FormerName, g.Name)
-	name := strings.TrimRight(stem[:min(len(stem), longestName-len(suffix))], "-") + suffix
-
-	look := "`flotilla keyspace copy " + g.Name + " " + name + "` makes a keyspace that serves its keys; " +
-		"if it has no leader, first stop or reconnect any of its nodes that are cut off"
-	if _, exists := view.NameHolder(name); exists {
-		look = "look for such writes in its copy, keyspace " + name
+// adviceForKept returns the step that copies the first of the kept keyspaces which has no copy yet.
+// A copy serves the keys of any of them, whereas a resumed follower serves no linearizable read.
+func adviceForKept(view *catalog.View, kept []*catalog.Group) phrase.Step {
+	const step, stays = "copy_and_look", "; it does not expire, and stays until you delete it"
+	for _, g := range kept {
+		name := nameOfCopy(g)
+		if _, exists := view.NameHolder(name); exists {
+			continue
+		}
+		text := "`flotilla keyspace copy " + g.Name + " " + name + "` makes a keyspace that serves its keys; " +
+			"if it has no leader, first stop or reconnect any of its nodes that are cut off"
+		return phrase.Next(step, text+stays, g.Name, name)
 	}
-	return phrase.Next("copy_and_look", look+"; it does not expire, and stays until you delete it", g.Name, name)
+
+	g, name := kept[0], nameOfCopy(kept[0])
+	text := "look for such writes in keyspace " + name + ", which has what " + g.Name + " had when it was copied"
+	return phrase.Next(step, text+stays, g.Name, name)
+}
+
+// nameOfCopy returns the name that the advice gives to a copy of g, such as shop-copy-7.
+func nameOfCopy(g *catalog.Group) string {
+	const longestName = 63
+	stem, suffix := cmp.Or(g.FormerName, g.Name), fmt.Sprint("-copy-", g.ID)
+	return strings.TrimRight(stem[:min(len(stem), longestName-len(suffix))], "-") + suffix
 }
 
 // proposeUnlessReplaced proposes a command to a keyspace that may be retired, and is otherwise like

@@ -79,6 +79,7 @@ func Past(
 // brings it back. There are two kinds:
 //   - A deleted keyspace of which an older copy still exists. When a restore replaces a keyspace,
 //     it keeps the old group under another name. That group's FormerName is the original name.
+//     The same holds for a keyspace that was set aside.
 //   - A keyspace that was left out when the whole cluster was restored. View.Missing lists the
 //     properties that such a restore has not brought back, and property.Keys stands for the
 //     keyspace's data.
@@ -91,7 +92,7 @@ func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 			pasts[g.FormerName] = ops.PastKeyspace{
 				Name:    g.FormerName,
 				Deleted: true,
-				Known:   "what its last restore replaced is kept as " + g.Name,
+				Known:   "what it had when it was replaced or set aside is kept as " + g.Name,
 				Restore: "flotilla keyspace copy " + g.Name + " " + g.FormerName,
 			}
 		}

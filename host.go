@@ -174,6 +174,8 @@ type Host struct {
 	lostDisk                  atomic.Bool
 	// lastPeerDial is the latest attempt to connect to this node while it was undecided.
 	lastPeerDial atomic.Pointer[peerDial]
+	// joinRefusal is the last reason that a member has given for not admitting this node.
+	joinRefusal atomic.Pointer[Error]
 	// bootstrapped is set if this start has bootstrapped (founded) the cluster. earlierClusterSigns
 	// then receives any evidence that these nodes have an earlier cluster that still exists.
 	bootstrapped        bool

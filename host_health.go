@@ -59,6 +59,10 @@ type Health struct {
 	// Reverted are the peers that run but take no part, because their data directory went back
 	// in time.
 	Reverted []NodeID
+	// Waiting are the nodes that run without the data directory that the cluster knows, and that
+	// this node has not admitted, because a group may need that directory for its majority. Restart
+	// them on it, or see Host.GiveUpDisks. A node that waits lists itself.
+	Waiting []NodeID
 	// Flapping are the peers that keep restarting or losing their connection. This node hands them
 	// no leadership until they stay up.
 	Flapping []NodeID
@@ -84,6 +88,7 @@ func (h *Host) Health() Health {
 	health.SlowDisk = h.engine.DiskSlow()
 	health.Filling = h.steward.Filling()
 	health.Foreign, health.Reverted = h.foreignAndReverted()
+	health.Waiting = h.waitingNodes()
 	health.Diverged = h.checker.Diverged()
 	health.Spared = h.checker.KeptInService()
 	health.Disputed = h.checker.Disputed()

@@ -347,9 +347,7 @@ func (h *Host) joiner() *steward.Joiner {
 		Keyspaces:  h.cfg.Keyspaces,
 		Conn:       h.cfg.Conn,
 		EtcdAddr:   h.cfg.EtcdAddr,
-		Tell: func(addr string, err error) {
-			h.log.Warn("not admitted to the cluster yet", "member", addr, "error", err)
-		},
+		Tell:       h.noteJoinError,
 	}
 }
 
@@ -357,7 +355,7 @@ func (h *Host) joiner() *steward.Joiner {
 // this node's epoch.
 func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
 	if !h.Serving() {
-		return nil, &wire.Error{Code: wire.CodeNoLeader, Detail: "this node does not serve yet: ask another one"}
+		return nil, h.refuseJoin(from.Name.Node, request)
 	}
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)
 }

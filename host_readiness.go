@@ -130,6 +130,9 @@ func (h *Host) whyUnready() string {
 	if why := h.whyNotFounded(); why != "" {
 		return why
 	}
+	if refusal := h.joinRefusal.Load(); refusal != nil && h.isUndecided() {
+		return "it is not admitted yet: " + refusal.Error()
+	}
 	switch health := h.Health(); {
 	case health.Disk != nil:
 		return health.Disk.Error()

@@ -161,7 +161,7 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 // rejoiner implements repair.Rejoiner, the operations of the node that h.revertHandler uses.
 type rejoiner struct{ *Host }
 
-func (h rejoiner) Isolated() bool                      { return len(h.connected()) == 0 }
+func (h rejoiner) Accepting() []NodeID                 { return slices.Collect(maps.Keys(h.connected())) }
 func (h rejoiner) Withdraw(why string) <-chan struct{} { return h.transport.Withdraw(why) }
 func (h rejoiner) QuarantineAll(why error)             { h.quarantineAll(why) }
 func (h rejoiner) Rejoin(ctx context.Context) error    { return h.requestRejoin(ctx) }
@@ -180,8 +180,13 @@ func (h *Host) openRecovery(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	givenUp, err := recovery.LoadGivenUp(h.cfg.Dir, h.identity.Generation)
+	if err != nil {
+		return err
+	}
 
 	h.transport.ShutOut(gone)
+	h.transport.GiveUp(givenUp)
 	// A Survivor is this node's part in a recovery. probe.From returns hooks that only tests set.
 	// Top, the highest upgrade level that the node claims to support, is therefore normally 0,
 	// which stands for the highest level of this program.
@@ -205,6 +210,9 @@ func (h *Host) openRecovery(ctx context.Context) error {
 			h.log.Warn("group 0 is being recovered, and the nodes that are gone are shut out for good", "gone", gone)
 			return nil
 		},
+		Waiting:      h.steward.Waiting,
+		GivenUp:      givenUp,
+		StoreGivenUp: h.storeGivenUp,
 	}
 	survivor.Serve(probe.From(ctx).RecoveryServer(h, h.cfg.Dir))
 	return nil

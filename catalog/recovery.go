@@ -102,10 +102,11 @@ func (c Recover) Append(dst []byte) []byte { return appendChange(dst, kindRecove
 
 func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	// The command repeats an interrupted recovery if there has been a recovery before, and all
-	// nodes in c.Gone are removed already.
+	// nodes in c.Gone are removed already. From level 8 on, a recovery that gives up only disks
+	// names no node, and always counts as a new one.
 	recoveredBefore := s.Recovery().Index != 0
 	removedAny := c.removeGone(s, term)
-	repeated := recoveredBefore && !removedAny
+	repeated := recoveredBefore && !removedAny && len(c.Gone) > 0
 
 	// Move the counters beyond any value that the lost nodes can have reached.
 	s.setLevel(max(s.Level(), level.Numbered))

@@ -64,6 +64,41 @@ func (t *Transport) ShutOut(ids []wire.NodeID) {
 	}
 }
 
+// GiveUp sets the data directories that a recovery has given up. Their current and future
+// connections are closed with ReasonGivenUp, whatever their catalogs say. Their nodes are not
+// banned, and may connect from other directories. The caller must not change the list afterwards.
+func (t *Transport) GiveUp(directories []wire.Directory) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.givenUp = directories
+	for id, p := range t.peers {
+		if p.conn == nil {
+			continue // validateLocked refuses a connection that is still in its handshake
+		}
+		if refusal := t.givenUpErrorLocked(id, p.conn.peerPreface.Generation); refusal != nil {
+			p.conn.fail(refusal.Reason, refusal.Text)
+		}
+	}
+}
+
+// givenUpError returns the error with which to close a connection from a directory of node id if
+// that directory was given up, and otherwise nil.
+func (t *Transport) givenUpError(id wire.NodeID, generation wire.Generation) *CloseError {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.givenUpErrorLocked(id, generation)
+}
+
+func (t *Transport) givenUpErrorLocked(id wire.NodeID, generation wire.Generation) *CloseError {
+	if !slices.Contains(t.givenUp, wire.Directory{Node: id, Generation: generation}) {
+		return nil
+	}
+	return &CloseError{
+		Reason: ReasonGivenUp,
+		Text:   fmt.Sprintf("a recovery has gone on without that data directory of node %d", id),
+	}
+}
+
 // banError returns the error with which to close a connection of node id if it is banned, and
 // otherwise nil.
 func (t *Transport) banError(id wire.NodeID) *CloseError {

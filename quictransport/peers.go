@@ -277,6 +277,9 @@ func (t *Transport) validateLocked(c *conn) error {
 	if ban := t.banErrorLocked(c.peer); ban != nil {
 		return ban
 	}
+	if refusal := t.givenUpErrorLocked(c.peer, c.peerPreface.Generation); refusal != nil {
+		return refusal
+	}
 	if old := t.peers[c.peer].conn; old != nil {
 		// Another process, at another address, claims to be the same node.
 		if old.peerPreface.Boot != c.peerPreface.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {

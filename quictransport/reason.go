@@ -66,6 +66,9 @@ const (
 	// as that of the closing node, but was founded before it or after it.
 	ReasonFoundedEarlier Reason = 21
 	ReasonFoundedLater   Reason = 22
+	// ReasonGivenUp means that the operator has declared the other side's data directory lost, and
+	// that the cluster has gone on without it. The node itself is still a member.
+	ReasonGivenUp Reason = 23
 )
 
 // The reasons that are never sent. A node derives them from the way in which a connection ended.
@@ -80,7 +83,7 @@ const (
 	// ReasonOther stands for any other cause, which is usually a network error.
 	ReasonOther Reason = 16
 
-	numReasons = 23
+	numReasons = 24
 )
 
 // Reasons returns all reasons.
@@ -115,6 +118,7 @@ var reasonText = [numReasons]string{
 	ReasonOutdated:       "outdated",
 	ReasonFoundedEarlier: "founded earlier",
 	ReasonFoundedLater:   "founded later",
+	ReasonGivenUp:        "given up",
 }
 
 // String returns the reason in words, as it is labelled in metrics.
@@ -127,7 +131,7 @@ func (r Reason) String() string {
 
 // sendable reports whether r may be sent to a peer.
 func (r Reason) sendable() bool {
-	return (r >= ReasonShutdown && r <= ReasonRefused) || (r >= ReasonReverted && r <= ReasonFoundedLater)
+	return (r >= ReasonShutdown && r <= ReasonRefused) || (r >= ReasonReverted && r <= ReasonGivenUp)
 }
 
 // reasonOf converts a QUIC application error code to a Reason. It returns fallback if the code is

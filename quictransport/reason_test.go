@@ -37,6 +37,7 @@ func TestReasonTable(t *testing.T) {
 		ReasonOutdated:       {20, "outdated", true},
 		ReasonFoundedEarlier: {21, "founded earlier", true},
 		ReasonFoundedLater:   {22, "founded later", true},
+		ReasonGivenUp:        {23, "given up", true},
 	}
 	if len(numbers) != numReasons-1 {
 		t.Fatalf("%d reasons in the table, want %d", len(numbers), numReasons-1)

@@ -175,6 +175,9 @@ func (c *conn) checkPeer(p *framing.Preface) error {
 	if ban := t.banError(c.peer); ban != nil {
 		return ban
 	}
+	if refusal := t.givenUpError(c.peer, p.Generation); refusal != nil {
+		return refusal
+	}
 	if refusal := t.refuseRevoked(c.peer, c.certificate); refusal != nil {
 		return refusal
 	}

@@ -71,6 +71,8 @@ type Transport struct {
 	// declared lost in the recovery of a quorum. Both kinds are refused.
 	removed map[wire.NodeID]bool
 	shutOut []wire.NodeID
+	// givenUp has the data directories that are refused, although their nodes are not.
+	givenUp []wire.Directory
 	clients map[*quic.Conn]struct{}
 	joiners map[*quic.Conn]Joiner
 	// errorThrottles limits how often errors are reported, for each node.

@@ -70,6 +70,7 @@
 //	figures.go       keyspaces in the status and in metrics
 //	findingsgauge.go the findings as a metric
 //	metrics.go       the metrics of requests
+//	waiting.go       what is said about a node that waits to be admitted
 //	health.go        /livez and /readyz
 //	readiness.go     the checks behind them
 //	machineversion.go  the machine version that waits for an upgrade

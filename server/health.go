@@ -118,7 +118,7 @@ func (s *Server) checkWhole(exceptSelf bool) error {
 // missingNodeCodes are the codes of those findings, or warnings of a survey, which say that a node
 // or a connection between nodes is missing, or may be.
 var missingNodeCodes = []string{
-	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code,
+	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code, findings.DiskAwaited.Code,
 	findings.NodeSilent.Code, findings.NodeFailed.Code, findings.PathOneWay.Code, findings.PathTooNarrow.Code,
 	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
 }

@@ -185,4 +185,9 @@ func lostGroupsText(q ops.LostGroups) (keyspace, target string) {
 	return "", target
 }
 
-func goneText(q ops.LostNodes) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }
+func goneText(q ops.LostNodes) (keyspace, target string) {
+	if len(q.Disks) > 0 {
+		return "", fmt.Sprint("gone ", q.Nodes, ", lost disks ", q.Disks)
+	}
+	return "", fmt.Sprint("gone ", q.Nodes)
+}

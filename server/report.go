@@ -266,6 +266,9 @@ func (f *nodeFindings) addNodes(h *flotilla.Health) {
 	for _, id := range h.Reverted {
 		f.list = append(f.list, survey.Reverted(id))
 	}
+	for _, id := range h.Waiting {
+		f.list = append(f.list, waitingFinding(f.self, id))
+	}
 	// Alive is an error, and is nil while the node works.
 	if h.Alive != nil {
 		f.report(findings.NodeFailed, phrase.Of("node %d does not work: %v", f.self, phrase.Detail(h.Alive)),
@@ -382,8 +385,7 @@ func upgradeFindings(v *catalog.View) []protocol.Finding {
 // diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.
 func diskRemedy(fault error) phrase.Step {
 	if errors.Is(fault, flotilla.ErrReverted) {
-		// Use the advice that a survey gives for any reverted node.
-		return phrase.Next("wait", survey.Reverted(wire.NoNode).Next)
+		return findings.AskMember
 	}
 	return phrase.Next("free_or_check_disk",
 		"if the disk is full, enlarge it, or delete a keyspace or other files on it; if it hangs, check the device")

@@ -2,7 +2,6 @@ package helm
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,6 +17,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/sys/interim"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -96,28 +96,8 @@ func AnnounceEmpty(l *net.TCPListener, identity *pki.Source, errorLog *log.Logge
 			http.Error(w, "[-] alive: this node has no data, and waits to be taken in", http.StatusServiceUnavailable)
 		}),
 	}
-	server.SetKeepAlivesEnabled(false)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		// Serve returns an error when the server is closed, which is expected.
-		_ = server.Serve(tls.NewListener(borrowedListener{l}, identity.HTTPConfig()))
-	}()
-	return &returnedListener{l, sync.OnceFunc(func() {
-		// Close can fail only if the listener is broken, and the node's next call of the listener
-		// reports that too.
-		_ = server.Close()
-		<-done
-		_ = l.SetDeadline(time.Time{})
-	})}
+	return &returnedListener{l, interim.Serve(l, identity.HTTPConfig(), server)}
 }
-
-// borrowedListener is the listener as the server of AnnounceEmpty sees it. Closing it leaves the
-// socket open for the node.
-type borrowedListener struct{ *net.TCPListener }
-
-// Close only interrupts Accept, by setting a deadline in the past.
-func (l borrowedListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
 
 // returnedListener is the node's listener. Before each use it calls takeBack, which stops the
 // server of AnnounceEmpty.

@@ -16,5 +16,6 @@
 //	node.go          starts the parts, and stops them
 //	hooks.go         what the native server asks of the parts that start after it
 //	http.go          the HTTP port and its limits
+//	waiting.go       that port while the node waits to be admitted
 //	certificates.go  reloads the certificates
 package node

@@ -108,7 +108,10 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		cfg.Host.HTTPAddr = peeraddr.Named(cfg.Host.HTTPAddr, n.HTTPAddr)
 	}
 
-	if err := n.open(ctx, cfg); err != nil {
+	opening, stopAnswering := answerWhileWaiting(ctx, cfg)
+	err := n.open(opening, cfg)
+	stopAnswering()
+	if err != nil {
 		for _, l := range []net.Listener{cfg.EtcdListener, cfg.HTTPListener} {
 			if l != nil {
 				err = errors.Join(err, l.Close())

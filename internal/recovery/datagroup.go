@@ -239,5 +239,5 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 
 func noAnswerError(nodes []wire.NodeID) error {
 	return refusal("no answer from %s, which may have a replica: start what can come back, with flotilla 0.4 or later, "+
-		"and name in `flotilla cluster recover --gone` what is gone for good", ops.NodePhrase(nodes))
+		"and name in `flotilla cluster recover --gone` what is gone for good"+orLostDisk, ops.NodePhrase(nodes))
 }

@@ -43,6 +43,7 @@
 //	restoreguard.go the same for an order that replaces a group by its backup
 //	freename.go     the same for a keyspace that only the backup has
 //	run.go          the calls between nodes, and the loop
+//	lostdisks.go    the same for the directory of a node that waits on an empty one
 //	summary.go      the summary for the operator
 //	datagroup.go    the report on a data group, and its next step as a pure function
 //	groupcalls.go   the calls between nodes about data groups
@@ -50,5 +51,5 @@
 //	grouprun.go     the loop that recovers them in place
 //	lostname.go     whether a lost change has given a name to another group
 //	raise.go        the higher revision of a keyspace that has outlived its successor
-//	gonefile.go     the stored list of the nodes that are shut out
+//	gonefile.go     the stored lists of the nodes and directories that are refused
 package recovery

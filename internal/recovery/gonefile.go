@@ -36,30 +36,64 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 // LoadGone returns the nodes that this node has shut out, from the file in its data directory dir.
 // It returns none if the file is missing, or was written for another generation.
 func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
-	path := filepath.Join(dir, goneFile)
-	b, err := os.ReadFile(path)
 	var r goneRecord
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil
-	case err != nil:
+	err := readList(filepath.Join(dir, goneFile), &r, goneFormat())
+	if err != nil || r.Generation != generation {
 		return nil, err
-	case len(b) < crc32.Size ||
-		binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) ||
-		codec.Unmarshal(b[crc32.Size:], &r, goneFormat()) != nil:
-		return nil, fmt.Errorf("%s is damaged: make sure that the nodes which `flotilla cluster recover` has named are off, then remove the file",
-			path)
-	case r.Generation != generation:
-		return nil, nil
 	}
 	return r.Nodes, nil
 }
 
 // StoreGone durably replaces the list that LoadGone returns.
 func StoreGone(dir string, generation wire.Generation, nodes []wire.NodeID) error {
-	body := codec.Marshal(&goneRecord{generation, nodes}, goneFormat())
-	return fileutil.WriteAtomic(
-		filepath.Join(dir, goneFile),
-		append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...),
-	)
+	return writeList(filepath.Join(dir, goneFile), &goneRecord{generation, nodes}, goneFormat())
+}
+
+// givenUpFile is like goneFile, for the directories that were given up as lost disks.
+const givenUpFile = "given-up"
+
+func givenUpFormat() uint64 { return diskLevel.Format(givenUpFile) }
+
+// givenUpRecord is the content of givenUpFile. Generation is as in goneRecord.
+type givenUpRecord struct {
+	Generation  wire.Generation
+	Directories []wire.Directory `max:"nodes"`
+}
+
+// LoadGivenUp is like LoadGone, for the directories that this node refuses.
+func LoadGivenUp(dir string, generation wire.Generation) ([]wire.Directory, error) {
+	var r givenUpRecord
+	err := readList(filepath.Join(dir, givenUpFile), &r, givenUpFormat())
+	if err != nil || r.Generation != generation {
+		return nil, err
+	}
+	return r.Directories, nil
+}
+
+// StoreGivenUp durably replaces the list that LoadGivenUp returns.
+func StoreGivenUp(dir string, generation wire.Generation, directories []wire.Directory) error {
+	return writeList(filepath.Join(dir, givenUpFile), &givenUpRecord{generation, directories}, givenUpFormat())
+}
+
+// readList reads what writeList has written into record. If the file is missing, it does nothing.
+func readList(path string, record any, format uint64) error {
+	b, err := os.ReadFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case len(b) < crc32.Size ||
+		binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) ||
+		codec.Unmarshal(b[crc32.Size:], record, format) != nil:
+		return fmt.Errorf("%s is damaged: make sure that what `flotilla cluster recover` has given up is off, "+
+			"then remove the file", path)
+	}
+	return nil
+}
+
+// writeList durably replaces the file at path by a checksum and record.
+func writeList(path string, record any, format uint64) error {
+	body := codec.Marshal(record, format)
+	return fileutil.WriteAtomic(path, append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...))
 }

@@ -162,9 +162,9 @@ func tagWithGroup(id wire.GroupID, err error) error {
 // plan plans q.Groups as if the lost nodes were already removed and the upgrade finalized. It fills
 // in all of the reply except Groups.
 func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
-	v := gs.At.View()
+	v := withLostDisks(gs.At.View(), q.Disks)
 	gone := union(q.Gone, removedNodes(v))
-	nodes := remainingNodes(v, gone)
+	nodes := remainingNodes(v, union(gone, q.Disks))
 	request := replicasRequest{Groups: q.Groups, Describe: true}
 	for i, answers := range askReplicas(ctx, gs.At, nodes, request) {
 		unanswered := nodesWithoutAnswer(nodes, answers)

@@ -63,8 +63,8 @@ func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupReco
 // rounds until each group is done or has failed, or the time is up.
 func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
 	// union sorts the groups and drops duplicates. q.Gone lists nodes that a mere preview treats as
-	// removed. A real recovery must not pretend that, so the list is cleared.
-	q.Groups, q.Gone = union(q.Groups), nil
+	// removed. A real recovery must not pretend that, so the list is cleared, and q.Disks too.
+	q.Groups, q.Gone, q.Disks = union(q.Groups), nil, nil
 	if len(q.Groups) > ops.MaxGroupsPerRequest {
 		return nil, ops.GroupPlans{}, &wire.Error{
 			Code:   wire.CodeBadRequest,

@@ -41,6 +41,11 @@ type Step struct {
 	// Epoch is the epoch of the newest catalog among the survivors. The epoch counts the
 	// leaderships of group 0. ShutOutAt and Remove are valid only for that epoch.
 	Epoch epoch.Epoch
+	// GiveUpAt are the survivors that have yet to refuse the directories of lost disks. Admit says
+	// that group 0 is to admit the new ones. Disks is the order for both (lostdisks.go).
+	GiveUpAt []wire.NodeID
+	Admit    bool
+	Disks    DisksOrder
 	// Done says that group 0 works without the lost nodes, and that all its members know it.
 	Done bool
 }
@@ -182,6 +187,9 @@ func checkKnown(gone []wire.NodeID, merged *Report) error {
 	return nil
 }
 
+// orLostDisk ends the advice for a node that has not answered.
+const orLostDisk = ", or in --lost-disk what waits on an empty directory"
+
 // checkCanGiveUp returns the reason why the nodes in gone must not be given up, or nil. It requires
 // that:
 //   - the nodes in gone are known and do not run;
@@ -205,7 +213,8 @@ func checkCanGiveUp(gone, survivors []wire.NodeID, merged *Report, reports []Rep
 		return refusal("a connection but no answer from %s: every survivor needs flotilla 0.4 or later, and must reach all others",
 			ops.NodePhrase(unreachable))
 	} else if len(unanswered) > 0 {
-		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good",
+		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good"+
+			orLostDisk,
 			ops.NodePhrase(unanswered))
 	}
 

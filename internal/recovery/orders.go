@@ -3,7 +3,6 @@ package recovery
 import (
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -86,7 +85,9 @@ func (o *GroupOrder) isLate(r *Report, g *catalog.Group) bool {
 // The state that it names is the epoch. The end of the log would not do, because the log grows all
 // the time in a group 0 that has kept its quorum.
 type NodesOrder struct {
-	ops.LostNodes
+	Nodes []wire.NodeID
+	// WithQuorum is never set. It keeps the place of a field that earlier versions send.
+	WithQuorum bool `record:",optional"`
 	// Expires is the first epoch in which the order is ignored. If it is 0, the order never
 	// expires.
 	Expires epoch.Epoch `record:",optional"`
@@ -95,7 +96,7 @@ type NodesOrder struct {
 // NodesOrder returns the order with which step s has the lost nodes, gone, shut out (s.ShutOutAt)
 // or removed (s.Remove). It is valid up to the epoch for which s was planned.
 func (s *Step) NodesOrder(gone []wire.NodeID) NodesOrder {
-	return NodesOrder{ops.LostNodes{Nodes: gone}, s.Epoch + 1}
+	return NodesOrder{Nodes: gone, Expires: s.Epoch + 1}
 }
 
 func (o *NodesOrder) isLate(v *catalog.View) bool { return o.Expires != 0 && v.Epoch >= o.Expires }

@@ -54,7 +54,7 @@ func TestElectionIsIgnoredInALaterState(t *testing.T) {
 
 func TestNodesAreGivenUpOnlyInThePlannedEpoch(t *testing.T) {
 	planned := (&Step{Epoch: 4}).NodesOrder(ids{2})
-	unnamed := NodesOrder{LostNodes: planned.LostNodes}
+	unnamed := NodesOrder{Nodes: planned.Nodes}
 	for name, c := range map[string]struct {
 		order             NodesOrder
 		epoch             epoch.Epoch
@@ -115,7 +115,7 @@ func TestOrdersAreReadBesideVersion05(t *testing.T) {
 	for _, c := range []struct{ named, unnamed, old any }{
 		{&Order{ids{1}, command, end}, &Order{ids{1}, command, LogEnd{}}, &oldOrder{ids{1}, command}},
 		{&GroupOrder{3, ids{1}, first, end}, &GroupOrder{3, ids{1}, first, LogEnd{}}, &oldGroupOrder{3, ids{1}, first}},
-		{&NodesOrder{lost, 5}, &NodesOrder{lost, 0}, &lost},
+		{&NodesOrder{lost.Nodes, false, 5}, &NodesOrder{lost.Nodes, false, 0}, &lost},
 	} {
 		wantRead(c.named, c.named)
 		wantRead(c.named, c.old)

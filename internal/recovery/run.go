@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -59,6 +60,7 @@ func (s *Survivor) Serve(server peerrpc.Server) {
 		return none{}, s.Lead(o)
 	})
 	s.serveDataGroups(server)
+	s.serveDisks(server)
 }
 
 // Node is the survivor that directs a recovery, by calling all survivors including itself. A
@@ -70,7 +72,7 @@ type Node interface {
 
 // Plan returns what Run would do, or the error with which Run would refuse. It changes nothing.
 func Plan(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
-	q.Nodes = union(q.Nodes)
+	q.Nodes, q.Disks = union(q.Nodes), union(q.Disks)
 	step, reports, err := decide(ctx, director, q)
 	if err != nil {
 		return ops.Recovery{}, err
@@ -87,19 +89,28 @@ func Plan(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, er
 //  1. Every survivor shuts out the lost nodes, which means that it refuses their connections.
 //  2. One survivor is ordered to lead group 0, and removes the lost nodes from it. If group 0 still
 //     has its quorum, it removes them by ordinary commits instead (Step.Remove).
+//
+// It also gives up the directories of the nodes q.Disks, and returns once those nodes have joined.
 func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
-	q.Nodes = union(q.Nodes) // Sort the nodes, and drop duplicates.
+	// Sort the nodes, and drop duplicates.
+	q.Nodes, q.Disks = union(q.Nodes), union(q.Disks)
 	begun := false           // a step has been carried out
 	removedByCommit := false // some step was a Step.Remove, so group 0 has kept its quorum
+	forced := false          // some step was a forced election
 	for {
 		step, reports, err := decide(ctx, director, q)
 		removedByCommit = removedByCommit || step.Remove
+		forced = forced || step.Leader != wire.NoNode
+		if begun && errors.Is(err, errNotWaiting) && ctx.Err() == nil {
+			continue // the node was admitted, and is starting
+		}
 		if err != nil && !begun {
 			return ops.Recovery{}, err // nothing has been changed
 		}
 		if step.Done {
 			// Tests can crash the process at this point.
 			crashpoint.Here(crashpoint.RecoveryCatalogBack)
+			q.WithQuorum = q.WithQuorum && !forced
 			sum, err := summarize(ctx, director, q, reports, true)
 			sum.KeptQuorum = sum.KeptQuorum || removedByCommit
 			return sum, err
@@ -132,6 +143,9 @@ func begunError(cause error) error {
 func runStep(ctx context.Context, director Node, gone []wire.NodeID, step *Step) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+	if err := runDiskStep(ctx, director, step); err != nil {
+		return err
+	}
 	// Tell the survivors in ShutOutAt, if there are any, to refuse the lost nodes' connections.
 	for a := range shutOutService.Each(ctx, director, step.ShutOutAt, step.NodesOrder(gone)) {
 		if wire.CodeOf(a.Err) == wire.CodeUnsafe {
@@ -161,7 +175,12 @@ func decide(ctx context.Context, director Node, q ops.LostNodes) (Step, []Report
 	if q.WithQuorum {
 		nextStep = NextOrRemove
 	}
-	if len(gone) == 0 {
+	if len(q.Disks) > 0 {
+		nextStep = func(_ []wire.NodeID, reports []Report) (Step, error) {
+			addDiskReports(ctx, director, reports)
+			return nextWithDisks(q, reports)
+		}
+	} else if len(gone) == 0 {
 		return Step{}, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "name the nodes that are gone for good"}
 	}
 

@@ -62,7 +62,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	// election, which has removed the lost nodes. The catalog does not record whether an election
 	// was forced. So assume that it was, and that group 0 may have lost its last changes, if an
 	// earlier recovery has listed all of q.Nodes as Gone.
-	assumeForced := merged.Recovery.Index > 0 && includesAll(merged.Recovery.Gone, q.Nodes)
+	assumeForced := merged.Recovery.Index > 0 && len(q.Nodes) > 0 && includesAll(merged.Recovery.Gone, q.Nodes)
 	keptQuorum := q.WithQuorum && isMajority(survivors, &merged.Members) && !assumeForced
 	// A forced election needs at least the upgrade level of version 0.4, which is named Numbered.
 	// Finalizes warns that the recovery must raise the cluster to that level. Unknown lists the
@@ -78,6 +78,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Unknown:    merged.Unknown,
 		KeptQuorum: keptQuorum,
 		ShutOut:    union(merged.ShutOut, merged.Recovery.Gone),
+		LostDisks:  absentDisks(q, reports),
 	}
 	// After a forced election all logs are alike, so they do not show which survivor's log was
 	// kept. But the catalog has the index of the entry that the recovery appended, and the kept log

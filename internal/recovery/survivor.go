@@ -30,6 +30,7 @@ type Log interface {
 //   - Lead has this node elected as the leader of group 0 by the survivors alone.
 //   - LeadGroup does the same for a data group.
 //   - remove has group 0 remove the lost nodes in the ordinary way, if it still has its quorum.
+//   - giveUp and admit give up the directory of a node that stays a member (lostdisks.go).
 //
 // An order may be delayed in the network. It is "late" if the state for which it was planned has
 // passed, and it is then ignored. The methods are safe for concurrent use.
@@ -56,10 +57,16 @@ type Survivor struct {
 	// Store durably replaces the list of lost nodes, and makes the transport refuse them.
 	Store func(gone []wire.NodeID) error
 	// Propose commits a command of group 0 by the ordinary rules, and returns its result. Only the
-	// method remove needs it.
+	// methods remove and admit need it.
 	Propose func(ctx context.Context, command []byte) ([]byte, error)
+	// Waiting returns the admissions that this node has refused to nodes with a new data directory.
+	// It may be nil.
+	Waiting func() []catalog.AdmitNode
+	// GivenUp and StoreGivenUp are like Gone and Store, for the directories of lost disks.
+	GivenUp      []wire.Directory
+	StoreGivenUp func([]wire.Directory) error
 
-	mu sync.Mutex // guards Gone
+	mu sync.Mutex // guards Gone and GivenUp
 }
 
 // Report is what a survivor knows of group 0. All lists are sorted.
@@ -92,6 +99,9 @@ type Report struct {
 	// Terms has the terms of the log's entries from the applied one on (termRuns). It is set from
 	// level 7 on, because an earlier version refuses a report with this field.
 	Terms []TermRun `record:",optional" max:"nodes"`
+
+	// disks is fetched by a call of its own, and only if the operator has named a lost disk.
+	disks diskReport
 }
 
 // Report describes the node as it is now.

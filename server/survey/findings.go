@@ -90,6 +90,8 @@ func (m *merger) evaluate() {
 	}
 
 	nameOf := m.view.Names()
+	m.dropEndedWaits()
+	m.correctRebuilding(nameOf)
 	m.checkEtcdPorts()
 	m.checkNodes()
 	m.checkPaths()
@@ -100,8 +102,10 @@ func (m *merger) evaluate() {
 	m.checkMajorities(nameOf)
 	m.checkKeyspaces()
 	m.checkGroups(nameOf)
+	m.adviseWaiting()
 	m.adviseFirstStart()
 	m.adviseMendingPaths()
+	m.adviseOutsider()
 
 	// Some texts, and the errors that they quote, name groups only by id. Put in the
 	// keyspaces' names.
@@ -218,6 +222,8 @@ func (m *merger) checkNodes() {
 			continue
 		case m.hasFinding(findings.NodeForeign, n.ID), m.hasFinding(findings.NodeReverted, n.ID):
 			// The node is out of reach, but it has not stopped, and a finding already says why.
+		case m.hasFinding(findings.DiskAwaited, n.ID):
+			// Likewise: it asks to be admitted.
 		case !n.Reached && m.hasBrokenPath(n.ID):
 			// Likewise: its packets arrive, so it runs.
 		case !n.Reached && n.State == "listed":

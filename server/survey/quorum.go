@@ -1,12 +1,11 @@
 package survey
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/voters"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
@@ -48,21 +47,35 @@ func (m *merger) absent() (absent []wire.NodeID) {
 	return absent
 }
 
-// goneIDs returns the argument of `cluster recover --gone`. It names every member that is down,
-// because the command fails if a member that it does not name is silent. A node that was removed,
-// or has never started (its state is "listed"), is named only if it is still a voter of some group.
-func (m *merger) goneIDs() string {
-	var gone []string
+// down returns the nodes that have run, were not removed, and are out of reach.
+func (m *merger) down() (down []wire.NodeID) {
+	for _, n := range m.view.Nodes {
+		if !n.Reached && n.State != "removed" && n.State != "listed" {
+			down = append(down, n.ID)
+		}
+	}
+	return down
+}
+
+// gone returns the nodes that a recovery has to name. Those are all members that are down, because
+// the command fails if a member that it does not name is silent. A node that was removed, or has
+// never started (its state is "listed"), is named only if it is still a voter of some group.
+func (m *merger) gone() (gone []wire.NodeID) {
 	for _, n := range m.view.Nodes {
 		if n.Reached && n.State != "removed" {
 			continue
 		}
 		votes := func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }
 		if (n.State != "removed" && n.State != "listed") || slices.ContainsFunc(m.view.Groups, votes) {
-			gone = append(gone, fmt.Sprint(n.ID))
+			gone = append(gone, n.ID)
 		}
 	}
-	ids := strings.Join(gone, ",")
+	return gone
+}
+
+// goneIDs returns the argument of `cluster recover --gone`.
+func (m *merger) goneIDs() string {
+	ids := ops.NodeList(m.gone())
 	// The command refuses an incomplete list, so show a placeholder instead of cutting it.
 	if len(ids) > maxGoneBytes {
 		ids = "IDS"
@@ -71,8 +84,11 @@ func (m *merger) goneIDs() string {
 }
 
 // recoveryStep returns the step that package findings has under name, with the command filled in.
-// Its target is the nodes that the command gives up.
+// Its target is the nodes that the command gives up. While nodes wait, their step is returned.
 func (m *merger) recoveryStep(name string) phrase.Step {
+	if waiting := m.waiting(); len(waiting) > 0 {
+		return m.waitingStep(waiting)
+	}
 	gone := m.goneIDs()
 	step, _ := findings.RecoveryStep(name, findings.RecoverCommand(gone))
 	step.Target = gone
@@ -85,7 +101,7 @@ func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 	absent := m.absent()
 	return slices.ContainsFunc(m.view.Groups, func(g protocol.GroupStatus) bool {
 		return g.State == protocol.GroupLeaderless &&
-			!quorumWithout(&g, absent) &&
+			!quorumWithout(&g, slices.Concat(absent, m.lostVoters(&g))) &&
 			!catalog.IsReplaced(nameOf(g.ID), g.ID)
 	})
 }
@@ -114,20 +130,23 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 	// Note which causes occur among the groups without a leader:
 	//   - down: the group's quorum needs nodes that are down.
 	//   - removed: its quorum needs nodes that were removed.
+	//   - lost: its quorum needs replicas that went with the disks of nodes that have rejoined.
 	//   - unexplained: the nodes that are up would be a quorum, so the cause is something else.
 	//   - replaced: it has no quorum, but a restore has replaced it.
-	var down, removed, unexplained bool
+	var down, removed, lost, unexplained bool
 	var replaced []string
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		switch {
 		case g.State != protocol.GroupLeaderless:
-		case quorumWithout(&g, absent):
+		case quorumWithout(&g, slices.Concat(absent, m.lostVoters(&g))):
 			unexplained = true
 		case catalog.IsReplaced(nameOf(g.ID), g.ID):
 			replaced = append(replaced, nameOf(g.ID))
 		case MajorityRemoved(m.view, &g):
 			removed = true
+		case len(m.down()) == 0 && len(m.lostVoters(&g)) > 0:
+			lost = true
 		default:
 			down = true
 		}
@@ -138,6 +157,8 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 		return m.recoveryStep(findings.StartOrRecover)
 	case removed:
 		return m.adviceAfterRemovals()
+	case lost:
+		return m.recoveryStep(findings.RecoverLostReplicas)
 	case len(replaced) > 0 && !unexplained:
 		return deleteReplaced.For(replaced...)
 	}
@@ -149,10 +170,7 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 // were removed. The step differs if other nodes, which have run and were not removed, are down too,
 // and if none of those groups has a replica left.
 func (m *merger) adviceAfterRemovals() phrase.Step {
-	othersDown := slices.ContainsFunc(m.view.Nodes, func(n protocol.NodeStatus) bool {
-		return !n.Reached && n.State != "removed" && n.State != "listed"
-	})
-	if othersDown {
+	if len(m.down()) > 0 {
 		return m.recoveryStep(findings.RecoverRemovedAndDown)
 	}
 	hasSurvivor := func(g protocol.GroupStatus) bool { return MajorityRemoved(m.view, &g) && m.hasReplicaLeft(&g) }

@@ -52,6 +52,9 @@ type LostNodes struct {
 	// WithQuorum lets the recovery go ahead even if group 0 still has its quorum. The group then
 	// removes the nodes by ordinary commits. Version 0.4 does not know this field.
 	WithQuorum bool `record:",optional"`
+	// Disks are the nodes that stay members, but whose data directory is lost. A node before
+	// version 0.8 refuses this field.
+	Disks []wire.NodeID `record:",optional"`
 }
 
 // NodeList formats ids as the flag --gone takes them: 1,2,3.
@@ -98,6 +101,9 @@ type Recovery struct {
 	// ShutOut has the nodes that some survivor refuses for good, because of this recovery or an
 	// earlier one. Nodes before version 0.7 leave it empty.
 	ShutOut []wire.NodeID `json:"-" record:",optional"`
+	// LostDisks has the nodes whose directories the recovery gives up: those of LostNodes.Disks
+	// that wait to be admitted.
+	LostDisks []wire.NodeID `json:"lost_disks,omitzero" record:",optional"`
 }
 
 // PlanGroupRecovery and RecoverGroup are for one data group, after the nodes with a majority of its
@@ -299,6 +305,8 @@ type LostGroups struct {
 	Groups []wire.GroupID `max:"groups"`
 	// WithoutBackup takes the survivors' state even if the backup has more, or cannot be read.
 	WithoutBackup bool
+	// Disks are the nodes whose directories a plan treats as given up, although they are not yet.
+	Disks []wire.NodeID `record:",optional"`
 }
 
 // GroupPlans describes the recovery of many groups. A plan lists only the groups that have

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 )
 
@@ -87,6 +88,14 @@ func (all Answers) groupOf(name string) (_ wire.GroupID, found bool) {
 func (a Answer) isEmpty() bool {
 	hasTerm := func(g protocol.GroupStatus) bool { return g.Term > 0 }
 	return a.group(wire.MetadataGroup) != nil && !slices.ContainsFunc(a.Report.Groups, hasTerm)
+}
+
+// TakesNoPart reports whether a node says in its own report that the cluster does not accept its
+// data directory. What it says about other nodes and about groups is then worth nothing.
+func TakesNoPart(report *protocol.Status) bool {
+	return slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool {
+		return f.Node == report.Node && f.Facts.Step == findings.AskMember.Name
+	})
 }
 
 // isLed reports whether the node knows a leader of group 0.

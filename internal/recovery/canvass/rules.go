@@ -18,6 +18,8 @@ const repairOrStop = "repair the network between the nodes, which loses nothing,
 type Recovery struct {
 	// Gone has the nodes that the operator has named.
 	Gone []wire.NodeID
+	// LostDisks has the nodes whose directories are given up. They run, but must take no part.
+	LostDisks []wire.NodeID
 	// Survivors has the nodes that go on. It is empty if group 0 needs no recovery.
 	Survivors []wire.NodeID
 	// Groups has the data groups that are recovered without their removed voters.
@@ -29,7 +31,10 @@ type Recovery struct {
 
 // Check is the Rule of a recovery. It refuses if a node answers that r would leave behind.
 func (r Recovery) Check(all Answers) error {
-	running := all.Members().Filter(func(a Answer) bool { return !slices.Contains(r.ShutOut, a.Node) })
+	running := all.Members().Filter(func(a Answer) bool {
+		waits := slices.Contains(r.LostDisks, a.Node) && a.Report != nil && TakesNoPart(a.Report)
+		return !waits && !slices.Contains(r.ShutOut, a.Node)
+	})
 	if named := running.Among(r.Gone); len(named) > 0 {
 		return refuse(named, "--gone names", "leave a node that runs out of --gone; if it is cut off, "+repairOrStop)
 	}

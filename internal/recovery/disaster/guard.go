@@ -54,6 +54,7 @@ func (r *run) checkStillGone(ctx context.Context) error {
 func (r *run) givenUp() canvass.Recovery {
 	given := canvass.Recovery{
 		Gone:      r.lostRequest.Nodes,
+		LostDisks: r.lostRequest.Disks,
 		Survivors: r.Survivors,
 		Groups:    pendingGroups(r.Groups),
 		ShutOut:   r.ShutOut,

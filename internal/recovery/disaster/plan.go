@@ -37,8 +37,8 @@ func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Reques
 
 // plan fills r's Result with what the recovery would do. It changes nothing in the cluster.
 func (r *run) plan(ctx context.Context) (err error) {
-	if len(r.lostRequest.Nodes) == 0 {
-		// No node is to be removed, so group 0 needs no recovery. Data groups may still need one.
+	if len(r.lostRequest.Nodes)+len(r.lostRequest.Disks) == 0 {
+		// Nothing is to be given up, so group 0 needs no recovery. Data groups may still need one.
 		r.Done, r.KeptQuorum = true, true
 		return r.planGroups(ctx)
 	}
@@ -89,6 +89,9 @@ func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
 	r.BackupError, r.mustRaiseLevel = "", false
 	for q := (ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
+		if !r.Done {
+			q.Disks = r.LostDisks // once group 0 is done, the catalog lists their replicas as lost
+		}
 		var page ops.GroupPlans
 		err := saved.WhileListing(ctx, r.request.Timeout, func() (_ uint64, err error) {
 			page, err = call(ctx, r, ops.PlanGroups, q)

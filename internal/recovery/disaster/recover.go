@@ -53,7 +53,8 @@ type run struct {
 }
 
 // Recover brings back group 0, and every other group that has no quorum once the nodes q.Gone are
-// removed. With q.DryRun it only returns the plan.
+// removed, and the directories of q.LostDisks are given up. With q.DryRun it only returns the
+// plan.
 //
 // An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after
 // the first change. Any other error is a refusal or comes from q.Confirm, and means that nothing
@@ -67,9 +68,9 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 	r := &run{
 		cluster:     c,
 		request:     q,
-		lostRequest: ops.LostNodes{Nodes: slices.Compact(slices.Sorted(slices.Values(q.Gone))), WithQuorum: true},
+		lostRequest: ops.LostNodes{Nodes: sortedSet(q.Gone), Disks: sortedSet(q.LostDisks), WithQuorum: true},
 	}
-	ctx = canvass.Shunning(ctx, r.lostRequest.Nodes)
+	ctx = canvass.Shunning(ctx, slices.Concat(q.Gone, q.LostDisks))
 	if err := r.planGuarded(ctx); err != nil || q.DryRun {
 		return r.Result, err
 	}
@@ -90,6 +91,10 @@ func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
 		err = &BegunError{err}
 	}
 	return r.Result, err
+}
+
+func sortedSet(ids []wire.NodeID) []wire.NodeID {
+	return slices.Compact(slices.Sorted(slices.Values(ids)))
 }
 
 // confirm gets the operator's consent to the plan, and then makes sure that the plan still holds.
@@ -197,6 +202,7 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 	}
 	// The reply replaces the plan for group 0, except for the facts that planning has established.
 	reply.Source = r.Source
+	reply.LostDisks = r.LostDisks
 	reply.Finalizes = r.Finalizes
 	reply.KeptQuorum = r.KeptQuorum && reply.KeptQuorum
 	r.Recovery = reply

@@ -34,6 +34,9 @@ type Request struct {
 	// The recovery refuses if one of them answers. The caller must be sure that none runs out of
 	// its reach.
 	Gone []wire.NodeID
+	// LostDisks lists the nodes that wait on an empty data directory, or on an older copy, and
+	// whose registered one is lost. They stay members, and join. One that runs is left alone.
+	LostDisks []wire.NodeID
 	// DryRun only makes the plan, and changes nothing.
 	DryRun bool
 	// AcceptEmpty allows a group of package kv to be replaced by an empty one, if it has no replica

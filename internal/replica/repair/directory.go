@@ -31,8 +31,8 @@ const refusedElections = 5
 
 // Rejoiner has the operations of the node that a Directory needs. Only Rejoin may block.
 type Rejoiner interface {
-	// Isolated reports whether no peer is connected.
-	Isolated() bool
+	// Accepting returns the peers that are connected.
+	Accepting() []wire.NodeID
 	// Withdraw stops the node from talking to its peers, as quictransport.Transport.Withdraw does.
 	// The channel becomes ready when a peer dials the node afterwards. That shows that the peers
 	// expect the node at this address.
@@ -52,13 +52,14 @@ type Rejoiner interface {
 // entries that others count on. All exported fields are required, and the methods are safe for
 // concurrent use.
 //
-// There are three kinds of evidence, and each marks the directory as reverted in the field Starts:
+// There are four kinds of evidence, and each marks the directory as reverted in the field Starts:
 //   - A peer knows of a later start or commit of this node than the directory has. The transport
 //     reports that to Starts itself.
 //   - A peer is connected to another process with this node's identity, and no peer accepts this
 //     process (HandleEvent).
 //   - Most peers refuse this process, because they have another data directory on record for this
 //     node (watchRefusals).
+//   - A peer says that a recovery has given this directory up (HandleEvent).
 //
 // watchStarts waits for that mark. It then takes the node out of the cluster, and either has it
 // rejoin or stops it with an error.
@@ -95,9 +96,13 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 	case e.Said() == quictransport.ReasonGeneration:
 		// The peer has another data directory (generation) on record for this node.
 		d.replaced.Note(e.Peer)
+	case e.Said() == quictransport.ReasonGivenUp:
+		// One peer's word must be enough. The directories that were given up may be a majority,
+		// which would accept each other and go on as a second cluster.
+		d.Starts.Revert(fmt.Sprintf("node %d says that a recovery has given it up", e.Peer))
 	case e.Kind == quictransport.EventConnected:
 		d.replaced.Retract(e.Peer)
-	case e.Said() == quictransport.ReasonClone && d.Node.Isolated():
+	case e.Said() == quictransport.ReasonClone && len(d.Node.Accepting()) == 0:
 		// The peer is connected to another process with this node's identity, and no peer accepts
 		// this process.
 		d.Starts.Revert(fmt.Sprintf("node %d is connected to another process of node %d", e.Peer, d.Self))
@@ -106,17 +111,20 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 
 // watchRefusals detects a data directory that was restored from a disk image taken before the node
 // last rejoined. A node rejoins with a new directory, and its peers then forget the starts from the
-// old one. So their refusal to connect is the only evidence. The refusals count only while no peer
-// accepts this process.
+// old one. So their refusal to connect is the only evidence. The refusals count only while the
+// peers that accept this process are no quorum of group 0. Nodes that return to their earlier
+// directories together do accept each other.
 func (d *Directory) watchRefusals(ctx context.Context) {
-	// refused counts the election timeouts in a row in which most peers have refused this directory
-	// and none has accepted it.
+	// refused counts the election timeouts in a row in which most peers have refused this
+	// directory.
 	for refused := 0; refused <= refusedElections; {
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
 			return
 		}
 		refused++
-		if !d.replaced.Reached(d.Self, d.View()) || !d.Node.Isolated() {
+		view, accepting := d.View(), d.Node.Accepting()
+		unopposed := len(accepting) == 0 || d.replaced.Unopposed(d.Self, view, accepting)
+		if !d.replaced.Reached(d.Self, view) || !unopposed {
 			refused = 0
 		}
 	}

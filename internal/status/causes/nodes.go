@@ -46,6 +46,11 @@ var (
 var nodeFaults = []nodeFault{
 	{findings.NodeForeign, sentence{"%s belongs to another cluster", "%s belong to another cluster"}, ofAbsence},
 	{
+		findings.DiskAwaited,
+		sentence{"%s waits without its data directory", "%s wait without their data directories"},
+		slices.Concat(ofAbsence, kinds{findings.NodeReverted}),
+	},
+	{
 		findings.NodeReverted,
 		sentence{"%s runs on an older copy of its data directory", "%s run on older copies of their data directories"},
 		slices.Concat(ofAbsence, kinds{findings.Disk}),

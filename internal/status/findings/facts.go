@@ -48,6 +48,13 @@ var CheckLaggingNode = phrase.Next("check_node", "if it does not catch up, check
 // StartFounders is the next step of the finding FoundersAwaited, and of its consequences.
 var StartFounders = phrase.Next("start_founders", "start every node of the initial cluster with the same list")
 
+// AskMember is the next step at a node whose data directory the cluster does not accept. Such a
+// node reaches no peer, and so cannot tell what the cluster needs.
+var AskMember = phrase.Next("ask_member",
+	"this node takes no part until the others admit it, which they do once every group has a quorum without it; "+
+		"if it runs on the wrong volume, restart it on the right one; "+
+		"if this lasts, ask another node with `flotilla status --endpoints HOST:PORT`")
+
 // These are the names of the next steps that advise a recovery. A recovery lets a cluster continue
 // without the nodes that it needs for a quorum.
 const (
@@ -60,6 +67,12 @@ const (
 	// RecoverOrGiveUp applies if the removed nodes had all replicas, so that only the backup can
 	// help a recovery.
 	RecoverOrGiveUp = "recover_or_give_up"
+	// MountOrRecover applies if some of those nodes run without their data directories, and wait.
+	MountOrRecover = "mount_or_recover"
+	// MountStartOrRecover applies if other nodes are down too.
+	MountStartOrRecover = "mount_start_or_recover"
+	// RecoverLostReplicas applies if those nodes have rejoined without their replicas.
+	RecoverLostReplicas = "recover_lost_replicas"
 )
 
 // CutOffCaution precedes all advice to give up nodes that do not answer. Seen from one side of a
@@ -68,7 +81,13 @@ const CutOffCaution = "if they are running, this side may be the one that is cut
 	"so ask them with `flotilla status --endpoints HOST:PORT`"
 
 // RecoverCommand returns the command that gives up the nodes gone, a list of ids, in backquotes.
-func RecoverCommand(gone string) string { return "`flotilla cluster recover --gone " + gone + "`" }
+// The list may be empty.
+func RecoverCommand(gone string) string {
+	if gone == "" {
+		return "`flotilla cluster recover`"
+	}
+	return "`flotilla cluster recover --gone " + gone + "`"
+}
 
 // MendPaths names the step that is advised in place of a recovery, if the missing nodes are known
 // to run.
@@ -79,6 +98,7 @@ const MendPaths = "mend_paths"
 // operator to run. It differs if the cluster was installed with the Helm chart.
 func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 	const removed = "waiting does not help: make sure that the removed nodes are off, and run "
+	const mount = "restart the waiting nodes on the right volume or --data, which loses nothing; "
 	var text string
 	switch name {
 	case StartOrRecover:
@@ -92,6 +112,13 @@ func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 	case RecoverOrGiveUp:
 		text = removed + command + ", which restores what the backup has; no replica is left, " +
 			"so restore the rest from a file, or delete it with --unsafe-force"
+	case MountOrRecover:
+		text = mount + "only if those disks are lost for good, give them up with " + command
+	case MountStartOrRecover:
+		text = mount + "start the nodes that are down; " + CutOffCaution +
+			"; only if all of that is lost for good, make sure that it is off, and run " + command
+	case RecoverLostReplicas:
+		text = "waiting does not help, because most voters have lost their disks: run " + command
 	default:
 		return phrase.Step{}, false
 	}

@@ -25,6 +25,9 @@ var (
 	NodeDown = fault("node_down", "FlotillaNodeDown")
 	// NodeForeign means that a node of another cluster answers at a member's address.
 	NodeForeign = fault("node_foreign")
+	// DiskAwaited means that a node runs without its data directory, and is not admitted, because a
+	// group may need that directory for its majority.
+	DiskAwaited = fault("disk_awaited")
 	// NodeReverted means that a node's data contradicts what it stored before.
 	NodeReverted = fault("node_reverted")
 	// PathOneWay and PathTooNarrow mean that the network keeps two running nodes from connecting.

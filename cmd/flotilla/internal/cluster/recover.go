@@ -43,7 +43,9 @@ func recoverySourceFlags() []cli.Flag {
 
 func recoverCommand(sh *shell.Shell) *cli.Command {
 	gone := cmdline.Text("gone", "", "the permanently lost nodes, `ID[,ID]`; they can never return")
-	flags := recoveryFlags(append([]cli.Flag{gone}, recoverySourceFlags()...)...)
+	lostDisk := cmdline.Text("lost-disk", "",
+		"the nodes that wait on an empty data directory because their disk is lost, `ID[,ID]`; they keep their ids")
+	flags := recoveryFlags(append([]cli.Flag{gone, lostDisk}, recoverySourceFlags()...)...)
 	return &cli.Command{
 		Name:   "recover",
 		Usage:  "recover from a lost quorum; brings back every keyspace and group without the permanently lost nodes",
@@ -52,21 +54,32 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// readGone returns the node ids in the flag --gone. It records any error in s, which reports
-// it later.
-func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
-	x := s.Find("gone")
-	if x.Value == "" {
-		s.Refuse("--gone is required: name the nodes that are gone for good, such as --gone 2,3")
-	}
+// readLostNodes returns the node ids in a flag. It records any error in s, which reports it later.
+func readLostNodes(s *cmdline.Settings, flag string) (ids []wire.NodeID) {
+	x := s.Find(flag)
 	for _, item := range s.Items(x) {
 		id, err := strconv.ParseUint(item, 10, 64)
 		if err != nil || id == 0 || id > uint64(wire.MaxNodeID) {
 			s.Invalid(x, "%.40q is not the id of a node", item)
 		}
-		gone = append(gone, wire.NodeID(id))
+		ids = append(ids, wire.NodeID(id))
 	}
-	return gone
+	return ids
+}
+
+// recoveryQuestion returns what the operator has to confirm before plan is carried out.
+func recoveryQuestion(plan *disaster.Result) string {
+	const lose = "lose any writes that no other node has?"
+	gone, disks := ops.NodePhrase(plan.Gone), ops.NodePhrase(plan.LostDisks)
+	switch {
+	case len(plan.Gone) > 0 && len(plan.LostDisks) > 0:
+		return fmt.Sprintf("Remove %s permanently, give up the old data of %s, and %s", gone, disks, lose)
+	case len(plan.Gone) > 0:
+		return fmt.Sprintf("Remove %s permanently, and %s", gone, lose)
+	case len(plan.LostDisks) > 0:
+		return fmt.Sprintf("Give up the old data of %s, and %s", disks, lose)
+	}
+	return "Recover these groups, and lose any writes that only their lost replicas had?"
 }
 
 // clusterRecover brings a cluster back after it has permanently lost so many nodes that groups have
@@ -79,7 +92,8 @@ func readGone(s *cmdline.Settings) (gone []wire.NodeID) {
 // This function supplies the backup, asks the user for confirmation and prints the outcome.
 func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	request := disaster.Request{
-		Gone:          readGone(s),
+		Gone:          readLostNodes(s, "gone"),
+		LostDisks:     readLostNodes(s, "lost-disk"),
 		DryRun:        s.On("dry-run"),
 		AcceptEmpty:   s.On("accept-empty"),
 		WithoutBackup: s.On("without-backup"),
@@ -106,10 +120,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 				// long table may be cut down to the groups that need attention.
 				fmt.Fprintf(sh.Err, "%s\n\n", recoveryText(plan, false, false))
 			}
-			return sh.Confirm(c.BaseCtx, fmt.Sprintf(
-				"Remove %s permanently, and lose any writes that no other node has?",
-				ops.NodePhrase(plan.Gone),
-			))
+			return sh.Confirm(c.BaseCtx, recoveryQuestion(plan))
 		}
 		r, err := disaster.Recover(ctx, c, request)
 		endListing()

@@ -43,7 +43,10 @@ func reportOf(r *disaster.Result) recoveryReport {
 	report := recoveryReport{
 		Result:       *r,
 		MayBeMissing: missingInCatalog(r),
-		Next:         append(checksAfterRecovery(r), replaceLost),
+		Next:         append([]string{}, checksAfterRecovery(r)...),
+	}
+	if len(r.Gone) > 0 {
+		report.Next = append(report.Next, replaceLost)
 	}
 	for i := range r.Groups {
 		report.Groups = append(report.Groups, groupReport{
@@ -58,7 +61,11 @@ func reportOf(r *disaster.Result) recoveryReport {
 // the plan otherwise. Unless all is true, a long table of groups is cut down to those that need
 // attention.
 func recoveryText(r *disaster.Result, ran, all bool) string {
-	return recoveryTextForChart(r, ran, all) + "\nnext: " + replaceLost
+	text := recoveryTextForChart(r, ran, all)
+	if len(r.Gone) > 0 {
+		text += "\nnext: " + replaceLost
+	}
+	return text
 }
 
 const replaceLost = "replace the lost nodes: start new ones with new ids and --join, and the replicas spread by themselves"
@@ -67,6 +74,9 @@ const replaceLost = "replace the lost nodes: start new ones with new ids and --j
 // chart does automatically.
 func recoveryTextForChart(r *disaster.Result, ran, all bool) string {
 	lines := []string{catalogLine(r)}
+	if len(r.LostDisks) > 0 {
+		lines = append(lines, lostDisksLine(r))
+	}
 	if r.Finalizes {
 		lines = append(lines, "this finalizes the upgrade: no node can go back to an earlier version")
 	}
@@ -149,8 +159,13 @@ func catalogLine(r *disaster.Result) string {
 	}
 	survivors := ops.NodePhrase(r.Survivors)
 	switch {
-	case len(r.Gone) == 0:
+	case len(r.Gone) == 0 && r.KeptQuorum:
 		return "group 0 has its quorum, and no node is gone"
+	case len(r.Gone) == 0 && r.Done:
+		return fmt.Sprintf("group 0 is recovered: the epoch is %d, and new groups are numbered from %d",
+			r.Epoch, r.FirstFree)
+	case len(r.Gone) == 0:
+		return fmt.Sprintf("group 0 can be recovered from node %d", r.Source)
 	case r.KeptQuorum && r.Done:
 		return fmt.Sprintf("group 0 has kept its quorum: %s removed and shut out", goneAre)
 	case r.KeptQuorum:
@@ -162,6 +177,15 @@ func catalogLine(r *disaster.Result) string {
 	}
 	return fmt.Sprintf("group 0 can be recovered from node %d: %s would go on, and %s be shut out",
 		r.Source, survivors, ops.NodePhrase(r.Gone))
+}
+
+// lostDisksLine says what becomes of the nodes that have waited without their data directories.
+func lostDisksLine(r *disaster.Result) string {
+	nodes := ops.NodePhrase(r.LostDisks)
+	if r.Done {
+		return "the old data of " + nodes + " is given up, and the replicas there are being rebuilt"
+	}
+	return "the old data of " + nodes + " would be given up, and the replicas there be rebuilt"
 }
 
 // groupCountsLine returns a line that counts the groups by where they come back from. The line

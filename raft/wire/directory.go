@@ -1,0 +1,7 @@
+package wire
+
+// Directory names one data directory of a node.
+type Directory struct {
+	Node       NodeID
+	Generation Generation
+}

@@ -104,6 +104,7 @@
 //	host_undecided.go        serving nothing until it is known that the cluster is a new one
 //	host_aside.go            setting the data aside before the node starts as an empty one
 //	host_wiped.go            joining again, while it runs, after a lost disk
+//	host_lostdisk.go         nodes that wait on an empty directory, and giving the old one up
 //	host_readiness.go        when the node is ready
 //	host_upgrade.go          the upgrade level: what peers report of theirs, and its log lines
 //

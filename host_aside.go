@@ -40,7 +40,8 @@ const inUseWait = time.Second
 func (c *Config) dataParts() []string {
 	parts := slices.Concat([]string{"log"}, c.stateParts())
 	return append(parts,
-		hashcheck.EvidenceDir, "machines", "restores", "checks", "gone", "split", starts.FileName, "catalog.db")
+		hashcheck.EvidenceDir, "machines", "restores", "checks", "gone", "given-up", "split",
+		starts.FileName, "catalog.db")
 }
 
 // stateParts returns the directories in which every file may hold a group's state. Without

@@ -46,4 +46,5 @@
 //
 //	joiner.go, enter.go  the joiner's side; replace.go: replacing a disk
 //	admit.go             the member's side; request.go: the messages
+//	waiting.go           when a node with a new directory has to wait, and which nodes do
 package steward

@@ -119,7 +119,10 @@ var examples = map[string][]string{
 		"flotilla cluster set leader-zones eu-west-1a",
 	},
 	"cluster confirm": {"flotilla cluster confirm"},
-	"cluster recover": {"flotilla cluster recover --gone 2,3 --dry-run", "flotilla cluster recover --gone 2,3"},
+	"cluster recover": {
+		"flotilla cluster recover --gone 2,3 --dry-run", "flotilla cluster recover --gone 2,3",
+		"flotilla cluster recover --lost-disk 2",
+	},
 	"cluster restore": {
 		"flotilla cluster restore --from s3://backups/prod --dry-run",
 		"flotilla cluster restore --from /mnt/backups --config /etc/flotilla/flotilla.yaml",

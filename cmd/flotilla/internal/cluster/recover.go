@@ -54,7 +54,8 @@ func recoverCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// readLostNodes returns the node ids in a flag. It records any error in s, which reports it later.
+// readLostNodes returns the node ids in a flag. Unlike readNodeIDs, it lets an id be repeated. It
+// records any error in s, which reports it later.
 func readLostNodes(s *cmdline.Settings, flag string) (ids []wire.NodeID) {
 	x := s.Find(flag)
 	for _, item := range s.Items(x) {

@@ -51,6 +51,7 @@
 //	connect.go       the lines to paste with which a client reaches a keyspace
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle
+//	aside.go         listing, saving and discarding what nodes have set aside
 //
 // HTTP:
 //
@@ -67,6 +68,7 @@
 //	placement.go     findings about zones and redundancy
 //	zonefindings.go  findings about zones that are missing or misspelt
 //	newreplicas.go   the finding about new replicas that do not catch up
+//	asidefinding.go  the finding about folders that are set aside
 //	figures.go       keyspaces in the status and in metrics
 //	findingsgauge.go the findings as a metric
 //	metrics.go       the metrics of requests

@@ -62,6 +62,7 @@ func (n node) report() *protocol.Status {
 	s.Findings = slices.Concat(
 		s.Findings,
 		placementFindings(view, reached),
+		n.asideFindings(&health, disk.Free),
 		brokenPathFindings(s.Node, transport.BrokenPaths),
 		n.loss.findings(s.Node, transport.Paths),
 		flappingFindings(health.Flapping),

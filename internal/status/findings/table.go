@@ -64,6 +64,8 @@ var (
 var (
 	Panic          = faultOrWarning("panic", "FlotillaPanic")
 	ReplicaLagging = faultOrWarning("replica_lagging", "FlotillaReplicaBehind")
+	// DataSetAside means that a node keeps a folder that may have writes which the cluster lacks.
+	DataSetAside = faultOrWarning("data_set_aside")
 )
 
 // Warnings leave the overall health "healthy".

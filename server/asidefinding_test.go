@@ -1,0 +1,84 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+)
+
+func asideFolder(number int, groups ...flotilla.AsideGroup) flotilla.Aside {
+	return flotilla.Aside{Path: fmt.Sprint("aside/", number), Kind: ops.AsideFolder, Bytes: 1 << 30, Groups: groups}
+}
+
+func TestFindingAboutDataThatIsSetAside(t *testing.T) {
+	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}}
+	view.Names = []catalog.Keyspace{{Name: "taken-aside-2-1", Group: 9}}
+	one := func(name string, standing ops.Standing) []flotilla.Aside {
+		return []flotilla.Aside{asideFolder(1, flotilla.AsideGroup{ID: 5, Keyspace: name, Standing: standing})}
+	}
+	var tenants []flotilla.AsideGroup
+	for id := range flotilla.GroupID(1000) {
+		name := fmt.Sprint("tenant-", id)
+		tenants = append(tenants, flotilla.AsideGroup{ID: id, Keyspace: name, Standing: ops.StandingContinued})
+	}
+	lost := flotilla.AsideGroup{ID: 1001, Keyspace: "lost", Standing: ops.StandingNoReplica}
+	longName := strings.Repeat("x", 63)
+
+	for name, c := range map[string]struct {
+		items             []flotilla.Aside
+		listErr           error
+		rebuilding        bool
+		level, text, next string
+	}{
+		"a rejoin": {
+			items: one("shop", ops.StandingContinued), level: "warning",
+			text: "node 2 has set 1.0 GiB aside in folder aside/1; the cluster knows of no break in the history of " +
+				"keyspace shop, which does not prove",
+			next: "`flotilla aside save aside/1 aside-2-1.snap --node 2` and " +
+				"`flotilla keyspace restore shop --from aside-2-1.snap --as shop-aside-2-1`",
+		},
+		"a recovery":          {items: one("shop", ops.StandingReplaced), level: "warning", text: "may lack writes of keyspace shop"},
+		"an unknown keyspace": {items: one("shop", ops.StandingUnknown), level: "fault", text: "has never known keyspace shop"},
+		"a rebuild without space": {
+			items: one("shop", ops.StandingContinued), rebuilding: true, level: "fault",
+			text: "its rebuild may not finish", next: "enlarge the disk",
+		},
+		"many tenants": {
+			items: []flotilla.Aside{asideFolder(1, tenants...), asideFolder(2, lost)}, level: "fault",
+			text: "has no replica of keyspace lost", next: "restore lost --from aside-2-2.snap",
+		},
+		"a name that is taken": {items: one("taken", ops.StandingDeleted), level: "warning", next: "--as taken-aside-2-1-2`"},
+		"a long name": {
+			items: one(longName, ops.StandingReplaced), level: "warning",
+			next: "--as " + longName[:53] + "-aside-2-1`",
+		},
+		"an embedder's group": {items: one("", ops.StandingNoReplica), level: "fault", text: "of group 5", next: "--files`"},
+		"an unread folder": {
+			items: []flotilla.Aside{{Path: "aside/1", Kind: ops.AsideFolder, Problem: "EIO"}}, level: "warning",
+			text: "may lack what is unread",
+		},
+		"an unread list": {listErr: errors.New("EIO"), level: "warning", text: "cannot list"},
+	} {
+		found := asideReport{view: view, rebuilding: c.rebuilding, freeBytes: 2 << 30}.findings(c.items, c.listErr)
+		if len(found) != 1 {
+			t.Errorf("%s: got %v", name, found)
+			continue
+		}
+		f := found[0]
+		fits := len(f.Text) <= protocol.MaxTextBytes && len(f.Next) <= protocol.MaxTextBytes
+		if f.Level != c.level || !strings.Contains(f.Text, c.text) || !strings.Contains(f.Next, c.next) || !fits {
+			t.Errorf("%s: got a %s\n%s\n%s", name, f.Level, f.Text, f.Next)
+		}
+	}
+
+	single := []flotilla.Aside{{Path: "diverged/1.txt", Kind: ops.AsideDiverged}}
+	if found := (asideReport{view: view}).findings(single, nil); len(found) > 0 {
+		t.Errorf("a file that has a finding of its own gives %v", found)
+	}
+}

@@ -1,6 +1,9 @@
 package kept
 
 import (
+	"cmp"
+	"slices"
+
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
@@ -36,8 +39,8 @@ func newFilter(q ops.AsideQuery, view *catalog.View) *filter {
 }
 
 // narrow leaves only the selected groups in item, under the names that were asked for. It reports
-// whether item may have such a group.
-func (f *filter) narrow(item *ops.Aside) bool {
+// whether item may have such a group. c is the item's contents, or nil if item has a Problem.
+func (f *filter) narrow(item *ops.Aside, c *contents) bool {
 	if f == nil {
 		return true
 	}
@@ -48,7 +51,32 @@ func (f *filter) narrow(item *ops.Aside) bool {
 		}
 	}
 	item.Groups = selected
+	if item.Problem == "" && f.mayHaveOldEntries(c) {
+		item.Problem = "its log keeps the bytes of replicas that had left the node"
+	}
 	return len(selected) > 0 || item.Problem != ""
+}
+
+// mayHaveOldEntries reports whether the log in c may have entries of a selected group that c does
+// not list. A log keeps the bytes of a dropped replica until later writes displace them. So only a
+// group that is younger than the folder is certainly not in it.
+func (f *filter) mayHaveOldEntries(c *contents) bool {
+	if !c.hasNodesLog {
+		return false
+	}
+	for id := range f.nameOf {
+		_, isHeld := slices.BinarySearchFunc(c.groups, id, func(g heldGroup, id wire.GroupID) int {
+			return cmp.Compare(g.id, id)
+		})
+		mayHaveExisted := true
+		if c.catalog != nil {
+			_, mayHaveExisted = c.catalog.FindGroup(id)
+		}
+		if mayHaveExisted && !isHeld {
+			return true
+		}
+	}
+	return false
 }
 
 // askedName returns the name under which g was asked for, or "".

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/replica/aside"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -31,6 +33,8 @@ type contents struct {
 	groups []heldGroup
 	// catalog is the folder's own catalog, or nil if it has none that can be read.
 	catalog *catalog.View
+	// hasNodesLog says that a folder has files of the log that all groups of the node have shared.
+	hasNodesLog bool
 	// problem says why groups may be incomplete.
 	problem   error
 	inspected time.Time
@@ -56,8 +60,8 @@ var (
 )
 
 // groupIn returns the group whose number pattern finds in a path.
-func groupIn(path string, pattern *regexp.Regexp) (wire.GroupID, bool) {
-	match := pattern.FindStringSubmatch(path)
+func groupIn(relative string, pattern *regexp.Regexp) (wire.GroupID, bool) {
+	match := pattern.FindStringSubmatch(relative)
 	if match == nil {
 		return 0, false
 	}
@@ -66,7 +70,8 @@ func groupIn(path string, pattern *regexp.Regexp) (wire.GroupID, bool) {
 
 // inspect finds the groups that have data in a folder. It goes by the files and not by the folder's
 // catalog, which may be missing, and also lists groups that the node had no replica of.
-func inspect(folder string) *contents {
+func inspect(made aside.Folder) *contents {
+	folder := made.Path
 	c := &contents{inspected: time.Now()}
 	held := map[wire.GroupID]heldGroup{}
 
@@ -80,6 +85,10 @@ func inspect(folder string) *contents {
 	}
 	walkErr := walk(folder, "", 0, func(relative string, info fs.FileInfo) {
 		c.bytes += spaceOf(info)
+		// A recovery writes a new log with only its groups, and adds the damaged files of the node's.
+		if path.Dir(relative) == "log" && (made.Why != aside.Recovery || path.Ext(relative) == ".kept") {
+			c.hasNodesLog = true
+		}
 		if id, found := groupIn(relative, keyspaceFile); found {
 			held[id] = heldGroup{id: id, hasKeyspaceFile: true}
 		} else if id, found := groupIn(relative, divergedState); found {

@@ -84,20 +84,24 @@ func (k *Keeper) Close() {
 // each of them once. If ctx ends before that is done, it returns what is known so far, in which a
 // folder that is still being inspected has a Problem.
 func (k *Keeper) Items(ctx context.Context) ([]ops.Aside, error) {
-	select {
-	case <-k.scanInBackground():
-	case <-ctx.Done():
-	}
-	k.mu.Lock()
-	entries, err := k.entries, k.scanErr
-	k.mu.Unlock()
-
+	entries, err := k.latestEntries(ctx)
 	cluster := newCluster(&k.cfg)
 	var items []ops.Aside
 	for i := range entries {
 		items = append(items, cluster.describe(&entries[i]))
 	}
 	return items, err
+}
+
+// latestEntries returns the entries after a scan, or as they are when ctx ends.
+func (k *Keeper) latestEntries(ctx context.Context) ([]entry, error) {
+	select {
+	case <-k.scanInBackground():
+	case <-ctx.Done():
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.entries, k.scanErr
 }
 
 // scanInBackground begins a scan unless one is under way, and returns a channel that is closed when
@@ -156,7 +160,7 @@ func (k *Keeper) refresh() ([]entry, error) {
 
 	for i := range entries {
 		if e := &entries[i]; e.contents == nil {
-			e.contents = inspect(k.fullPath(e.path))
+			e.contents = inspect(e.folder)
 		}
 	}
 	k.publish(entries, err)
@@ -194,15 +198,20 @@ func refusal(format string, args ...any) error {
 func (k *Keeper) List(ctx context.Context, q ops.AsideQuery) (list ops.AsideList, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, maxListWait)
 	defer cancel()
-	items, err := k.Items(ctx)
+	entries, err := k.latestEntries(ctx)
 	if err != nil {
 		return list, refusal("%v", err)
 	}
 
-	wanted := newFilter(q, k.cfg.View())
+	cluster := newCluster(&k.cfg)
+	wanted := newFilter(q, cluster.now)
 	size := 0
-	for _, item := range items {
-		if item.Path <= q.After || !wanted.narrow(&item) {
+	for _, e := range entries {
+		if e.path <= q.After {
+			continue
+		}
+		item := cluster.describe(&e)
+		if !wanted.narrow(&item, e.contents) {
 			continue
 		}
 		item.Omitted = max(len(item.Groups)-maxListedGroups, 0)

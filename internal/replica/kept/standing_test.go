@@ -132,10 +132,21 @@ func TestFilterFindsATenantUnderEachOfItsNames(t *testing.T) {
 	for _, id := range []wire.GroupID{shop, 4, 5, 8} {
 		want = append(want, ops.AsideGroup{ID: id, Keyspace: "shop"})
 	}
-	if !f.narrow(&item) || !slices.Equal(item.Groups, want) {
+	if !f.narrow(&item, &contents{}) || !slices.Equal(item.Groups, want) {
 		t.Errorf("got %v, want %v", item.Groups, want)
 	}
-	if f.narrow(&ops.Aside{}) || !f.narrow(&ops.Aside{Problem: "unreadable"}) {
+	if f.narrow(&ops.Aside{}, &contents{}) || !f.narrow(&ops.Aside{Problem: "unreadable"}, nil) {
 		t.Error("an item without the tenant must be selected if, and only if, it could not be read")
+	}
+}
+
+func TestFilterFindsALogThatMayKeepATenantsOldEntries(t *testing.T) {
+	f := newFilter(ops.AsideQuery{Keyspaces: []string{"shop"}}, threeNodes())
+	beforeShop := threeNodes()
+	beforeShop.Groups = beforeShop.Groups[:1]
+	for then, want := range map[*catalog.View]bool{threeNodes(): true, nil: true, beforeShop: false} {
+		if got := f.narrow(&ops.Aside{}, &contents{hasNodesLog: true, catalog: then}); got != want {
+			t.Errorf("with the catalog %v, the folder is selected: %v", then, got)
+		}
 	}
 }

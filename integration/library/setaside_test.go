@@ -203,3 +203,32 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 		}
 	}
 }
+
+// Under version 0.7, a group with a single voter took writes at a node that had lost its disk and
+// did not know that yet.
+func TestWritesOfAnUndecidedNodeAreSetAside(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.closeAll()
+		check(t, os.RemoveAll(c.dirOf(3)))
+		c.open(3)
+		c.close(3)
+		log, err := logstore.Open(logstore.Options{Dir: filepath.Join(c.dirOf(3), "log")})
+		check(t, err)
+		check(t, errors.Join(log.Commit([]wire.LogUpdate{{
+			Group:        1,
+			SetHardState: true,
+			HardState:    wire.HardState{Term: 1, Vote: 3},
+			Entries:      []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("acknowledged")}},
+		}}), log.Close()))
+
+		c.open(1)
+		c.open(2)
+		h := c.open(3)
+		eventually(t, "the node stops", func() bool { return errors.Is(h.Err(), flotilla.ErrSuperseded) })
+		c.close(3)
+		c.open(3)
+		c.awaitReady(3)
+		wantCommandIn(t, c.wantFolders(aside.Superseded)[0].Path, 1)
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/replica/aside"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/internal/replica/kept"
 	"flotilla/internal/sys/fileutil"
@@ -140,8 +141,12 @@ type treeSize struct {
 func sizeBelow(path string) (size treeSize) {
 	path, _ = filepath.EvalSymlinks(path)
 	_ = filepath.WalkDir(path, func(_ string, entry fs.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() {
+		switch {
+		case err != nil:
+		case !entry.IsDir():
 			size.add(entry)
+		case entry.Name() == aside.Dir:
+			return fs.SkipDir // what is set aside within a volume is counted with its folder
 		}
 		return nil
 	})

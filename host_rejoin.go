@@ -24,7 +24,7 @@ import (
 //  1. It asks the cluster to admit a new generation in place of the old one. A generation
 //     identifies one data directory of a node.
 //  2. It marks the old directory as superseded, and stops.
-//  3. The next Open empties the directory and joins, and the node gets its replicas from its peers.
+//  3. The next Open sets the files aside and joins, and the node gets its replicas from its peers.
 //
 // To notice an older copy, each node keeps a history of its process starts (h.starts), which its
 // peers compare with what they have seen. h.revertHandler acts on that evidence.

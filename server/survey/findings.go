@@ -28,8 +28,8 @@ const NodeFailed = findings.NodeFailedCode
 func Foreign(id wire.NodeID) protocol.Finding {
 	return emit.About(id, findings.NodeForeign,
 		phrase.Of("node %d runs, but belongs to another cluster", id),
-		phrase.Next("rejoin", "after a restore, stop every node of the old cluster, and let one that was restored alone join with an empty data directory; "+
-			"at a first start, give all nodes the same list and CA, and empty data directories"))
+		phrase.Next("rejoin", "after a restore, stop every node of the old cluster, and start one that was restored alone with --join and "+
+			"--start-empty ID:LABEL, which sets its data aside; at a first start, give all nodes the same list and CA, and that flag"))
 }
 
 // Reverted returns the finding for a member that has stopped taking part because its data directory

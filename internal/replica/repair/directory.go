@@ -152,13 +152,14 @@ func (d *Directory) watchStarts(ctx context.Context) {
 		if err := d.Node.Rejoin(ctx); err != nil && ctx.Err() == nil {
 			d.Node.Fail(errors.Join(why, &birth.UnsafeError{
 				What: err.Error(),
-				Next: "start the node with an empty directory to rejoin",
+				Next: "to set its data aside and rejoin, start the node with --join and --start-empty ID:LABEL",
 			}))
 		}
 	case <-time.After(dialWait + dialElections*d.ElectionTimeout):
 		d.Node.Fail(errors.Join(why, &birth.UnsafeError{
 			What: fmt.Sprintf("no peer expects node %d at %s", d.Self, d.Addr),
-			Next: "if the node runs elsewhere, discard this copy; if not, start it at its registered address while the others run",
+			Next: "if the node runs elsewhere, leave this copy stopped, and keep it if it may have writes of its own; " +
+				"if not, start it at its registered address while the others run",
 		}))
 	case <-ctx.Done():
 	}

@@ -175,7 +175,7 @@ func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
 	if ids := slices.Sorted(maps.Keys(listed)); id != wire.NoNode && len(ids) > 1 && id != ids[0] {
 		s.Invalid(
 			s.Find("initial-cluster"),
-			"a cluster is restored at one node, the first of this list, and the others join it with empty data directories; "+
+			"a cluster is restored at one node, the first of this list, and the others join it with new data directories; "+
 				"to restore it at this node and not at node %d, give %s instead",
 			ids[0],
 			textutil.Command{"--initial-cluster", fmt.Sprintf("%d=%s", id, addr)},

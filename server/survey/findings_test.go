@@ -83,7 +83,7 @@ func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 	}
 }
 
-func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
+func TestReplacedKeyspaceIsToldToBeSaved(t *testing.T) {
 	w := healthy(1)
 	for at := range w {
 		w.group(at).Kind = catalog.KeyspaceKind
@@ -93,7 +93,7 @@ func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 	w.group(2).Replicas[0].Reason = protocol.ReasonBorrowing // nobody waits for that any more
 	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
 	f := w.mergeAt(4).Findings[0]
-	if f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
+	if f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "`flotilla keyspace export a-replaced-1 ") {
 		t.Errorf("the first finding is %+v", f)
 	}
 }

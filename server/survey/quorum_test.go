@@ -78,7 +78,7 @@ func TestStatusNamesOneCommand(t *testing.T) {
 		"both are removed by force":      {situation{keyspace: "a", removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
 		"likewise for kv":                {situation{removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
 		"and another is down":            {situation{down: nodes{5}, removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3,5"},
-		"a restore has replaced it":      {situation{keyspace: "a-replaced-1", removed: nodes{2, 3}}, "majority_removed", "keyspace delete a-replaced-1 --unsafe-force"},
+		"a restore has replaced it":      {situation{keyspace: "a-replaced-1", removed: nodes{2, 3}}, "majority_removed", "keyspace export a-replaced-1 a-replaced-1.db --stale"},
 		"a keyspace is damaged":          {situation{keyspace: "a", damaged: nodes{2, 3}}, "majority_out_of_service", "keyspace restore a"},
 		"a group of kv is damaged":       {situation{damaged: nodes{2, 3}}, "majority_out_of_service", "cluster restore"},
 	} {
@@ -108,7 +108,7 @@ func TestReplacedKeyspaceNeedsNoRecovery(t *testing.T) {
 	advisesRecovery := slices.ContainsFunc(found, func(f protocol.Finding) bool {
 		return strings.Contains(f.Next, "cluster recover")
 	})
-	if advisesRecovery || !strings.Contains(found[0].Next, "keyspace delete a-replaced-1") {
+	if advisesRecovery || !strings.Contains(found[0].Next, "keyspace export a-replaced-1") {
 		t.Errorf("the findings are %+v", found)
 	}
 }

@@ -27,7 +27,7 @@ var layers = []struct {
 	}},
 	{"parts", []string{
 		"raft", "quictransport", "snapshotstream", "catalog", "client/protocol", "internal/cluster",
-		"internal/replica", "internal/tenant",
+		"internal/replica", "internal/tenant", "internal/admin/remarks",
 		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/testutil/probe",
 		"internal/recovery", "internal/status/diagnose", "internal/status/findings", "internal/status/serving",
 	}},

@@ -12,8 +12,8 @@ import (
 
 const year = 365 * 24 * time.Hour
 
-// skewClocks makes the wall clocks of nodes wrong by the duration in the result. Call it before they
-// start.
+// skewClocks makes the wall clocks of nodes wrong by the duration in the result. Call it before
+// they start.
 func (c *cluster) skewClocks(nodes ...flotilla.NodeID) *atomic.Int64 {
 	skew := new(atomic.Int64)
 	c.wallClock = func(id flotilla.NodeID) func() time.Time {

@@ -113,6 +113,7 @@ func (c *cluster) start(id flotilla.NodeID) {
 		Conn:            c.net.Listen(c.t, c.addrs[id]),
 		InitialCluster:  c.addrs,
 		Groups:          1,
+		FoundingWait:    -1,
 		TLS:             pki.NewSource(credentials),
 		Heartbeat:       500 * time.Millisecond,
 		ElectionTimeout: 3 * time.Second,

@@ -392,8 +392,8 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, pos
 	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
-	// A deleted keyspace has had this state since its deletion. Dated so, the base comes before those
-	// of a later keyspace of the name.
+	// A deleted keyspace has had this state since its deletion. Dated so, the base comes before
+	// those of a later keyspace of the name.
 	if g, _ := s.host.View().FindGroup(at.Group); g.AwaitsBackup() && at.Shipped == 0 {
 		last = min(time.Unix(g.Until, 0).UnixMilli(), now)
 		first = min(first, last)

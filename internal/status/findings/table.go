@@ -135,7 +135,7 @@ var (
 	ReplacementOff   = warning("replacement_off")
 	ChecksOff        = warning("checks_off")
 	BackupLeftBehind = warning("backup_left_behind")
-	// DeletionWaits means that a deleted keyspace is kept, because the backup lacks its last changes.
+	// DeletionWaits means that a deleted keyspace is kept until the backup has its last changes.
 	DeletionWaits = warning("deletion_waits")
 	// NodeListed means that a node was added, but has never started.
 	NodeListed  = warning("node_listed")

@@ -32,8 +32,8 @@ type Node struct {
 	// the recovery of a lost quorum. dir is the node's data directory. If it returns an error, the
 	// peer's call fails without any effect.
 	BeforeRecoveryCall func(ctx context.Context, dir, service string, request []byte) error
-	// WallClock, if set, is read in place of the wall clock for deadlines, for the expiry of replaced
-	// keyspaces, and for the backup's retention. Uploads are still dated by time.Now.
+	// WallClock, if set, is read in place of the wall clock for deadlines, for the expiry of
+	// replaced keyspaces, and for the backup's retention. Uploads are still dated by time.Now.
 	WallClock func() time.Time
 
 	// Steward is the interface through which the node's steward acts on the node.

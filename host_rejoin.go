@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
 	"flotilla/internal/recovery"
+	"flotilla/internal/recovery/passedover"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/testutil/probe"
 	"flotilla/internal/util/syncutil"
@@ -201,6 +202,11 @@ func (h *Host) openRecovery(ctx context.Context) error {
 		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
 		Starting: func() bool {
 			return time.Since(h.engineStartedAt) < peerContactElections*h.cfg.ElectionTimeout
+		},
+		Keeper: passedover.New(h.ctx, h.cfg.Dir, h.store, h.catalog.View),
+		Kept: func(folder string, groups int) {
+			h.log.Warn("a recovery passes over replicas of this node, which are set aside",
+				"folder", folder, "groups", groups, "next", "see `flotilla aside list`")
 		},
 		Store: func(gone []NodeID) error {
 			if err := recovery.StoreGone(h.cfg.Dir, h.identity.Generation, gone); err != nil {

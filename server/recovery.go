@@ -110,6 +110,9 @@ func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None,
 	if _, err := recovery.GuardRestore(ctx, t.host(), planned.Group, planned); err != nil {
 		return ops.None{}, err
 	}
+	if err := recovery.KeepReplaced(ctx, t.host(), planned.Group); err != nil {
+		return ops.None{}, err
+	}
 	return ops.None{}, t.host().Admin().DiscardKeyspace(ctx, planned.Group)
 }
 
@@ -144,7 +147,9 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	case plan.From == ops.FromSurvivor:
 		return t.groupRecovery().RecoverOne(ctx, q.Group)
 	case q.AcceptEmpty:
-		plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
+		if err = recovery.KeepReplaced(ctx, t.host(), q.Group); err == nil {
+			plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
+		}
 	default:
 		err = &wire.Error{
 			Code:   wire.CodeUnsafe,

@@ -56,6 +56,9 @@ type ReplicaReport struct {
 	Link     linkwire.State `record:",optional"`
 	// LastCommand is an index after which the log has no command.
 	LastCommand wire.Index `record:",optional"`
+	// HasDamagedFiles says that the node still has the damaged file of an earlier replica. It is
+	// filled in only for a plan.
+	HasDamagedFiles bool `record:",optional"`
 }
 
 // ReportGroup describes the node's replica of a data group as it is now.

@@ -8,6 +8,8 @@
 //	clusterrestore   `flotilla cluster restore`: a new cluster from what is left of a lost one
 //	keyspacerestore  `flotilla keyspace restore`: one keyspace from a backup or an archive
 //	saved            a backup, an archive or data directories, described in one form
+//	lostcatalog      the catalog of a data directory that has lost its own
+//	passedover       the folder in which a node keeps the replicas that a recovery does not take
 //	carry            which properties of a keyspace each way back keeps
 //	revisions        the revision at which a restored keyspace goes on
 //
@@ -49,6 +51,7 @@
 //	groupcalls.go   the calls between nodes about data groups
 //	groupplan.go    what each of them comes back from: a survivor, the backup, or nothing
 //	grouprun.go     the loop that recovers them in place
+//	passover.go     which replicas it passes over, and the order to set them aside
 //	lostname.go     whether a lost change has given a name to another group
 //	raise.go        the higher revision of a keyspace that has outlived its successor
 //	gonefile.go     the stored lists of the nodes and directories that are refused

@@ -78,6 +78,12 @@ type replicaQuery struct {
 func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 	replicasService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
 		reports := s.reportGroups(q.Groups)
+		if q.Describe && s.Keeper != nil {
+			damaged := s.Keeper.WithDamagedFiles()
+			for i, id := range q.Groups {
+				reports[i].HasDamagedFiles = damaged[id]
+			}
+		}
 		ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 		defer cancel()
 		for i := 0; q.Describe && i < len(reports) && ctx.Err() == nil; i++ {
@@ -103,6 +109,7 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 		crashpoint.Here(crashpoint.RescueEnded)
 		return peerrpc.None{}, err
 	})
+	keepService.Serve(server, s.keep)
 	leadGroupService.Serve(server, func(_ context.Context, _ wire.NodeID, o GroupOrder) (peerrpc.None, error) {
 		return peerrpc.None{}, s.LeadGroup(o)
 	})

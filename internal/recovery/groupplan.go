@@ -60,6 +60,8 @@ type groupPlan struct {
 	ops.GroupRecovery
 	// remains describes the surviving replica at node Source, for the comparison with the backup.
 	remains ops.Remains
+	// answers has the report of each node.
+	answers map[wire.NodeID]ReplicaReport
 	// err is why the group cannot be recovered in place, or nil.
 	err error
 	// lastCommandIndex is an index after which no survivor has a command, or 0 if that is unknown.
@@ -199,6 +201,7 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 	gs.compareWithBackup(ctx, lost, &reply)
 	for _, p := range lost {
 		p.choose(v, q.WithoutBackup)
+		p.describePassedOver(v)
 	}
 	return plans, reply, nil
 }
@@ -238,7 +241,7 @@ func planGroup(
 		return &groupPlan{GroupRecovery: ops.GroupRecovery{Group: id, Done: true}}
 	}
 
-	p := new(groupPlan)
+	p := &groupPlan{answers: answers}
 	p.GroupRecovery, p.err = NextGroup(&g, nodes, answers)
 	if p.Done {
 		p.stalled = whyStalled(&g, answers)
@@ -385,7 +388,7 @@ func (p *groupPlan) isNewerThanEarlierLife() bool {
 	return b.Earlier && revisionHasJumped && canTrustRevision
 }
 
-// prefersBackup reports whether the group should be restored from the backup. A restore deletes the
+// prefersBackup reports whether the group should be restored from the backup. A restore ends the
 // surviving replicas, so the backup must be known to have everything that they have committed.
 func (p *groupPlan) prefersBackup() bool {
 	if p.hasLostSuccessor() {
@@ -443,6 +446,13 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		p.err = refusal(
 			"no replica is left of this unfinished restore: give it up with "+
 				"`flotilla keyspace delete %s --unsafe-force`, and repeat that restore if it is still wanted",
+			p.Keyspace,
+		)
+	case p.Keyspace != "" && p.hasUnusableFiles(v):
+		p.From = ops.FromNothing
+		p.err = refusal(
+			"no replica is left that can go on, but its files are set aside when this command runs: save them with "+
+				"`flotilla aside save`, as `flotilla status` then shows, and use `flotilla keyspace restore %s` with that file",
 			p.Keyspace,
 		)
 	case p.Keyspace != "":

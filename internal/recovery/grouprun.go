@@ -35,6 +35,10 @@ const roundTimeout = time.Second
 // Recover returns shortly before ctx ends. A group that is neither Done nor has a Problem then
 // needs another call, at any survivor.
 func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
+	if len(q.KeepInPlace)+len(q.KeepReplaced) > 0 {
+		keepAhead(ctx, gs.At, q.KeepInPlace, q.KeepReplaced)
+		return ops.GroupPlans{}, nil
+	}
 	plans, reply, err := gs.recover(ctx, q)
 	for _, p := range plans {
 		reply.Groups = append(reply.Groups, p.result())
@@ -59,8 +63,9 @@ func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupReco
 	return p.GroupRecovery, tagWithGroup(id, p.err)
 }
 
-// recover does the work of Recover and RecoverOne. It plans, protects the backup, and then runs
-// rounds until each group is done or has failed, or the time is up.
+// recover does the work of Recover and RecoverOne. It plans, protects the backup, has the nodes
+// set aside what it passes over, and then runs rounds until each group is done or has failed, or
+// the time is up.
 func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
 	// union sorts the groups and drops duplicates. q.Gone lists nodes that a mere preview treats as
 	// removed. A real recovery must not pretend that, so the list is cleared, and q.Disks too.
@@ -86,6 +91,7 @@ func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, o
 	// The keyspaces that only the backup has are listed in a plan, but not recovered here.
 	reply.OnlyInBackup = nil
 	gs.protectBackup(ctx, plans, q.WithoutBackup, reply.BackupError)
+	gs.keepBeforeRescue(ctx, plans)
 	var rescues []*rescue
 	for _, p := range plans {
 		// Include the groups that look done: an earlier call may have ended before their final

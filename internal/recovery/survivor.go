@@ -11,6 +11,7 @@ import (
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/recovery/passedover"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
@@ -65,6 +66,10 @@ type Survivor struct {
 	// GivenUp and StoreGivenUp are like Gone and Store, for the directories of lost disks.
 	GivenUp      []wire.Directory
 	StoreGivenUp func([]wire.Directory) error
+	// Keeper sets aside the replicas that a recovery passes over, and Kept is told of each new folder.
+	// Only the simulator, which has no files, leaves them nil.
+	Keeper *passedover.Keeper
+	Kept   func(folder string, groups int)
 
 	mu sync.Mutex // guards Gone and GivenUp
 }

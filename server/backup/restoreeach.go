@@ -340,9 +340,15 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 		return 0, refusal(err)
 	}
 
+	confirm := func(ctx context.Context) error {
+		if err := lost.Check(ctx); err != nil {
+			return err
+		}
+		return recovery.KeepReplaced(ctx, s.host, id)
+	}
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest}, func(_ extent, content io.Reader) error {
-		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, content, lost.Check)
+		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, content, confirm)
 		return context.Canceled // Skip the checksum: the import has verified its input.
 	})
 	if successor == 0 && restoreErr == nil {

@@ -307,7 +307,8 @@ func (n *Node) succeedLost(
 }
 
 // discardLost deletes the keyspace old, whose name has passed to a successor, unless it has come
-// back meanwhile. The nodes must know of the successor, so that no write follows the check.
+// back meanwhile. The nodes must know of the successor, so that no write follows the check. They
+// first set their replicas of it aside, in case the check or the plan is wrong.
 //
 // A keyspace that is spared must not be retired. Without that it never expires, and status warns of
 // it until an operator deletes it (replacedFindings).
@@ -315,6 +316,9 @@ func (n *Node) discardLost(ctx context.Context, old flotilla.GroupID, lost recov
 	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
 	defer cancel()
 	err := lost.Check(ctx)
+	if err == nil {
+		err = recovery.KeepReplaced(ctx, n.host, old)
+	}
 	if err == nil {
 		err = n.host.Admin().DiscardKeyspace(ctx, old)
 	}

@@ -179,6 +179,10 @@ type GroupRecovery struct {
 	// FirstNew and Pending are as in LostState. They are set only with Backup.Only.
 	FirstNew wire.GroupID `json:"-" record:",optional"`
 	Pending  uint32       `json:"-" record:",optional"`
+	// SetAsideAt are the nodes that have data of the group which the recovery does not take, and
+	// which they set aside. LaterAt are those of them that had come further than what it takes.
+	SetAsideAt []wire.NodeID `json:"set_aside_at,omitzero" record:",optional"`
+	LaterAt    []wire.NodeID `json:"later_writes_at,omitzero" record:",optional"`
 }
 
 // LostState is the state for which the restore of a group without a quorum was planned. The group
@@ -307,6 +311,10 @@ type LostGroups struct {
 	WithoutBackup bool
 	// Disks are the nodes whose directories a plan treats as given up, although they are not yet.
 	Disks []wire.NodeID `record:",optional"`
+	// If KeepInPlace or KeepReplaced is set, RecoverGroups recovers nothing. It only has each node set
+	// aside, in one folder, what a recovery of those groups passes over. The former are to go on from
+	// a survivor, and the latter are not. A node before version 0.8 refuses them.
+	KeepInPlace, KeepReplaced []wire.GroupID `max:"groups" record:",optional"`
 }
 
 // GroupPlans describes the recovery of many groups. A plan lists only the groups that have

@@ -20,6 +20,7 @@
 //	plan.go     the plan
 //	guard.go    refusing to give up a node that answers the command (ADR 0058)
 //	recover.go  the steps
+//	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)
 //	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
 //	repeat.go   repeating those restores if they lose their connection

@@ -180,6 +180,7 @@ func (r *run) carryOut(ctx context.Context) error {
 	}
 
 	raiseErr := r.raiseRevisions(ctx)
+	r.keepPassedOver(ctx)
 	r.recoverGroups(ctx)
 	r.repeatInterrupted(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)

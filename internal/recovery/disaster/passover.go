@@ -1,0 +1,81 @@
+package disaster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// This file tells the operator which replicas the recovery passes over, and has the nodes set them
+// aside in one folder each (ADR 0069).
+
+// maxNamed bounds the groups that a note names.
+const maxNamed = 5
+
+// howToGetThem ends a note on replicas that are set aside.
+const howToGetThem = "afterwards, `flotilla status` prints the two commands that bring them back as a keyspace " +
+	"of their own: `flotilla aside save` and `flotilla keyspace restore --as`"
+
+// notePassedOver says which nodes have more than the recovery takes, or may have.
+func (r *run) notePassedOver() {
+	if nodes, groups := r.passedOver(func(g *ops.GroupRecovery) []wire.NodeID { return g.LaterAt }); groups != "" {
+		has := "has"
+		if len(nodes) > 1 {
+			has = "have"
+		}
+		r.note(fmt.Sprintf("%s %s later writes to %s than the recovery can take, and those are set aside; %s",
+			ops.NodePhrase(nodes), has, groups, howToGetThem))
+	}
+	others := func(g *ops.GroupRecovery) []wire.NodeID {
+		return slices.DeleteFunc(slices.Clone(g.SetAsideAt), func(n wire.NodeID) bool {
+			return slices.Contains(g.LaterAt, n)
+		})
+	}
+	if nodes, groups := r.passedOver(others); groups != "" {
+		r.note(fmt.Sprintf("files of %s at %s are not used, and are set aside: see `flotilla aside list`",
+			groups, ops.NodePhrase(nodes)))
+	}
+}
+
+// passedOver returns the nodes that nodesOf gives for any group, and the names of those groups.
+func (r *run) passedOver(nodesOf func(*ops.GroupRecovery) []wire.NodeID) (nodes []wire.NodeID, groups string) {
+	var names []string
+	for i := range r.Groups {
+		if at := nodesOf(&r.Groups[i]); len(at) > 0 {
+			nodes = append(nodes, at...)
+			names = append(names, r.Groups[i].Name())
+		}
+	}
+	if len(names) == 0 {
+		return nil, ""
+	}
+	groups = strings.Join(names[:min(len(names), maxNamed)], ", ")
+	if len(names) > maxNamed {
+		groups += fmt.Sprintf(" and %d more", len(names)-maxNamed)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(nodes))), groups
+}
+
+// keepPassedOver has the nodes set aside all that the plan passes over. It ignores a failure,
+// because the nodes check again before they act on a group, and then report it for that group.
+func (r *run) keepPassedOver(ctx context.Context) {
+	var q ops.LostGroups
+	for _, g := range r.Groups {
+		switch {
+		case g.Done || len(g.SetAsideAt) == 0:
+		case g.From == ops.FromSurvivor:
+			q.KeepInPlace = append(q.KeepInPlace, g.Group)
+		case g.Problem == "" || g.Source == wire.NoNode:
+			// Without a source, the operator is advised to restore or to give up the group. So its
+			// files are set aside even though the recovery leaves it alone.
+			q.KeepReplaced = append(q.KeepReplaced, g.Group)
+		}
+	}
+	if len(q.KeepInPlace)+len(q.KeepReplaced) > 0 {
+		_, _ = call(ctx, r, ops.RecoverGroups, q)
+	}
+}

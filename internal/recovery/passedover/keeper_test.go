@@ -1,0 +1,182 @@
+package passedover_test
+
+import (
+	"bytes"
+	"crypto/x509"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/internal/recovery/passedover"
+	"flotilla/internal/replica/aside"
+	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+)
+
+var check = testenv.Must
+
+// node is a data directory with group 1 of kv, and the keyspaces 2 to 4.
+type node struct {
+	*passedover.Keeper
+	t   *testing.T
+	dir string
+	log *logstore.Store
+}
+
+func newNode(t *testing.T) *node {
+	n := &node{t: t, dir: t.TempDir()}
+	plan := birth.Plan{
+		Name: "test", Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1"},
+		Groups: 1, Replication: 1,
+	}
+	b := plan.Of(1)
+	for i, name := range []string{"a", "b", "c"} {
+		b.Groups = append(b.Groups, catalog.Group{
+			ID: wire.GroupID(i + 2), Kind: catalog.KeyspaceKind, Name: name, Voters: []wire.NodeID{1},
+		})
+	}
+	c, err := catalog.Open(filepath.Join(n.dir, "catalog.db"), catalog.Options{})
+	check(t, err)
+	check(t, c.Bootstrap(b))
+	check(t, c.Close())
+	n.log, err = logstore.Open(logstore.Options{Dir: filepath.Join(n.dir, "log"), RotateBytes: 1 << 20})
+	check(t, err)
+	t.Cleanup(func() { check(t, n.log.Close()) })
+	check(t, birth.CreateLogs(n.log, 1, c.View().Groups))
+	check(t, os.Mkdir(filepath.Join(n.dir, "keyspaces"), 0o700))
+	n.Keeper = passedover.New(t.Context(), n.dir, n.log, c.View)
+	return n
+}
+
+// append adds count entries of size bytes to a group's log.
+func (n *node) append(id wire.GroupID, count, size int) {
+	s, _ := n.log.State(id)
+	u := wire.LogUpdate{Group: id, SetHardState: true}
+	for i := range wire.Index(count) {
+		data := bytes.Repeat([]byte{byte(s.Last + 1 + i)}, size)
+		u.Entries = append(u.Entries, wire.Entry{Index: s.Last + 1 + i, Term: 1, Kind: wire.EntryData, Data: data})
+	}
+	u.HardState = wire.HardState{Term: 1, Commit: s.Last + wire.Index(count) - 1}
+	check(n.t, n.log.Commit([]wire.LogUpdate{u}))
+}
+
+// write changes a file in place, as a replica does with its headers.
+func (n *node) write(path, content string) {
+	check(n.t, os.WriteFile(filepath.Join(n.dir, path), []byte(content), 0o600))
+}
+
+func (n *node) keep(replicas ...passedover.Replica) passedover.Outcome {
+	out, err := n.Keep(n.t.Context(), replicas)
+	if err != nil {
+		n.t.Error(err)
+	}
+	return out
+}
+
+func (n *node) expectFolders(want int) {
+	n.t.Helper()
+	if folders, err := aside.List(n.dir); err != nil || len(folders) != want {
+		n.t.Fatalf("folders %v, %v; want %d", folders, err, want)
+	}
+}
+
+func TestAFolderOutlivesWhatBecomesOfTheReplicas(t *testing.T) {
+	n := newNode(t)
+	n.append(2, 3, 10)
+	n.append(3, 8, 1<<20) // this takes several steps
+	check(t, n.log.Commit([]wire.LogUpdate{{Group: 3, CompactTo: 2}}))
+	n.append(4, 1, 10)
+	files := []string{"keyspaces/2.tree", "keyspaces/3.tree", "keyspaces/4.tree.damaged"}
+	for _, path := range append(files, "keyspaces/4.tree") {
+		n.write(path, "old")
+	}
+	ended, _ := n.log.State(2)
+	overwritten, _ := n.log.State(3)
+	out := n.keep(
+		passedover.Replica{Group: 2, Fate: passedover.Ends},
+		passedover.Replica{Group: 3, Fate: passedover.Overwritten},
+		passedover.Replica{Group: 4},
+	)
+	check(t, out.Err)
+
+	check(t, n.log.Commit([]wire.LogUpdate{{Group: 2, Drop: true}, {Group: 3, Drop: true}}))
+	check(t, os.Remove(filepath.Join(n.dir, files[0])))
+	n.write(files[1], "new")
+	check(t, os.Remove(filepath.Join(n.dir, files[2])))
+
+	for _, path := range files {
+		if content, err := os.ReadFile(filepath.Join(out.Folder, path)); string(content) != "old" {
+			t.Errorf("%s has %q: %v", path, content, err)
+		}
+	}
+	if _, err := os.Stat(filepath.Join(out.Folder, "keyspaces/4.tree")); err == nil {
+		t.Error("the file of a replica that continues is set aside")
+	}
+	log, err := logstore.OpenReader(filepath.Join(out.Folder, "log"), func(c logstore.Corrupted) { t.Error(c) })
+	check(t, err)
+	defer log.Close()
+	if got := log.Groups(); len(got) != 2 {
+		t.Fatalf("logs: %+v", got)
+	}
+	for _, want := range []wire.GroupState{ended, overwritten} {
+		got, _ := log.State(want.Group)
+		last, err := log.Entries(want.Group, nil, want.Last, want.Last+1, 1)
+		check(t, err)
+		if got.First != want.First || got.HardState != want.HardState || last[0].Data[0] != byte(want.Last) {
+			t.Errorf("log %+v, want %+v", got, want)
+		}
+	}
+	view, err := catalog.Inspect(filepath.Join(out.Folder, "catalog.db"), time.Second)
+	if err != nil || view.NameOf(3) != "b" {
+		t.Errorf("the catalog: %v", err)
+	}
+}
+
+func TestRepeatedAndConcurrentOrdersMakeOneFolder(t *testing.T) {
+	n := newNode(t)
+	all := []passedover.Replica{{Group: 2, Fate: passedover.Ends}, {Group: 3, Fate: passedover.Ends}, {Group: 4}}
+	n.keep(all...)
+	n.expectFolders(0) // no replica has data
+
+	n.append(2, 1, 10)
+	n.append(3, 1, 10)
+	var orders sync.WaitGroup
+	for range 3 {
+		orders.Go(func() { n.keep(all...) })
+	}
+	orders.Wait()
+	n.keep(all[1])
+	n.expectFolders(1)
+
+	n.append(3, 1, 10)
+	if out := n.keep(all...); !slices.Equal(out.Kept, []wire.GroupID{3}) {
+		t.Errorf("after a further write: %+v", out)
+	}
+}
+
+func TestWhatIsNotKeptIsReported(t *testing.T) {
+	n := newNode(t)
+	n.append(1, 3, 10)
+	n.append(2, 1, 10)
+	n.write(aside.Dir, "no directory")
+	keyspace := passedover.Replica{Group: 2, Fate: passedover.Ends}
+	if out := n.keep(keyspace); out.Err == nil || !slices.Equal(out.Failed, []wire.GroupID{2}) {
+		t.Errorf("without a place for the folder: %+v", out)
+	}
+	check(t, os.Remove(filepath.Join(n.dir, aside.Dir)))
+
+	// The beginning of group 1 is now only in the files of its machine.
+	check(t, machinestate.OwnershipIn(n.dir).Acquire(1, machinestate.UnknownSize))
+	check(t, n.log.Commit([]wire.LogUpdate{{Group: 1, CompactTo: 1}}))
+	out := n.keep(passedover.Replica{Group: 1, Fate: passedover.Ends}, keyspace)
+	if !slices.Equal(out.Failed, []wire.GroupID{1}) || !slices.Equal(out.Kept, []wire.GroupID{2}) {
+		t.Errorf("with a machine on disk: %+v", out)
+	}
+}

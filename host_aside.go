@@ -135,7 +135,8 @@ func (h *Host) giveUpDirectory(why aside.Reason) error {
 	}
 	hasData := err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && view.Applied > 0 && view.Incarnation > 0
 	if !hasData {
-		if hasData, err = h.replicasMayHoldData(); err != nil {
+		hasData, err = h.replicasMayHoldData()
+		if err != nil {
 			return err
 		}
 	}

@@ -315,8 +315,8 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 
 // abandonDirectory stops a node that cannot go on with its data directory. The argument why is the
 // reason. If that is an UnsafeError, and the cluster has not registered this directory's generation
-// for the node, the directory is also marked as superseded. The next Open then sets its files aside,
-// and joins the cluster.
+// for the node, the directory is also marked as superseded. The next Open then sets its files
+// aside, and joins the cluster.
 //
 // It also stops the steward. No update reaches the local catalog any more, so the steward would
 // never see a task done, and would repeat it without any backoff.

@@ -68,7 +68,7 @@ func (h *Host) joinAfterLostDisk(ctx context.Context) error {
 		return err
 	}
 
-	// Under an earlier version, a group with a single voter took writes while the node was undecided.
+	// Under an earlier version, a group with one voter took writes while the node was undecided.
 	if h.holdsCommands() {
 		return h.supersededBecause(errors.New("it has taken writes, which are to be set aside"))
 	}

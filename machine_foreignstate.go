@@ -35,8 +35,8 @@ var errMayBeOwn = errors.New("if this node has only lost its data directory, it 
 //
 // The interface also matters if a machine has applied commands, but the node has lost its data
 // directory, and so cannot tell who has applied them. A StateReporter is then refused. The state of
-// any other machine is copied, and then replaced. So is that of a StateReporter if the node has only
-// set its data aside, because the folder still shows that the node wrote the state.
+// any other machine is copied, and then replaced. So is that of a StateReporter if the node has
+// only set its data aside, because the folder still shows that the node wrote the state.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was created. It is called after

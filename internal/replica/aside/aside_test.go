@@ -81,7 +81,8 @@ func crashes(n int, do func()) (crashed bool) {
 		}
 	}()
 	reached = func(p crashpoint.Point) {
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			crashed = true
 			panic(p)
 		}
@@ -141,11 +142,13 @@ func TestCrashAtAnyStepOfAMoveLeavesOneWholeCopy(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", n), func(t *testing.T) {
 				dir := newDataDir(t, layouts[name]...)
 				fill(t, dir, "data")
-				if crashed = crashes(n, func() { move(t, dir) }); !crashed {
+				crashed = crashes(n, func() { move(t, dir) })
+				if !crashed {
 					return
 				}
 				wantNumbers(t, dir)
-				must(t, os.MkdirAll(filepath.Join(dir, "keyspaces"), 0o700)) // as a starting node may
+				// A starting node may make this directory before it resumes.
+				must(t, os.MkdirAll(filepath.Join(dir, "keyspaces"), 0o700))
 
 				if len(resume(t, dir)) == 0 {
 					wantFiles(t, dir, "data")

@@ -129,7 +129,7 @@ const (
 	// one more file of a part that is a volume has been moved within that volume
 	AsideMovedWithin Point = "aside-moved-within"
 	AsideFilled      Point = "aside-filled"    // the folder has all its files, and is not listed
-	AsideDiscarded   Point = "aside-discarded" // the folder is not listed any more, and has its files
+	AsideDiscarded   Point = "aside-discarded" // the folder is not listed, and has its files
 )
 
 // RecoveryAtNode returns the points that survivors pass when they recover group 0, one keyspace in

@@ -80,7 +80,7 @@ var layout = cmdline.Layout{
 // nodeFlags groups the flags that configure a node.
 var nodeFlags = []cmdline.Group{
 	{Title: "The node", Names: "node-id data listen advertise tls-dir zone config"},
-	{Title: "The first start", Names: "bootstrap initial-cluster join join-token-file cluster start-empty"},
+	{Title: "The first start", Names: "bootstrap initial-cluster join join-token-file cluster"},
 	{Title: "etcd clients", Names: "etcd-listen etcd-advertise etcd-passwords etcd-unsafe-plaintext"},
 	{
 		Title:  "TLS for etcd clients",
@@ -109,7 +109,7 @@ var nodeFlags = []cmdline.Group{
 		Title: "Details of the logs", Detail: cmdline.OnRequest,
 		Names: "etcd-slow-request-threshold etcd-log-no-keys audit-log-size audit-log-files",
 	},
-	{Title: "Debugging", Detail: cmdline.OnRequest, Names: "debug leave-closed"},
+	{Title: "Debugging and emergencies", Detail: cmdline.OnRequest, Names: "debug leave-closed start-empty"},
 	{
 		Title: "Superseded by cluster set", Detail: cmdline.OnRequest,
 		Names: "replication etcd-auto-compaction-mode etcd-auto-compaction-retention",

@@ -39,7 +39,7 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 	if joins := joinCommands(s, node, r); len(joins) > 0 {
 		steps = append(steps, step{
 			"Do NOT restore at the other nodes: each would be a cluster of its own. Let them join, " +
-			"each with a new data directory or with --start-empty ID:LABEL, which keeps the old data, " +
+				"each with a new data directory or with --start-empty ID:LABEL, which keeps the old data, " +
 				"a certificate of the same CA, and its other flags, such as --etcd-listen. " +
 				"These are their old ids and addresses.", joins,
 		})

@@ -149,8 +149,8 @@ type Unrevoke struct {
 	Name string `max:"revoked"`
 }
 
-// SetSuspended sets Access.Suspended of a keyspace. From upgrade level 8 on, it also ends the expiry
-// of a keyspace that is set aside, if that is resumed before or after the command.
+// SetSuspended sets Access.Suspended of a keyspace. From upgrade level 8 on, it also ends the
+// expiry of a keyspace that is set aside, if that is resumed before or after the command.
 type SetSuspended struct {
 	ID        wire.GroupID
 	Suspended bool

@@ -29,7 +29,7 @@ func TestSetAsideFreesTheNameAndKeepsTheGroup(t *testing.T) {
 		SetAside{3, "a", "-", Forever}, SetAside{3, "a", "was", 0}, SetAside{4, "next", "was", Forever}, Keep{3},
 	), RefusedUnknown, RefusedVersion, RefusedName, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedInvalid)
 
-	// A restore that was planned before must not take the free name, and no Discard takes the group.
+	// A restore that was planned before must not take the free name, nor a Discard the group.
 	wantOutcomes(t, apply(t, c, 1, SetOpen{3, true}, aside, aside, Swap{4, 3, "a", "old", 200}, Discard{3, "was"}),
 		Done, Done, RefusedVersion, RefusedVersion, RefusedVersion)
 	wantSetAside(t, c, 3, "was", Forever)

@@ -33,8 +33,8 @@ type Options struct {
 	// Quota is the keyspace's quota in bytes. If it is 0, a new keyspace gets a quota that fits the
 	// source, and an existing keyspace keeps the quota that it has.
 	Quota int64
-	// Anew sets the keyspace's content aside, and copies the source from the beginning. It overrides
-	// two refusals:
+	// Anew sets the keyspace's content aside, and copies the source from the beginning. It
+	// overrides two refusals:
 	//   - A follower is replaced even if the source does not continue the follower's history.
 	//   - A fenced keyspace, which refuses writes because another keyspace has taken over from it,
 	//     is replaced even if the source cannot prove that it is that other keyspace.

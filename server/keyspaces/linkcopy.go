@@ -152,7 +152,7 @@ type copyFate int
 const (
 	// copyExpires: it is retired, and so is deleted after a day.
 	copyExpires copyFate = iota
-	// copyIsJudged: it stays until the successor's runner has found all its writes in the successor.
+	// copyIsJudged: it stays until the successor's runner has found all its writes there.
 	copyIsJudged
 	// copyIsKept: it stays until an operator deletes it. Below upgrade level 8 it is judged.
 	copyIsKept

@@ -19,6 +19,7 @@
 //	past.go            which free names belonged to keyspaces with data
 //	bundle.go          `flotilla debug bundle`
 //	aside.go           `flotilla aside`
+//	setaside.go        `flotilla keyspace set-aside`
 //	connect.go         how a client reaches a keyspace
 //	diagnosis.go       explaining and compacting a keyspace
 //	recovery.go        bringing groups back after the loss of their quorum

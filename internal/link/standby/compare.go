@@ -250,9 +250,9 @@ func (c *comparison) compareLink(p pair) {
 }
 
 // mayLinkAgain reports whether the declaration may set the link l up again. Three kinds never are.
-// A diverged copy differs from its original: following again would replace it, and only the operator
-// may decide that. A switch that is under way must not be disturbed. And a link that forwards writes
-// needs credentials that can write, which those of the declaration may not.
+// A diverged copy differs from its original: following again would replace it, and only the
+// operator may decide that. A switch that is under way must not be disturbed. And a link that
+// forwards writes needs credentials that can write, which those of the declaration may not.
 func mayLinkAgain(l linkwire.Link) bool {
 	return l.State != linkwire.Diverged && l.State != linkwire.Switching && !l.Forward
 }

@@ -28,8 +28,8 @@ type cause struct {
 	next phrase.Step
 }
 
-// setAsideOrExcept is the advice for a keyspace that is in the way of a copy. No advice here deletes
-// a keyspace, because the comparison cannot know that its data exists elsewhere.
+// setAsideOrExcept is the advice for a keyspace that is in the way of a copy. No advice here
+// deletes a keyspace, because the comparison cannot know that its data exists elsewhere.
 const setAsideOrExcept = "run `flotilla keyspace set-aside {keyspace}` here, which keeps its data under another name, " +
 	"after which that of the source is copied; or list it under `except` in the declaration"
 

@@ -88,14 +88,14 @@ func planGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans,
 		_ = t.catchUp(bounded) // Ignore a failure: the leader may be among the lost nodes.
 		cancel()
 	}
-	return t.groupRecovery().Plan(ctx, q)
+	return t.groupRecovery().Plan(ops.WithBackupPlace(ctx, q.From), q)
 }
 
 func recoverGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupPlans{}, err
 	}
-	return t.groupRecovery().Recover(ctx, q)
+	return t.groupRecovery().Recover(ops.WithBackupPlace(ctx, q.From), q)
 }
 
 // discardLost deletes a replaced keyspace that is still in the planned state. It succeeds if the

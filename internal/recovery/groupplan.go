@@ -69,6 +69,8 @@ type groupPlan struct {
 	lastCommandIndex wire.Index
 	// replacedUpTo is how far the backup has this group's own log, if Backup describes a successor.
 	replacedUpTo wire.Index
+	// comparedElsewhere says that Backup describes another place than the one the cluster ships to.
+	comparedElsewhere bool
 	// faulty says that a survivor's replica does not work. A comparison then cannot tell what that
 	// replica has.
 	faulty bool
@@ -355,6 +357,7 @@ func (gs Groups) compareWithBackup(ctx context.Context, plans []*groupPlan, repl
 	for _, p := range plans {
 		p.Backup = compared.Copies[p.Group]
 		p.replacedUpTo = compared.ReplacedUpTo[p.Group]
+		p.comparedElsewhere = compared.Elsewhere
 	}
 	reply.OnlyInBackup = compared.OnlyInBackup
 	firstNew := peek.NextGroupID(v)

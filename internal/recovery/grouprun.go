@@ -158,7 +158,7 @@ func (gs Groups) mustPrepareBackup(p *groupPlan, readFailure string) bool {
 	if gs.PrepareBackup == nil {
 		return false // there is no backup
 	}
-	compared := gs.CompareBackup != nil && readFailure == ""
+	compared := gs.CompareBackup != nil && readFailure == "" && !p.comparedElsewhere
 	if !compared {
 		return true
 	}

@@ -315,6 +315,8 @@ type LostGroups struct {
 	// aside, in one folder, what a recovery of those groups passes over. The former are to go on from
 	// a survivor, and the latter are not. A node before version 0.8 refuses them.
 	KeepInPlace, KeepReplaced []wire.GroupID `max:"groups" record:",optional"`
+	// From is where the backup is.
+	From BackupPlace `record:",optional"`
 }
 
 // GroupPlans describes the recovery of many groups. A plan lists only the groups that have

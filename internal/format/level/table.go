@@ -164,6 +164,13 @@ var table = [Top + 1]additions{
 		summary:  "keyspaces that are set aside instead of deleted",
 		commands: []string{"SetAside", "Keep"},
 		fields:   []string{"RaiseLevel.Founding", "Group.Founding"},
-		formats:  map[string]uint64{"catalog": 10, "given-up": 1, "aside": 1, "start-empty": 1, "clocks": 1},
+		formats: map[string]uint64{
+			"catalog":        10,
+			"given-up":       1,
+			"aside":          1,
+			"start-empty":    1,
+			"clocks":         1,
+			"backup lacking": 1,
+		},
 	},
 }

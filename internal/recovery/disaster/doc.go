@@ -23,6 +23,7 @@
 //	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)
 //	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
+//	namedplace.go  having the nodes compare the place that --from names
 //	repeat.go   repeating those restores if they lose their connection
 //	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
 //	replaced.go  step 5

@@ -37,6 +37,9 @@ func call[Request, Reply any](ctx context.Context, r *run, op ops.Command[Reques
 
 // plan fills r's Result with what the recovery would do. It changes nothing in the cluster.
 func (r *run) plan(ctx context.Context) (err error) {
+	if err := r.locateBackup(ctx); err != nil {
+		return err
+	}
 	if len(r.lostRequest.Nodes)+len(r.lostRequest.Disks) == 0 {
 		// Nothing is to be given up, so group 0 needs no recovery. Data groups may still need one.
 		r.Done, r.KeptQuorum = true, true
@@ -88,7 +91,8 @@ func (r *run) markGroupsUnsupported() {
 func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
 	r.BackupError, r.mustRaiseLevel = "", false
-	for q := (ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup}); ; {
+	q := ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup, From: r.place}
+	for {
 		if !r.Done {
 			q.Disks = r.LostDisks // once group 0 is done, the catalog lists their replicas as lost
 		}
@@ -97,7 +101,9 @@ func (r *run) planGroups(ctx context.Context) error {
 			page, err = call(ctx, r, ops.PlanGroups, q)
 			return page.Listed, err
 		})
-		if err != nil {
+		if errors.Is(err, client.ErrUsage) && r.place.URL != "" {
+			return r.planBesideOldNode(ctx)
+		} else if err != nil {
 			return err
 		}
 

@@ -39,6 +39,8 @@ type run struct {
 	// recovery even if group 0 still has its quorum. Nodes of version 0.4 do not know that field,
 	// and can recover only group 0. So planning clears the field for them (nodesRunVersion04).
 	lostRequest ops.LostNodes
+	// place is the result of Backup.Locate, which every request about the backup carries.
+	place ops.BackupPlace
 	// mustRaiseLevel is true if some keyspace can be recovered only after the upgrade level is
 	// raised.
 	mustRaiseLevel bool
@@ -303,7 +305,7 @@ func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
 
 	problem := "its recovery has begun, and goes on when you repeat the command"
 	for lastProgress := time.Now(); len(waiting) > 0 && time.Since(lastProgress) < r.request.Timeout; {
-		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup}
+		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup, From: r.place}
 		for id := range waiting {
 			q.Groups = append(q.Groups, id)
 		}

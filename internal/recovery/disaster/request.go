@@ -58,6 +58,9 @@ type Request struct {
 // Backup is the part of a recovery that reads the backup. The notes that its methods return are
 // shown to the operator.
 type Backup interface {
+	// Locate is called first. It describes the place that the operator has named, and returns the
+	// zero value if the nodes are to use the one in their settings.
+	Locate(ctx context.Context) (ops.BackupPlace, error)
 	// Check is called for each plan, and changes nothing in the cluster. groups are those that the
 	// plan restores from the backup, and may be empty. Check sets Problem in each that cannot be
 	// restored, and Done in each that needs nothing. An error refuses the whole recovery.

@@ -24,6 +24,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
+	"flotilla/server/survey"
 )
 
 type nodeIDs = []flotilla.NodeID
@@ -71,6 +72,8 @@ func (s *site) reopenSuperseded() {
 }
 
 func (s *site) surveyAt(ctx context.Context, id flotilla.NodeID) (client.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
 	return client.StatusOf(ctx, s.NativeConfig(id, pki.AllRights()))
 }
 
@@ -92,7 +95,7 @@ func (s *site) awaitWhole(at flotilla.NodeID) {
 // only the command for them.
 func (s *site) awaitWaiting(at flotilla.NodeID, count int) (waiting nodeIDs) {
 	s.t.Helper()
-	time.Sleep(20 * time.Second)
+	time.Sleep(12 * time.Second)
 	st, err := s.surveyAt(s.ctx, at)
 	testenv.Must(s.t, err)
 	for _, f := range st.Findings {
@@ -154,7 +157,9 @@ func TestLostDisksAreGivenUpAndTheirNodesStay(t *testing.T) {
 			if !slices.Equal(plan.LostDisks, waiting) || plan.KeptQuorum != (nodes == 5) || len(plan.Groups) == 0 {
 				t.Errorf("the plan for %v is %+v", waiting, plan)
 			}
-			s.awaitWaiting(left, waits)
+			if s.Node(waiting[0]).Host.Serving() {
+				t.Error("the dry run has admitted a node")
+			}
 
 			s.giveUp(waiting)
 			s.awaitWhole(left)
@@ -250,8 +255,10 @@ func TestRevertedMajorityIsToldTheWayOut(t *testing.T) {
 		s.mount(2, 3)
 		waiting := s.awaitWaiting(1, 2)
 
-		st, err := s.surveyAt(s.ctx, 2)
+		reports, err := client.Reports(s.ctx, s.NativeConfig(2, pki.AllRights()))
 		testenv.Must(t, err)
+		testenv.Must(t, reports[0].Err)
+		st := survey.Merge(reports[0].Status, nil, nil)
 		if slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool { return strings.Contains(f.Next, "--gone") }) {
 			t.Errorf("a reverted node advises giving up the good one: %+v", st.Findings)
 		}
@@ -280,8 +287,11 @@ func TestOnlyANodeThatWaitsLosesItsDisk(t *testing.T) {
 func TestGroup0IsNotRecoveredWithoutDisksBelowLevel8(t *testing.T) {
 	onSite(t, 3, level.Version07, func(t *testing.T, s *site) {
 		s.withKey()
+		s.top = 0 // the nodes are upgraded, but that is not finalized
+		s.Kill(1)
+		s.Restart(1)
 		s.unmount(2, 3)
-		time.Sleep(20 * time.Second)
+		time.Sleep(15 * time.Second)
 		st, err := s.surveyAt(s.ctx, 1)
 		testenv.Must(t, err)
 		if !strings.HasSuffix(st.Findings[0].Next, "`flotilla cluster recover --gone 2,3`") {

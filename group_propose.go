@@ -114,7 +114,7 @@ func (p *Proposal) Result() (Result, error) {
 
 // ProposeAsync is like Propose, but returns without waiting for the outcome. It copies data before
 // it returns. ctx applies to the whole proposal. If too many bytes of commands are waiting already,
-// the proposal fails with CodeOverloaded.
+// the proposal fails with CodeOverloaded. The call itself blocks only during Config.FoundingWait.
 //
 // Commands are applied in the order of the calls, at any node, also across elections and
 // hand-overs. Below upgrade level 6 that is certain only at a leader that stays. Any command may

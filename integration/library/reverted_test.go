@@ -332,12 +332,13 @@ func TestNewlyFoundedDirectoryJoins(t *testing.T) {
 func TestJoinKeepsWritesOfANewlyFoundedNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication = 1 }
-		add(t, c.open(1), 1, 5)
+		c.open(1)
 		c.close(1)
+		c.plantUndecidedWrite(1)
 		c.change = func(cfg *flotilla.Config) { cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[2]} }
-		if got := sum(t, c.open(1), 1); got != 5 {
-			t.Errorf("sum %d, want 5", got)
-		}
+		c.open(1)
+		c.close(1)
+		wantCommandIn(t, c.dirOf(1), 1)
 	})
 }
 

@@ -213,14 +213,7 @@ func TestWritesOfAnUndecidedNodeAreSetAside(t *testing.T) {
 		check(t, os.RemoveAll(c.dirOf(3)))
 		c.open(3)
 		c.close(3)
-		log, err := logstore.Open(logstore.Options{Dir: filepath.Join(c.dirOf(3), "log")})
-		check(t, err)
-		check(t, errors.Join(log.Commit([]wire.LogUpdate{{
-			Group:        1,
-			SetHardState: true,
-			HardState:    wire.HardState{Term: 1, Vote: 3},
-			Entries:      []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("acknowledged")}},
-		}}), log.Close()))
+		c.plantUndecidedWrite(3)
 
 		c.open(1)
 		c.open(2)
@@ -231,4 +224,17 @@ func TestWritesOfAnUndecidedNodeAreSetAside(t *testing.T) {
 		c.awaitReady(3)
 		wantCommandIn(t, c.wantFolders(aside.Superseded)[0].Path, 1)
 	})
+}
+
+// plantUndecidedWrite puts a command into the log of group 1 at a stopped node. Up to version 0.7, a
+// group's only voter took such a write while its node was undecided.
+func (c *testCluster) plantUndecidedWrite(id flotilla.NodeID) {
+	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(c.dirOf(id), "log")})
+	check(c.t, err)
+	check(c.t, errors.Join(log.Commit([]wire.LogUpdate{{
+		Group:        1,
+		SetHardState: true,
+		HardState:    wire.HardState{Term: 1, Vote: id},
+		Entries:      []wire.Entry{{Term: 1, Index: 1, Kind: wire.EntryData, Data: []byte("acknowledged")}},
+	}}), log.Close()))
 }

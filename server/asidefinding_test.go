@@ -43,8 +43,14 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 			next: "`flotilla aside save aside/1 aside-2-1.snap --node 2` and " +
 				"`flotilla keyspace restore shop --from aside-2-1.snap --as shop-aside-2-1`",
 		},
-		"a recovery":          {items: one("shop", ops.StandingReplaced), level: "warning", text: "may lack writes of keyspace shop"},
-		"an unknown keyspace": {items: one("shop", ops.StandingUnknown), level: "fault", text: "has never known keyspace shop"},
+		"a recovery": {
+			items: one("shop", ops.StandingReplaced), level: "warning",
+			text: "may lack writes of keyspace shop",
+		},
+		"an unknown keyspace": {
+			items: one("shop", ops.StandingUnknown), level: "fault",
+			text: "has never known keyspace shop",
+		},
 		"a rebuild without space": {
 			items: one("shop", ops.StandingContinued), rebuilding: true, level: "fault",
 			text: "its rebuild may not finish", next: "enlarge the disk",

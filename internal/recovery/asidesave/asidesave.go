@@ -160,6 +160,8 @@ func notesOnFiles(contents *kept.Contents) (notes []string) {
 	for _, f := range contents.Files {
 		if f.Bytes > 0 && kept.IsSingleFile(f.Path) {
 			notes = append(notes, f.Path+" of that folder is not in the archive: --files copies it")
+		} else if kept.IsDamagedLog(f.Path) {
+			notes = append(notes, f.Path+" of that folder is a damaged log, and may have later writes: --files copies it")
 		}
 	}
 	return notes

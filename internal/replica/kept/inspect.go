@@ -68,6 +68,12 @@ func groupIn(relative string, pattern *regexp.Regexp) (wire.GroupID, bool) {
 	return parseGroup(match[1])
 }
 
+// IsDamagedLog reports whether a path within a folder is that of a damaged file of the node's log,
+// which a recovery has kept and which nothing reads.
+func IsDamagedLog(relative string) bool {
+	return path.Dir(relative) == "log" && path.Ext(relative) == ".kept"
+}
+
 // inspect finds the groups that have data in a folder. It goes by the files and not by the folder's
 // catalog, which may be missing, and also lists groups that the node had no replica of.
 func inspect(made aside.Folder) *contents {
@@ -86,7 +92,7 @@ func inspect(made aside.Folder) *contents {
 	walkErr := walk(folder, "", 0, func(relative string, info fs.FileInfo) {
 		c.bytes += spaceOf(info)
 		// A recovery writes a new log with only its groups, and adds the damaged files of the node's.
-		if path.Dir(relative) == "log" && (made.Why != aside.Recovery || path.Ext(relative) == ".kept") {
+		if IsDamagedLog(relative) || (path.Dir(relative) == "log" && made.Why != aside.Recovery) {
 			c.hasNodesLog = true
 		}
 		if id, found := groupIn(relative, keyspaceFile); found {

@@ -155,7 +155,8 @@ func (c cutOff) Read(ctx context.Context, q ops.AsidePartRequest) (ops.AsidePart
 
 func TestBrokenCopyLeavesNothing(t *testing.T) {
 	parent := t.TempDir()
-	_, err := Copy(t.Context(), cutOff{newKeeper(t)}, ops.AsideRequest{Path: "aside/1"}, filepath.Join(parent, "copy"), nil)
+	from := cutOff{newKeeper(t)}
+	_, err := Copy(t.Context(), from, ops.AsideRequest{Path: "aside/1"}, filepath.Join(parent, "copy"), nil)
 	if left, _ := os.ReadDir(parent); !errors.Is(err, errCutOff) || len(left) > 0 {
 		t.Errorf("got %v, and %v is left", err, left)
 	}

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"sort"
 	"time"
 
@@ -179,7 +178,7 @@ func (k *Keeper) Read(_ context.Context, q ops.AsidePartRequest) (ops.AsidePart,
 	return ops.AsidePart{Data: part}, nil
 }
 
-func isZero(b []byte) bool { return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 }) }
+func isZero(b []byte) bool { return bytes.Count(b, []byte{0}) == len(b) }
 
 // readAt fills part with the bytes from offset on. root is the folder or the single file.
 func (t *transfer) readAt(root string, part []byte, offset int64) error {

@@ -13,10 +13,12 @@ import (
 var standingTexts = map[ops.Standing]string{
 	ops.StandingUnknown:   "the cluster has never known %s, so this may be the only copy",
 	ops.StandingNoReplica: "the cluster has no replica of %s, so this may be the only copy",
-	ops.StandingReplaced:  "the cluster may lack writes of %s, after a recovery, a restore or the replacement of most replicas",
+	ops.StandingReplaced: "the cluster may lack writes of %s, " +
+		"after a recovery, a restore or the replacement of most replicas",
 	ops.StandingUnchecked: "the cluster may lack writes of %s, which cannot be checked without the old catalog",
 	ops.StandingDeleted:   "the cluster has deleted %s, so this may be the only copy",
-	ops.StandingContinued: "the cluster knows of no break in the history of %s, which does not prove that it has every write",
+	ops.StandingContinued: "the cluster knows of no break in the history of %s, " +
+		"which does not prove that it has every write",
 }
 
 // Explain returns a clause for each standing among groups, which are sorted by that.

@@ -135,7 +135,8 @@ func openStopped(dir string) (*kept.Keeper, error) {
 	}
 	view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), shell.LockTimeout)
 	if errors.Is(err, catalog.ErrInUse) {
-		return nil, exit.Named(exit.Unavailable, "in_use", err, "that node runs: give --node ID in place of --data, or stop it")
+		return nil, exit.Named(exit.Unavailable, "in_use", err,
+			"that node runs: give --node ID in place of --data, or stop it")
 	}
 	if err != nil || !view.Born {
 		view = nil

@@ -89,7 +89,8 @@ func (r *saveResult) copyFiles(ctx context.Context, t target, progress kept.Prog
 	r.Groups = append([]ops.AsideGroup{}, contents.Groups...)
 	if err == nil && contents.Problem != "" {
 		incomplete := fmt.Errorf("%s has only a part of %s: %s", r.File, r.Path, contents.Problem)
-		return exit.Named(exit.Unavailable, "incomplete", incomplete, "check the disks and mounts of that node, and save again")
+		return exit.Named(exit.Unavailable, "incomplete", incomplete,
+			"check the disks and mounts of that node, and save again")
 	}
 	return err
 }
@@ -108,7 +109,8 @@ func classifySaveError(err error, isArchive bool) error {
 			"put FILE on another disk: it needs space for the folder, the archive, and twice the largest keyspace")
 	case errors.Is(err, asidesave.ErrRebuild):
 		return exit.New(exit.Corrupt, err,
-			"nothing was saved; --files copies the folder as it is, and a program with its own state machine reads that with salvage.Save")
+			"nothing was saved; --files copies the folder as it is, "+
+				"and a program with its own state machine reads that with salvage.Save")
 	}
 	return err
 }

@@ -2,19 +2,19 @@
 # Shares a time among all the searches for unknown faults, with fresh seeds. It stops at the first failure, and prints the command that repeats it.
 #   scripts/soak.sh DURATION [SEARCH...]
 #     DURATION  such as 30s, 90m or 8h. Compiling does not count, except that of chaos's nodes, each search runs at least one batch, and the last batch is finished
-#     SEARCH    schedules, comparison, simulator, crossings, races, fuzzing or chaos; the default is all of them
+#     SEARCH    schedules, comparison, simulator, crossings, races, accidents, fuzzing or chaos; the default is all of them
 # Chaos needs root, and an otherwise idle machine. SOAK_SEED names the first seed, and SOAK_JOBS how many processes search at once.
 # shellcheck disable=SC2317 # the functions of the searches are called by name
 set -euo pipefail
 cd "$(dirname "$0")/.."
 usage() { sed -n '2,6s/^# //p' scripts/soak.sh; }
 
-searches=(schedules comparison simulator crossings races fuzzing chaos)
+searches=(schedules comparison simulator crossings races accidents fuzzing chaos)
 # Each search has its share of the time in percent, the unit of its count, and the size of its first batch. A batch doubles until it takes
 # batch_seconds, so that short runs end in time and long ones spend little on starting. Chaos has a size of its own, below.
-declare -A share=([schedules]=10 [comparison]=8 [simulator]=15 [crossings]=27 [races]=5 [fuzzing]=15 [chaos]=20)
-declare -A unit=([schedules]=schedules [comparison]=schedules [simulator]=seeds [crossings]=seeds [races]=seeds [fuzzing]=inputs [chaos]='seconds of faults')
-declare -A batch=([schedules]=50 [comparison]=50 [simulator]=1 [crossings]=1 [races]=1 [fuzzing]=1000 [chaos]=60)
+declare -A share=([schedules]=10 [comparison]=8 [simulator]=15 [crossings]=20 [races]=4 [accidents]=8 [fuzzing]=15 [chaos]=20)
+declare -A unit=([schedules]=schedules [comparison]=schedules [simulator]=seeds [crossings]=seeds [races]=seeds [accidents]=seeds [fuzzing]=inputs [chaos]='seconds of faults')
+declare -A batch=([schedules]=50 [comparison]=50 [simulator]=1 [crossings]=1 [races]=1 [accidents]=1 [fuzzing]=1000 [chaos]=60)
 declare -A batch_seconds=([fuzzing]=480 [chaos]=0)
 declare -A used count
 
@@ -70,7 +70,7 @@ build() {
 	schedules) go test -c -tags invariants -o "$work/$1.bin" ./raft/rafttest/script ;;
 	comparison) go build -C raft/rafttest/diff -o "$work/$1.bin" . ;;
 	simulator) go build -tags invariants -o "$work/$1.bin" ./integration/hostsim/cmd/sim ;;
-	crossings | races) go test -c -tags integration -o "$work/$1.bin" ./integration/crossings ;;
+	crossings | races | accidents) go test -c -tags integration -o "$work/$1.bin" ./integration/crossings ;;
 	fuzzing) FUZZTIME=1x scripts/fuzz.sh >"$work/fuzz.bin" 2>&1 || { cat "$work/fuzz.bin"; exit 1; } ;;
 	chaos) scripts/chaos.sh --help >"$work/chaos.bin" 2>&1 || { cat "$work/chaos.bin"; exit 1; } ;;
 	esac
@@ -95,7 +95,7 @@ describe() {
 		program=("$work/$1.bin" "${flags[@]}")
 		repetition="go run -tags invariants ./integration/hostsim/cmd/sim ${flags[*]}"
 		;;
-	crossings | races)
+	crossings | races | accidents)
 		flags=(-crossing-seed "$2" -crossing-seeds "$3")
 		program=(env -C integration/crossings "$work/$1.bin" -test.timeout 30m -test.run "^Test${1^}\$" "${flags[@]}")
 		repetition="go test -tags integration ./integration/crossings -run 'Test${1^}\$' ${flags[*]}"

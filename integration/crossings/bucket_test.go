@@ -80,6 +80,21 @@ var bucketSteps = []crossingStep{
 	{"purge", nil, onTenant(40, func(w *crossing, k *tenant) bool {
 		return w.backupRuns() && !k.exists() && w.lastKeyspaceOf(k).heldIn == w.life
 	}), (*crossing).purge},
+	{"backup settle", rows(ops.ShowLacking.Op, ops.SettleLacking.Op), onCluster(1, (*crossing).isSaved), (*crossing).settle},
+}
+
+// settle ends the warning about the writes that only an earlier life of the backup has.
+func (w *crossing) settle(*tenant) {
+	w.eventually(shipRound, func() error {
+		if err := errOf(ops.SettleLacking.Call(w.ctx(), w.operator(), ops.LackingRequest{})); err != nil {
+			return err
+		}
+		left, err := ops.ShowLacking.Call(w.ctx(), w.operator(), ops.LackingRequest{})
+		if err == nil && len(left.Keyspaces) > 0 {
+			return fmt.Errorf("the writes that the cluster lacks are settled, and %+v are still listed", left.Keyspaces)
+		}
+		return err
+	})
 }
 
 // purge removes the deleted keyspaces of a free name from the backup, as `backup purge --earlier`.
@@ -102,6 +117,7 @@ func (w *crossing) purge(k *tenant) {
 		if slices.Contains(left, id) {
 			w.failf("the backup still has group %d of %s after its purge", id, k.name)
 		}
+		w.release(id)
 		if c := w.contents[id]; c != nil {
 			c.heldIn = ""
 		}

@@ -209,6 +209,7 @@ func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
 				k.name, r.Header.Revision, id, k.revision)
 		}
 		k.revision = r.Header.Revision
+		w.acknowledged(key, k.name, k.group)
 	}
 	return err
 }

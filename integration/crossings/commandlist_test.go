@@ -14,13 +14,14 @@ import (
 // TestEveryOperationIsInTheCrossings demands a step for each of those.
 var sendsOperations = []string{
 	"keyspace create", "keyspace list", "keyspace show", "keyspace get", "keyspace set", "keyspace quota",
+	"aside list", "aside save", "aside discard", "keyspace set-aside",
 	"keyspace compact", "keyspace delete", "keyspace copy", "keyspace import", "keyspace access", "keyspace trust",
 	"keyspace distrust", "keyspace open", "keyspace close", "keyspace suspend", "keyspace resume",
 	"keyspace follow", "keyspace compare", "keyspace switch", "keyspace finish", "keyspace forget",
 	"cert revoke", "cert revoked", "cert unrevoke",
 	"member drain", "member replace-address", "member token", "member add", "member remove",
 	"cluster get", "cluster set", "cluster dump", "cluster upgrade", "cluster confirm",
-	"backup configure", "backup show", "backup stop", "debug bundle",
+	"backup configure", "backup settle", "backup show", "backup stop", "debug bundle",
 	"group transfer", "group snapshot", "group create", "group delete", "group recover",
 }
 

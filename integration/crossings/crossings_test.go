@@ -31,6 +31,7 @@ var (
 // notDrawn has the reason for each operation that no step carries out.
 var notDrawn = map[*ops.Op]string{
 	ops.JoinToken:           "it needs the CA's key at a node, and only obtains the certificate with which a node then joins",
+	ops.ReviewBackupAt.Op:   "the model knows one place of the backup, so only TestAccidents gives `cluster recover --from`",
 	ops.RepeatRevocation.Op: "only a revocation that the cluster has lost is repeated, and its effect is that of ops.Revoke at an earlier time",
 }
 
@@ -61,6 +62,7 @@ func crossingSteps() []crossingStep {
 		adviceSteps,
 		bucketSteps,
 		embedderSteps,
+		asideSteps,
 	)
 }
 
@@ -114,10 +116,10 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 // only to what has a quorum, so a repetition can take another way.
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
-	disturbed, atTheBucket := map[string]int{}, map[string]int{}
+	disturbed, atTheBucket, judged := map[string]int{}, map[string]int{}, keyTally{}
 	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 3, 1)), false)
-		w.tally, w.disturbed = advice, disturbed
+		w.tally, w.disturbed, w.judged = advice, disturbed, judged
 		w.beginWithReaders(atTheBucket)
 		for range *crossingLength {
 			site, step, k := w.draw()
@@ -133,6 +135,7 @@ func TestCrossings(t *testing.T) {
 	t.Log("commands disturbed:", disturbed)
 	checkBucketWasTried(t, seeds, atTheBucket)
 	advice.report(t, seeds)
+	judged.report(t, inKeyspace)
 	checkAllOrdersWereLate(t, seeds, orders)
 	for _, s := range crossingSteps() {
 		if isFullRun(seeds) && taken[s.name] == 0 && s.name != "inherit" {
@@ -227,6 +230,7 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 	w.check()
 	beside.judge()
 	w.checkAdviceHasWorked()
+	w.checkRecoverable()
 	w.random = rand.New(rand.NewPCG(w.seed, uint64(len(w.history))))
 }
 

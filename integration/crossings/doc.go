@@ -23,6 +23,12 @@
 // the model as it goes. So a race has a small state of its own, and each command a pure
 // specification on that state. Some order of the commands must explain the result.
 //
+// A ledger judges each step besides the model: no step of the product, and no advice that is
+// followed, may make an acknowledged key unrecoverable. TestAccidents has only that judge. So it can
+// draw what the model cannot follow: disks that vanish, return, revert and rot, a backup that moves,
+// clocks that step, and an operator who types whatever is advised. It must also pass with proofs
+// that lie (scripts/mutants.sh -lies 50). TestLastCopies plays its openings alone.
+//
 // TestClientsKeepTheirKeyspaceAndRights runs the same model with only the steps about rights, and
 // tries every client after each. TestEveryOperationIsInTheCrossings demands a step for each
 // operation of package ops, and TestEveryCommandIsInTheCrossings one for each other command.
@@ -42,6 +48,7 @@
 //   - embedder_test.go: the groups of an embedder's machine, and the checks of its files
 //   - diskmachine_test.go: that machine
 //   - recover_test.go: recoveries, and what they may lose
+//   - aside_test.go: setting a keyspace aside, and saving and discarding a node's folders
 //   - alive_test.go: the commands that give something up, for what is in truth alive
 //   - orders_test.go: the orders of recoveries, delayed and repeated
 //   - commands_test.go: the same for the orders to restore and to switch, which a client sends
@@ -70,7 +77,18 @@
 //   - racecommands_test.go: the state of a race, and each command with its specification
 //   - raceorder_test.go: the search for an order
 //
+// The accidents:
+//   - accidents_test.go: the test, the course of a step, and nodes that stop, start and refuse
+//   - disks_test.go: what happens to disks
+//   - operator_test.go: the operator's own commands
+//   - outages_test.go: a backup that fails and moves, and clocks that step
+//   - peersite_test.go: the second site, and its links
+//   - wordforword_test.go: typing the commands that a finding or a refusal prints
+//   - openings_test.go: sequences that leave a key with one copy
+//
 // The checks after each step:
+//   - ledger_test.go: the keys that must be recoverable, and when one is given up
+//   - places_test.go: reading every place that may have a key
 //   - checks_test.go: what must hold of every site
 //   - rights_test.go: the clients, and what each may do
 //   - pages_test.go: the same for metrics and the browser of keys

@@ -209,6 +209,7 @@ func (w *crossing) goBack(k *tenant) {
 		return
 	}
 	w.must(w.operator().DeleteKeyspace(w.ctx(), k.name))
+	w.release(k.group)
 	w.deleted(k)
 	w.follow(k)
 }

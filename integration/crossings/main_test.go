@@ -3,6 +3,7 @@
 package crossings
 
 import (
+	"log/slog"
 	"testing"
 
 	"flotilla/internal/testutil/testenv"
@@ -10,6 +11,8 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
+	// A node without a logger writes its alerts to the default one.
+	slog.SetDefault(slog.New(slog.DiscardHandler))
 	m.Run()
 }
 

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -210,6 +211,8 @@ type crossingRun struct {
 	tally adviceTally
 	// writes counts the keys that were made up.
 	writes int
+	// clockError is how far the wall clocks of all nodes are ahead, in nanoseconds.
+	clockError atomic.Int64
 
 	sites []*crossing
 	wan   wan
@@ -220,6 +223,9 @@ type crossingRun struct {
 	knowsTenants bool
 
 	disturbances
+	ledger
+	// scratch is a directory for the ledger's readers, and for volumes that are not mounted.
+	scratch string
 }
 
 // crossing is the cluster of one site, and its model.
@@ -282,7 +288,11 @@ type programContext struct {
 }
 
 func (p programContext) Context() context.Context {
-	node := &probe.Node{TopLevel: p.w.program, BeforeRecoveryCall: p.w.orders.intercept}
+	node := &probe.Node{
+		TopLevel:           p.w.program,
+		BeforeRecoveryCall: p.w.orders.intercept,
+		WallClock:          func() time.Time { return time.Now().Add(time.Duration(p.w.clockError.Load())) },
+	}
 	p.w.probes = append(p.w.probes, node)
 	return probe.With(p.TB.Context(), node)
 }
@@ -297,6 +307,8 @@ func newRun(t *testing.T, seed uint64) *crossingRun {
 		random:      rand.New(rand.NewPCG(seed, 0)),
 		credentials: t.TempDir(),
 		tally:       newAdviceTally(),
+		ledger:      newLedger(),
+		scratch:     t.TempDir(),
 	}
 }
 
@@ -375,6 +387,7 @@ func (r *crossingRun) newSite(name string) *crossing {
 		asked:       map[propertyOf]bool{},
 	}
 	r.sites = append(r.sites, w)
+	w.addBucket(w.bucket)
 	return w
 }
 
@@ -400,6 +413,7 @@ func (w *crossing) options(nodes int, edit func(*flotilla.Config)) etcdtest.Opti
 		if edit != nil {
 			edit(c)
 		}
+		w.addDirectory(c.Dir)
 	}
 	return o
 }

@@ -17,7 +17,7 @@ import (
 
 // recoveryReads are the calls of a recovery that change nothing. Every other one counts as an
 // order, so a new order is delayed and repeated without a change here.
-var recoveryReads = []string{"report", "groups", "replicas", "replica", "query"}
+var recoveryReads = []string{"report", "groups", "replicas", "replica", "query", "disks"}
 
 // knownOrders are those that a long run must have seen. raiseOrder is too rare for that, and is
 // left to TestLateOrders.

@@ -109,22 +109,39 @@ var clusterRemedies = []remedy{
 		return w.whole() && w.backupRuns() && !w.hasGroupWithoutReplica()
 	}), (*crossing).recoverAsAdvised},
 	{
+		steps("backup_left_behind/restore_or_settle"), occasional, ifCluster((*crossing).isSaved),
+		func(w *crossing, _ advised) { w.settle(nil) },
+	},
+	{
 		steps("group_leaderless/delete_replaced", "majority_removed/delete_replaced"),
 		rare,
 		func(w *crossing, a advised) bool { return w.administrable() && a.Facts.Target != "" },
-		func(w *crossing, a advised) { w.must(w.operator().ForceDeleteKeyspace(w.ctx(), a.Facts.Target)) },
+		func(w *crossing, a advised) {
+			w.releaseReplaced(a.Facts.Target)
+			w.must(w.operator().ForceDeleteKeyspace(w.ctx(), a.Facts.Target))
+		},
 	},
 	{
 		steps("replaced_kept/copy_and_look"),
 		common,
 		func(w *crossing, a advised) bool { return a.keyspace != "" && w.whole() && !w.lacksQuorum() },
-		func(w *crossing, a advised) { w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace)) },
+		func(w *crossing, a advised) {
+			w.releaseReplaced(a.keyspace)
+			w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace))
+		},
 	},
 	{
 		steps("protection_missing/" + property.Backup), occasional,
 		ifCluster(func(w *crossing) bool { return !w.bucketAway }),
 		func(w *crossing, _ advised) { w.configureBackup(nil) },
 	},
+}
+
+// releaseReplaced is the operator's decision that a replaced keyspace is no longer needed. The
+// advice to delete one leaves that decision to the operator.
+func (w *crossing) releaseReplaced(name string) {
+	group, _ := w.view().Keyspace(name)
+	w.release(group)
 }
 
 // isConnected reports whether the nodes that do not answer are off, and not just cut off.
@@ -267,11 +284,8 @@ var siteRemedies = []remedy{
 		steps("standby_orphan/deleted_there", "standby_conflict/own_data"),
 		occasional,
 		// The finding is as old as the last comparison with the source.
-		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() }),
-		func(w *crossing, a advised) {
-			w.must(w.operator().DeleteKeyspace(w.ctx(), a.name))
-			w.deleted(a.tenant)
-		},
+		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() && w.view().Level() >= ops.SetAside.Level }),
+		func(w *crossing, a advised) { w.setAside(a.tenant) },
 	},
 }
 

@@ -227,6 +227,7 @@ func (w *crossing) forward(k *tenant) error {
 		w.failf("%s forwards a write, which gets revision %d; its source is %+v", k.name, r.Header.Revision, *twin)
 	default:
 		k.writes[key], twin.revision = r.Header.Revision, r.Header.Revision
+		w.other.acknowledged(key, k.name, twin.group)
 	}
 	return nil
 }

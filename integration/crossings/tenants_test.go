@@ -127,6 +127,7 @@ func deletion(
 		if !w.unlessRefused(w.give(callFor(remove, k.name)), refusals...) {
 			return
 		}
+		w.release(k.group)
 		w.deleted(k)
 		if strings.Contains(name, "--revoke") {
 			w.noteRevoked(k, true)

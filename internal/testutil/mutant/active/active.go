@@ -6,15 +6,33 @@
 // the fault patches.
 package active
 
-import "os"
+import (
+	"os"
+	"sync/atomic"
+)
 
 // Variable is the environment variable that names the active fault of a process, "" for none.
 const Variable = "FLOTILLA_MUTANT"
 
-var current = os.Getenv(Variable)
+var (
+	current = os.Getenv(Variable)
+	reached atomic.Bool
+)
 
 // Is reports whether the fault with this name is active.
-func Is(name string) bool { return name == current }
+func Is(name string) bool {
+	if name != current {
+		return false
+	}
+	if !reached.Load() {
+		reached.Store(true)
+	}
+	return true
+}
+
+// Reached returns the name of the active fault, and whether the program has come to its place. A
+// search that is meant to pass with a fault shows nothing if it has not.
+func Reached() (name string, isReached bool) { return current, reached.Load() }
 
 // If returns the value faulty if fault is true, and otherwise the value clean. It lets a patch
 // choose between the two inside an expression.

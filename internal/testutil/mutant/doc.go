@@ -10,6 +10,8 @@
 // If FAULT is false, the faulty text must behave like the clean text.
 // It may use the imports of its file, and mutant.If and mutant.Fixed of package active.
 //
+// The rows of table_lies.go are the exception: no test must find them (see Lies).
+//
 // If you rewrite or move a clean text, TestCleanTextsStandOnce fails. Update the row and run
 // scripts/mutants.sh -quick NAME.
 package mutant

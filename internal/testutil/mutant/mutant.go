@@ -56,6 +56,7 @@ func All() []Mutant {
 		keyspaceFaults,
 		guardFaults,
 		versionFaults,
+		erasingFaults,
 	)
 }
 

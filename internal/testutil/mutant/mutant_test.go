@@ -15,7 +15,12 @@ import (
 var module = os.DirFS("../../..")
 
 func TestCleanTextsStandOnce(t *testing.T) {
-	patched, err := Plant(module, All())
+	checkPlanted(t, All())
+	checkPlanted(t, Lies())
+}
+
+func checkPlanted(t *testing.T, faults []Mutant) {
+	patched, err := Plant(module, faults)
 	if err != nil {
 		t.Error(err)
 	}
@@ -29,7 +34,7 @@ func TestCleanTextsStandOnce(t *testing.T) {
 
 func TestRowsAreComplete(t *testing.T) {
 	seen := map[Name]bool{}
-	for _, m := range All() {
+	for i, m := range slices.Concat(All(), Lies()) {
 		if seen[m.Name] || m.Name == "" || m.Breaks == "" {
 			t.Errorf("%q needs a name of its own and a description", m.Name)
 		}
@@ -40,7 +45,7 @@ func TestRowsAreComplete(t *testing.T) {
 		if slices.ContainsFunc(m.Edits, func(e Edit) bool { return strings.Contains(e.Clean, "//") }) {
 			t.Errorf("%s: a clean text holds a comment", m.Name)
 		}
-		if !testExists(m.Killer) {
+		if isLie := i >= len(All()); !isLie && !testExists(m.Killer) {
 			t.Errorf("%s: there is no test %q", m.Name, m.Killer)
 		}
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,8 @@ type check struct {
 	// randomized says that the check tries many random cases and may simply be slow. A timeout then
 	// does not count as finding the mutant.
 	randomized bool
+	// timeout, if not 0, replaces the constant of that name.
+	timeout time.Duration
 }
 
 // timeout is the longest that a check may take. A mutant that makes a named test hang counts as
@@ -145,6 +148,7 @@ func (rn *runner) run(c check, n mutant.Name) (outcome, error) {
 	}
 	defer os.RemoveAll(dir)
 
+	timeout := cmp.Or(c.timeout, timeout)
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, rn.binary(c.source), c.args...)

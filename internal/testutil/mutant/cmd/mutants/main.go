@@ -11,6 +11,11 @@
 //	scripts/mutants.sh -quick                 # only each mutant's named test
 //	scripts/mutants.sh -claimed               # also the broad proofs that its row names
 //	scripts/mutants.sh two-votes skip-fsync   # only these mutants
+//
+// With -lies it plants the lying proofs instead (mutant.Lies), and runs seeds of the crossings'
+// accidents with each. Those must pass, because no wrong proof may cost a key.
+//
+//	scripts/mutants.sh -lies 50 -seed 1000    # the seeds 1000 to 1049, with each lying proof
 package main
 
 import (
@@ -18,6 +23,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 
 	"flotilla/internal/testutil/mutant"
@@ -29,10 +35,15 @@ func main() {
 	list := flag.Bool("list", false, "print the table and run nothing")
 	file := flag.String("json", "", "write the outcome to this file, too")
 	jobs := flag.Int("jobs", runtime.NumCPU(), "checks to run at a time")
+	lies := flag.Uint64("lies", 0, "run this many seeds of the accidents with each lying proof, and demand that they pass")
+	seed := flag.Uint64("seed", 1, "the first of those seeds")
 	flag.Parse()
 
-	o := options{depth: allChecks, list: *list, file: *file, jobs: *jobs}
+	o := options{depth: allChecks, list: *list, file: *file, jobs: *jobs, lies: *lies, seed: *seed}
 	switch {
+	case *lies > 0 && (*quick || *claimed || *file != ""):
+		fmt.Fprintln(os.Stderr, "mutants: -lies takes neither -quick, -claimed nor -json")
+		os.Exit(2)
 	case *quick && *claimed:
 		fmt.Fprintln(os.Stderr, "mutants: give either -quick or -claimed")
 		os.Exit(2)
@@ -53,10 +64,16 @@ type options struct {
 	list  bool
 	file  string
 	jobs  int
+	// lies is the number of seeds for each lying proof, or 0 for the other mutants. seed is the first.
+	lies, seed uint64
 }
 
 func run(names []string, o options) error {
-	chosen, err := choose(names)
+	table := mutant.All()
+	if o.lies > 0 {
+		table = mutant.Lies()
+	}
+	chosen, err := choose(table, names)
 	if err != nil {
 		return err
 	}
@@ -74,6 +91,9 @@ func run(names []string, o options) error {
 	}
 	defer rn.close()
 
+	if o.lies > 0 {
+		return rn.tryLies(os.Stdout, chosen, accidentsCheck(o.seed, o.lies))
+	}
 	rows, err := rn.try(chosen, o.depth)
 	if err != nil {
 		return err
@@ -86,18 +106,18 @@ func run(names []string, o options) error {
 	return report(os.Stdout, rows, time.Since(began))
 }
 
-// choose returns the mutants with the given names. If names is empty, it returns all mutants.
-func choose(names []string) ([]mutant.Mutant, error) {
+// choose returns the mutants of a table with the given names. If names is empty, it returns all.
+func choose(table []mutant.Mutant, names []string) ([]mutant.Mutant, error) {
 	if len(names) == 0 {
-		return mutant.All(), nil
+		return table, nil
 	}
 	var chosen []mutant.Mutant
 	for _, n := range names {
-		m, known := mutant.Find(mutant.Name(n))
-		if !known {
+		i := slices.IndexFunc(table, func(m mutant.Mutant) bool { return m.Name == mutant.Name(n) })
+		if i < 0 {
 			return nil, fmt.Errorf("no mutant is called %q; -list prints the table", n)
 		}
-		chosen = append(chosen, m)
+		chosen = append(chosen, table[i])
 	}
 	return chosen, nil
 }

@@ -9,9 +9,9 @@ import (
 )
 
 // writeOverlay writes patched copies of the source and returns the file to pass to go build
-// -overlay. It plants all faults, whichever are chosen, so that runs share the build cache.
-func (rn *runner) writeOverlay() (string, error) {
-	patched, err := mutant.Plant(os.DirFS(rn.root), mutant.All())
+// -overlay. Give it a whole table, whichever faults are chosen, so that runs share the build cache.
+func (rn *runner) writeOverlay(faults []mutant.Mutant) (string, error) {
+	patched, err := mutant.Plant(os.DirFS(rn.root), faults)
 	if err != nil {
 		return "", err
 	}

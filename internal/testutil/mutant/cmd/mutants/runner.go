@@ -103,7 +103,7 @@ func (rn *runner) try(chosen []mutant.Mutant, d depth) ([]row, error) {
 		all = append(all, d.extraChecks(m)...)
 	}
 
-	if err := rn.build(all); err != nil {
+	if err := rn.build(mutant.All(), all); err != nil {
 		return nil, err
 	}
 	if err := rn.baseline(all); err != nil {
@@ -136,8 +136,8 @@ func (d depth) extraChecks(m mutant.Mutant) (list []check) {
 // build builds the binaries of the checks, each only once. It passes an overlay to the go command,
 // which replaces source files by their patched copies. A check's source is a package, and the
 // suffix ".test" selects the package's tests.
-func (rn *runner) build(checks []check) error {
-	overlay, err := rn.writeOverlay()
+func (rn *runner) build(faults []mutant.Mutant, checks []check) error {
+	overlay, err := rn.writeOverlay(faults)
 	if err != nil {
 		return err
 	}

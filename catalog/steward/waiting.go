@@ -135,21 +135,24 @@ var errNoQuorum = errors.New("group 0 has no quorum, so start the nodes that are
 // HandleJoinWithoutQuorum is HandleJoin at a member that has found no leader of group 0 since its
 // start. It refuses every request, and lists a node that asks for another directory as waiting.
 func (s *Steward) HandleJoinWithoutQuorum(from wire.NodeID, request []byte) error {
-	var q *admitRequest
 	parsed, _ := readRequest(request) // a request that cannot be read lists no node
-	switch parsed := parsed.(type) {
+	switch q := parsed.(type) {
 	case *admitRequest:
-		q = parsed
-	case *replaceRequest:
-		q = &admitRequest{Node: parsed.Node, Generation: parsed.Generation, Addr: parsed.Addr, Version: parsed.Version}
-	}
-
-	view := s.cfg.Meta.View()
-	if q != nil && s.checkJoiner(from, q) == nil {
-		c, err := Admission(view, q.Node, q.Generation, q.Addr, q.Version)
-		if err == nil && isReturning(view, c) {
+		if c, valid := s.returningAdmission(from, q); valid {
 			return s.tellToWait(c, errNoQuorum)
+		}
+	case *replaceRequest:
+		asked := &admitRequest{Node: q.Node, Generation: q.Generation, Addr: q.Addr, Version: q.Version}
+		if c, valid := s.returningAdmission(from, asked); valid {
+			s.noteWaiting(c)
 		}
 	}
 	return &wire.Error{Code: wire.CodeNoLeader, Detail: "this node does not serve yet: ask another one"}
+}
+
+// returningAdmission returns the admission that q asks for, if q is a valid request of a member.
+func (s *Steward) returningAdmission(from wire.NodeID, q *admitRequest) (_ catalog.AdmitNode, valid bool) {
+	view := s.cfg.Meta.View()
+	c, err := Admission(view, q.Node, q.Generation, q.Addr, q.Version)
+	return c, err == nil && s.checkJoiner(from, q) == nil && isReturning(view, c)
 }

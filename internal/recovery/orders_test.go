@@ -8,7 +8,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
@@ -111,7 +110,11 @@ func TestOrdersAreReadBesideVersion05(t *testing.T) {
 	}
 	command := catalog.Recover{Gone: ids{2}, Applied: 7}
 	first, end := []byte("x"), LogEnd{0, 1}
-	lost := ops.LostNodes{Nodes: ids{2}}
+	type oldNodesOrder struct {
+		Nodes      ids
+		WithQuorum bool `record:",optional"`
+	}
+	lost := oldNodesOrder{Nodes: ids{2}}
 	for _, c := range []struct{ named, unnamed, old any }{
 		{&Order{ids{1}, command, end}, &Order{ids{1}, command, LogEnd{}}, &oldOrder{ids{1}, command}},
 		{&GroupOrder{3, ids{1}, first, end}, &GroupOrder{3, ids{1}, first, LogEnd{}}, &oldGroupOrder{3, ids{1}, first}},

@@ -14,6 +14,7 @@ import (
 
 func TestNodeWithTheOnlyReplicaWaitsUntilItsDiskIsGivenUp(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Groups, cfg.Replication = 1, 1 }
 		c.openAll()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()

@@ -62,6 +62,7 @@
 //
 //	catalog.go                     Catalog: opening it, and its transactions
 //	file.go, lock*.go              creating, checking and locking the bbolt file
+//	copy.go                        a copy of the file, for data that is set aside
 //	scrub.go                       repairing the file
 //	record.go, table.go            checksummed records, and the table of groups
 //	pages.go                       the table of revoked names

@@ -153,7 +153,8 @@ func (j *job) findCatalog(ctx context.Context) (*history, error) {
 	hasOwnCatalog := meta.baseCatalog != nil || meta.snapshot != nil
 	switch {
 	case hasOwnCatalog:
-		if j.catalog, err = j.rebuildCatalog(ctx, meta); err != nil {
+		j.catalog, err = j.rebuildCatalog(ctx, meta)
+		if err != nil {
 			return nil, err
 		}
 	case j.given != nil:
@@ -179,7 +180,8 @@ func (j *job) findCatalog(ctx context.Context) (*history, error) {
 	return meta, j.editCatalog(hasOwnCatalog)
 }
 
-// foundingCatalog returns the catalog with which the cluster was founded, or nil if no log shows it.
+// foundingCatalog returns the catalog with which the cluster was founded, and the directory whose
+// log shows it. Both are nil if no log does.
 func (j *job) foundingCatalog() (*catalog.View, *directory) {
 	for _, d := range j.dirs {
 		if d.log == nil {
@@ -263,7 +265,8 @@ func (j *job) editCatalog(own bool) (err error) {
 			}
 		}
 	}
-	if j.catalog, err = lostcatalog.Checked(view); err != nil {
+	j.catalog, err = lostcatalog.Checked(view)
+	if err != nil {
 		return err
 	}
 	for _, id := range unnamed {

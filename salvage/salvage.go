@@ -189,8 +189,8 @@ type job struct {
 	catalog    *catalog.View // the catalog as it goes into the archive
 	histories  []*history    // in the order of report.Groups
 	report     Report
-	// identity has the cluster's id and name, unless no catalog has them. given is Config.Catalog, if
-	// the directories need it and may be of its cluster.
+	// identity has the cluster's id and name, unless no catalog has them. given is Config.Catalog,
+	// if the directories need it and may be of its cluster.
 	identity catalog.Identity
 	given    *catalog.View
 	// unnamed are the keyspaces that were added to the catalog. emptyKV is the group that was added

@@ -15,8 +15,8 @@ import (
 // the first cluster. The nodes of the second cluster then stop, and keep their files. The node of
 // the first cluster waits for its peers, so that cluster goes on once their volumes are back.
 
-// refoundedAge is how long after its founding a cluster stops for a node of an earlier one. An older
-// cluster was founded again on purpose, and an old disk that turns up must not end it.
+// refoundedAge is how long after its founding a cluster stops for a node of an earlier one. An
+// older cluster was founded again on purpose, and an old disk that turns up must not end it.
 const refoundedAge = 7 * 24 * time.Hour
 
 // alone reports whether the cluster has never had another node.
@@ -41,8 +41,8 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 func (h *Host) isSignOfEarlierCluster(e quictransport.Event) bool {
 	end := closeErrorOf(e.Err)
 	if !h.alone() {
-		isYoung := time.Since(h.catalog.View().Founded().Time()) < refoundedAge
-		return isYoung && peerWasFoundedEarlier(end)
+		foundedAt := time.Unix(0, int64(h.catalog.View().Founded()))
+		return time.Since(foundedAt) < refoundedAge && peerWasFoundedEarlier(end)
 	}
 
 	switch end.Reason {

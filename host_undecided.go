@@ -86,8 +86,8 @@ func (h *Host) whyNotFounded() string {
 }
 
 // awaitFounding holds a request back while a node that has bootstrapped alone is undecided. A
-// program may use such a node right after Open, and the wait is normally short. At a node with other
-// founders the request goes on, and finds no leader.
+// program may use such a node right after Open, and the wait is normally short. At a node with
+// other founders the request goes on, and finds no leader.
 func (g *Group) awaitFounding(ctx context.Context) error {
 	h := g.host
 	if !h.isUndecided() || !h.alone() {

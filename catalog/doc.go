@@ -56,6 +56,7 @@
 //	leaveout.go            removing a group from a saved catalog, and remembering its name
 //	revokednames.go        the revocations of keyspaces, packed into pages
 //	settings.go, backup.go the operator's settings, zones and the backup's target
+//	founding.go            the mark that tells two clusters with one id apart
 //	upgrade.go             the upgrade level
 //
 // Storage:

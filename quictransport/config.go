@@ -57,8 +57,9 @@ type Config struct {
 	// HandshakeFailed is called for each incoming handshake that has not finished, from many
 	// goroutines. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
-	// PeerDials is called when an incoming handshake asks for the protocol of peers, before anything
-	// is known about the caller. It is called from many goroutines, and must not block. May be nil.
+	// PeerDials is called when an incoming handshake asks for the protocol of peers, before
+	// anything is known about the caller. It is called from many goroutines, and must not block.
+	// May be nil.
 	PeerDials func(from net.Addr)
 	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the
 	// joiner with its code. It must return soon after ctx ends. If nil, joiners are refused.

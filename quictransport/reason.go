@@ -62,8 +62,8 @@ const (
 	// ReasonOutdated means that the other side's program knows too low a version of its own state
 	// machines. The cluster never goes back to that version.
 	ReasonOutdated Reason = 20
-	// ReasonFoundedEarlier and ReasonFoundedLater mean that the other side's cluster has the same id
-	// as that of the closing node, but was founded before it or after it.
+	// ReasonFoundedEarlier and ReasonFoundedLater mean that the other side's cluster has the same
+	// id as that of the closing node, but was founded before it or after it.
 	ReasonFoundedEarlier Reason = 21
 	ReasonFoundedLater   Reason = 22
 	// ReasonGivenUp means that the operator has declared the other side's data directory lost, and

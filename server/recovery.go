@@ -147,7 +147,8 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	case plan.From == ops.FromSurvivor:
 		return t.groupRecovery().RecoverOne(ctx, q.Group)
 	case q.AcceptEmpty:
-		if err = recovery.KeepReplaced(ctx, t.host(), q.Group); err == nil {
+		err = recovery.KeepReplaced(ctx, t.host(), q.Group)
+		if err == nil {
 			plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
 		}
 	default:

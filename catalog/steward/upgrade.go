@@ -210,7 +210,7 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 			To:       level.Top,
 			Founders: v.Members(),
 			Machine:  s.foundersMachine(v),
-			Founding: wire.FoundingAt(time.Now()),
+			Founding: max(wire.Founding(time.Now().UnixNano()), wire.FoundingUnmarked+1),
 		}
 		_, err = s.propose(ctx, begin)
 	}

@@ -134,18 +134,22 @@ func TestNodeIsListedOnlyWhileItWaits(t *testing.T) {
 				t.Error("a member without a quorum has agreed")
 			}
 		}
-		if ask(2); m.lists(1) {
+		ask(2)
+		if m.lists(1) {
 			t.Error("node 2 has got node 1 listed")
 		}
-		if ask(1); !m.lists(1) {
+		ask(1)
+		if !m.lists(1) {
 			t.Error("node 1 is not listed")
 		}
-		if time.Sleep(waitingLife + time.Second); m.lists(1) {
+		time.Sleep(waitingLife + time.Second)
+		if m.lists(1) {
 			t.Error("a node that has stopped asking is listed")
 		}
 
 		ask(1)
-		if m.peers[1] = 5; m.lists(1) {
+		m.peers[1] = 5
+		if m.lists(1) {
 			t.Error("a node that is back on its directory is listed")
 		}
 	})

@@ -265,8 +265,8 @@ func (a *accidentSite) refused(id flotilla.NodeID, err error) {
 	a.happened["a node refuses"]++
 }
 
-// isWaiting reports whether a node's last start has ended only because the test could wait no longer
-// for its admission. A real node would still be asking.
+// isWaiting reports whether a node's last start has ended only because the test could wait no
+// longer for its admission. A real node would still be asking.
 func (a *accidentSite) isWaiting(id flotilla.NodeID) bool {
 	return errors.Is(a.refusals[id], context.DeadlineExceeded)
 }

@@ -24,10 +24,10 @@
 // specification on that state. Some order of the commands must explain the result.
 //
 // A ledger judges each step besides the model: no step of the product, and no advice that is
-// followed, may make an acknowledged key unrecoverable. TestAccidents has only that judge. So it can
-// draw what the model cannot follow: disks that vanish, return, revert and rot, a backup that moves,
-// clocks that step, and an operator who types whatever is advised. It must also pass with proofs
-// that lie (scripts/mutants.sh -lies 50). TestLastCopies plays its openings alone.
+// followed, may make an acknowledged key unrecoverable. TestAccidents has only that judge. So it
+// can draw what the model cannot follow: disks that vanish, return, revert and rot, a backup that
+// moves, clocks that step, and an operator who types whatever is advised. It must also pass with
+// proofs that lie (scripts/mutants.sh -lies 50). TestLastCopies plays its openings alone.
 //
 // TestClientsKeepTheirKeyspaceAndRights runs the same model with only the steps about rights, and
 // tries every client after each. TestEveryOperationIsInTheCrossings demands a step for each

@@ -49,8 +49,8 @@ func (a *accidentSite) endOutage() {
 // clockStep is more than the backup's default retention.
 const clockStep = backup.DefaultKeep + 10*24*time.Hour
 
-// stepClocks moves the wall clocks of all running nodes, as a wrong time server does. The nodes then
-// run until they have looked for what has expired.
+// stepClocks moves the wall clocks of all running nodes, as a wrong time server does. The nodes
+// then run until they have looked for what has expired.
 func (a *accidentSite) stepClocks(by time.Duration) {
 	a.note("by %v", by)
 	a.clockError.Add(int64(by))

@@ -276,7 +276,8 @@ func (a *accidentSite) readStatus() {
 	if !a.runs() {
 		return
 	}
-	status, _ := a.operator().Survey(a.within(commandTimeout)) // a status that fails advises nothing
+	// A status that fails advises nothing.
+	status, _ := a.operator().Survey(a.within(commandTimeout))
 	a.findings = filtered(status.Findings, func(f protocol.Finding) bool { return len(a.commandsIn(f.Next)) > 0 })
 }
 

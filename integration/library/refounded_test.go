@@ -12,8 +12,8 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// withRefoundedCluster runs f after three nodes have taken a write, and have then all started without
-// their volumes. The function mount gives a stopped node its volume back.
+// withRefoundedCluster runs f after three nodes have taken a write, and have then all started
+// without their volumes. The function mount gives a stopped node its volume back.
 func withRefoundedCluster(t *testing.T, f func(t *testing.T, c *testCluster, mount func(flotilla.NodeID))) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { // certificates that outlast the test's days

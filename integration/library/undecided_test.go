@@ -41,7 +41,8 @@ func wantNothingServed(t *testing.T, h *flotilla.Host, groups ...flotilla.GroupI
 	}
 }
 
-// With one replica, each founder is the only voter of a group, and needs no message to elect itself.
+// With one replica, each founder is the only voter of a group, and needs no message to elect
+// itself.
 func TestUndecidedFounderServesNothing(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication = 1 }

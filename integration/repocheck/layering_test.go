@@ -35,7 +35,8 @@ var layers = []struct {
 	{"services", []string{
 		"mvcc", "kv", "client", "server", "salvage",
 		"internal/admin", "internal/helm", "internal/link", "internal/workload",
-		"internal/recovery/clusterrestore", "internal/recovery/disaster", "internal/recovery/keyspacerestore",
+		"internal/recovery/asidesave", "internal/recovery/clusterrestore", "internal/recovery/disaster",
+		"internal/recovery/keyspacerestore",
 		"internal/status", "internal/status/findings/emit",
 	}},
 	{"programs", []string{"internal/node", "cmd", "deploy", "examples"}},

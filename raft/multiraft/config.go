@@ -76,8 +76,8 @@ type Config struct {
 	// the machine's file instead of copying it. It must not block. Nil allows it for no group.
 	MayRefer func(wire.GroupID) bool
 	// HoldsElections reports whether the node's replicas must not stand for election yet. Even a
-	// group's only voter then stays without a leader. It is asked at each tick of a replica, and must
-	// not block. Once it has returned false, it must not return true again. It may be nil.
+	// group's only voter then stays without a leader. It is asked at each tick of a replica, and
+	// must not block. Once it has returned false, it must not return true again. It may be nil.
 	HoldsElections func() bool
 	// EpochBump returns the command that this node proposes to group 0 each time it becomes that
 	// group's leader. The command raises the cluster's epoch, which counts those leaderships.

@@ -1,7 +1,5 @@
 package wire
 
-import "time"
-
 // Founding marks one founding of a cluster. It is the time of the founding in Unix nanoseconds, so
 // that it differs between two clusters with the same id, and also says which is the later one.
 type Founding uint64
@@ -10,18 +8,10 @@ const (
 	// FoundingUnknown is the mark of a node that has yet to learn of its cluster's founding, or
 	// that runs a version before 0.8.
 	FoundingUnknown Founding = 0
-	// FoundingUnmarked is the mark of a cluster that was restored, or founded below upgrade level 8.
-	// It counts as earlier than all others.
+	// FoundingUnmarked is the mark of a cluster that was restored, or founded below upgrade level
+	// 8. It counts as earlier than all others.
 	FoundingUnmarked Founding = 1
 )
-
-// FoundingAt returns the mark of a cluster that is founded at the time t.
-func FoundingAt(t time.Time) Founding {
-	return Founding(max(t.UnixNano(), int64(FoundingUnmarked)+1))
-}
-
-// Time returns when the cluster was founded. That is in 1970 for the two constants.
-func (f Founding) Time() time.Time { return time.Unix(0, int64(f)) }
 
 // Before reports whether both marks are known, and f is of an earlier founding than other.
 func (f Founding) Before(other Founding) bool { return f != FoundingUnknown && f < other }

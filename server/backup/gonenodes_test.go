@@ -260,7 +260,8 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 	})
 }
 
-// A recovery that is rehearsed on a clone of one disk leaves such markers, while all members answer.
+// A recovery that is rehearsed on a clone of one disk leaves such markers, while all members
+// answer.
 func TestStatusShowsThatACloneWasRecovered(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

@@ -70,8 +70,8 @@ type Aside struct {
 	Path string `max:"text"`
 	// Kind is "folder", "diverged", "foreign" or "found".
 	Kind string `max:"kind"`
-	// Reason says why a folder was made: "superseded", "no_catalog", "requested" or "recovery". It is
-	// empty if that is not known.
+	// Reason says why a folder was made: "superseded", "no_catalog", "requested" or "recovery". It
+	// is empty if that is not known.
 	Reason string `max:"kind"`
 	// Bytes is the disk space that it takes.
 	Bytes int64
@@ -123,8 +123,9 @@ type AsideQuery struct {
 	Node wire.NodeID
 	// After leaves out the paths up to this one, which an earlier reply had.
 	After string `max:"text"`
-	// Keyspaces, unless it is empty, asks only for what may have data of one of them. The reply then
-	// calls each group by the name that was asked for. Groups are ids that the first one has had.
+	// Keyspaces, unless it is empty, asks only for what may have data of one of them. The reply
+	// then calls each group by the name that was asked for. Groups are ids that the first one has
+	// had.
 	Keyspaces []string       `max:"groups"`
 	Groups    []wire.GroupID `max:"groups"`
 }

@@ -24,6 +24,8 @@
 //	diagnosis.go       explaining and compacting a keyspace
 //	recovery.go        bringing groups back after the loss of their quorum
 //	recoverybackup.go  what the backup has of those groups
+//	backupplace.go     the place that a recovery compares them with
+//	lacking.go         the writes that only an earlier life of the backup has
 //	missing.go         recording what a restore has not brought back
 //	revokednames.go    listing the revocations of past tenants
 //	link.go            following a source, and taking over from it

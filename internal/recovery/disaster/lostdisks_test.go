@@ -29,7 +29,8 @@ import (
 
 type nodeIDs = []flotilla.NodeID
 
-// swapDirectories kills the nodes together, and restarts them once change has had their directories.
+// swapDirectories kills the nodes together, and restarts them once change has had their
+// directories.
 func (s *site) swapDirectories(nodes nodeIDs, change func(dir string) error) {
 	s.t.Helper()
 	for _, id := range nodes {

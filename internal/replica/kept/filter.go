@@ -46,7 +46,8 @@ func (f *filter) narrow(item *ops.Aside, c *contents) bool {
 	}
 	var selected []ops.AsideGroup
 	for _, g := range item.Groups {
-		if g.Keyspace = f.askedName(g); g.Keyspace != "" {
+		g.Keyspace = f.askedName(g)
+		if g.Keyspace != "" {
 			selected = append(selected, g)
 		}
 	}

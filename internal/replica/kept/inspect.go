@@ -91,7 +91,8 @@ func inspect(made aside.Folder) *contents {
 	}
 	walkErr := walk(folder, "", 0, func(relative string, info fs.FileInfo) {
 		c.bytes += spaceOf(info)
-		// A recovery writes a new log with only its groups, and adds the damaged files of the node's.
+		// A recovery writes a new log with only its groups, and adds the damaged files of the
+		// node's.
 		if IsDamagedLog(relative) || (path.Dir(relative) == "log" && made.Why != aside.Recovery) {
 			c.hasNodesLog = true
 		}

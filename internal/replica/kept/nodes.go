@@ -152,7 +152,7 @@ func (c Client) Discard(ctx context.Context, q ops.AsideRequest) (ops.None, erro
 func send[Request, Reply any](
 	ctx context.Context,
 	c Client,
-	command ops.Command[Request, Reply],
+	op ops.Command[Request, Reply],
 	q Request,
 ) (Reply, error) {
 	if c.Limit != nil {
@@ -160,7 +160,7 @@ func send[Request, Reply any](
 		ctx, cancel = c.Limit(ctx)
 		defer cancel()
 	}
-	return command.Call(ctx, c.Sender, q)
+	return op.Call(ctx, c.Sender, q)
 }
 
 // ListNode returns all that q selects at q.Node, in as many requests as that takes.

@@ -108,7 +108,8 @@ func withTarget(
 		return err
 	}
 	var err error
-	if t.stopped, err = openStopped(t.dir); err != nil {
+	t.stopped, err = openStopped(t.dir)
+	if err != nil {
 		return err
 	}
 	t.nodes = t.stopped

@@ -25,8 +25,8 @@ type Places struct {
 
 func (p *Places) of(name string) []string { return slices.Concat(p.byName[name], p.gaps) }
 
-// Deleted notes that a keyspace has been deleted, and returns the sentences about it. It is safe for
-// concurrent use.
+// Deleted notes that a keyspace has been deleted, and returns the sentences about it. It is safe
+// for concurrent use.
 func (p *Places) Deleted(name string) []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

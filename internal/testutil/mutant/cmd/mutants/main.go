@@ -64,7 +64,8 @@ type options struct {
 	list  bool
 	file  string
 	jobs  int
-	// lies is the number of seeds for each lying proof, or 0 for the other mutants. seed is the first.
+	// lies is the number of seeds for each lying proof, or 0 for the other mutants. seed is the
+	// first.
 	lies, seed uint64
 }
 

@@ -128,9 +128,10 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 }
 
 // bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints in
-// parallel, and returns the first view that does name one. If there is none, it returns view after
-// all. It uses at most a quarter of the time that ctx has left, so that the caller can still act on
-// the result.
+// parallel, and returns the first view that does name one. If there is none, it returns the status
+// with the highest epoch, or else view. A node that has started without its data directory has the
+// epoch 0, and knows nothing of its cluster. bestView uses at most a quarter of the time that ctx
+// has left, so that the caller can still act on the result.
 func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol.Reply) protocol.Reply {
 	if hasLeader(&view) {
 		return view
@@ -144,16 +145,32 @@ func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol
 	defer cancel()
 	var (
 		asking sync.WaitGroup
-		first  sync.Once
+		mu     sync.Mutex // guards view
 	)
 	for _, addr := range c.endpoints {
 		asking.Go(func() {
-			if r, err := c.view(ctx, c.peer(addr), kind); err == nil && hasLeader(&r) {
-				first.Do(func() { view = r })
+			r, err := c.view(ctx, c.peer(addr), kind)
+			if err != nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if isBetterView(&r, &view) {
+				view = r
+			}
+			if hasLeader(&view) {
 				cancel()
 			}
 		})
 	}
 	asking.Wait()
 	return view
+}
+
+// isBetterView reports whether a is more likely to be up to date than b.
+func isBetterView(a, b *protocol.Reply) bool {
+	if hasLeader(a) || hasLeader(b) {
+		return !hasLeader(b)
+	}
+	return a.Status != nil && b.Status != nil && a.Status.Epoch > b.Status.Epoch
 }

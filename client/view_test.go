@@ -29,6 +29,25 @@ func TestStatusOfPrefersANodeWithALeader(t *testing.T) {
 	}
 }
 
+// Nodes 1 and 3 have started without their directories, so group 0 has no leader.
+func TestStatusOfPrefersTheHighestEpochWithoutALeader(t *testing.T) {
+	answer := func(n wire.NodeID, _ *protocol.Request) *protocol.Reply {
+		status := &protocol.Status{Node: n}
+		if n == 2 {
+			status.Epoch = 4
+		}
+		return &protocol.Reply{Kind: protocol.ReplyStatus, Status: status}
+	}
+	withFakeCluster(t, "", 3, answer, func(s *fakeCluster) {
+		for _, endpoints := range [][]wire.NodeID{{1, 2, 3}, {3, 1, 2}, {2, 3, 1}} {
+			st, err := StatusOf(s.ctxWithTimeout(2*time.Second), s.config(endpoints...))
+			if err != nil || st.Node != 2 {
+				s.Errorf("of %v, node %d answered: %v", endpoints, st.Node, err)
+			}
+		}
+	})
+}
+
 // A scan goes on for longer than its PageTimeout, and ends at the first page that does not come.
 func TestScanTimesEachPage(t *testing.T) {
 	withFakeCluster(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/restore"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/ownfield"
 	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
@@ -69,11 +70,23 @@ func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEnt
 		}
 		if n := len(commands); n > 0 {
 			e.Hash = parentHashOf(commands[n-1])
-			e.Time, _ = mvccwire.ReadTime(commands[n-1].Data)
+			e.Time = timeIn(commands[n-1].Data)
 		}
 		reply.Of = append(reply.Of, e)
 	}
 	return reply, nil
+}
+
+// timeIn returns the time at which a command was made, or 0. The command with which a recovery
+// begins has that time in a field of its own.
+func timeIn(command []byte) int64 {
+	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover {
+		var fields [ownfield.RecoverTime + 1]int64
+		_ = mvccwire.Decode(command[1:], fields[:], nil) // It was applied, so it is well-formed.
+		return fields[ownfield.RecoverTime]
+	}
+	proposedAt, _ := mvccwire.ReadTime(command)
+	return proposedAt
 }
 
 // askLeaders returns the answers to the questions that a leader has answered. Each is stored under
@@ -294,7 +307,7 @@ func judgeEntry(end extent, log leaderEntry, isAncestor bool, storedHash func() 
 		return lackUnlikely
 	case hasCommand && end.Kind == kindChanges && log.Time == end.Last:
 		return lackDisproved
-	case hasCommand && end.Kind != kindChanges && log.Time <= end.Last && isAncestor:
+	case hasCommand && isAncestor && end.Kind != kindChanges && log.Time <= end.Last:
 		// The cluster's own commands are later than all of that life. This spares a download for
 		// each idle keyspace.
 		return lackDisproved
@@ -306,8 +319,10 @@ func judgeEntry(end extent, log leaderEntry, isAncestor bool, storedHash func() 
 		return lackFound
 	}
 	// The backup is encrypted, so only the times are left. That of a piece of changes may be a
-	// little later than its last command (see encodeChanges).
-	isTooEarly := end.Kind == kindChanges && log.Time < end.Last-ordinarySkew
+	// little later than its last command (see encodeChanges). A command without a time is from
+	// before the backup began, so an ancestor has it too.
+	isFromBeforeBackup := hasCommand && isAncestor && log.Time == 0
+	isTooEarly := end.Kind == kindChanges && log.Time < end.Last-ordinarySkew && !isFromBeforeBackup
 	if log.Time > end.Last || isTooEarly {
 		return lackFound
 	}

@@ -1,6 +1,10 @@
 package backup
 
-import "testing"
+import (
+	"testing"
+
+	"flotilla/mvcc/mvccwire"
+)
 
 func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 	const at = 1_800_000_000_000
@@ -32,6 +36,20 @@ func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 	} {
 		if got := judgeEntry(c.end, c.log, false, func() parentHash { return c.stored }); got != c.want {
 			t.Errorf("%s: the verdict is %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+// In an encrypted backup, only its time tells the first command of a recovery from the lost write
+// whose index it has taken.
+func TestARecoveryInThePlaceOfTheLastWriteIsALoss(t *testing.T) {
+	const at = 1_800_000_000_000
+	encrypted := func() parentHash { return parentHash{} }
+	for _, kind := range []kind{kindChanges, kindBase} {
+		end := extent{Kind: kind, To: 9, Revision: 5, Last: at}
+		log := leaderEntry{Revision: 1e12, Hash: parentHash{1}, Time: timeIn(mvccwire.Recover(1e12, at+1))}
+		if got := judgeEntry(end, log, true, encrypted); got != lackFound {
+			t.Errorf("after a piece of kind %d, the verdict is %d", kind, got)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -76,6 +77,13 @@ func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lacking
 			Code:   wire.CodeConflict,
 			Detail: fmt.Sprintf("node %d cannot use %s: %.300v", s.host.NodeID(), view.Backup().To, err),
 		}
+	}
+
+	// Right after a recovery, the life may be about to be left, and has no entries yet. The caller
+	// tries again after this code.
+	isPresent := q.Selection.Life == cmp.Or(view.Backup().Life, s.cluster().String())
+	if q.Settles && isPresent && !s.isReconciled(view) {
+		return list, &wire.Error{Code: wire.CodeNoLeader, Detail: "the backup has yet to be checked against the recovery"}
 	}
 	return list, nil
 }

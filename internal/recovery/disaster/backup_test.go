@@ -157,7 +157,7 @@ func (c *lagging) expectBackupFindings(want ...string) {
 		}
 	}
 	if !slices.Equal(codes, want) {
-		c.t.Errorf("the findings are %q, not %q", codes, want)
+		c.t.Errorf("the findings are %q, not %q: %+v", codes, want, st.Findings)
 	}
 }
 

@@ -282,3 +282,17 @@ func TestLinkKeepsWhatTheNodeRemoves(t *testing.T) {
 		})
 	}
 }
+
+func TestAFolderThatIsBeingLinkedCountsAsInterrupted(t *testing.T) {
+	dir := newDataDir(t)
+	_, err := Link(dir, Recovery, nil, func(string) error {
+		if !Interrupted(dir) {
+			t.Error("a second process would discard the folder")
+		}
+		return nil
+	})
+	must(t, err)
+	if Interrupted(dir) {
+		t.Error("a whole folder counts as interrupted")
+	}
+}

@@ -166,10 +166,11 @@ func Resume(dataDir string, parts ...string) (finished []Folder, _ error) {
 	return finished, nil
 }
 
-// Interrupted reports whether Resume may have parts to move.
+// Interrupted reports whether a folder is not whole yet. If the node runs, it is still filling that
+// folder, and Resume must not be called.
 func Interrupted(dataDir string) bool {
 	places, _ := scan(dataDir) // Resume reports the error
-	return slices.ContainsFunc(places, func(p place) bool { return p.stage == moving })
+	return slices.ContainsFunc(places, func(p place) bool { return p.stage == moving || p.stage == linking })
 }
 
 // isBare reports whether the folder is known to have nothing but its record, finished or not.

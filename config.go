@@ -90,7 +90,8 @@ type Config struct {
 	// StartEmpty, if not empty, makes Open rename the node's data into a folder below Dir/aside,
 	// and go on as at a first start. It is for a directory that the node cannot use any more, and
 	// needs NodeID and one of Join, InitialCluster and Bootstrap. The value is a label, such as the
-	// date. Each label acts once on a directory, so it may stay set.
+	// date. Each label acts once on a directory, so it may stay set. While it is set, Join overrides
+	// InitialCluster and Bootstrap.
 	StartEmpty string
 	// Groups and Replication are used only when the cluster is created. It then gets the data
 	// groups 1 to Groups, each with up to Replication voters. A data group is any group but group
@@ -276,7 +277,7 @@ func (c Config) Validate() error {
 	errs.If(c.MachineWorkers < 0, "%d machine workers: 1 at least", c.MachineWorkers)
 	errs.If(c.Bootstrap && len(c.InitialCluster) > 0, "give either bootstrap or an initial cluster, not both")
 	errs.If(
-		len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0),
+		len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) && c.StartEmpty == "",
 		"a node either joins a cluster or starts a new one, not both",
 	)
 	errs.If(
@@ -333,6 +334,16 @@ func (c Config) withDefaults() Config {
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, defaultScrub)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	return c
+}
+
+// preferringJoin drops the settings that found a cluster if c also has Join, which is valid beside
+// StartEmpty. The node keeps the address that it has in InitialCluster.
+func (c Config) preferringJoin() Config {
+	if len(c.Join) > 0 {
+		c.Advertise = cmp.Or(c.Advertise, c.InitialCluster[c.NodeID])
+		c.InitialCluster, c.Bootstrap = nil, false
 	}
 	return c
 }

@@ -64,6 +64,9 @@ func (h *Host) resumeSetAside(context.Context) error {
 	for _, folder := range finished {
 		h.logSetAside(folder)
 	}
+	if err == nil {
+		h.inheritOwnership()
+	}
 	return explainNotSetAside(err)
 }
 
@@ -175,6 +178,7 @@ func (h *Host) setAsideWithoutCatalog(context.Context) error {
 func (h *Host) setAside(why aside.Reason, parts []string) error {
 	folder, err := aside.Move(h.cfg.Dir, why, parts...)
 	if err == nil {
+		h.inheritOwnership()
 		h.logSetAside(folder)
 	}
 	return explainNotSetAside(err)
@@ -281,9 +285,15 @@ func (h *Host) holdsCommands() bool {
 	})
 }
 
-// ownedBeforeSetAside reports whether a folder in aside/ records that this node wrote the state of
-// the group's machine.
-func (h *Host) ownedBeforeSetAside(id GroupID) bool {
-	folders, _ := aside.List(h.cfg.Dir) // without the record the state is refused, and so stays
-	return slices.ContainsFunc(folders, func(f aside.Folder) bool { return machinestate.OwnershipIn(f.Path).Has(id) })
+// inheritOwnership copies from the folders in aside/ which machines this node has written, so that
+// it still knows after they are discarded. Without the mark a state is refused, and so stays. So a
+// failure is only logged, and the next start tries again.
+func (h *Host) inheritOwnership() {
+	folders, err := aside.List(h.cfg.Dir)
+	for _, f := range folders {
+		err = errors.Join(err, machinestate.OwnershipIn(h.cfg.Dir).Inherit(machinestate.OwnershipIn(f.Path)))
+	}
+	if err != nil {
+		h.log.Warn("it could not be recorded which states this node wrote before it set its data aside", "error", err)
+	}
 }

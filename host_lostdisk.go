@@ -22,8 +22,9 @@ import (
 //
 // If group 0 has no quorum without those directories, it goes on from the best remaining replica,
 // and may lose its last changes. Any other group that has lost its majority stays without a leader.
-// Replace it with Admin.ForceRestoreGroup, or delete it. `flotilla cluster recover --lost-disk`
-// also brings keyspaces and groups of kv back.
+// Its remaining replicas may have the latest writes. Admin.ForceRestoreGroup replaces it and sets
+// those aside, except for the files of a Durable machine: copy them first.
+// `flotilla cluster recover --lost-disk` also brings keyspaces and groups of kv back.
 func (h *Host) GiveUpDisks(ctx context.Context, nodes ...NodeID) error {
 	if len(nodes) == 0 {
 		return nil
@@ -46,14 +47,27 @@ func (h *Host) waitingNodes() (ids []NodeID) {
 	return ids
 }
 
+// startEmptyCaution goes with the advice to restart a waiting node on its real directory. That
+// directory may not know the label.
+const startEmptyCaution = "remove --start-empty before you mount another volume, or its data is set aside too"
+
 // noteJoinError logs why a member has not admitted this node. If the member has answered, it also
 // keeps that answer for those who ask why the node is not ready.
 func (h *Host) noteJoinError(addr string, err error) {
-	h.log.Warn("not admitted to the cluster yet", "member", addr, "error", err)
+	attrs := []any{"member", addr, "error", err}
+	if h.cfg.StartEmpty != "" {
+		attrs = append(attrs, "next", startEmptyCaution)
+	}
+	h.log.Warn("not admitted to the cluster yet", attrs...)
 	refusal, answered := errors.AsType[*Error](err)
 	// A member that does not serve, such as another empty node, has no reason to give.
 	if !answered || refusal.Code == CodeNoLeader {
 		return
+	}
+	if h.cfg.StartEmpty != "" {
+		cautioned := *refusal
+		cautioned.Detail = startEmptyCaution + "; " + refusal.Detail
+		refusal = &cautioned
 	}
 	h.joinRefusal.Store(refusal)
 	if h.transport == nil { // Open has not returned

@@ -153,7 +153,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
 	h := &Host{
-		cfg:                 cfg,
+		cfg:                 cfg.preferringJoin(),
 		log:                 cfg.withDefaults().Logger,
 		ready:               make(chan struct{}),
 		decided:             make(chan struct{}),

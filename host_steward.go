@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/cluster/clocks"
 	"flotilla/internal/cluster/closing"
 	"flotilla/internal/node/hooks"
+	"flotilla/internal/recovery"
 	"flotilla/internal/replica/machinestate"
 	"flotilla/internal/replica/repair"
 	"flotilla/internal/testutil/probe"
@@ -55,6 +56,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Keyspaces:     h.keyspaceHost(),
 		EtcdFiles:     h.cfg.EtcdFiles,
 		Close:         h.afterBackup(closer.Close),
+		KeepReplaced:  h.keepReplaced,
 		AdmitKeyspace: h.keyspaces.AdmitKeyspace,
 		Full:          h.keyspaces.FullNodes,
 		Overdue:       h.logOverdue,
@@ -77,6 +79,17 @@ func (h *Host) newSteward() *steward.Steward {
 	h.Handle(loadService, s.ServeWeighing)
 	initialSizeService.Serve(h.calls, h.serveInitialSize)
 	return s
+}
+
+// keepReplaced is the callback steward.Config.KeepReplaced.
+func (h *Host) keepReplaced(ctx context.Context, id GroupID) error {
+	unkept, err := recovery.KeepWherePossible(ctx, h, id, h.Reached())
+	if len(unkept) > 0 {
+		h.alertLog.Warn("a group is being replaced, and some nodes cannot set their replicas aside",
+			"group", id, "nodes", unkept,
+			"next", "copy the files of a node that is down before you start it, if it may have later writes")
+	}
+	return err
 }
 
 // newClock returns the clock by which things expire, and lets the peers ask it.
@@ -269,7 +282,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	if !here || (s.Err != nil && !errors.Is(s.Err, multiraft.ErrGroupClosed)) {
 		return nil
 	}
-	return machinestate.OwnershipIn(h.cfg.Dir).Release(g)
+	return machinestate.OwnershipIn(h.cfg.Dir).Forget(g)
 }
 
 // Change proposes a change of g's members.

@@ -36,7 +36,7 @@ var errMayBeOwn = errors.New("if this node has only lost its data directory, it 
 // The interface also matters if a machine has applied commands, but the node has lost its data
 // directory, and so cannot tell who has applied them. A StateReporter is then refused. The state of
 // any other machine is copied, and then replaced. So is that of a StateReporter if the node has
-// only set its data aside, because the folder still shows that the node wrote the state.
+// only set its data aside, because it then still knows that it wrote the state.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was created. It is called after
@@ -83,11 +83,11 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// replica of the group on this node, whose log is lost. Such a replica cannot have got
 		// beyond SinceOf, the index at which the present one was added to the group. So a later
 		// state is foreign. The state of a StateReporter also counts as foreign if the record of
-		// ownership is gone, also from aside/. In the remaining cases it is enough to keep a copy.
+		// ownership is gone without a mark. In the remaining cases it is enough to keep a copy.
 		//
 		// A state that the node wrote before it set its data aside may be later too, because a
 		// recovery may have gone back in the group's log. A new replica begins without that state.
-		wasOwner := h.ownedBeforeSetAside(id)
+		wasOwner := ownership.WasOwner(id)
 		isLater := applied > h.catalogGroup(id).SinceOf(h.NodeID()) && (facts.hasLog || !wasOwner)
 		if isLater || (isReporter && !facts.isOwner && !wasOwner) {
 			return h.refuseState(id, m, applied)
@@ -176,10 +176,11 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	// that has lost its directory. A StateReporter would be refused even then, unless the node has
 	// only set its data aside.
 	_, reports := m.(StateReporter)
-	if h.neverParticipated() && len(h.neverConnected()) > 0 && (!reports || h.ownedBeforeSetAside(id)) {
+	ownership := machinestate.OwnershipIn(h.cfg.Dir)
+	if h.neverParticipated() && len(h.neverConnected()) > 0 && (!reports || ownership.WasOwner(id)) {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
-	return errors.Join(err, machinestate.OwnershipIn(h.cfg.Dir).Release(id))
+	return errors.Join(err, ownership.Release(id))
 }
 
 // neverApplied reports whether a replica's files prove that its machine was never given a command

@@ -36,8 +36,12 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 }
 
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
-// the new group's id. It then deletes the old group with all its data, as ForceDeleteGroup does. It
-// is meant for a group that has no replica left.
+// the new group's id. It then deletes the old group, as ForceDeleteGroup does. It is meant for a
+// group that has no replica left.
+//
+// The running nodes first set their replicas aside, and the call fails if one has no space for that.
+// A replica is not kept if its node is down, or if only the files of a Durable machine have its
+// state. Copy those files first.
 //
 // It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
 // routed to it. That group can be deleted.
@@ -90,7 +94,15 @@ func (a *Admin) replaceGroup(
 		return 0, err
 	}
 
-	if err := confirm(ctx); err != nil {
+	// The old group may take writes until its keys have moved, so its replicas are set aside at both
+	// steps. The second time adds nothing unless they have changed.
+	confirmAndKeep := func() error {
+		if err := confirm(ctx); err != nil || a.s.cfg.KeepReplaced == nil {
+			return err
+		}
+		return a.s.cfg.KeepReplaced(ctx, id)
+	}
+	if err := confirmAndKeep(); err != nil {
 		// No keys are routed to the successor, so it does no harm if it is left.
 		_ = a.ForceDeleteGroup(ctx, successor)
 		return 0, err
@@ -102,7 +114,7 @@ func (a *Admin) replaceGroup(
 		})
 	})
 	if err == nil {
-		err = confirm(ctx)
+		err = confirmAndKeep()
 	}
 	if err == nil {
 		err = a.s.retry(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })

@@ -4,11 +4,14 @@ package library_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -85,6 +88,9 @@ func TestNodeThatStartsEmptyKeepsItsData(t *testing.T) {
 				cfg.StartEmpty = "monday"
 			}
 		}},
+		{"told to, with members to join beside the first list", aside.Requested, func(c *testCluster, _ *catalog.View) {
+			c.change = func(cfg *flotilla.Config) { cfg.StartEmpty, cfg.Join = "monday", []string{c.addrs[1]} }
+		}},
 		{"told to, with the first list", aside.Requested, func(c *testCluster, _ *catalog.View) {
 			c.change = func(cfg *flotilla.Config) { cfg.StartEmpty = "monday" }
 		}},
@@ -157,6 +163,48 @@ func TestStartEmptyMovesNothingThatItCannotReplace(t *testing.T) {
 	})
 }
 
+// The steps are those of "Move a folder back" in docs/reference/set-aside.md.
+func TestAFolderOfAWaitingNodeCanBeMovedBack(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.close(2)
+		sum(t, c.hosts[3], 1)
+		add(t, c.hosts[3], 1, 5)
+		c.close(3)
+
+		var log bytes.Buffer
+		cfg := c.config(3)
+		cfg.StartEmpty, cfg.Join = "monday", []string{c.addrs[1]}
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		if _, err := flotilla.Open(ctx, cfg); err == nil || !strings.Contains(log.String(), "remove --start-empty") {
+			t.Fatalf("the node should wait, and warn of the flag: %v\n%s", err, &log)
+		}
+
+		dir, unused := c.dirOf(3), t.TempDir()
+		for part := range strings.FieldsSeq("log keyspaces snap recv diverged machines restores checks gone " +
+			"given-up split starts superseded catalog.db") {
+			if err := os.Rename(filepath.Join(dir, part), filepath.Join(unused, part)); !errors.Is(err, os.ErrNotExist) {
+				check(t, err)
+			}
+		}
+		folder := c.wantFolders(aside.Requested)[0].Path
+		parts, err := os.ReadDir(folder)
+		check(t, err)
+		for _, part := range parts {
+			check(t, os.Rename(filepath.Join(folder, part.Name()), filepath.Join(dir, part.Name())))
+		}
+		check(t, errors.Join(os.Remove(filepath.Join(dir, "reason")), os.Remove(folder)))
+
+		c.open(3)
+		c.awaitReady(3)
+		if got := sum(t, c.hosts[3], 1); got != 5 {
+			t.Errorf("the sum is %d", got)
+		}
+	})
+}
+
 func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 	for _, reports := range []bool{false, true} {
 		for _, why := range []aside.Reason{aside.Superseded, aside.Requested} {
@@ -184,6 +232,18 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 						}
 					}
 					time.Sleep(2 * time.Second)
+					if why == aside.Superseded { // the folder is discarded before the node has joined
+						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+						defer cancel()
+						c.close(1)
+						c.close(2)
+						if _, err := flotilla.Open(ctx, c.config(3)); err == nil {
+							t.Fatal("the node has joined without its peers")
+						}
+						check(t, aside.Discard(c.dirOf(3), 1))
+						c.open(1)
+						c.open(2)
+					}
 					c.open(3)
 					c.awaitReady(3)
 					sum(t, c.hosts[3], 1)

@@ -206,6 +206,10 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		check(t, err)
 		successor, err := at.Admin().ForceReplaceGroup(ctx, 2)
 		check(t, err)
+		lists, _ := filepath.Glob(filepath.Join(c.Dir(left), "aside", "*", "passed-over"))
+		if len(lists) != 1 {
+			t.Errorf("the replaced group is set aside in %v, want one folder", lists)
+		}
 		old, _ := at.View().FindGroup(2)
 		if !old.Deleted || at.Routing().Shards[0] != 1 || at.Routing().Shards[1] != successor {
 			t.Errorf("group 2 is %+v, and the shards begin with %v", old, at.Routing().Shards[:2])

@@ -442,6 +442,13 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		p.From = ops.FromNothing
 	case p.Source != wire.NoNode:
 		p.From = ops.FromSurvivor
+	case !canBeRestored && p.hasUnusableFiles(v), isUnfinishedRestore(v, p.Group) && p.hasUnusableFiles(v):
+		p.From = ops.FromNothing
+		p.err = refusal(
+			"no replica is left that can go on, but its files may be the last copy: this command sets aside all " +
+				"but those of a program's own state machine; copy these, and save the rest with " +
+				"`flotilla aside save --files`, before you give it up",
+		)
 	case isUnfinishedRestore(v, p.Group):
 		// The restore may have ended in changes that the catalog has lost, so the operator must
 		// hear of it.

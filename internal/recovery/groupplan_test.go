@@ -264,3 +264,51 @@ func TestOnlyEqualVersionsCanBeFinalized(t *testing.T) {
 		}
 	}
 }
+
+// serveKeep makes the node answer each order to set replicas aside with reply.
+func (n *lastNode) serveKeep(reply keepReply) {
+	keepService.Serve(n, func(context.Context, wire.NodeID, keepOrder) (keepReply, error) { return reply, nil })
+}
+
+func TestTheLastFilesOfAGroupAreNotGivenUp(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n := newLastNode(1, true, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = "damaged" })
+		n.view.Groups[1].Lost = ids{1}
+		n.serveKeep(keepReply{Failed: []wire.GroupID{1}, Why: "the disk is full"})
+		ctx, gs := testenv.Context(t, time.Minute), Groups{At: n}
+
+		plan, err := gs.Plan(ctx, ops.LostGroups{})
+		if err != nil || len(plan.Groups) != 1 || !strings.Contains(plan.Groups[0].Problem, "the last copy") {
+			t.Errorf("the plan: %+v, %v", plan.Groups, err)
+		}
+		kept, err := gs.Recover(ctx, ops.LostGroups{KeepReplaced: []wire.GroupID{1}})
+		if err != nil || len(kept.Groups) != 1 || !strings.Contains(kept.Groups[0].Problem, "the disk is full") {
+			t.Errorf("setting them aside: %+v, %v", kept.Groups, err)
+		}
+	})
+}
+
+func TestAForcedReplacementWaitsOnlyForWhatCanBeMended(t *testing.T) {
+	failed := []wire.GroupID{1}
+	for name, c := range map[string]struct {
+		top    level.Level
+		reply  keepReply
+		unkept ids
+		fails  bool
+	}{
+		"kept":           {top: level.Top, unkept: ids{2}},
+		"own files":      {top: level.Top, reply: keepReply{Failed: failed, OwnFiles: true}, unkept: ids{1, 2}},
+		"an old version": {top: level.Version06, unkept: ids{1, 2}},
+		"a full disk":    {top: level.Top, reply: keepReply{Failed: failed}, fails: true},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			n := newLastNode(1, true, func(_ wire.GroupID, r *ReplicaReport) { r.Top = c.top })
+			n.view.Topology.Nodes[1].State = catalog.NodeActive // node 2 is only down
+			n.serveKeep(c.reply)
+			unkept, err := KeepWherePossible(testenv.Context(t, time.Minute), n, 1, ids{1})
+			if (err != nil) != c.fails || !slices.Equal(unkept, c.unkept) {
+				t.Errorf("%s: not kept at %v, %v", name, unkept, err)
+			}
+		})
+	}
+}

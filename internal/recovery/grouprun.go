@@ -36,8 +36,7 @@ const roundTimeout = time.Second
 // needs another call, at any survivor.
 func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans, error) {
 	if len(q.KeepInPlace)+len(q.KeepReplaced) > 0 {
-		keepAhead(ctx, gs.At, q.KeepInPlace, q.KeepReplaced)
-		return ops.GroupPlans{}, nil
+		return ops.GroupPlans{Groups: keepAhead(ctx, gs.At, q.KeepInPlace, q.KeepReplaced)}, nil
 	}
 	plans, reply, err := gs.recover(ctx, q)
 	for _, p := range plans {

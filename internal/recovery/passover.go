@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -31,6 +32,8 @@ type keepOrder struct{ Replicas []passedover.Replica }
 type keepReply struct {
 	Failed []wire.GroupID
 	Why    string
+	// OwnFiles says that the only reason is passedover.ErrOwnFiles.
+	OwnFiles bool
 }
 
 // keepService is the call that has a node set replicas aside. Nodes before version 0.8 lack it.
@@ -51,7 +54,7 @@ func (s *Survivor) keep(ctx context.Context, _ wire.NodeID, o keepOrder) (reply 
 		s.Kept(out.Folder, len(out.Kept))
 	}
 	if out.Err != nil {
-		reply = keepReply{out.Failed, out.Err.Error()}
+		reply = keepReply{out.Failed, out.Err.Error(), errors.Is(out.Err, passedover.ErrOwnFiles)}
 	}
 	return reply, nil
 }
@@ -197,16 +200,24 @@ func notKeptError(n wire.NodeID, why string) error {
 }
 
 // keepAhead has the nodes set aside, in one folder each, what the recovery of all these groups will
-// pass over. The groups inPlace go on from a survivor, and the groups replaced do not. Failures are
-// left to the step that acts on a group, which tries again.
-func keepAhead(ctx context.Context, at CatalogNode, inPlace, replaced []wire.GroupID) {
+// pass over. The groups inPlace go on from a survivor, and the groups replaced do not. It returns
+// the groups for which that has failed, each with the reason as its Problem.
+func keepAhead(ctx context.Context, at CatalogNode, inPlace, replaced []wire.GroupID) (failed []ops.GroupRecovery) {
+	fail := func(id wire.GroupID, err error) {
+		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: id}, err: err}
+		failed = append(failed, p.result())
+	}
 	v := at.View()
 	nodes := remainingNodes(v, nil)
 	var groups []*passing
 	for ids := range slices.Chunk(union(inPlace, replaced), ops.MaxGroupsPerRequest) {
 		for i, answers := range askReplicas(ctx, at, nodes, replicasRequest{Groups: ids}) {
 			p := planGroup(v, ids[i], nodes, answers)
-			if p.Done || len(answers) < len(nodes) {
+			if p.Done {
+				continue
+			}
+			if unanswered := nodesWithoutAnswer(nodes, answers); len(unanswered) > 0 {
+				fail(p.Group, noAnswerError(unanswered))
 				continue
 			}
 			if slices.Contains(inPlace, p.Group) {
@@ -215,7 +226,10 @@ func keepAhead(ctx context.Context, at CatalogNode, inPlace, replaced []wire.Gro
 			groups = append(groups, p.passing(v))
 		}
 	}
-	keepPassedOver(ctx, at, groups)
+	for id, err := range keepPassedOver(ctx, at, groups) {
+		fail(id, err)
+	}
+	return failed
 }
 
 // keepBeforeRescue sets aside what the plans pass over that recover a group in place. A plan for
@@ -249,4 +263,40 @@ func KeepReplaced(ctx context.Context, at CatalogNode, id wire.GroupID) error {
 		return tagWithGroup(id, noAnswerError(unanswered))
 	}
 	return tagWithGroup(id, keepPassedOver(ctx, at, []*passing{{group: g, answers: answers}})[id])
+}
+
+// KeepWherePossible is KeepReplaced for a replacement that a program forces, which must also work
+// while nodes are away. It asks only the nodes reached, and passes by those that can never set the
+// replica aside: nodes before version 0.8, and those where only the program's machine has the state.
+// It returns the nodes that have a replica, or may have one, and have not set it aside. Any other
+// failure, such as a full disk, is an error.
+func KeepWherePossible(
+	ctx context.Context,
+	at CatalogNode,
+	id wire.GroupID,
+	reached []wire.NodeID,
+) (unkept []wire.NodeID, _ error) {
+	g, found := at.View().FindGroup(id)
+	if !found || g.Deleted {
+		return nil, nil
+	}
+	answers := askReplicas(ctx, at, reached, replicasRequest{Groups: []wire.GroupID{id}})[0]
+	for _, n := range remainingNodes(at.View(), nil) {
+		a, answered := answers[n]
+		if !answered || a.Top < level.Version08 {
+			if a.HasReplica || (!answered && g.Members.Contains(n)) {
+				unkept = append(unkept, n)
+			}
+			continue
+		}
+
+		reply := orderKeep(ctx, at, n, []passedover.Replica{{Group: id, Fate: passedover.Ends}})
+		if reply.OwnFiles {
+			unkept = append(unkept, n)
+		} else if len(reply.Failed) > 0 {
+			return nil, tagWithGroup(id, refusal("node %d has not set aside its replica, which may have later "+
+				"writes (%.200s): fix that, or stop that node and keep its directory", n, reply.Why))
+		}
+	}
+	return unkept, nil
 }

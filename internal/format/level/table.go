@@ -169,6 +169,7 @@ var table = [Top + 1]additions{
 			"given-up":       1,
 			"aside":          1,
 			"start-empty":    1,
+			"was-owner":      1,
 			"clocks":         1,
 			"backup lacking": 1,
 		},

@@ -140,7 +140,7 @@ func (r *run) planGroups(ctx context.Context) error {
 			g.Problem = "no replica is left of this group of kv: --accept-empty replaces it by an empty one"
 		}
 	}
-	r.notePassedOver()
+	r.note(r.passedOverNotes()...)
 	return r.planUndrain(ctx)
 }
 

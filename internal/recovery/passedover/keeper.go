@@ -140,7 +140,7 @@ func (k *Keeper) Keep(ctx context.Context, replicas []Replica) (out Outcome, _ e
 			return out, err
 		}
 		if k.needsOwnFiles(view, &h, reach) {
-			out.Failed, out.Err = append(out.Failed, h.Group), errOwnFiles
+			out.Failed, out.Err = append(out.Failed, h.Group), ErrOwnFiles
 			continue
 		}
 		taken = append(taken, h)
@@ -158,12 +158,17 @@ func (k *Keeper) Keep(ctx context.Context, replicas []Replica) (out Outcome, _ e
 	return out, nil
 }
 
-var errOwnFiles = errors.New("the state is only in the files of the program's own state machine")
+// ErrOwnFiles is the one failure of Keep that no repetition can mend.
+var ErrOwnFiles = errors.New("the state is only in the files of the program's own state machine")
 
 // needsOwnFiles reports whether the state of h is only in files of an embedder's machine. The node
 // cannot read those while the replica is out of service. Its snapshots reach the index reach.
 func (k *Keeper) needsOwnFiles(view *catalog.View, h *holding, reach wire.Index) bool {
-	canBeReplayed := h.hasLog && h.log.Err == nil && h.log.First <= reach+1
+	logIsIntact := h.hasLog && h.log.Err == nil
+	if logIsIntact && h.Fate == Overwritten {
+		return false // the machine stays, and only entries that it has not applied are lost
+	}
+	canBeReplayed := logIsIntact && h.log.First <= reach+1
 	return view.NameOf(h.Group) == "" && !canBeReplayed && machinestate.OwnershipIn(k.dir).Has(h.Group)
 }
 

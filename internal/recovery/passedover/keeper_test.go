@@ -179,4 +179,7 @@ func TestWhatIsNotKeptIsReported(t *testing.T) {
 	if !slices.Equal(out.Failed, []wire.GroupID{1}) || !slices.Equal(out.Kept, []wire.GroupID{2}) {
 		t.Errorf("with a machine on disk: %+v", out)
 	}
+	if out := n.keep(passedover.Replica{Group: 1, Fate: passedover.Overwritten}); out.Err != nil || out.Folder == "" {
+		t.Errorf("with a machine that stays, and loses only the end of its log: %+v", out)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
@@ -24,7 +25,8 @@ import (
 // has come from, it stores a copy (Copy) before it takes ownership.
 //
 // The record is a directory with one small file for each owned group, named after the group's id.
-// The copies lie in the same directory. Calls for different groups may be concurrent.
+// The copies lie in the same directory, and so do the marks of Inherit. Calls for different groups
+// may be concurrent.
 type Ownership struct{ dir string }
 
 // OwnershipIn returns the Ownership of the node with that data directory. Its own directory is
@@ -76,8 +78,10 @@ func (o Ownership) Initial(id wire.GroupID) (int64, error) {
 }
 
 // Release undoes Acquire. It leaves the files that Copy has written.
-func (o Ownership) Release(id wire.GroupID) error {
-	if err := os.Remove(o.path(id)); errors.Is(err, fs.ErrNotExist) {
+func (o Ownership) Release(id wire.GroupID) error { return o.remove(o.path(id)) }
+
+func (o Ownership) remove(path string) error {
+	if err := os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
@@ -97,6 +101,53 @@ func (o Ownership) ReleaseAll() error {
 		}
 	}
 	return err
+}
+
+// wasOwnerSuffix ends the name of the empty file that marks a group for WasOwner.
+const wasOwnerSuffix = ".was-owner"
+
+// Inherit durably marks each group whose state the node owned, or had marked, in a directory that
+// it has set aside. The marks outlast that directory.
+func (o Ownership) Inherit(earlier Ownership) error {
+	files, err := os.ReadDir(earlier.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	added := false
+	for _, f := range files {
+		number, notARecord := strconv.ParseUint(strings.TrimSuffix(f.Name(), wasOwnerSuffix), 10, 64)
+		id := wire.GroupID(number)
+		if notARecord != nil || o.WasOwner(id) {
+			continue
+		}
+		if err := o.create(); err != nil {
+			return err
+		}
+		mark, err := fileutil.OpenFile(o.path(id)+wasOwnerSuffix, os.O_WRONLY|os.O_CREATE, 0o600)
+		if err != nil {
+			return err
+		}
+		if err := mark.Close(); err != nil {
+			return err
+		}
+		added = true
+	}
+	if !added {
+		return err
+	}
+	return errors.Join(err, fileutil.SyncDir(o.dir))
+}
+
+// WasOwner reports whether the node wrote the group's state before it set its data aside. That lets
+// it replace the state, but only with a copy kept.
+func (o Ownership) WasOwner(id wire.GroupID) bool {
+	_, err := os.Stat(o.path(id) + wasOwnerSuffix)
+	return err == nil
+}
+
+// Forget is Release for a group whose state is gone. It also removes the mark of Inherit.
+func (o Ownership) Forget(id wire.GroupID) error {
+	return errors.Join(o.Release(id), o.remove(o.path(id)+wasOwnerSuffix))
 }
 
 // Copy durably stores a copy of a group's state, and returns the copy's path and size. The file is

@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/quictransport/pki"
@@ -245,14 +246,12 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 
 	c.Join = s.Addresses("join")
-	c.StartEmpty = readStartEmpty(s, c.NodeID)
+	c.StartEmpty = readStartEmpty(s, c.NodeID, c.Dir)
 	x := s.Find("bootstrap")
 	if c.Bootstrap && len(c.InitialCluster) > 0 {
 		s.Invalid(x, "give --initial-cluster or --bootstrap, not both")
 	}
-	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
-		s.Invalid(x, "--join is for an existing cluster, and --initial-cluster and --bootstrap start a new one: give only one of them")
-	}
+	settleJoin(s, c)
 
 	if x := s.Find("join-token-file"); x.Value != "" {
 		token, err := readJoinToken(x.Value)
@@ -263,9 +262,24 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 }
 
+// settleJoin handles --join beside a setting that founds a cluster. That is valid only together with
+// --start-empty, and --join is then meant for the node which that flag names.
+func settleJoin(s *cmdline.Settings, c *flotilla.Config) {
+	founds := c.Bootstrap || len(c.InitialCluster) > 0
+	switch {
+	case len(c.Join) == 0 || !founds:
+	case c.StartEmpty != "": // Open lets Join override the others
+	case s.Find("start-empty").Value != "":
+		c.Join = nil
+	default:
+		s.Invalid(s.Find("join"),
+			"--join is for an existing cluster, and --initial-cluster and --bootstrap start a new one: give only one of them")
+	}
+}
+
 // readStartEmpty returns the label of --start-empty, unless it is meant for another node. The flag
 // names its node because all nodes may share their settings, as the pods of the Helm chart do.
-func readStartEmpty(s *cmdline.Settings, self flotilla.NodeID) string {
+func readStartEmpty(s *cmdline.Settings, self flotilla.NodeID, dir string) string {
 	x := s.Find("start-empty")
 	if x.Value == "" {
 		return ""
@@ -276,10 +290,23 @@ func readStartEmpty(s *cmdline.Settings, self flotilla.NodeID) string {
 		s.Invalid(x, "give the node's id and a label that is new to it, as in 2:monday")
 		return ""
 	}
+	if self == wire.NoNode {
+		self = storedNodeID(dir)
+	}
 	if self != wire.NoNode && self != flotilla.NodeID(id) {
 		return ""
 	}
 	return label
+}
+
+// storedNodeID returns the node to which a data directory belongs, since a restart needs no
+// --node-id. It returns NoNode if it cannot tell. Open then asks for the id before it moves a file.
+func storedNodeID(dir string) flotilla.NodeID {
+	if view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), time.Second); err == nil && view.Born {
+		return view.Identity.NodeID
+	}
+	id, _ := birth.MarkedNode(dir)
+	return id
 }
 
 // refuseWildcard refuses --bootstrap if the node listens on a wildcard address such as 0.0.0.0 and

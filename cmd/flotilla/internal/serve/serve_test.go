@@ -1,11 +1,16 @@
 package serve
 
 import (
+	"crypto/x509"
+	"path/filepath"
 	"slices"
 	"testing"
 
 	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestReloadNamesWhatItDoesNotApply(t *testing.T) {
@@ -45,8 +50,41 @@ func TestStartEmptyActsOnlyAtTheNodeThatItNames(t *testing.T) {
 		{"true", "", false},
 	} {
 		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: c.value}}}
-		if got := readStartEmpty(s, 2); got != c.want || (s.Err() == nil) != c.valid {
+		if got := readStartEmpty(s, 2, ""); got != c.want || (s.Err() == nil) != c.valid {
 			t.Errorf("%q at node 2 gives the label %q and the error %v", c.value, got, s.Err())
+		}
+	}
+}
+
+func TestStartEmptyFindsTheIDOfARestartInTheCatalog(t *testing.T) {
+	dir := t.TempDir()
+	plan := birth.Plan{
+		Name: "test", Authority: &x509.Certificate{}, Nodes: map[flotilla.NodeID]string{1: "a:1"},
+		Groups: 1, Replication: 1,
+	}
+	c, err := catalog.Open(filepath.Join(dir, "catalog.db"), catalog.Options{})
+	testenv.Must(t, err)
+	testenv.Must(t, c.Bootstrap(plan.Of(1)))
+	testenv.Must(t, c.Close())
+
+	for value, want := range map[string]string{"1:monday": "monday", "2:monday": ""} {
+		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: value}}}
+		if got := readStartEmpty(s, 0, dir); got != want {
+			t.Errorf("%q at node 1 gives the label %q", value, got)
+		}
+	}
+}
+
+func TestAFounderMayJoinOnlyWithStartEmpty(t *testing.T) {
+	for _, c := range []struct {
+		value        string
+		valid, joins bool
+	}{{"2:monday", true, true}, {"3:monday", true, false}, {"", false, true}} {
+		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: c.value}, {Name: "join"}}}
+		node := flotilla.Config{Bootstrap: true, Join: []string{"a:1"}, StartEmpty: readStartEmpty(s, 2, "")}
+		settleJoin(s, &node)
+		if (s.Err() == nil) != c.valid || (len(node.Join) > 0) != c.joins {
+			t.Errorf("%q at node 2 leaves --join %v, and the error %v", c.value, node.Join, s.Err())
 		}
 	}
 }

@@ -311,9 +311,9 @@ type LostGroups struct {
 	WithoutBackup bool
 	// Disks are the nodes whose directories a plan treats as given up, although they are not yet.
 	Disks []wire.NodeID `record:",optional"`
-	// If KeepInPlace or KeepReplaced is set, RecoverGroups recovers nothing. It only has each node set
-	// aside, in one folder, what a recovery of those groups passes over. The former are to go on from
-	// a survivor, and the latter are not. The reply lists the groups for which that has failed. A node
+	// If KeepInPlace or KeepReplaced is set, RecoverGroups recovers nothing. It only has each node
+	// set aside, in one folder, what a recovery of those groups passes over. The former are to go
+	// on from a survivor, and the latter are not. The reply lists the groups for which that has failed. A node
 	// before version 0.8 refuses them.
 	KeepInPlace, KeepReplaced []wire.GroupID `max:"groups" record:",optional"`
 	// From is where the backup is.

@@ -74,7 +74,7 @@ type Log interface {
 // Invariants:
 //   - Keep holds turn, so two recoveries do not make a folder each.
 //   - A replica counts as kept only once its folder is whole and durable.
-//   - A file that the recovered group may write to is copied, because a link would share the writes.
+//   - A file that the recovered group may write to is copied, since a link shares the writes.
 type Keeper struct {
 	// life ends with the node. A folder is finished even if the caller has stopped waiting, since a
 	// large one would otherwise never be.
@@ -210,7 +210,7 @@ func (k *Keeper) unkept(view *catalog.View, replicas []Replica) (due []holding, 
 	return due, nil
 }
 
-// addSnapshots adds the group's snapshots among all, and returns the index of the newest intact one.
+// addSnapshots adds the group's snapshots among all, and returns how far the intact ones reach.
 func (h *holding) addSnapshots(dir string, all []snapshotstream.Listed) (reach wire.Index, _ error) {
 	for _, s := range all {
 		if s.Group != h.Group || h.Fate == Continues {

@@ -37,7 +37,6 @@ var formatOf = map[string]string{
 	"raft/logstore.blobVersion":                    "log blob",
 	"raft/logstore.stateVersion":                   "log state",
 	"raft/multiraft.packVersion":                   "packed commands",
-	"server/backup.lackingFormat":                  "backup lacking",
 	"server/backup.magic":                          "backup object",
 	"snapshotstream.formatVersion":                 "snapshot",
 	"snapshotstream/archive.formatVersion":         "archive",

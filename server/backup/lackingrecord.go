@@ -8,16 +8,17 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
 
-const (
-	// lackingFormat is the version of a stored lackingRecord.
-	lackingFormat = 1
-	// maxLackingBytes bounds the object, which takes about 150 bytes for each entry.
-	maxLackingBytes = 64 << 20
-)
+// lackingFormat is the version of a stored lackingRecord. It is written at any upgrade level,
+// because older releases never look into its folder (ADR 0070).
+var lackingFormat = level.Version08.Format("backup lacking")
+
+// maxLackingBytes bounds the object, which takes about 150 bytes for each entry.
+const maxLackingBytes = 64 << 20
 
 // lackingRecord says which writes of earlier lives the cluster lacks (see lacking.go). It is stored
 // in the folder of the present life, so that no other cluster changes it.

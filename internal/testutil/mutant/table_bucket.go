@@ -7,8 +7,8 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestGoneNodesChangeNothing",
 		Edits: []Edit{{
 			"server/backup/fence.go",
-			`if !wasListed || !s.allAnswer(ctx, members) {`,
-			`if !FAULT && (!wasListed || !s.allAnswer(ctx, members)) {`,
+			`if !wasListed || now.Sub(f.listedAt) >= fenceListingLasts || !s.allAnswer(ctx, members) {`,
+			`if !FAULT && (!wasListed || now.Sub(f.listedAt) >= fenceListingLasts || !s.allAnswer(ctx, members)) {`,
 		}},
 	},
 	{

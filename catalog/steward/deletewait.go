@@ -29,9 +29,15 @@ type BackupLag struct {
 	// Lacks describes the changes that a replica has and the backup lacks, or is "".
 	Lacks string
 	// Confirmed says that the answer is that of the keyspace's leader, which has a quorum.
-	// Otherwise the backup may lack more. Electing says that no leader has answered, although a
-	// majority of the voters is in service.
-	Confirmed, Electing bool
+	// Otherwise the backup may lack more.
+	Confirmed bool
+	// Electing says that no leader has answered, although a majority of the voters is in service.
+	// NoQuorum says that such a majority may exist, but has not answered. Unseen says that no replica
+	// in service has answered.
+	Electing, NoQuorum, Unseen bool
+	// Omitted says that the backup will never get the keyspace, because that was set aside before
+	// the backup began or moved.
+	Omitted bool
 	// Failing says that the uploads fail, so the backup will not catch up soon.
 	Failing bool
 }
@@ -49,16 +55,30 @@ func (s *Steward) backupLag(ctx context.Context, id wire.GroupID) BackupLag {
 	return keyspaces.BackupLag(ctx, id)
 }
 
-// mustWait reports whether a deletion that is not forced must keep the replicas. A keyspace without
-// a quorum is left to Config.Close, which refuses it unless its replicas are out of service.
+// mayLack reports whether the backup lacks changes, or too few replicas have answered to tell.
+func (lag BackupLag) mayLack() bool {
+	return lag.Lacks != "" || lag.Electing || lag.NoQuorum || lag.Unseen
+}
+
+// mustWait reports whether a deletion that is not forced must keep the replicas. It does not wait
+// for an upload that will never come.
 func (lag BackupLag) mustWait(v *catalog.View) bool {
-	mayLack := lag.Electing || (lag.Confirmed && lag.Lacks != "")
+	mayLack := lag.mayLack() && !lag.Omitted
 	return mayLack && v.Level() >= level.Version08
 }
 
 // deleteAfterBackup frees the name of the keyspace g, whose backup lags. It deletes the keyspace if
 // the backup catches up in a moment, and otherwise remarks that the keyspace is kept.
 func (a *Admin) deleteAfterBackup(ctx context.Context, g *catalog.Group, lag BackupLag) error {
+	// Config.Close would refuse this too, unless the quorum returned just then, with unshipped writes.
+	if lag.NoQuorum {
+		return &wire.Error{
+			Code:  wire.CodeUnsafe,
+			Group: g.ID,
+			Detail: "it has no leader, and unreachable replicas could go on taking writes; " +
+				"bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good",
+		}
+	}
 	// A keyspace that is set aside already has no name to free.
 	if g.Until != 0 {
 		return &wire.Error{
@@ -133,7 +153,7 @@ func (lag BackupLag) remarkOnLoss(ctx context.Context, name string, how Removal)
 		return
 	}
 	fate := "they are lost if the nodes restart or the backup moves before they are uploaded"
-	if how == Force {
+	if how == Force || lag.Omitted {
 		fate = "they may be lost for good"
 	}
 	remarks.Add(ctx, fmt.Sprintf("the backup of %s %s: %s", name, lag.describe(), fate))

@@ -71,11 +71,27 @@ func (s *Steward) discardExpired(ctx context.Context) {
 	view := s.cfg.Meta.View()
 	for _, c := range dueDiscards(view, s.clock().Slowest(ctx, replacedTTL)) {
 		bounded, cancel := context.WithTimeout(ctx, taskTimeout)
-		if !s.mayHaveLaterWrites(bounded, c) && s.backupLag(bounded, c.ID).Lacks == "" {
-			_, _ = s.propose(bounded, c) // the next round tries again
+		if !s.mayHaveLaterWrites(bounded, c) {
+			s.discardIfBackedUp(bounded, c)
 		}
 		cancel()
 	}
+}
+
+// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. A keyspace that
+// the backup will never get is kept for good, so that status reports it. After an error, the next
+// round tries again.
+func (s *Steward) discardIfBackedUp(ctx context.Context, c catalog.Discard) {
+	// The successor of an unfinished restore has no writes of its own.
+	if catalog.IsReplaced(c.Name, c.ID) {
+		if lag := s.backupLag(ctx, c.ID); lag.Omitted {
+			_ = s.Admin().KeepKeyspace(ctx, c.ID)
+			return
+		} else if lag.mayLack() {
+			return
+		}
+	}
+	_, _ = s.propose(ctx, c)
 }
 
 // mayHaveLaterWrites reports whether c would delete a replaced keyspace that is not known to have

@@ -33,6 +33,63 @@ func (m *fakeMeta) mustApply(t *testing.T, c catalog.Change) {
 	}
 }
 
+// stewardDuringARestore returns a steward whose catalog has the keyspace "a", and its successor.
+func stewardDuringARestore(t *testing.T) (_ *Steward, _ *fakeMeta, _, _ catalog.Group) {
+	s, m := newTestSteward(t)
+	s.cfg.Keyspaces = someKeyspaces{}
+	for i := range m.view.Topology.Nodes {
+		m.view.Topology.Nodes[i].Upgraded, m.view.Topology.Nodes[i].TopLevel = true, level.Top
+	}
+	m.view.Upgraded = true
+	m.mustApply(t, catalog.RaiseLevel{To: level.Top})
+
+	live := m.view.Groups[1]
+	live.Kind, live.Name, live.Access.Open = catalog.KeyspaceKind, "a", true
+	successor := live
+	successor.ID, successor.Name, successor.Until = live.ID+1, "a-restoring", 1
+	m.view.Groups = append(slices.Clip(m.view.Groups[:1]), live, successor)
+	m.view.Names = []catalog.Keyspace{
+		{Name: live.Name, Group: live.ID}, {Name: successor.Name, Group: successor.ID},
+	}
+	return s, m, live, successor
+}
+
+// followedMeta lets another change into group 0 just after the proposal that frees the name "a".
+type followedMeta struct{ overtakenMeta }
+
+func (m *followedMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
+	reply, err := m.fakeMeta.ProposeMeta(ctx, command)
+	if _, taken := m.View().Keyspace("a"); !taken && m.rival != nil {
+		m.rival()
+		m.rival = nil
+	}
+	return reply, err
+}
+
+func TestSettingAsideSparesTheNextHolderOfTheName(t *testing.T) {
+	s, m, live, next := stewardDuringARestore(t)
+	s.cfg.Meta = &followedMeta{overtakenMeta{m, func() {
+		m.mustApply(t, catalog.Swap{ID: next.ID, Name: "a", OldName: "unused", Until: 1})
+	}}}
+	keptAs, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
+	must(t, err)
+	if v := m.View(); keptAs != v.NameOf(live.ID) || v.NameOf(next.ID) != "a" {
+		t.Errorf("the reply is %s, and the keyspaces are %v", keptAs, v.Keyspaces())
+	}
+}
+
+func TestSettingAsideFollowsTheNameToARestoredKeyspace(t *testing.T) {
+	s, m, live, successor := stewardDuringARestore(t)
+	s.cfg.Meta = &overtakenMeta{m, func() {
+		m.mustApply(t, catalog.Swap{ID: successor.ID, Old: live.ID, Name: "a", OldName: "a-replaced", Until: 1})
+	}}
+	keptAs, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
+	must(t, err)
+	if v := m.View(); keptAs != v.NameOf(successor.ID) {
+		t.Errorf("the reply is %s, and the keyspaces are %v", keptAs, v.Keyspaces())
+	}
+}
+
 func TestAChangeFollowsTheNameToARestoredKeyspace(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(context.Context, *Admin) error
@@ -52,22 +109,7 @@ func TestAChangeFollowsTheNameToARestoredKeyspace(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, m := newTestSteward(t)
-			s.cfg.Keyspaces = someKeyspaces{}
-			for i := range m.view.Topology.Nodes {
-				m.view.Topology.Nodes[i].Upgraded, m.view.Topology.Nodes[i].TopLevel = true, level.Top
-			}
-			m.view.Upgraded = true
-			m.mustApply(t, catalog.RaiseLevel{To: level.Top})
-
-			live := m.view.Groups[1]
-			live.Kind, live.Name, live.Access.Open = catalog.KeyspaceKind, "a", true
-			successor := live
-			successor.ID, successor.Name, successor.Until = live.ID+1, "a-restoring", 1
-			m.view.Groups = append(slices.Clip(m.view.Groups[:1]), live, successor)
-			m.view.Names = []catalog.Keyspace{
-				{Name: live.Name, Group: live.ID}, {Name: successor.Name, Group: successor.ID},
-			}
+			s, m, live, successor := stewardDuringARestore(t)
 			s.cfg.Meta = &overtakenMeta{m, func() {
 				m.mustApply(t, catalog.Swap{ID: successor.ID, Old: live.ID, Name: "a", OldName: "a-replaced", Until: 1})
 			}}

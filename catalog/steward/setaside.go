@@ -25,18 +25,36 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 	if err := a.RequireLevel(ctx, level.Version08, "setting a keyspace aside"); err != nil {
 		return "", err
 	}
-	err := a.changeByName(ctx, name, func(id wire.GroupID) error {
-		if g, _ := a.s.cfg.Meta.View().FindGroup(id); g.Name == name && g.Until != 0 {
-			newName = name
-			return a.KeepKeyspace(ctx, id)
-		}
-		newName = derivedName(name, catalog.ReplacedSuffix(id))
-		return a.setAside(ctx, id, name, newName, catalog.Forever)
-	})
+	if err := a.checkCanChangeKeyspaces(); err != nil {
+		return "", err
+	}
+	id, err := a.FindKeyspace(ctx, name)
 	if err != nil {
 		return "", err
 	}
-	return newName, nil
+
+	// Unlike changeByName, this never goes on after a success: the name is free then, and its next
+	// holder is another keyspace.
+	for {
+		newName, err := a.setAsideForGood(ctx, id, name)
+		if err == nil {
+			return newName, nil
+		}
+		holder, found := a.s.cfg.Meta.View().Keyspace(name)
+		if !found || holder == id || wire.CodeOf(err) != wire.CodeConflict {
+			return "", err
+		}
+		id = holder // A restore has moved the name meanwhile.
+	}
+}
+
+// setAsideForGood sets the keyspace id aside without an expiry, and returns its name afterwards.
+func (a *Admin) setAsideForGood(ctx context.Context, id wire.GroupID, name string) (string, error) {
+	if g, _ := a.s.cfg.Meta.View().FindGroup(id); g.Name == name && g.Until != 0 {
+		return name, a.KeepKeyspace(ctx, id)
+	}
+	newName := derivedName(name, catalog.ReplacedSuffix(id))
+	return newName, a.setAside(ctx, id, name, newName, catalog.Forever)
 }
 
 // setAside takes name from the keyspace id, which is then kept as newName up to the time until.

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/recovery/revisions"
@@ -56,18 +55,19 @@ func (r *runner) discardReplaced(ctx context.Context) {
 	kept := map[flotilla.GroupID]bool{}
 	_ = r.retireReplaced(ctx, kept) // after an error, the loop below tries again
 	for syncutil.Sleep(ctx, discardInterval) == nil {
-		if errors.Join(r.retireReplaced(ctx, kept), r.keepFenced(ctx), r.discardSurplus(ctx)) == nil {
+		if errors.Join(r.retireReplaced(ctx, kept), r.discardSurplus(ctx)) == nil {
 			return
 		}
 	}
 }
 
 // predecessors returns the keyspaces that had the runner's name, are to expire, and whose link can
-// be read, oldest first. The error joins the failures to read the others.
+// be read, oldest first. The error joins the failures to read the others. It leaves out a deleted
+// keyspace that awaits the backup.
 func (r *runner) predecessors(ctx context.Context) (list []replacedCopy, failed error) {
 	name := r.name()
 	for g := range r.m.host.View().Live() {
-		if name == "" || g.FormerName != name || !g.Expires() {
+		if name == "" || g.FormerName != name || !g.Expires() || g.AwaitsBackup() {
 			continue
 		}
 		reading, cancel := context.WithTimeout(ctx, tryTimeout)
@@ -90,43 +90,6 @@ func (r *runner) replacedCopies(ctx context.Context) ([]replacedCopy, error) {
 	list, failed := r.predecessors(ctx)
 	isNoCopy := func(old replacedCopy) bool { return !old.link.Follows() || old.link.Successor == 0 }
 	return slices.DeleteFunc(list, isNoCopy), failed
-}
-
-// keepFenced ends the expiry of a fenced predecessor if the present copy may lack its writes.
-// turnAround has let it expire because the source had copied all of them. But the source may have
-// been restored or recovered since, which only its keys can show.
-func (r *runner) keepFenced(ctx context.Context) error {
-	if r.link().State == linkwire.Copying {
-		return errStillEmpty
-	}
-	list, failed := r.predecessors(ctx)
-	for _, old := range list {
-		if !old.link.Follows() && r.m.node.Retired(ctx, old.id) {
-			failed = errors.Join(failed, r.keepIfFencedAndAhead(ctx, old))
-		}
-	}
-	return failed
-}
-
-func (r *runner) keepIfFencedAndAhead(ctx context.Context, old replacedCopy) error {
-	reading, cancel := context.WithTimeout(ctx, tryTimeout)
-	head, err := r.m.node.ReadHead(reading, old.id)
-	cancel()
-	if err != nil || len(fencesOf(head)) == 0 {
-		return err
-	}
-	if lacks, err := r.mayLackWritesOf(ctx, old); !lacks {
-		return err
-	}
-
-	r.log.Warn("a fenced keyspace may have writes that its successor has lost, and stays until it is deleted",
-		"old_group", old.id, "old_revision", old.revision)
-	ctx, cancel = context.WithTimeout(ctx, tryTimeout)
-	defer cancel()
-	if r.m.host.View().Level() < level.Version08 {
-		return r.m.node.Unretire(ctx, old.id)
-	}
-	return r.m.host.Admin().KeepKeyspace(ctx, old.id)
 }
 
 // retireReplaced retires each replaced copy whose writes are all in the present copy. It adds the
@@ -170,32 +133,46 @@ func (r *runner) mayLackWritesOf(ctx context.Context, old replacedCopy) (bool, e
 	// There are three signs that the source was recovered or restored: its revision has jumped
 	// (Skipped), a leader of the old copy has recorded that in its link (Restored), or the source's
 	// cluster id has changed. A jump compacts the history at the new revision, so it shows in
-	// now.Compacted. A fenced keyspace has no link to this source, so it can show only the first.
-	sameHistory := !revisions.Skipped(old.revision, now.Compacted)
-	if old.link.Follows() {
-		sameHistory = sameHistory && leaderStateOf(old.link).Restored == "" && old.link.ClusterID == l.ClusterID
-	}
-	if old.link.Follows() && !sameHistory {
+	// now.Compacted.
+	sameHistory := !revisions.Skipped(old.revision, now.Compacted) &&
+		leaderStateOf(old.link).Restored == "" && old.link.ClusterID == l.ClusterID
+	if !sameHistory {
 		if lacks, err := r.mayLackUsersOf(ctx, old); lacks || err != nil {
 			return lacks, err
 		}
 	}
+	present := keysAt{r.rangeOfCopy, now.Revision, now.Compacted}
+	return present.mayLackKeysOf(ctx, keysOfGroup(r.m.host.Group(old.id)), old.revision, sameHistory)
+}
 
+// keysAt reads the keys of a copy, which has the revisions from compacted to revision.
+type keysAt struct {
+	read                keyReader
+	revision, compacted int64
+}
+
+// mayLackKeysOf reports whether the present copy may lack writes of an old keyspace, which has
+// stopped at oldRevision. sameHistory says that nothing shows a restore or recovery of the source.
+func (present keysAt) mayLackKeysOf(
+	ctx context.Context,
+	oldKeys keyReader,
+	oldRevision int64,
+	sameHistory bool,
+) (bool, error) {
 	// Compare the keys of the two copies. traceLineage checks whether the present copy's keys can
 	// descend from those of old, and collects its evidence in descent. checkValue compares the
 	// value of the newest key that both share. Either fails with a problem of the kind Restored if
 	// the histories contradict each other.
 	//
-	// Read the present copy at the earliest revision that it still has, from old's revision on. A
+	// Read the present copy at the earliest revision that it still has, from oldRevision on. A
 	// recovery compacts at the state that it has kept, so at that revision no later write hides a
 	// loss. For example, if old stopped at 100, and the present copy is compacted at 5,000 and has
 	// reached 5,020, it is read at 5,000.
-	readAt := min(max(now.Compacted, old.revision), now.Revision)
-	descent := lineage{copyRevision: old.revision, compacted: now.Compacted}
-	oldKeys := keysOfGroup(r.m.host.Group(old.id))
-	err := traceLineage(ctx, oldKeys, r.rangeOfCopy, &descent, readAt)
+	readAt := min(max(present.compacted, oldRevision), present.revision)
+	descent := lineage{copyRevision: oldRevision, compacted: present.compacted}
+	err := traceLineage(ctx, oldKeys, present.read, &descent, readAt)
 	if err == nil && descent.newestUnchanged != nil {
-		err = checkValue(ctx, oldKeys, r.rangeOfCopy, descent.newestUnchanged)
+		err = checkValue(ctx, oldKeys, present.read, descent.newestUnchanged)
 	}
 	if err == nil {
 		// Nothing contradicts the old copy, but a source with another history may still have lost

@@ -185,9 +185,23 @@ func TestFencedKeyspaceStaysIfItsSuccessorHasLostItsWrites(t *testing.T) {
 
 		old, _ := a.running().Host.View().Keyspace("default")
 		notes, err := a.tryFollow("default", b.backTo("copy"))
-		if err != nil || !strings.Contains(notes, "for a day") {
-			t.Fatalf("the test needs a successor that has copied all writes: %q, %v", notes, err)
+		if err != nil || !strings.Contains(notes, "until you delete it") {
+			t.Fatalf("the way back says %q, %v", notes, err)
 		}
 		a.wantKeptWith(old, "lost")
+	})
+}
+
+// The source may be lost before the first copy is made. Here a suspension holds that copy back.
+func TestFencedKeyspaceDoesNotExpireBeforeTheFirstCopy(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		b.wantSwitch(despiteWriters)
+		old, _ := a.running().Host.View().Keyspace("default")
+		a.ok(nil, a.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "default", true))
+		notes, err := a.tryFollow("default", b.backTo("copy"))
+		retired := a.running().Keyspaces.Retired(t.Context(), old)
+		if err != nil || !strings.Contains(notes, "until you delete it") || retired {
+			t.Errorf("the old keyspace is retired: %t, and the way back says %q, %v", retired, notes, err)
+		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
+	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -60,17 +61,8 @@ func (m *Manager) turnAround(
 		// restored keyspace, and fence it again after the next switch.
 		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
 	}
-	// The old content expires automatically only if the source has copied all its writes, and the
-	// new copy's runner finds them still there (keepFenced). keptForText tells the operator for how
-	// long it stays.
-	keptForText := "until you delete it, because it may have writes that the source lacks"
-	expires := func(ctx context.Context) bool {
-		if o.Anew || !m.nothingLeftBehind(ctx, id, info) {
-			return false
-		}
-		keptForText = "for a day, because the source has copied all its writes; if it may have lost some since, status says so"
-		return true
-	}
+	// The old content must not expire before it is compared with the first copy (retireFenced).
+	expires := func(context.Context) bool { return false }
 	// A link keeps the encoded state of its leader in s.Options. Set the initial state.
 	s.Options = m.initialLeaderState(ctx, s, info)
 	// Unless the operator names a quota, take the larger of the keyspace's and the source's.
@@ -83,7 +75,60 @@ func (m *Manager) turnAround(
 	}
 	m.log.Info("a fenced keyspace begins to follow the one that has taken over",
 		"keyspace", name, "source", s.Endpoints)
-	return m.awaitReplacement(ctx, name, id, empty.Group, keptForText)
+
+	imported, err := m.awaitReplacement(ctx, name, id, empty.Group, "")
+	if err != nil {
+		return imported, err
+	}
+	keptForText := "until you delete it, because it may have writes that the source lacks"
+	if !o.Anew && m.nothingLeftBehind(ctx, id, info) {
+		if retired, err := m.retireFenced(ctx, id, imported.Group); err != nil {
+			keptForText = fmt.Sprintf("until you delete it, because its comparison with the copy has failed: %v", err)
+		} else if retired {
+			keptForText = "for a day, because the source has all its writes"
+		}
+	}
+	imported.Notes = append(imported.Notes, m.keptNotes(id, keptForText)...)
+	return imported, nil
+}
+
+// retireFenced lets the fenced keyspace old expire, if copied, the first copy of the source, has its
+// writes. The source has copied them all, but only its keys show whether a restore or a recovery
+// has lost some since. Unless this succeeds, old stays, and status reports it.
+func (m *Manager) retireFenced(ctx context.Context, old, copied flotilla.GroupID) (retired bool, _ error) {
+	if l, _, err := m.node.ReadLink(ctx, copied); err != nil {
+		return false, err
+	} else if l.State == linkwire.Copying {
+		return false, errStillEmpty
+	}
+	was, err := m.node.ReadHead(ctx, old)
+	if err != nil {
+		return false, err
+	}
+	now, err := m.node.ReadHead(ctx, copied)
+	if err != nil {
+		return false, err
+	}
+
+	present := keysAt{keysOfGroup(m.host.Group(copied)), now.Revision, now.Compacted}
+	sameHistory := !revisions.Skipped(was.Revision, now.Compacted)
+	lacks, err := present.mayLackKeysOf(ctx, keysOfGroup(m.host.Group(old)), was.Revision, sameHistory)
+	if err != nil {
+		return false, err
+	} else if lacks {
+		return false, m.host.Admin().KeepKeyspace(ctx, old)
+	}
+	return m.node.Retire(ctx, old), nil
+}
+
+// keptNotes returns the note that says for how long the replaced keyspace old stays. There is none
+// if old is gone, or keptForText is empty.
+func (m *Manager) keptNotes(old flotilla.GroupID, keptForText string) []string {
+	oldName := m.host.View().NameOf(old)
+	if oldName == "" || keptForText == "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s", oldName, keptForText)}
 }
 
 // checkTakenOver fails unless the source that info describes has taken over from keyspace id. It
@@ -162,7 +207,7 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 
 // awaitReplacement waits until the group empty, which has taken over the keyspace's name from the
 // group old, has made its first copy of the source. keptForText says for how long
-// old stays.
+// old stays, as for keptNotes.
 func (m *Manager) awaitReplacement(
 	ctx context.Context,
 	name string,
@@ -170,11 +215,7 @@ func (m *Manager) awaitReplacement(
 	keptForText string,
 ) (imported flotilla.Imported, err error) {
 	view := m.host.View()
-	var notes []string
-	if oldName := view.NameOf(old); oldName != "" {
-		notes = append(notes, fmt.Sprintf("its earlier content is kept, suspended, as the keyspace %s, %s",
-			oldName, keptForText))
-	}
+	notes := m.keptNotes(old, keptForText)
 	// A suspended keyspace copies nothing, so do not wait for it. Ask the group that has the name,
 	// because empty is suspended too once its copy has replaced it.
 	if holder, _ := view.Keyspace(name); view.PausesLink(holder) {

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -39,6 +40,8 @@ type replicaLag struct {
 	// Lags says that the backup lacks some of the replica's commands, and Failing that the node's
 	// uploads fail.
 	Lags, Failing bool
+	// Omitted says that the keyspace was set aside before the series began, and so gets no base.
+	Omitted bool
 	// Shipped is the revision that the backup has, or 0 if it has nothing. Latest is the replica's.
 	Shipped, Latest int64
 }
@@ -67,21 +70,32 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	defer cancel()
 
 	var inService []flotilla.NodeID
+	mayServe := slices.Clone(g.Members.Voters)
 	var furthest replicaLag
 	for a := range lagService.Each(ctx, o.host, o.reachedMembers(&g), id) {
 		if a.Reply.Confirmed {
-			return steward.BackupLag{Lacks: a.Reply.describe(), Confirmed: true, Failing: a.Reply.Failing}
+			return steward.BackupLag{
+				Lacks:     a.Reply.describe(),
+				Confirmed: true,
+				Failing:   a.Reply.Failing,
+				Omitted:   a.Reply.Omitted,
+			}
 		}
 		if a.Reply.InService {
 			inService = append(inService, a.Node)
+		} else if a.Err == nil {
+			mayServe = slices.DeleteFunc(mayServe, func(n flotilla.NodeID) bool { return n == a.Node })
 		}
 		if a.Reply.Lags && a.Reply.Latest >= furthest.Latest {
 			furthest = a.Reply
 		}
 	}
+	electing := hasMajority(g.Members.Voters, inService)
 	return steward.BackupLag{
 		Lacks:    furthest.describe(),
-		Electing: hasMajority(g.Members.Voters, inService),
+		Electing: electing,
+		NoQuorum: !electing && hasMajority(g.Members.Voters, mayServe),
+		Unseen:   len(inService) == 0,
 		Failing:  furthest.Failing,
 	}
 }
@@ -101,7 +115,9 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 		s.shipNow(ctx)
 	}
 
-	at, _, since := s.tracker.position(id)
+	g, _ := s.host.View().FindGroup(id)
+	at, known, since := s.tracker.position(id)
+	lag.Omitted = !known && g.FormerName != "" && !s.hadRealName(&g)
 	// A follower nearly always has commands that its leader is just about to ship.
 	isLeadersTurn := r.Leader != wire.NoNode && !s.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
 	lag.Lags = !s.hasShipped(id, index) && !isLeadersTurn
@@ -126,7 +142,8 @@ func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	g, _ := s.host.View().FindGroup(id)
 	at, known, _ := s.tracker.position(id)
 	if !known {
-		return s.isUnfinishedRestore(&g)
+		// Only the successor of an unfinished restore has nothing that the backup should have.
+		return g.Until != 0 && g.FormerName == ""
 	}
 	return !s.isUnverified(id) && s.isFullyShipped(id, &g, at, index)
 }

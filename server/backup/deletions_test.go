@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/remarks"
+	"flotilla/internal/cluster/clocks"
 	"flotilla/internal/format/level"
 	"flotilla/mvcc/mvccwire"
 )
@@ -203,5 +204,72 @@ func TestDeletionBelowLevel8SaysWhatTheBackupLacks(t *testing.T) {
 			t.Errorf("the deletion says %q", said)
 		}
 		c.expectKept(g, false)
+	})
+}
+
+func TestLagOfAKeyspaceWithoutAQuorum(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g, _ := c.writeInOutage()
+		s := c.leader(g)
+		for id := range c.nodes {
+			if id != s.host.NodeID() {
+				c.kill(id)
+			}
+		}
+		c.wait(2 * shipInterval)
+		lag := keyspaceObserver{s}.BackupLag(t.Context(), g)
+		if !lag.NoQuorum || lag.Lacks == "" {
+			t.Errorf("the lag is %+v", lag)
+		}
+	})
+}
+
+func TestReplacedKeyspaceThatNoBackupHasDoesNotExpire(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		old, _ := c.writeInOutage()
+		c.replace(c.nodes[1], "a", old)
+		c.moveBackup()
+		c.killAll() // a day with a node's timers would take long
+		c.wait(25 * time.Hour)
+		c.remove(filepath.Join(c.dir, "1", clocks.File))
+		c.startAll()
+		c.wait(3 * time.Minute)
+		s := c.nodes[1]
+		if !warnsOfReplaced(s) {
+			t.Fatalf("the keyspaces are %v, and the findings %v", s.host.View().Keyspaces(), s.node.Findings())
+		}
+		said := c.saidBy(s.host.Admin().DeleteKeyspace, s.host.View().NameOf(old))
+		if !strings.Contains(said, "all writes up to revision 3") {
+			t.Errorf("the deletion says %q", said)
+		}
+	})
+}
+
+func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		last := c.apply(c.createBackedUp("a"), put("k", "kept", 0))
+		keptAs, err := c.nodes[1].host.Admin().SetKeyspaceAside(t.Context(), "a")
+		check(t, err)
+		c.wait(2 * shipInterval)
+		// The next keyspace of the name has that revision too.
+		next := c.create("a")
+		c.wait(2 * shipInterval)
+		c.apply(next, put("k", "next", 0))
+		c.wait(2 * shipInterval)
+
+		cluster, err := c.reader().Saved(t.Context(), time.Time{})
+		check(t, err)
+		notes := strings.Join(cluster.Notes, "\n")
+		_, rest, _ := strings.Cut(notes, " --at ")
+		at, err := time.Parse(time.RFC3339, strings.Split(rest, " ")[0])
+		if err != nil || !strings.Contains(notes, keptAs) {
+			t.Fatalf("the notes are %q", notes)
+		}
+		got, err := c.reader().Restore(t.Context(), "a", Moment{Time: at})
+		check(t, err)
+		defer got.Close()
+		if got.Group == next || got.Revision != last.revision {
+			t.Errorf("the advice gives group %d at revision %d", got.Group, got.Revision)
+		}
 	})
 }

@@ -106,6 +106,10 @@ func TestRevertedWritesAreReportedUntilTheyAreSettled(t *testing.T) {
 			}
 		}
 
+		// A restore of an earlier state of a, or of another keyspace of its name, settles nothing.
+		a, _ := c.nodes[1].host.View().Keyspace("a")
+		c.callLacking(lackingCall{ops.LackingRequest{Keyspace: "a", Group: a, Revision: list[0].Revision - 1}, true})
+		c.callLacking(lackingCall{ops.LackingRequest{Keyspace: "a", Group: a + 9, Revision: list[0].Revision}, true})
 		c.callLacking(lackingCall{ops.LackingRequest{Keyspace: "newcomer"}, true})
 		var leader flotilla.NodeID
 		for id, s := range c.nodes {

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
 
@@ -116,6 +117,9 @@ func (a *account) newPlan(ctx context.Context) (*plan, error) {
 	for g := range p.catalog.Live() {
 		if isPermanentKeyspace(g) && mixed[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name])
+		} else if g.IsKept() && g.FormerName != "" {
+			p.addWarning(wholeCluster, "the backup leaves out keyspace %s, which was set aside: %s",
+				g.Name, p.adviceForKept(ctx, g))
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID); err != nil {
 				return nil, err
@@ -134,6 +138,39 @@ func (a *account) newPlan(ctx context.Context) (*plan, error) {
 	p.checkUnreadablePacks()
 	p.checkSnapshotTimes()
 	return p, nil
+}
+
+// adviceForKept says how to restore the last state of g, a keyspace that is set aside for good. The
+// backup has it under its former name, so the advice needs a moment that selects no namesake.
+func (p *plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
+	const longestName = 63
+	a, err := p.readAccount(ctx, question{names: []string{g.FormerName}, need: wholeHistory})
+	if err != nil {
+		return fmt.Sprintf("look for group %d in `flotilla backup list %s`", g.ID, g.FormerName)
+	}
+	i := slices.IndexFunc(a.histories, func(h *keyspaceHistory) bool { return h.id().Group == g.ID })
+	if i < 0 {
+		return "this backup does not have it"
+	}
+	last, _ := a.histories[i].newestChain()
+	selectsIt := func(m Moment) bool {
+		c, err := chooseChain(a.histories, m)
+		return err == nil && c.base.Group == g.ID
+	}
+
+	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.url, "--life", p.Life()}
+	switch at := timeAt(last.end.Last); {
+	case selectsIt(Moment{Revision: last.end.Revision}):
+		command = append(command, "--revision", fmt.Sprint(last.end.Revision))
+	case selectsIt(Moment{Time: at}):
+		command = append(command, "--at", at.UTC().Format(time.RFC3339Nano))
+	default:
+		return fmt.Sprintf("no time or revision selects its last state; see group %d in `flotilla backup list %s`",
+			g.ID, g.FormerName)
+	}
+	suffix := fmt.Sprint("-kept-", g.ID)
+	name := g.FormerName[:min(len(g.FormerName), longestName-len(suffix))] + suffix
+	return fmt.Sprintf("`%s` brings it back", append(command, "--as", name))
 }
 
 // reportUnreadablePacks adds a remark for each pack whose table of contents could not be read. A

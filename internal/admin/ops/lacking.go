@@ -5,6 +5,7 @@ import (
 
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
 )
 
 // The commands for the writes that an earlier life of the backup has and the cluster lacks, of
@@ -36,6 +37,10 @@ var (
 type LackingRequest struct {
 	Life     string `max:"text"`
 	Keyspace string `max:"name"`
+	// Group and Revision are set after a restore, to the state that it has read. The request then
+	// settles no writes of another group, or of a later revision.
+	Group    wire.GroupID
+	Revision int64
 }
 
 // Selects reports whether q selects k.

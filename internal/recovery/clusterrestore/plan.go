@@ -35,8 +35,8 @@ import (
 // A keyspace's policy is its access rules and settings.
 //
 // A keyspace is "set aside" while it has a temporary name from the restore of a single keyspace.
-// Either it has been replaced, or it is being prepared to replace another. Such a keyspace is due
-// to be deleted, so the plan does not report its absence.
+// Either it has been replaced, or it is being prepared to replace another. If such a keyspace is
+// due to be deleted, the plan does not report its absence. The backup has a note for any other.
 type plan struct {
 	*sources
 	// newCatalog is a copy of the catalog of catalogSource, which the plan edits: it adds newer
@@ -305,8 +305,8 @@ func (c *choice) describe() (_ Group, listed bool) {
 		// a loss. A group of kv without a state is always a loss.
 		g.Lost = g.Lacks != "" || c.group.Kind == ""
 		g.Lacks = "everything: " + cmp.Or(g.Lacks, "it was never saved")
-		// Until is set for a keyspace that a restore has set aside.
-		return g, g.Lost && c.group.Until == 0
+		// Nobody misses a keyspace that was about to expire.
+		return g, g.Lost && !c.group.Expires()
 	}
 
 	g.From = best.From

@@ -171,6 +171,8 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		switch {
 		case g.ID == wire.MetadataGroup:
 			changes = append(changes, lostClusterSettings(g, sameID)...)
+		case g.Expires() && sameID.IsKept():
+			report("the end of the expiry of keyspace %s; `flotilla keyspace set-aside %[1]s` keeps it", g.Name)
 		case g.Name == "" || g.Until != 0:
 			// There is nothing to compare. The group is not a keyspace, or it has a temporary name
 			// because of a restore, and is deleted at the time Until.
@@ -179,10 +181,12 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			if !saved.Wishes.Equal(g.Wishes) {
 				report("a change of the settings of keyspace %s", g.Name)
 			}
-		case sameID.Deleted || later.Swept(g.ID):
+		case sameID.Deleted || sameID.AwaitsBackup() || later.Swept(g.ID):
 			// The later catalog lists the group as deleted, or has already dropped (swept) that
 			// record of the deletion.
 			report("the deletion of keyspace %s", g.Name)
+		case sameID.FormerName == g.Name:
+			report("the setting aside of keyspace %s", g.Name)
 		}
 	}
 

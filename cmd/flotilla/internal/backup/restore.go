@@ -291,7 +291,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		return err
 	}
 	if moment == (backup.Moment{}) && x.presentLife == nil {
-		x.settleRestored(reader)
+		x.settleRestored(reader, state)
 	}
 	return nil
 }

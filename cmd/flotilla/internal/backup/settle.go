@@ -94,11 +94,13 @@ func printLacking(sh *shell.Shell, mode string, list ops.LackingList) (err error
 }
 
 // settleRestored ends the warning about a keyspace whose last state was just restored from the life
-// that r reads, if that is an earlier life. The restore is done, so a failure is only noted.
-func (x *restorer) settleRestored(r *backup.Reader) {
+// that r reads, if that is an earlier life. r may read a stale copy of the backup, so the cluster
+// checks that state has the writes. The restore is done, so a failure is only noted.
+func (x *restorer) settleRestored(r *backup.Reader, state *backup.State) {
 	ctx, cancel := x.OperationContext()
 	defer cancel()
-	_, err := ops.SettleLacking.Call(ctx, x.Connection, ops.LackingRequest{Life: r.Life(), Keyspace: x.name})
+	restored := ops.LackingRequest{Life: r.Life(), Keyspace: x.name, Group: state.Group, Revision: state.Revision}
+	_, err := ops.SettleLacking.Call(ctx, x.Connection, restored)
 	// ErrUsage comes from a node that gives no such warning.
 	if err != nil && !errors.Is(err, client.ErrUsage) {
 		x.sh.PrintNotes([]string{

@@ -252,7 +252,11 @@ func (e lackingEntry) judge(
 	storedHash func() parentHash,
 ) lackVerdict {
 	end := e.End
-	if g, _ := view.FindGroup(end.Group); isDeleted(view, end.Group) || g.FormerName == end.Name {
+	// After a new bootstrap, the id is that of another keyspace. A restore of the cluster marks what
+	// it leaves out as deleted. So the catalog counts only if it has simply gone on from that life.
+	isAncestor := e.Reverted || life.isRecoveredFrom
+	g, _ := view.FindGroup(end.Group)
+	if isAncestor && (isDeleted(view, end.Group) || g.FormerName == end.Name) {
 		return lackUnlikely // The cluster itself has deleted or replaced it.
 	}
 	isLostAt := func(f catalog.Fork) bool { return lostAt(f, view, end) != "" }
@@ -279,7 +283,7 @@ func (e lackingEntry) judge(
 		return lackFound
 	}
 
-	verdict := judgeEntry(end, log, e.Reverted || life.isRecoveredFrom, storedHash)
+	verdict := judgeEntry(end, log, isAncestor, storedHash)
 	switch {
 	case verdict == lackDisproved:
 	case wasRaised && !life.isRecoveredFrom && (e.SameCluster || view.Epoch < restore.EpochMargin):

@@ -3,6 +3,7 @@ package backup
 import (
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -50,6 +51,17 @@ func TestARecoveryInThePlaceOfTheLastWriteIsALoss(t *testing.T) {
 		log := leaderEntry{Revision: 1e12, Hash: parentHash{1}, Time: timeIn(mvccwire.Recover(1e12, at+1))}
 		if got := judgeEntry(end, log, true, encrypted); got != lackFound {
 			t.Errorf("after a piece of kind %d, the verdict is %d", kind, got)
+		}
+	}
+}
+
+func TestOnlyADescendantsTombstoneExcusesAKeyspace(t *testing.T) {
+	view := &catalog.View{}
+	view.Groups = []catalog.Group{{}, {ID: 5, Deleted: true}}
+	e := lackingEntry{End: extent{Name: "a", Group: 5}, SameCluster: true}
+	for descends, want := range map[bool]lackVerdict{true: lackUnlikely, false: lackFound} {
+		if got := e.judge(view, &earlierLife{isRecoveredFrom: descends}, nil, nil); got != want {
+			t.Errorf("descends: %t: the verdict is %d, want %d", descends, got, want)
 		}
 	}
 }

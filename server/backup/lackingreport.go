@@ -69,6 +69,10 @@ func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lacking
 		// The operator has not seen an undecided entry, so only its life and its name settle it.
 		isNamed := q.Selection.Life != "" && q.Selection.Keyspace != ""
 		record.Entries = slices.DeleteFunc(record.Entries, func(e lackingEntry) bool {
+			restored := q.Selection
+			if restored.Group != 0 && (restored.Group != e.End.Group || restored.Revision < e.End.Revision) {
+				return false
+			}
 			return q.Settles && (e.Lacks || isNamed) && q.Selection.Selects(e.describe(view))
 		})
 	})

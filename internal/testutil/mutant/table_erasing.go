@@ -8,7 +8,7 @@ const lastCopyTest = "integration/crossings TestLastCopies/"
 var erasingFaults = []Mutant{
 	{
 		Name: "rejoin-erases", Breaks: "a node that rejoins removes its files, and does not rename them",
-		Killer: lastCopyTest + "newer_disk_returns_after_a_revert",
+		Killer: lastCopyTest + "volume_returns_after_a_recovery",
 		Edits: []Edit{{
 			"host_aside.go",
 			"folder, err := aside.Move(h.cfg.Dir, why, parts...)",

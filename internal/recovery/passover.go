@@ -183,7 +183,9 @@ func orderKeep(ctx context.Context, at Node, n wire.NodeID, replicas []passedove
 		if err == nil {
 			return reply
 		}
-		if wire.CodeOf(err) != wire.CodeStaleEpoch || syncutil.Sleep(ctx, stepInterval) != nil {
+		// The order is harmless to repeat, so a lost answer need not fail the recovery.
+		mayPass := wire.CodeOf(err) == wire.CodeStaleEpoch || wire.CodeOf(err) == wire.CodeUnknownOutcome
+		if !mayPass || syncutil.Sleep(ctx, stepInterval) != nil {
 			reply = keepReply{Why: err.Error()}
 			for _, r := range replicas {
 				reply.Failed = append(reply.Failed, r.Group)

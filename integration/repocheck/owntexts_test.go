@@ -73,6 +73,7 @@ var wordlessMatches = map[string]string{
 	"internal/link/compare.go sameAs":                       "compares two results of one step in one process",
 	"internal/link/failover/canvass.go amend":               "lists a note once",
 	"internal/recovery/asidesave/asidesave.go Save":         "replaces a temporary path by the one that the operator knows",
+	"internal/recovery/disaster/passover.go reportUnkept":   "takes back the notes that the same process has made",
 	"internal/recovery/disaster/recover.go note":            "lists a note once",
 	"internal/replica/kept/inspect.go inspect":              "compares an aside.Reason, which is a constant and no prose",
 	"internal/status/findings/emit/compare.go Same":         "lists a finding without facts once",

@@ -23,8 +23,10 @@ import (
 // others are keyspaces.
 type lastNode struct {
 	*peerrpc.Exchange
-	view *catalog.View
-	edit func(wire.GroupID, *ReplicaReport)
+	// keepReply is the answer to each order to set replicas aside.
+	keepReply keepReply
+	view      *catalog.View
+	edit      func(wire.GroupID, *ReplicaReport)
 
 	mu     sync.Mutex
 	orders map[wire.GroupID][]byte
@@ -85,6 +87,9 @@ func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaRepor
 
 	replicaService.Serve(n, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
 		return n.report(id), nil
+	})
+	keepService.Serve(n, func(context.Context, wire.NodeID, keepOrder) (keepReply, error) {
+		return n.keepReply, nil
 	})
 	barrierService.Serve(n, func(context.Context, wire.NodeID, wire.GroupID) (peerrpc.None, error) {
 		return peerrpc.None{}, nil
@@ -265,16 +270,11 @@ func TestOnlyEqualVersionsCanBeFinalized(t *testing.T) {
 	}
 }
 
-// serveKeep makes the node answer each order to set replicas aside with reply.
-func (n *lastNode) serveKeep(reply keepReply) {
-	keepService.Serve(n, func(context.Context, wire.NodeID, keepOrder) (keepReply, error) { return reply, nil })
-}
-
 func TestTheLastFilesOfAGroupAreNotGivenUp(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		n := newLastNode(1, true, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = "damaged" })
 		n.view.Groups[1].Lost = ids{1}
-		n.serveKeep(keepReply{Failed: []wire.GroupID{1}, Why: "the disk is full"})
+		n.keepReply = keepReply{Failed: []wire.GroupID{1}, Why: "the disk is full"}
 		ctx, gs := testenv.Context(t, time.Minute), Groups{At: n}
 
 		plan, err := gs.Plan(ctx, ops.LostGroups{})
@@ -304,7 +304,7 @@ func TestAForcedReplacementWaitsOnlyForWhatCanBeMended(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			n := newLastNode(1, true, func(_ wire.GroupID, r *ReplicaReport) { r.Top = c.top })
 			n.view.Topology.Nodes[1].State = catalog.NodeActive // node 2 is only down
-			n.serveKeep(c.reply)
+			n.keepReply = c.reply
 			unkept, err := KeepWherePossible(testenv.Context(t, time.Minute), n, 1, ids{1})
 			if (err != nil) != c.fails || !slices.Equal(unkept, c.unkept) {
 				t.Errorf("%s: not kept at %v, %v", name, unkept, err)

@@ -14,8 +14,8 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// In Kubernetes, pods come back on empty volumes by themselves. While group 0 has its quorum they
-// rejoin, and so no node is gone.
+// In Kubernetes, pods come back on empty volumes by themselves, and ask to join. The first is
+// admitted. The second would take the keyspace's majority, so it waits until its disk is given up.
 func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s, join := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}, []string(nil)
@@ -41,14 +41,19 @@ func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
 			testenv.Must(t, os.RemoveAll(dir))
 		}
 
-		for _, id := range voters[1:] {
-			s.Restart(id)
-		}
-		// the emptied nodes try to rejoin, and the survivor notices that its groups have no quorum
-		time.Sleep(5 * time.Second)
-		if r := s.recover(disaster.Request{}); len(r.Groups) == 0 {
-			t.Errorf("no group has needed a recovery: %+v", r)
-		}
+		s.Restart(voters[1])
+		admin, recovered := s.Client(), make(chan struct{})
+		go func() {
+			defer close(recovered)
+			time.Sleep(8 * time.Second) // the second node asks, and the survivor misses its quorum
+			r, err := disaster.Recover(s.ctx, admin, disaster.Request{LostDisks: voters[2:]})
+			if err != nil || len(r.Groups) == 0 || !slices.Equal(r.LostDisks, voters[2:]) {
+				t.Errorf("the recovery: %+v, %v", r, err)
+			}
+		}()
+		s.Restart(voters[2]) // returns once the node is admitted
+		<-recovered
+
 		s.put(voters[1], "default", "later")
 		s.awaitHealthy()
 		s.expectKey(voters[1], "default", "kept")

@@ -156,3 +156,14 @@ func TestADirectoryWithoutACatalogMustFit(t *testing.T) {
 		t.Errorf("with an empty directory: %v", err)
 	}
 }
+
+func TestFoldersThatAreSetAsideAreNoted(t *testing.T) {
+	cfg := config(t, dirSpec{node: 1, log: "1a"}, dirSpec{node: 2, log: "1a"})
+	check(t, os.MkdirAll(filepath.Join(cfg.Dirs[1], "aside", "3"), 0o700))
+	report, err := salvage.Save(t.Context(), cfg)
+	check(t, err)
+	want := "`flotilla aside save aside/3 FILE --data " + cfg.Dirs[1] + "`"
+	if notes := strings.Join(report.Notes, "\n"); !strings.Contains(notes, want) {
+		t.Errorf("want %s in:\n%s", want, notes)
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/starts"
+	"flotilla/internal/replica/aside"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -71,6 +72,7 @@ func (j *job) open(ctx context.Context) error {
 		if d.view == nil && !d.hasData() {
 			return d.noCatalog
 		}
+		j.noteAside(d)
 	}
 	if err := j.identify(); err != nil {
 		return err
@@ -82,6 +84,18 @@ func (j *job) open(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// noteAside adds a note for each folder that the node of d has set aside. No verdict covers those.
+func (j *job) noteAside(d *directory) {
+	folders, err := aside.List(d.path)
+	if err != nil {
+		j.addNote("what %s may have set aside cannot be listed, and is not used: %v", d.path, err)
+	}
+	for _, f := range folders {
+		j.addNote("%[1]s is set aside and not used, but may have writes that the result lacks: "+
+			"save it with `flotilla aside save %[2]s/%[3]d FILE --data %[4]s`", f.Path, aside.Dir, f.Number, d.path)
+	}
 }
 
 // dropDiverged leaves out the snapshots and diskStates of those replicas in d that have diverged:

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla"
@@ -154,10 +155,42 @@ func (r asideReport) next(folders []flotilla.Aside, groups []keptGroup, blocksRe
 			worst.folder, label, self, end), label)
 	}
 	copyName := freeName(r.view, kept.TenantName(worst.AsideGroup), label)
-	return phrase.Next("save_and_restore", fmt.Sprintf(
+	commands := fmt.Sprintf(
 		"to get at the keys, run `flotilla aside save %[1]s %[2]s.snap --node %[3]d` and "+
-			"`flotilla keyspace restore %[4]s --from %[2]s.snap --as %[5]s`; %[6]s",
-		worst.folder, label, self, worst.Keyspace, copyName, end), worst.Keyspace, copyName)
+			"`flotilla keyspace restore %[4]s --from %[2]s.snap --as %[5]s`; ",
+		worst.folder, label, self, worst.Keyspace, copyName)
+	repeat := repeatAdvice(otherKeyspaces(folders, worst), protocol.MaxTextBytes-len(commands)-len(end))
+	return phrase.Next("save_and_restore", commands+repeat+end, worst.Keyspace, copyName)
+}
+
+// otherKeyspaces returns the keyspaces that share the folder of g, the worst first.
+func otherKeyspaces(folders []flotilla.Aside, g keptGroup) (names []string) {
+	i := slices.IndexFunc(folders, func(f flotilla.Aside) bool { return f.Path == g.folder })
+	for _, other := range worstOfEach(folders[i : i+1]) {
+		if other.Keyspace != "" && other.Keyspace != g.Keyspace {
+			names = append(names, other.Keyspace)
+		}
+	}
+	return names
+}
+
+// repeatAdvice says to restore the other keyspaces too. It names the first few, as far as they fit
+// into maxBytes.
+func repeatAdvice(others []string, maxBytes int) string {
+	const maxNames, repeat = 5, "repeat the second command, with another --as, for "
+	if len(others) == 0 {
+		return ""
+	}
+	for n := min(len(others), maxNames); n > 0; n-- {
+		text := repeat + strings.Join(others[:n], ", ")
+		if n < len(others) {
+			text += fmt.Sprintf(" and %d more", len(others)-n)
+		}
+		if text += "; "; len(text) <= maxBytes {
+			return text
+		}
+	}
+	return repeat + "the folder's other keyspaces; "
 }
 
 // freeName returns a valid name that begins like name, has label in it, and that no keyspace has.

@@ -59,6 +59,10 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 			items: []flotilla.Aside{asideFolder(1, tenants...), asideFolder(2, lost)}, level: "fault",
 			text: "has no replica of keyspace lost", next: "restore lost --from aside-2-2.snap",
 		},
+		"many tenants in one folder": {
+			items: []flotilla.Aside{asideFolder(1, tenants...)}, level: "warning",
+			next: "with another --as, for tenant-1, tenant-2, tenant-3, tenant-4, tenant-5 and 994 more; ",
+		},
 		"a name that is taken": {items: one("taken", ops.StandingDeleted), level: "warning", next: "--as taken-aside-2-1-2`"},
 		"a long name": {
 			items: one(longName, ops.StandingReplaced), level: "warning",

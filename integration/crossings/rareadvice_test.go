@@ -14,11 +14,11 @@ var rareAdvice = []story{
 	)},
 	{"replaced keyspace without a voter", oneSite, steps(
 		"keep one replica", "restore a file", "keep all replicas", "lose the replaced keyspace",
-		"member remove --unsafe-force", "majority_removed/delete_replaced",
+		"member remove --unsafe-force", "majority_removed/recover_or_give_up",
 	)},
 	{"replaced keyspace without a leader", oneSite, steps(
 		"keep one replica", "restore a file", "keep all replicas", "lose the replaced keyspace",
-		"group_leaderless/delete_replaced",
+		"group_leaderless/start_or_recover",
 	)},
 	{"nothing left", oneSite, steps(
 		"backup stop", "keep one replica", "lose the keyspace", "member remove --unsafe-force",

@@ -113,15 +113,6 @@ var clusterRemedies = []remedy{
 		func(w *crossing, _ advised) { w.settle(nil) },
 	},
 	{
-		steps("group_leaderless/delete_replaced", "majority_removed/delete_replaced"),
-		rare,
-		func(w *crossing, a advised) bool { return w.administrable() && a.Facts.Target != "" },
-		func(w *crossing, a advised) {
-			w.releaseReplaced(a.Facts.Target)
-			w.must(w.operator().ForceDeleteKeyspace(w.ctx(), a.Facts.Target))
-		},
-	},
-	{
 		steps("replaced_kept/copy_and_look"),
 		common,
 		func(w *crossing, a advised) bool { return a.keyspace != "" && w.whole() && !w.lacksQuorum() },

@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"strings"
 	"testing"
 
 	"flotilla/catalog"
@@ -95,6 +96,22 @@ func TestALostSuccessorReplacesOnlyWhatTheBackupHas(t *testing.T) {
 		p.choose(&catalog.View{}, c.withoutBackup)
 		if p.From != c.want {
 			t.Errorf("%s: it comes from %s, not from %s", c.name, p.From, c.want)
+		}
+	}
+}
+
+// The backup would take the place of the keyspace by deleting it, which the nodes refuse.
+func TestKeptKeyspaceIsNotPlannedFromTheBackup(t *testing.T) {
+	v := &catalog.View{}
+	v.Groups = []catalog.Group{{ID: 2, Name: "a-replaced-2", Until: catalog.Forever}}
+	for source, want := range map[wire.NodeID]string{1: ops.FromSurvivor, wire.NoNode: ops.FromNothing} {
+		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 2, Keyspace: "a-replaced-2", Source: source}}
+		p.Backup = ops.BackupCopy{Ahead: true, Name: "a", Group: 2}
+		p.choose(v, false)
+		problem := p.result().Problem
+		namesCopies := strings.Contains(problem, p.Backup.CopyCommand()) && strings.Contains(problem, "aside list")
+		if p.From != want || namesCopies != (want == ops.FromNothing) {
+			t.Errorf("with the survivor %d it comes from %s, not from %s: %s", source, p.From, want, problem)
 		}
 	}
 }

@@ -432,6 +432,11 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	// group goes on from its survivors, and protectBackup keeps what the backup has of it.
 	isRouted := slices.Contains(v.Routing.Shards[:], p.Group)
 	canBeRestored := p.Keyspace != "" || isRouted
+	// A keyspace that has lost its name is not restored, but deleted in favor of the backup's copy.
+	// Only an operator may do that to one that is kept, so it goes on from its survivors too.
+	g, _ := v.FindGroup(p.Group)
+	staysBesideCopy := g.IsKept() && p.Backup.Name != "" && p.Backup.Name != p.Keyspace
+	withoutBackup = withoutBackup || staysBesideCopy
 	switch {
 	case canBeRestored && p.prefersBackup() && !withoutBackup:
 		p.From, p.err = ops.FromBackup, nil
@@ -454,7 +459,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		// hear of it.
 		p.From = ops.FromNothing
 		p.err = refusal(
-			"no replica is left of this unfinished restore: give it up with "+
+			"no replica is left of this unfinished restore: "+lookAside+"; otherwise give it up with "+
 				"`flotilla keyspace delete %s --unsafe-force`, and repeat that restore if it is still wanted",
 			p.Keyspace,
 		)
@@ -468,7 +473,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case p.Keyspace != "":
 		p.From = ops.FromNothing
 		p.err = refusal(
-			"no replica is left: use `flotilla keyspace restore %s` with a backup or a file, "+
+			"no replica is left: "+lookAside+"; use `flotilla keyspace restore %s` with a backup or a file, "+
 				"or give it up with `flotilla keyspace delete %[1]s --unsafe-force`",
 			p.Keyspace,
 		)
@@ -478,11 +483,19 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	default:
 		p.From = ops.FromNothing
 		p.err = &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(
-			"no replica is left, and no keys are routed to it: give it up with `flotilla group delete %d --unsafe-force`",
+			"no replica is left, and no keys are routed to it: "+lookAside+
+				"; otherwise give it up with `flotilla group delete %d --unsafe-force`",
 			p.Group,
 		)}
 	}
+
+	if staysBesideCopy && p.From == ops.FromNothing {
+		p.err = refusal("%s gets what the backup has of it; %s", p.Backup.CopyCommand(), p.result().Problem)
+	}
 }
+
+// lookAside precedes the advice to give up a group, whose only replica may be in a folder.
+const lookAside = "first see whether `flotilla aside list` shows a folder that has one"
 
 // leaveChoiceToOperator returns the refusal for a keyspace that has a lost successor, if each of
 // the two may have writes that the other lacks. It says how to get both.

@@ -96,7 +96,7 @@ func (m *merger) evaluate() {
 	m.checkNodes()
 	m.checkPaths()
 	m.checkReplicas(nameOf)
-	m.adviseRecovery(nameOf)
+	m.adviseRecovery()
 	m.checkCatalog()
 	m.checkRemovals(nameOf)
 	m.checkMajorities(nameOf)
@@ -169,7 +169,7 @@ func (m *merger) checkGroups(nameOf func(wire.GroupID) string) {
 			continue
 		}
 		if f.state == protocol.GroupLeaderless {
-			f.next = m.leaderlessAdvice(nameOf)
+			f.next = m.leaderlessAdvice()
 		}
 		m.addFinding(f.kind, phrase.Of(f.format, phrase.Groups(ids, nameOf)), f.next)
 	}
@@ -448,7 +448,10 @@ func (l *lostGroups) add(g *protocol.GroupStatus, name string) {
 // advice returns the operator's next step. There must be at least one group.
 func (l *lostGroups) advice() phrase.Step {
 	if len(l.replaced) == len(l.ids) {
-		return phrase.Next("delete_replaced", "it is set aside; "+saveReplaced).For(l.replaced[0])
+		return phrase.Next("repair_replaced",
+			"it is set aside, but may have writes that no other keyspace has: start its nodes that are down, "+
+				"fix what the others log, and restart them; if no replica is intact, save what is left with "+
+				"`flotilla keyspace export {keyspace} {keyspace}.db --stale`").For(l.replaced[0])
 	}
 	if l.hasOtherKind {
 		return phrase.Next("restore_cluster",

@@ -3,7 +3,6 @@ package survey
 import (
 	"slices"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/voters"
@@ -23,15 +22,8 @@ import (
 // up with `flotilla cluster recover --gone IDS`. All findings name that command with the
 // same nodes.
 //
-// A keyspace that is set aside, as after a restore, is an exception. No client uses it, so it need
-// not come back. But it may have the only copy of some writes, so the advice is to save it first.
-
-const saveReplaced = "it may have writes that no other keyspace has, so save them with " +
-	"`flotilla keyspace export {keyspace} {keyspace}.db --stale`; " +
-	"only once you have that file, or know that you need none, delete the keyspace"
-
-var deleteReplaced = phrase.Next("delete_replaced",
-	"no tenant is affected by this, because it is set aside; "+saveReplaced+" with --unsafe-force")
+// A keyspace that is set aside gets the same advice. No client uses it, but the absent nodes may
+// have the only copy of some of its writes, and would obey a deletion when they return.
 
 // maxGoneBytes bounds the length of the list of ids after --gone, so that the advice fits into
 // protocol.MaxTextBytes.
@@ -95,15 +87,21 @@ func (m *merger) recoveryStep(name string) phrase.Step {
 	return step
 }
 
-// needsRecovery reports whether a group that is still in use cannot have a quorum without the
-// absent nodes. A keyspace that a restore has replaced is no longer in use.
-func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
+// needsRecovery reports whether a group cannot have a quorum without the absent nodes.
+func (m *merger) needsRecovery() bool {
 	absent := m.absent()
 	return slices.ContainsFunc(m.view.Groups, func(g protocol.GroupStatus) bool {
 		return g.State == protocol.GroupLeaderless &&
-			!quorumWithout(&g, slices.Concat(absent, m.lostVoters(&g))) &&
-			!catalog.IsReplaced(nameOf(g.ID), g.ID)
+			!quorumWithout(&g, slices.Concat(absent, m.lostVoters(&g)))
 	})
+}
+
+// isStalled reports whether g needs a node that is down only because other voters are out of
+// service. Those are too few to cost the quorum by themselves, which checkMajorities reports.
+func (m *merger) isStalled(g protocol.GroupStatus) bool {
+	out, _ := m.votersOutOfService(&g)
+	return g.State == protocol.GroupLeaderless && len(out) > 0 &&
+		quorumWithout(&g, out) && !quorumWithout(&g, slices.Concat(out, m.down()))
 }
 
 // adviseRecovery changes the advice of earlier findings if a recovery is needed. It concerns two
@@ -111,38 +109,39 @@ func (m *merger) needsRecovery(nameOf func(wire.GroupID) string) bool {
 // ReplacementHeld, which says that the node is not being replaced. A removal is refused while a
 // group needs that node for its quorum. So both get the advice to start the node or to recover
 // instead.
-func (m *merger) adviseRecovery(nameOf func(wire.GroupID) string) {
-	if !m.needsRecovery(nameOf) {
+func (m *merger) adviseRecovery() {
+	var step string
+	switch {
+	case m.needsRecovery():
+		step = findings.StartOrRecover
+	case slices.ContainsFunc(m.view.Groups, m.isStalled):
+		step = findings.StartOrRecoverStalled
+	default:
 		return
 	}
 	for i := range m.view.Findings {
 		f := &m.view.Findings[i]
 		advisesRemoval := f.Code == findings.NodeDown.Code && f.Facts.Step == startOrRemove.Name
 		if advisesRemoval || f.Code == findings.ReplacementHeld.Code {
-			emit.SetNext(f, m.recoveryStep(findings.StartOrRecover))
+			emit.SetNext(f, m.recoveryStep(step))
 		}
 	}
 }
 
 // leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a
 // recovery only if absent nodes are the cause.
-func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step {
+func (m *merger) leaderlessAdvice() phrase.Step {
 	// Note which causes occur among the groups without a leader:
 	//   - down: the group's quorum needs nodes that are down.
 	//   - removed: its quorum needs nodes that were removed.
 	//   - lost: its quorum needs replicas that went with the disks of nodes that have rejoined.
-	//   - unexplained: the nodes that are up would be a quorum, so the cause is something else.
-	//   - replaced: it has no quorum, but a restore has replaced it.
-	var down, removed, lost, unexplained bool
-	var replaced []string
+	var down, removed, lost bool
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		switch {
 		case g.State != protocol.GroupLeaderless:
 		case quorumWithout(&g, slices.Concat(absent, m.lostVoters(&g))):
-			unexplained = true
-		case catalog.IsReplaced(nameOf(g.ID), g.ID):
-			replaced = append(replaced, nameOf(g.ID))
+			// The nodes that are up would be a quorum, so the cause is something else.
 		case MajorityRemoved(m.view, &g):
 			removed = true
 		case len(m.down()) == 0 && len(m.lostVoters(&g)) > 0:
@@ -159,8 +158,8 @@ func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) phrase.Step 
 		return m.adviceAfterRemovals()
 	case lost:
 		return m.recoveryStep(findings.RecoverLostReplicas)
-	case len(replaced) > 0 && !unexplained:
-		return deleteReplaced.For(replaced...)
+	case slices.ContainsFunc(m.view.Groups, m.isStalled):
+		return m.recoveryStep(findings.StartOrRecoverStalled)
 	}
 	return phrase.Next("follow_others",
 		"a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes")
@@ -200,31 +199,17 @@ func (m *merger) checkCatalog() {
 	}
 }
 
-// checkRemovals adds findings for the data groups of which a majority of the voters was removed:
-// one for the groups in use, and one for the keyspaces that a restore has replaced.
+// checkRemovals adds a finding for the data groups of which a majority of the voters was removed.
 func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
-	var inUse, replaced []wire.GroupID
-	var names []string
+	var groups []wire.GroupID
 	for _, g := range m.view.Groups {
-		switch {
-		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
-			// Skip group 0, and the groups that work or can have a quorum again.
-		case catalog.IsReplaced(nameOf(g.ID), g.ID):
-			replaced, names = append(replaced, g.ID), append(names, nameOf(g.ID))
-		default:
-			inUse = append(inUse, g.ID)
+		if g.ID != wire.MetadataGroup && g.State != protocol.GroupOK && MajorityRemoved(m.view, &g) {
+			groups = append(groups, g.ID)
 		}
 	}
-
-	report := func(groups []wire.GroupID, next phrase.Step) {
+	if len(groups) > 0 {
 		text := phrase.Of("removed nodes held the quorum of %s", phrase.Groups(groups, nameOf))
-		m.addFinding(findings.MajorityRemoved, text, next)
-	}
-	if len(inUse) > 0 {
-		report(inUse, m.adviceAfterRemovals())
-	}
-	if len(replaced) > 0 {
-		report(replaced, deleteReplaced.For(names...))
+		m.addFinding(findings.MajorityRemoved, text, m.adviceAfterRemovals())
 	}
 }
 

@@ -78,7 +78,8 @@ func TestStatusNamesOneCommand(t *testing.T) {
 		"both are removed by force":      {situation{keyspace: "a", removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
 		"likewise for kv":                {situation{removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
 		"and another is down":            {situation{down: nodes{5}, removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3,5"},
-		"a restore has replaced it":      {situation{keyspace: "a-replaced-1", removed: nodes{2, 3}}, "majority_removed", "keyspace export a-replaced-1 a-replaced-1.db --stale"},
+		"a restore has replaced it":      {situation{keyspace: "a-replaced-1", removed: nodes{2, 3}}, "majority_removed", "cluster recover --gone 2,3"},
+		"one is down and one is damaged": {situation{keyspace: "a", down: nodes{2}, damaged: nodes{3}}, "group_leaderless", "cluster recover --gone 2"},
 		"a keyspace is damaged":          {situation{keyspace: "a", damaged: nodes{2, 3}}, "majority_out_of_service", "keyspace restore a"},
 		"a group of kv is damaged":       {situation{damaged: nodes{2, 3}}, "majority_out_of_service", "cluster restore"},
 	} {
@@ -103,13 +104,23 @@ func TestStatusNamesOneCommand(t *testing.T) {
 	}
 }
 
-func TestReplacedKeyspaceNeedsNoRecovery(t *testing.T) {
-	found := situation{keyspace: "a-replaced-1", down: []wire.NodeID{2, 3}}.findings()
-	advisesRecovery := slices.ContainsFunc(found, func(f protocol.Finding) bool {
-		return strings.Contains(f.Next, "cluster recover")
-	})
-	if advisesRecovery || !strings.Contains(found[0].Next, "keyspace export a-replaced-1") {
-		t.Errorf("the findings are %+v", found)
+// The nodes that are away may have writes that an export lacks, and would obey the deletion.
+func TestNoAdviceDeletesAReplacedKeyspaceWithoutAQuorum(t *testing.T) {
+	type nodes = []wire.NodeID
+	for want, s := range map[string]situation{
+		"start the nodes that are down": {down: nodes{2, 3}},
+		"cluster recover --gone 2,3":    {removed: nodes{2, 3}},
+		"`flotilla aside list`":         {removed: nodes{1, 2, 3}},
+		"start its nodes that are down": {down: nodes{1}, damaged: nodes{2, 3}},
+	} {
+		s.keyspace = "a-replaced-1"
+		var advice string
+		for _, f := range s.findings() {
+			advice += f.Next + "\n"
+		}
+		if !strings.Contains(advice, want) || strings.Contains(advice, "delete") {
+			t.Errorf("want %q and no deletion in:\n%s", want, advice)
+		}
 	}
 }
 
@@ -130,7 +141,7 @@ func TestAdviceFitsWithManyLostNodes(t *testing.T) {
 	m := merger{view: &protocol.Status{}}
 	for id := range wire.NodeID(protocol.MaxNodes) {
 		m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: wire.MaxNodeID - id, State: "down"})
-		a := m.recoveryStep(findings.StartOrRecover).String()
+		a := m.recoveryStep(findings.StartOrRecoverStalled).String()
 		b := m.adviceAfterRemovals().String()
 		c := m.recoveryStep(findings.RecoverOrGiveUp).String()
 		if max(len(a), len(b), len(c)) > protocol.MaxTextBytes {

@@ -60,6 +60,9 @@ var AskMember = phrase.Next("ask_member",
 const (
 	// StartOrRecover applies if those nodes are down.
 	StartOrRecover = "start_or_recover"
+	// StartOrRecoverStalled applies if they are needed only because other replicas are out of
+	// service. The recovery then says what to do about those.
+	StartOrRecoverStalled = "start_or_recover_stalled"
 	// RecoverRemoved applies if those nodes were removed.
 	RecoverRemoved = "recover_removed"
 	// RecoverRemovedAndDown applies if some nodes were removed and others are down.
@@ -104,14 +107,17 @@ func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 	case StartOrRecover:
 		text = "start the nodes that are down, which loses nothing; " + CutOffCaution +
 			"; if they are gone for good, make sure that they are off, and run " + command
+	case StartOrRecoverStalled:
+		plain, _ := RecoveryStep(StartOrRecover, command)
+		text = plain.String() + ", which says what else it needs"
 	case RecoverRemoved:
 		text = removed + command
 	case RecoverRemovedAndDown:
 		text = removed + command + "; first start the other nodes that are down if you can, and leave those out; " +
 			CutOffCaution
 	case RecoverOrGiveUp:
-		text = removed + command + ", which restores what the backup has; no replica is left, " +
-			"so restore the rest from a file, or delete it with --unsafe-force"
+		text = "no replica is left, but `flotilla aside list` may show a folder that has one; " +
+			removed + command + ", which restores what the backup has, and says what to do about the rest"
 	case MountOrRecover:
 		text = mount + "only if those disks are lost for good, give them up with " + command
 	case MountStartOrRecover:

@@ -271,10 +271,14 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// This group may have taken writes during a partition. The plan does not say which version
 		// has made it, and so whether the backup is known to have those.
 		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it stays only " +
-			"in the backup; nodes before version 0.7 do not check that this has all its writes, so with those " +
+			"in the backup, where `flotilla backup list --life " + g.Backup.Life + "` shows it; " +
+			"nodes before version 0.7 do not check that this has all its writes, so with those " +
 			"first run 'keyspace export --stale'"
 	case g.From == ops.FromBackup:
 		return notBackedUp
+	case g.Backup.Ahead && g.Backup.Name != "" && g.Keyspace != g.Backup.Name:
+		// The keyspace is set aside, and goes on from a survivor although the backup has more.
+		return after + "; " + g.Backup.Describe() + ": get them with " + g.Backup.CopyCommand()
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:

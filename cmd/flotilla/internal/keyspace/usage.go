@@ -354,13 +354,8 @@ func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
 // leaderAdvice tells the operator what to do about a keyspace without a leader. It returns "" for
 // any other keyspace.
 func leaderAdvice(k protocol.KeyspaceStatus) string {
-	switch {
-	case k.State != protocol.GroupLeaderless:
+	if k.State != protocol.GroupLeaderless {
 		return ""
-	case catalog.IsReplaced(k.Name, k.Group):
-		return "This keyspace is set aside, so no client uses it. It may have writes that no other has, so save them:\n" +
-			"  flotilla keyspace export " + k.Name + " " + k.Name + ".db --stale\n" +
-			"Only once you have that file, or know that you need none, delete the keyspace with --unsafe-force."
 	}
 	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause and the nodes.\n" +
 		"Start the nodes that are down, which loses nothing; " + findings.CutOffCaution + ".\n" +

@@ -51,7 +51,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 			}},
 			catalog.Standby{Of: []string{"https://a1:2379"}},
 		),
-		"export a-replaced-7 a-replaced-7.db --stale": leaderAdvice(protocol.KeyspaceStatus{
+		"Start the nodes that are down": leaderAdvice(protocol.KeyspaceStatus{
 			Name:  "a-replaced-7",
 			Group: 7,
 			State: protocol.GroupLeaderless,

@@ -95,11 +95,26 @@ func (h *Host) startEmpty(context.Context) error {
 		return nil
 	case h.cfg.NodeID == wire.NoNode || !h.cfg.Bootstrap && len(h.cfg.InitialCluster) == 0 && len(h.cfg.Join) == 0:
 		return &ConfigError{Text: "start-empty needs the settings of a first start: the node's id, and members to join"}
+	case err == nil && belongsToPeer(view, h.cfg.NodeID):
+		return &UnsafeError{
+			What: fmt.Sprintf("start-empty is meant for node %d, but %s has the data of its peer, node %d",
+				h.cfg.NodeID, dir, view.Identity.NodeID),
+			Next: "nothing was moved: remove start-empty, and give each node its own volume or data directory",
+		}
 	}
 	if err := h.giveUpDirectory(aside.Requested); err != nil {
 		return err
 	}
 	return birth.Unmark(dir)
+}
+
+// belongsToPeer reports whether view is the catalog of another member than self, as after a swap of
+// volumes. The catalog of a removed node whose machine gets a new id does not count: it may have
+// missed the removal, but it knows no data directory for that id.
+func belongsToPeer(view *catalog.View, self NodeID) bool {
+	owner, _ := view.Topology.Find(view.Identity.NodeID)
+	named, _ := view.Topology.Find(self)
+	return view.Born && view.Identity.NodeID != self && owner.State != catalog.NodeRemoved && named.Generation != 0
 }
 
 // noteStartEmpty stores the label of Config.StartEmpty, so that it never acts here again.

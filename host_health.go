@@ -59,6 +59,9 @@ type Health struct {
 	// Reverted are the peers that run but take no part, because their data directory went back
 	// in time.
 	Reverted []NodeID
+	// Refused are the peers that this node refuses, because it knows them by a data directory that
+	// has replaced theirs. Refusing are the peers that refuse this node for that reason.
+	Refused, Refusing []NodeID
 	// Waiting are the nodes that run without the data directory that the cluster knows, and that
 	// this node has not admitted, because a group may need that directory for its majority. Restart
 	// them on it, or see Host.GiveUpDisks. A node that waits lists itself.
@@ -88,6 +91,7 @@ func (h *Host) Health() Health {
 	health.SlowDisk = h.engine.DiskSlow()
 	health.Filling = h.steward.Filling()
 	health.Foreign, health.Reverted = h.foreignAndReverted()
+	health.Refused, health.Refusing = h.refusedAndRefusing()
 	health.Waiting = h.waitingNodes()
 	health.Diverged = h.checker.Diverged()
 	health.Spared = h.checker.KeptInService()

@@ -270,6 +270,22 @@ func (h *Host) foreignAndReverted() (foreign, reverted []NodeID) {
 	return foreign, reverted
 }
 
+// refusedAndRefusing returns the members that are not connected because one side knows the other by
+// another data directory: those that this node refuses, and those that refuse this node.
+func (h *Host) refusedAndRefusing() (refused, refusing []NodeID) {
+	for _, p := range h.transport.Peers() {
+		switch end := closeErrorOf(p.LastError); {
+		case p.Connected || p.Addr == "" || end.Reason != quictransport.ReasonGeneration:
+			// The peer belongs in neither list.
+		case end.Remote:
+			refusing = append(refusing, p.ID)
+		default:
+			refused = append(refused, p.ID)
+		}
+	}
+	return refused, refusing
+}
+
 // closeErrorOf returns how a connection ended, or the zero value if err does not say.
 func closeErrorOf(err error) quictransport.CloseError {
 	if end, ok := errors.AsType[*quictransport.CloseError](err); ok {

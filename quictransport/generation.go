@@ -93,7 +93,8 @@ func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
 		return &CloseError{Reason: ReasonFoundedLater, Text: fmt.Sprintf(foundedTwice, p.Node, "second")}
 	}
 	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
-		"node %d came with data generation %d, %d is registered: its directory was replaced",
+		"node %d came with data generation %d, %d is registered: its directory was replaced; "+
+			"if it still has the one from which it last served, start it on that",
 		p.Node,
 		p.Generation,
 		req.registered,

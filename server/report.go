@@ -71,8 +71,8 @@ func (n node) report() *protocol.Status {
 	s.Findings = append(s.Findings, revocationFindings(view, n.host.TLS().Current().Certificate.Leaf)...)
 	// Awaited are the initial nodes that a first start still waits for. A new cluster gets its
 	// upgrade level only once they have all started, so until then a low level is no pending
-	// upgrade.
-	if len(health.Awaited) == 0 {
+	// upgrade. A node that waits to be admitted does not know its cluster's level.
+	if len(health.Awaited) == 0 && !slices.Contains(health.Waiting, s.Node) {
 		s.Findings = append(s.Findings, upgradeFindings(view)...)
 	}
 
@@ -269,6 +269,18 @@ func (f *nodeFindings) addNodes(h *flotilla.Health) {
 	}
 	for _, id := range h.Waiting {
 		f.list = append(f.list, waitingFinding(f.self, id))
+	}
+	// While group 0 has a leader, its catalog is right, and a node that is refused rejoins by
+	// itself. Of a node that waits, enough has been said.
+	if h.Frozen && !slices.Contains(h.Waiting, f.self) {
+		for _, id := range h.Refused {
+			if !slices.Contains(h.Waiting, id) {
+				f.list = append(f.list, survey.Refused(id, f.self))
+			}
+		}
+		for _, id := range h.Refusing {
+			f.list = append(f.list, survey.Refused(f.self, id))
+		}
 	}
 	// Alive is an error, and is nil while the node works.
 	if h.Alive != nil {

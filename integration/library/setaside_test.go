@@ -159,6 +159,11 @@ func TestStartEmptyMovesNothingThatItCannotReplace(t *testing.T) {
 		if _, err := flotilla.Open(t.Context(), second); !errors.As(err, new(*flotilla.ConfigError)) {
 			t.Errorf("without a way to join: %v", err)
 		}
+
+		second.NodeID, second.Join = 2, []string{c.addrs[1]}
+		if _, err := flotilla.Open(t.Context(), second); !errors.As(err, new(*flotilla.UnsafeError)) {
+			t.Errorf("on the volume of another node: %v", err)
+		}
 		c.wantFolders()
 	})
 }

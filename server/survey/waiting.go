@@ -72,7 +72,8 @@ func (m *merger) waitingStep(waiting []wire.NodeID) phrase.Step {
 	return step
 }
 
-// adviseWaiting gives the findings about the nodes that wait the step for all of them.
+// adviseWaiting gives the findings about the nodes that wait the step for all of them. If other
+// nodes are refused, the step for those overrides it.
 func (m *merger) adviseWaiting() {
 	waiting := m.waiting()
 	for i := range m.view.Findings {
@@ -82,6 +83,7 @@ func (m *merger) adviseWaiting() {
 			emit.SetNext(f, m.waitingStep(waiting))
 		}
 	}
+	m.adviseLastServed()
 }
 
 // ofNoContact are the findings that a node makes if it reaches no member.

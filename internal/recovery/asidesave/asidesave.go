@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -29,11 +30,15 @@ import (
 // ErrRebuild says that the files have arrived, but that no archive could be made of them.
 var ErrRebuild = errors.New("its groups cannot be rebuilt")
 
+// ErrNoArchive says that Request.File exists, and is no archive that Save may replace.
+var ErrNoArchive = errors.New("it exists, and is no archive")
+
 // Request says which folder Save fetches, and where the archive goes.
 type Request struct {
 	Node wire.NodeID
 	Path string
-	// File is the archive. If it exists, Replace must be set. Temporary files lie beside it.
+	// File is the archive. If it exists, it must be an earlier one, and Replace must be set.
+	// Temporary files lie beside it.
 	File    string
 	Replace bool
 	// Version is that of the calling program, for the archive's manifest.
@@ -62,6 +67,9 @@ func Save(ctx context.Context, from kept.Nodes, q Request) (Result, error) {
 	if _, err := os.Lstat(q.File); err == nil && !q.Replace {
 		return Result{}, &fs.PathError{Op: "save to", Path: q.File, Err: fs.ErrExist}
 	}
+	if err := checkReplaceable(q.File); err != nil {
+		return Result{}, err
+	}
 	scratch, err := os.MkdirTemp(filepath.Dir(q.File), "flotilla-scratch-")
 	if err != nil {
 		return Result{}, err
@@ -85,6 +93,25 @@ func Save(ctx context.Context, from kept.Nodes, q Request) (Result, error) {
 		result.Notes[i] = strings.ReplaceAll(note, folder, q.Path)
 	}
 	return result, nil
+}
+
+// checkReplaceable fails if path is a file with other content than an archive. This command is run
+// among the files of a node, where a slip could hit a live one.
+func checkReplaceable(path string) error {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
+		return nil // there is nothing to lose, or archive.Create refuses it
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+
+	lead, err := io.ReadAll(io.LimitReader(file, archive.LeadBytes))
+	if err == nil && !archive.Begins(lead) {
+		return &fs.PathError{Op: "save to", Path: path, Err: ErrNoArchive}
+	}
+	return err
 }
 
 // rebuild writes the archive from the copy of the folder.

@@ -159,7 +159,9 @@ func (d *Directory) watchStarts(ctx context.Context) {
 		d.Node.Fail(errors.Join(why, &birth.UnsafeError{
 			What: fmt.Sprintf("no peer expects node %d at %s", d.Self, d.Addr),
 			Next: "if the node runs elsewhere, leave this copy stopped, and keep it if it may have writes of its own; " +
-				"if not, start it at its registered address while the others run",
+				"if not, start it at its registered address while the others run; " +
+				"if they stop with this error too, put the newer disks back, or make a new cluster from the " +
+				"directories with `flotilla offline save` and `flotilla cluster restore`",
 		}))
 	case <-ctx.Done():
 	}

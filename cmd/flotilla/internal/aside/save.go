@@ -102,7 +102,7 @@ func classifySaveError(err error, isArchive bool) error {
 		return err
 	case errors.Is(err, fs.ErrExist) && isArchive:
 		return exit.Named(exit.Precondition, "exists", err, "choose another FILE, or replace it with --force")
-	case errors.Is(err, fs.ErrExist):
+	case errors.Is(err, fs.ErrExist), errors.Is(err, asidesave.ErrNoArchive):
 		return exit.Named(exit.Precondition, "exists", err, "choose another FILE")
 	case fileutil.IsDiskFull(err):
 		return exit.Named(exit.Unhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err),

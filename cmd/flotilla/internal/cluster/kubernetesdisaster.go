@@ -173,6 +173,8 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 		switch {
 		case isRecovery:
 			emit.SetNext(f, step)
+		case f.Facts.Step == findings.StartOnLastServed.Name:
+			// The volumes that a recovery would give up may have the newest writes.
 		case hasReleasedRecoveryStep(f):
 			f.Next = releasedRecoverCommand.ReplaceAllLiteralString(f.Next, recovery)
 		case f.Code == findings.GroupLeaderless.Code && f.Facts.Step != findings.MendPaths:

@@ -149,6 +149,11 @@ func withStatus(
 // without the caution that it may be the one that is cut off.
 func renewRecoverySteps(found []protocol.Finding) {
 	for i := range found {
+		// The steps for nodes that wait have always had the caution, and their target is no list of
+		// nodes that are gone.
+		if name := found[i].Facts.Step; name == findings.MountOrRecover || name == findings.MountStartOrRecover {
+			continue
+		}
 		gone := found[i].Facts.Target
 		if step, isRecovery := findings.RecoveryStep(found[i].Facts.Step, findings.RecoverCommand(gone)); isRecovery {
 			step.Target = gone

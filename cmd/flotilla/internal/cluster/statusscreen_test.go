@@ -392,3 +392,18 @@ func TestEtcdPortIsMissedOnlyIfAllNodesMissIt(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceForWaitingNodesKeepsItsCommand(t *testing.T) {
+	for name, flags := range map[string]string{
+		findings.MountOrRecover:      "--lost-disk 2",
+		findings.MountStartOrRecover: "--gone 3 --lost-disk 2",
+	} {
+		step, _ := findings.RecoveryStep(name, "`flotilla cluster recover "+flags+"`")
+		step.Target = flags
+		found := []protocol.Finding{emit.About(2, findings.DiskAwaited, phrase.Words("it waits"), step)}
+		renewRecoverySteps(found)
+		if found[0].Next != step.String() {
+			t.Errorf("%s has become: %s", name, found[0].Next)
+		}
+	}
+}

@@ -122,6 +122,11 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 	isLeadersTurn := r.Leader != wire.NoNode && !s.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
 	lag.Lags = !s.hasShipped(id, index) && !isLeadersTurn
 	lag.Failing = s.workErrors.first(workShipping, workBases) != ""
+	if lag.Confirmed && known && !lag.Lags {
+		err := s.confirmStored(ctx, at)
+		lag.Lags = err != nil
+		lag.Failing = lag.Failing || (err != nil && err != errLookPending && err != errPlaceLacks)
+	}
 	lag.Shipped, lag.Latest = at.Revision, revision
 	return lag, nil
 }
@@ -136,7 +141,7 @@ func (s *Shipper) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
 }
 
 // hasShipped reports whether the backup at its present location has all that it is to have of a
-// keyspace, up to index.
+// keyspace, up to index. It goes by the node's memory, and confirmStored asks the place.
 func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	s.syncSeries()
 	g, _ := s.host.View().FindGroup(id)
@@ -148,9 +153,12 @@ func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	return !s.isUnverified(id) && s.isFullyShipped(id, &g, at, index)
 }
 
-// waitingDeletions has the names of the deleted keyspaces that this node has seen awaiting the
-// backup for lateAfter.
-type waitingDeletions struct{ late atomic.Pointer[[]string] }
+// waitingDeletions is what a node knows of the deletions that await the backup.
+type waitingDeletions struct {
+	// late has the names of the keyspaces that this node has seen waiting for lateAfter.
+	late  atomic.Pointer[[]string]
+	looks lastLooks
+}
 
 // finishDeletions discards the deleted keyspaces once they are shipped, and notes which ones wait
 // for long. It runs until the Shipper stops.

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -270,6 +271,51 @@ func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
 		defer got.Close()
 		if got.Group == next || got.Revision != last.revision {
 			t.Errorf("the advice gives group %d at revision %d", got.Group, got.Revision)
+		}
+	})
+}
+
+func TestDeletionUploadsWhatAStalePlaceLacks(t *testing.T) {
+	for name, isEmpty := range map[string]bool{"a stale copy": false, "a copy without the keyspace": true} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				c.configure(catalog.Backup{})
+				stale := filepath.Join(c.dir, "stale")
+				if isEmpty {
+					check(t, os.CopyFS(stale, os.DirFS(c.source.URL)))
+				}
+				g := c.create("a")
+				c.wait(2 * shipInterval)
+				if !isEmpty {
+					check(t, os.CopyFS(stale, os.DirFS(c.source.URL)))
+				}
+				last := c.apply(g, put("k", "1", 0))
+				c.wait(2 * shipInterval)
+				c.setBucketUp(false)
+				check(t, os.Rename(stale, c.source.URL))
+
+				c.saidBy(c.nodes[1].host.Admin().DeleteKeyspace, "a")
+				c.wait(4 * shipInterval)
+				c.expectKept(g, false)
+				c.expectRevision("a", Moment{}, last.revision)
+			})
+		})
+	}
+}
+
+func TestRestartDoesNotShortenTheLagOfAFailingBackup(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.apply(g, put("k", "1", 0))
+		c.wait(storeInterval + 2*shipInterval)
+		c.setBucketUp(false)
+		c.apply(g, put("k", "2", 0))
+		c.wait(lateAfter)
+		c.killAll()
+		c.startAll()
+		c.wait(3 * shipInterval)
+		if status := c.leader(g).keyspaceStatus(g); !IsOverdue(status) {
+			t.Errorf("the status is %+v", status)
 		}
 	})
 }

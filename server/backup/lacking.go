@@ -44,7 +44,8 @@ type lackingWatch struct {
 	// that a caller can give up.
 	turn chan struct{}
 	// record belongs to the folder of settings. It is current if this node has read it from there
-	// since it became the leader. Otherwise it serves only to follow a move of the backup.
+	// since it became the leader, and has stored its changes. Otherwise it serves only to follow a
+	// move of the backup.
 	record    lackingRecord
 	settings  catalog.Backup
 	isCurrent bool
@@ -148,11 +149,11 @@ func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, ed
 	// A bucket that is full or read-only must not hide a loss. But it must not confirm an edit.
 	if err == nil || edit == nil {
 		w.shown.Store(&next)
+		w.record, w.settings, w.isCurrent = next, settings, err == nil
 	}
 	if err != nil {
 		return err
 	}
-	w.record, w.settings, w.isCurrent = next, settings, true
 	if !wasCurrent {
 		w.loadedAt, w.listedAt = time.Now(), time.Now()
 	}

@@ -220,3 +220,46 @@ func TestMovingTheBackupAndBackRaisesNoWarning(t *testing.T) {
 		c.expectLacking()
 	})
 }
+
+func TestRevertIsNoticedAfterASecondRestart(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		g := c.create("a")
+		c.configure(b)
+		old := c.image()
+		for range 3 {
+			c.apply(g, put("k", "lost", 0))
+		}
+		c.wait(2 * shipInterval)
+		c.setBucketUp(false)
+		c.revert(old)
+		for range 6 {
+			c.apply(g, put("k", "new", 0))
+		}
+		c.killAll()
+		c.setBucketUp(true)
+		c.startAll()
+		c.wait(4 * shipInterval)
+		c.lives(2)
+		c.expectLacking("a")
+	})
+}
+
+func TestLackingWritesThatCannotBeStoredFollowAMove(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.loseWrites(catalog.Backup{})
+		c.expectLacking("a", "newcomer")
+		// A directory in the place of the record makes each attempt to store it fail.
+		c.killAll()
+		for _, folder := range c.files("earlier") {
+			check(t, os.RemoveAll(folder))
+			check(t, os.MkdirAll(filepath.Join(folder, "lacking", "blocked"), 0o700))
+		}
+		c.startAll()
+		c.wait(4 * shipInterval)
+		if c.nodes[1].workErrors.first(workLacking) == "" {
+			t.Fatal("the record was stored")
+		}
+		c.moveBackup()
+		c.expectLacking("a", "newcomer")
+	})
+}

@@ -77,17 +77,16 @@ func (r lackingRecord) livesHere() (lives []wire.ClusterID) {
 }
 
 // carry adds the lacking writes of old, the record that was kept under the settings was, if the
-// backup has moved since. A move is no decision about them.
+// backup has moved since. A move is no decision about them. Without a move it adds only those at
+// former places, which the present place may have failed to store.
 func (r *lackingRecord) carry(old lackingRecord, was, now catalog.Backup) {
-	if was.To == now.To && was.Endpoint == now.Endpoint {
-		return
-	}
+	hasMoved := was.To != now.To || was.Endpoint != now.Endpoint
 	known := map[extent]bool{}
 	for _, e := range r.Entries {
 		known[e.End] = true
 	}
 	for _, e := range old.Entries {
-		if !e.Lacks || known[e.End] {
+		if !e.Lacks || known[e.End] || (!hasMoved && e.Place == "") {
 			continue
 		}
 		if e.Place == "" {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -68,9 +69,12 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 		// The backup is behind if its position is unknown, if the replica has applied more than was
 		// shipped, or if the keyspace still needs a full copy (a base).
 		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
+			f.Error = s.workErrors.first(workShipping, workBases)
+			if f.Error != "" && known && index > p.Index {
+				since = s.unshippedSince(p, index, since)
+			}
 			// Report at least a millisecond, because 0 means that the backup is up to date.
 			f.BehindSeconds = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001)
-			f.Error = s.workErrors.first(workShipping, workBases)
 		}
 	}
 	if f.Error == "" && !s.audits.of(g).isComplete() {
@@ -82,6 +86,17 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
+}
+
+// unshippedSince returns the time of the first command after the position at, or since if that is
+// earlier. The tracker's time since begins anew at each restart, and so would hide a long outage.
+func (s *Shipper) unshippedSince(at position, latest flotilla.Index, since int64) int64 {
+	const enoughBytes = 1 << 10 // to get past the empty entries of elections
+	commands, _, _ := s.host.Group(at.Group).Commands(at.Index, latest, enoughBytes)
+	if len(commands) == 0 {
+		return since
+	}
+	return min(since, cmp.Or(timeIn(commands[0].Data), since))
 }
 
 // firstLateAfter is the lag from which the first backup of a keyspace counts as late. It is longer

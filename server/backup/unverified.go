@@ -43,6 +43,7 @@ type unverifiedPiece struct {
 // verifyPieces checks the unverified pieces against the local replicas. It removes those that match
 // from s.forkDetector.unverified. It returns a description of the first fork that it finds, or "".
 func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unverifiedPiece) (fork string) {
+	stored := &storedEnds{shipper: s, target: t, ctx: ctx}
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	confirmed := sync.OnceValue(func() bool { return s.confirmCatalog(ctx) })
@@ -58,7 +59,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			continue
 		}
 
-		switch s.judgePiece(ctx, t, pending) {
+		switch s.judgePiece(ctx, t, pending, stored) {
 		case pieceUndecided:
 			continue
 		case pieceAheadOfLog:
@@ -86,7 +87,7 @@ const (
 
 // judgePiece checks one piece against the local replica of its group. If the piece matches and
 // shipping cannot go on from the group's position, it also moves that position to the piece's end.
-func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedPiece) pieceVerdict {
+func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedPiece, stored *storedEnds) pieceVerdict {
 	last := pending.Last
 	at, known, _ := s.tracker.position(last.Group)
 	r, here := s.host.Replica(last.Group)
@@ -112,6 +113,9 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 	}
 	if s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)) {
 		return pieceDiffersFromLog
+	}
+	if verdict := s.judgeLastEntry(pending, stored); verdict != pieceAccepted {
+		return verdict
 	}
 
 	// The piece matches. If the position is lost, or the log does not reach back to it, go on from
@@ -212,6 +216,83 @@ func (s *Shipper) wasOverwritten(pending unverifiedPiece) bool {
 		}
 	}
 	return false
+}
+
+// judgeLastEntry compares the end of a piece with the log's entry at the same index. It detects a
+// fork that wasOverwritten misses, because the nodes have restarted since they took the other
+// commands. It reads from the bucket only if the times leave a doubt.
+func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pieceVerdict {
+	end := pending.Last
+	commands, last, err := s.host.Group(end.Group).Commands(max(end.To, 1)-1, end.To, 1)
+	if err != nil || last != end.To {
+		return pieceAccepted // The log has nothing to compare.
+	}
+	var command flotilla.Command
+	if len(commands) > 0 {
+		command = commands[len(commands)-1]
+	}
+	proposedAt := timeIn(command.Data)
+	isExplained := len(commands) > 0 || end.Revision <= EmptyRevision
+	if isExplained && (proposedAt == end.Last || (end.Kind == kindBase && proposedAt < end.Last)) {
+		return pieceAccepted
+	}
+
+	hash, err := stored.hashOf(end)
+	switch {
+	case err != nil:
+		return pieceUndecided
+	case hash != parentHash{} && hash != parentHashOf(command):
+		return pieceDiffersFromLog
+	case hash != parentHash{}:
+		return pieceAccepted
+	}
+
+	// The backup is encrypted, so only the times are left. The clock of a command's proposer may
+	// have been a little ahead, and the base of a deleted keyspace is dated back (baseOf).
+	g, _ := s.host.View().FindGroup(end.Group)
+	mayBeDatedBack := end.Kind == kindBase && g.Until != 0
+	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+ordinarySkew {
+		return pieceDiffersFromLog
+	}
+	return pieceAccepted
+}
+
+// storedEnds reads the last pieces of keyspaces during one call of verifyPieces. It lists the
+// folder at most once. That may take long, so ctx lacks the time limit of that call.
+type storedEnds struct {
+	shipper *Shipper
+	target  *target
+	ctx     context.Context
+
+	// reader is nil before the listing, whose results are pieces and err.
+	reader *Reader
+	pieces map[extent]piece
+	err    error
+}
+
+// hashOf returns the hash of the last command in the piece with the extent end, or zero if that
+// cannot be read.
+func (e *storedEnds) hashOf(end extent) (parentHash, error) {
+	ctx, cancel := e.shipper.whileFollowed(e.ctx, e.target.settings)
+	defer cancel()
+	if e.reader == nil {
+		e.reader, e.pieces = readerOf(e.target.bucket, e.target.lifeID), map[extent]piece{}
+		defer e.target.comparisons.share(e.reader)()
+		e.err = e.reader.eachKeyspace(ctx, "", newestState, func(history *keyspaceHistory) error {
+			furthest := history.findEnd().last.To
+			for _, p := range history.pieces {
+				if p.To == furthest {
+					e.pieces[p.extent] = p
+				}
+			}
+			return nil
+		})
+	}
+	p, found := e.pieces[end]
+	if e.err != nil || !found {
+		return parentHash{}, e.err
+	}
+	return e.reader.hashAtEnd(ctx, p), ctx.Err()
 }
 
 // hasFewerCommands detects a fork that wasOverwritten misses, in which the empty entries of

@@ -61,17 +61,22 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 		for _, name := range names {
 			p.add(name, "the backup keeps the data of %s until its retention ends, or until `flotilla backup purge %[1]s`", name)
 		}
+		p.gaps = append(p.gaps, formerPlaces)
 	}
 	return p
 }
+
+// formerPlaces is said of every backup, because a cluster does not remember where that has been.
+const formerPlaces = "if the backup has had other places before, those may still have the data"
 
 // AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
 // Client if the backup was read without its cluster.
 func AfterPurge(c connect.Connection, name string, groups []wire.GroupID) []string {
 	if c.Client == nil {
-		return []string{"no node was asked, and one may have set data of " + name + " aside: see `flotilla aside list`"}
+		unasked := "no node was asked, and one may have set data of " + name + " aside: see `flotilla aside list`"
+		return []string{unasked, formerPlaces}
 	}
-	return find(c, ops.AsideQuery{Keyspaces: []string{name}, Groups: groups}).of(name)
+	return append(find(c, ops.AsideQuery{Keyspaces: []string{name}, Groups: groups}).of(name), formerPlaces)
 }
 
 // find asks all nodes for the folders, files and replaced keyspaces that q selects.

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/internal/status/serving"
@@ -61,7 +63,7 @@ func (t *verifyTally) checkLags(name string) {
 	}
 	var ids []wire.GroupID
 	for id, k := range t.running {
-		if (name == "" || k.Name == name) && !serving.IsSetAside(k) {
+		if isDeletionOf(k, name) || ((name == "" || k.Name == name) && !serving.IsSetAside(k)) {
 			ids = append(ids, id)
 		}
 	}
@@ -70,7 +72,12 @@ func (t *verifyTally) checkLags(name string) {
 	var unknown []string
 	for _, id := range ids {
 		k := t.running[id]
-		if l := lagOf(k); l.Behind == nil {
+		if isDeletionOf(k, name) && k.Revision > t.reached[id] {
+			// A deletion waits only if the backup has failed to catch up, so any lag is too long.
+			err := fmt.Errorf("%w: it ends at revision %d, and the deletion waits for revision %d",
+				errOverdue, t.reached[id], k.Revision)
+			t.report(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: t.reached[id]}, Err: err})
+		} else if l := lagOf(k); l.Behind == nil {
 			unknown = append(unknown, k.Name)
 		} else if l.Overdue {
 			err := fmt.Errorf("%w: it ends at revision %d, %s", errOverdue, t.reached[id], l.describe())
@@ -86,6 +93,15 @@ func (t *verifyTally) checkLags(name string) {
 			phrase.Keyspaces(unknown).Short,
 		)})
 	}
+}
+
+// isDeletionOf reports whether k is a deleted keyspace that waits for the backup, and was called
+// name. An empty name means any. The suffix displaces the end of a long name.
+func isDeletionOf(k protocol.KeyspaceStatus, name string) bool {
+	const shortestCutName = 60
+	former, isDeleted := strings.CutSuffix(k.Name, catalog.DeletedSuffix(k.Group))
+	mayBeCut := len(k.Name) >= shortestCutName && strings.HasPrefix(name, former)
+	return isDeleted && k.State == protocol.GroupSuspended && (name == "" || name == former || mayBeCut)
 }
 
 // overdueError returns the error with which the command ends if all that is stored is sound.

@@ -49,3 +49,18 @@ func TestVerifySaysHowFarTheBackupIsBehind(t *testing.T) {
 		}
 	}
 }
+
+func TestVerifyFailsWhileADeletionWaits(t *testing.T) {
+	for name, fails := range map[string]bool{"": true, "shop": true, "shopping": false} {
+		var out strings.Builder
+		tally := verifyTally{sh: &shell.Shell{Out: &out, Err: &out}, reached: map[wire.GroupID]int64{}}
+		tally.running = map[wire.GroupID]protocol.KeyspaceStatus{
+			3: {Name: "shop-deleted-3", Group: 3, Revision: 22, State: protocol.GroupSuspended},
+		}
+		tally.report(backup.Verdict{Span: backup.Span{Name: "shop", Group: 3, ToRevision: 2, Bytes: 1}})
+		tally.checkLags(name)
+		if err := tally.result(); (err != nil) != fails {
+			t.Errorf("%q: it says %q, and ends with %v", name, out.String(), err)
+		}
+	}
+}

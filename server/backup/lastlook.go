@@ -1,0 +1,129 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"flotilla"
+)
+
+// A position only says what was once uploaded. The place may have lost that since the last audit,
+// as when a share is replaced by a stale copy. So the leader takes a last look at the place before
+// a keyspace is deleted or discarded. That is an audit of one keyspace: it lists the packs and the
+// folder of one name, and reads only those indexes of packs that the node does not have yet.
+
+const (
+	// lookTimeout bounds one look. A look at a slow bucket outlasts the call that has begun it, and
+	// its result serves one later call within lookValidity.
+	lookTimeout  = 5 * time.Minute
+	lookValidity = 3 * shipInterval
+)
+
+var (
+	errLookPending = errors.New("the bucket has yet to answer")
+	errPlaceLacks  = errors.New("the bucket has lost objects")
+)
+
+// lastLooks has the looks that run, and those whose result nobody has taken.
+type lastLooks struct {
+	mu sync.Mutex
+	of map[lookID]*lastLook
+}
+
+// lookID says what a look expects to find.
+type lookID struct {
+	series uint64
+	group  flotilla.GroupID
+	index  flotilla.Index
+}
+
+// lastLook is one look. Its other fields are set before done is closed, under lastLooks.mu.
+type lastLook struct {
+	done    chan struct{}
+	err     error
+	endedAt time.Time
+}
+
+// confirmStored returns nil if the place has all that a restore of the keyspace's position needs.
+// It returns errLookPending if it cannot tell within shipNowTimeout.
+func (s *Shipper) confirmStored(ctx context.Context, at position) error {
+	looks, id := &s.deletions.looks, lookID{s.syncSeries(), at.Group, at.Index}
+	look := s.beginLook(id, at)
+	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	select {
+	case <-look.done:
+	case <-ctx.Done():
+		return errLookPending
+	}
+
+	looks.mu.Lock()
+	defer looks.mu.Unlock()
+	delete(looks.of, id)
+	return look.err
+}
+
+// beginLook returns the look id, and begins it if there is none.
+func (s *Shipper) beginLook(id lookID, at position) *lastLook {
+	looks := &s.deletions.looks
+	looks.mu.Lock()
+	defer looks.mu.Unlock()
+	maps.DeleteFunc(looks.of, func(_ lookID, look *lastLook) bool {
+		return !look.endedAt.IsZero() && time.Since(look.endedAt) > lookValidity
+	})
+	if look := looks.of[id]; look != nil {
+		return look
+	}
+
+	look := &lastLook{done: make(chan struct{})}
+	if looks.of == nil {
+		looks.of = map[lookID]*lastLook{}
+	}
+	looks.of[id] = look
+	s.tasks.Go(func() {
+		err := s.guard.Attempt(at.Group, panicLabel, func() error { return s.lookAt(id.series, at) })
+		looks.mu.Lock()
+		defer looks.mu.Unlock()
+		look.err, look.endedAt = err, time.Now()
+		close(look.done)
+	})
+	return look
+}
+
+// lookAt compares the stored history of a keyspace with its position. If something is missing, it
+// has that shipped again, and asks for an audit of the other keyspaces.
+func (s *Shipper) lookAt(series uint64, at position) error {
+	ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
+	defer cancel()
+	t, err := s.open(s.host.View().Backup())
+	if err != nil {
+		return err
+	}
+	defer t.close()
+
+	r, history := readerOf(t.bucket, t.lifeID), &keyspaceHistory{}
+	defer s.comparisons.share(r)()
+	err = r.eachKeyspace(ctx, at.Name, wholeHistory, func(found *keyspaceHistory) error {
+		if found.id().Group == at.Group {
+			history.pieces = append(history.pieces, found.pieces...)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	} else if s.syncSeries() != series {
+		return errLookPending // The backup has moved, so another look is needed.
+	}
+
+	result := history.compareWith(at, t)
+	if result.isComplete() {
+		return nil
+	}
+	s.audits.setResult(result)
+	s.tracker.markPending(at.Group, time.Now().UnixMilli())
+	s.broadcastAuditMessage(ctx, auditMessage{Series: series, Wanted: true})
+	return errPlaceLacks
+}

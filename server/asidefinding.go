@@ -186,7 +186,8 @@ func repeatAdvice(others []string, maxBytes int) string {
 		if n < len(others) {
 			text += fmt.Sprintf(" and %d more", len(others)-n)
 		}
-		if text += "; "; len(text) <= maxBytes {
+		text += "; "
+		if len(text) <= maxBytes {
 			return text
 		}
 	}

@@ -51,7 +51,7 @@ func noNames(flotilla.GroupID) string { return "" }
 
 func TestADiskFaultHasANextStep(t *testing.T) {
 	var now time.Time
-	for fault, want := range map[error]string{syscall.ENOSPC: "enlarge", flotilla.ErrReverted: "rejoins"} {
+	for fault, want := range map[error]string{syscall.ENOSPC: "enlarge", flotilla.ErrReverted: "admit it"} {
 		got := findingsOf(1, flotilla.Health{Disk: fault}, 0, pki.Expiry{At: now.AddDate(1, 0, 0)}, now, noNames)
 		if len(got) != 1 || !strings.Contains(got[0].Next, want) {
 			t.Errorf("%v: %v, want a step with %q", fault, got, want)

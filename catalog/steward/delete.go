@@ -39,9 +39,9 @@ func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 // the new group's id. It then deletes the old group, as ForceDeleteGroup does. It is meant for a
 // group that has no replica left.
 //
-// The running nodes first set their replicas aside, and the call fails if one has no space for that.
-// A replica is not kept if its node is down, or if only the files of a Durable machine have its
-// state. Copy those files first.
+// The running nodes first set their replicas aside, and the call fails if one has no space for
+// that. A replica is not kept if its node is down, or if only the files of a Durable machine have
+// its state. Copy those files first.
 //
 // It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
 // routed to it. That group can be deleted.
@@ -94,8 +94,8 @@ func (a *Admin) replaceGroup(
 		return 0, err
 	}
 
-	// The old group may take writes until its keys have moved, so its replicas are set aside at both
-	// steps. The second time adds nothing unless they have changed.
+	// The old group may take writes until its keys have moved, so its replicas are set aside at
+	// both steps. The second time adds nothing unless they have changed.
 	confirmAndKeep := func() error {
 		if err := confirm(ctx); err != nil || a.s.cfg.KeepReplaced == nil {
 			return err

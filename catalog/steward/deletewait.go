@@ -32,8 +32,8 @@ type BackupLag struct {
 	// Otherwise the backup may lack more.
 	Confirmed bool
 	// Electing says that no leader has answered, although a majority of the voters is in service.
-	// NoQuorum says that such a majority may exist, but has not answered. Unseen says that no replica
-	// in service has answered.
+	// NoQuorum says that such a majority may exist, but has not answered. Unseen says that no
+	// replica in service has answered.
 	Electing, NoQuorum, Unseen bool
 	// Omitted says that the backup will never get the keyspace, because that was set aside before
 	// the backup began or moved.
@@ -70,7 +70,8 @@ func (lag BackupLag) mustWait(v *catalog.View) bool {
 // deleteAfterBackup frees the name of the keyspace g, whose backup lags. It deletes the keyspace if
 // the backup catches up in a moment, and otherwise remarks that the keyspace is kept.
 func (a *Admin) deleteAfterBackup(ctx context.Context, g *catalog.Group, lag BackupLag) error {
-	// Config.Close would refuse this too, unless the quorum returned just then, with unshipped writes.
+	// Config.Close would refuse this too, unless the quorum returned just then, with unshipped
+	// writes.
 	if lag.NoQuorum {
 		return &wire.Error{
 			Code:  wire.CodeUnsafe,

@@ -79,8 +79,8 @@ type Config struct {
 	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May
 	// be nil.
 	Close func(context.Context, wire.GroupID) error
-	// KeepReplaced has the nodes set aside their replicas of a group that is being replaced. An error
-	// stops the replacement. May be nil.
+	// KeepReplaced has the nodes set aside their replicas of a group that is being replaced. An
+	// error stops the replacement. May be nil.
 	KeepReplaced func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error

@@ -237,7 +237,8 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 						}
 					}
 					time.Sleep(2 * time.Second)
-					if why == aside.Superseded { // the folder is discarded before the node has joined
+					// The folder is discarded before the node has joined.
+					if why == aside.Superseded {
 						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 						defer cancel()
 						c.close(1)
@@ -291,8 +292,8 @@ func TestWritesOfAnUndecidedNodeAreSetAside(t *testing.T) {
 	})
 }
 
-// plantUndecidedWrite puts a command into the log of group 1 at a stopped node. Up to version 0.7, a
-// group's only voter took such a write while its node was undecided.
+// plantUndecidedWrite puts a command into the log of group 1 at a stopped node. Up to version 0.7,
+// a group's only voter took such a write while its node was undecided.
 func (c *testCluster) plantUndecidedWrite(id flotilla.NodeID) {
 	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(c.dirOf(id), "log")})
 	check(c.t, err)

@@ -92,9 +92,9 @@ func (m *Manager) turnAround(
 	return imported, nil
 }
 
-// retireFenced lets the fenced keyspace old expire, if copied, the first copy of the source, has its
-// writes. The source has copied them all, but only its keys show whether a restore or a recovery
-// has lost some since. Unless this succeeds, old stays, and status reports it.
+// retireFenced lets the fenced keyspace old expire, if copied, the first copy of the source, has
+// its writes. The source has copied them all, but only its keys show whether a restore or a
+// recovery has lost some since. Unless this succeeds, old stays, and status reports it.
 func (m *Manager) retireFenced(ctx context.Context, old, copied flotilla.GroupID) (retired bool, _ error) {
 	if l, _, err := m.node.ReadLink(ctx, copied); err != nil {
 		return false, err

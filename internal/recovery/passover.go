@@ -269,9 +269,9 @@ func KeepReplaced(ctx context.Context, at CatalogNode, id wire.GroupID) error {
 
 // KeepWherePossible is KeepReplaced for a replacement that a program forces, which must also work
 // while nodes are away. It asks only the nodes reached, and passes by those that can never set the
-// replica aside: nodes before version 0.8, and those where only the program's machine has the state.
-// It returns the nodes that have a replica, or may have one, and have not set it aside. Any other
-// failure, such as a full disk, is an error.
+// replica aside: nodes before version 0.8, and those where only the program's machine has the
+// state. It returns the nodes that have a replica, or may have one, and have not set it aside. Any
+// other failure, such as a full disk, is an error.
 func KeepWherePossible(
 	ctx context.Context,
 	at CatalogNode,

@@ -144,7 +144,7 @@ type lackVerdict int
 const (
 	lackUndecided lackVerdict = iota // it is left for a later try
 	lackDisproved                    // the log has the life's last command
-	lackUnlikely                     // nothing shows a loss, or an operator has replaced the keyspace
+	lackUnlikely                     // nothing shows a loss, or an operator has replaced it
 	lackFound
 )
 
@@ -252,8 +252,9 @@ func (e lackingEntry) judge(
 	storedHash func() parentHash,
 ) lackVerdict {
 	end := e.End
-	// After a new bootstrap, the id is that of another keyspace. A restore of the cluster marks what
-	// it leaves out as deleted. So the catalog counts only if it has simply gone on from that life.
+	// After a new bootstrap, the id is that of another keyspace. A restore of the cluster marks
+	// what it leaves out as deleted. So the catalog counts only if it has simply gone on from that
+	// life.
 	isAncestor := e.Reverted || life.isRecoveredFrom
 	g, _ := view.FindGroup(end.Group)
 	if isAncestor && (isDeleted(view, end.Group) || g.FormerName == end.Name) {

@@ -313,8 +313,8 @@ type LostGroups struct {
 	Disks []wire.NodeID `record:",optional"`
 	// If KeepInPlace or KeepReplaced is set, RecoverGroups recovers nothing. It only has each node
 	// set aside, in one folder, what a recovery of those groups passes over. The former are to go
-	// on from a survivor, and the latter are not. The reply lists the groups for which that has failed. A node
-	// before version 0.8 refuses them.
+	// on from a survivor, and the latter are not. The reply lists the groups for which that has
+	// failed. A node before version 0.8 refuses them.
 	KeepInPlace, KeepReplaced []wire.GroupID `max:"groups" record:",optional"`
 	// From is where the backup is.
 	From BackupPlace `record:",optional"`

@@ -262,8 +262,8 @@ func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
 	}
 }
 
-// settleJoin handles --join beside a setting that founds a cluster. That is valid only together with
-// --start-empty, and --join is then meant for the node which that flag names.
+// settleJoin handles --join beside a setting that founds a cluster. That is valid only together
+// with --start-empty, and --join is then meant for the node which that flag names.
 func settleJoin(s *cmdline.Settings, c *flotilla.Config) {
 	founds := c.Bootstrap || len(c.InitialCluster) > 0
 	switch {

@@ -47,6 +47,7 @@ func buildReleased(t *testing.T) string {
 	run("git", "-C", "../..", "archive", "-o", packed, *release)
 	run("tar", "-x", "-C", source, "-f", packed)
 	here := filepath.Join(source, "integration", "versions")
+	check(t, os.RemoveAll(here)) // from 0.7 on, a release has its own form of this folder
 	check(t, os.CopyFS(here, os.DirFS(".")))
 	// With -trimpath, Go's build cache has the release from the last run.
 	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", "-tags=released", "-o", bin, "./program")

@@ -1,0 +1,57 @@
+//go:build integration
+
+package backup
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/cluster/clocks"
+	"flotilla/internal/replica/aside"
+)
+
+// Files are set aside only across a break in a group's history. Otherwise the folders, which never
+// expire, would fill the disks of a cluster in which nothing has gone wrong.
+func TestADayOfMovesAndRestoresSetsNothingAside(t *testing.T) {
+	simulateRunning(t, 4, func(t *testing.T, c *cluster) {
+		id := c.create("a")
+		var replaced []flotilla.GroupID
+		for round := range 3 {
+			leader := c.leader(id)
+			check(t, c.write(leader, id, put(fmt.Sprint(round), "v", 0)))
+			replaced = append(replaced, id)
+			id = c.replace(leader, "a", id).Group
+
+			drained := c.leader(id).host.NodeID()
+			check(t, leader.host.Admin().DrainNode(t.Context(), drained))
+			c.wait(10 * time.Second)
+			if g, _ := leader.host.View().FindGroup(id); g.Members.Contains(drained) {
+				t.Fatalf("the replica at node %d has not moved", drained)
+			}
+			check(t, leader.host.Admin().UndrainNode(t.Context(), drained))
+		}
+
+		c.killAll() // a day with the nodes' timers would take long
+		c.wait(25 * time.Hour)
+		// The downtime counts only if the nodes have forgotten their former clocks.
+		for node := range c.addrs {
+			c.remove(filepath.Join(c.dir, node.String(), clocks.File))
+		}
+		c.startAll()
+		c.wait(90 * time.Second)
+		view := c.nodes[1].host.View()
+		if slices.ContainsFunc(replaced, func(old flotilla.GroupID) bool { return !isDeleted(view, old) }) {
+			t.Errorf("the replaced keyspaces have not expired: %v", view.Keyspaces())
+		}
+
+		for node := range c.addrs {
+			if folders, err := aside.List(filepath.Join(c.dir, node.String())); err != nil || len(folders) > 0 {
+				t.Errorf("node %d has set aside %v: %v", node, folders, err)
+			}
+		}
+	})
+}

@@ -152,9 +152,16 @@ func (w *crossing) attempt(s span, c command) (a attempted, tried bool) {
 	if outcomeOf(a.err) != uncertain {
 		w.checkUnchanged(before, a.err)
 	}
-	// The footprint leaves out the group of a standby, which can change without a command.
-	hasLostName := func(k *tenant) bool { return k.exists() && w.view().NameOf(k.group) != k.name }
-	a.hasActed = len(w.changesSince(before)) > 0 || slices.ContainsFunc(w.tenants, hasLostName)
+	// The footprint leaves out the group of a standby, which can change without a command. It does
+	// so for each name that a declaration covers, even one that the source does not have.
+	hasChangedHands := func(k *tenant) bool {
+		if k.exists() {
+			return w.view().NameOf(k.group) != k.name
+		}
+		_, isTaken := w.view().Keyspace(k.name)
+		return isTaken
+	}
+	a.hasActed = len(w.changesSince(before)) > 0 || slices.ContainsFunc(w.tenants, hasChangedHands)
 	w.disturbed["failed"]++
 	w.disturbed["failed, and have acted"] += weightIf(a.hasActed, 1)
 	return a, true

@@ -114,10 +114,11 @@ func TestNoAdviceDeletesAReplacedKeyspaceWithoutAQuorum(t *testing.T) {
 		"start its nodes that are down": {down: nodes{1}, damaged: nodes{2, 3}},
 	} {
 		s.keyspace = "a-replaced-1"
-		var advice string
+		var steps []string
 		for _, f := range s.findings() {
-			advice += f.Next + "\n"
+			steps = append(steps, f.Next)
 		}
+		advice := strings.Join(steps, "\n")
 		if !strings.Contains(advice, want) || strings.Contains(advice, "delete") {
 			t.Errorf("want %q and no deletion in:\n%s", want, advice)
 		}

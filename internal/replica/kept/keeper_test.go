@@ -205,7 +205,7 @@ func TestLongListComesInSeveralReplies(t *testing.T) {
 	}
 	k.Close() // so that no scan replaces the entries
 	k.entries = nil
-	for _, name := range strings.Fields("a b c d e f g h") {
+	for name := range strings.FieldsSeq("a b c d e f g h") {
 		k.entries = append(k.entries, entry{path: name, contents: long})
 	}
 

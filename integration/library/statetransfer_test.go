@@ -238,9 +238,10 @@ func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 // stays has a copy.
 func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 	// The keyspace's leader is the one that stays. The corrupt file is at that node, and then at
-	// each of the others.
+	// each of the others. A single run of the first case can miss a last voter without a copy, so
+	// that case is repeated.
 	const stays = 1
-	for corrupted := flotilla.NodeID(1); corrupted <= 3; corrupted++ {
+	for _, corrupted := range []flotilla.NodeID{stays, stays, stays, stays, 2, 3} {
 		t.Run(fmt.Sprint("at node ", corrupted), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)

@@ -2,7 +2,9 @@ package catalog
 
 import (
 	"fmt"
+	"slices"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -64,6 +66,41 @@ func (s *View) Backup() Backup {
 	return Backup{}
 }
 
+// MaxFormerBackups is the number of former places of the backup that the catalog remembers.
+const MaxFormerBackups = 16
+
+// FormerBackup has the last settings with which the backup went to a place, before it was moved or
+// stopped. The fields are those of Backup.
+type FormerBackup struct {
+	To          string `max:"text"`
+	Endpoint    string `max:"text"`
+	Region      string `max:"text"`
+	Credentials string `max:"text"`
+	Life        string `max:"text"`
+	Series      uint64
+}
+
+// FormerBackups returns an entry for each of the last times that the backup has left a place at
+// upgrade level 8 or higher, oldest first. The present place is among them if the backup has
+// returned to it. The list must not be changed.
+func (s *View) FormerBackups() []FormerBackup {
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	return meta.FormerBackups
+}
+
+// withFormer returns list with an entry for the place of left at its end.
+func withFormer(list []FormerBackup, left Backup) []FormerBackup {
+	newest := list[max(len(list)+1-MaxFormerBackups, 0):]
+	return append(slices.Clone(newest), FormerBackup{
+		To:          left.To,
+		Endpoint:    left.Endpoint,
+		Region:      left.Region,
+		Credentials: left.Credentials,
+		Life:        left.Life,
+		Series:      left.Series,
+	})
+}
+
 // SetBackup is the command that replaces the settings of the backup. It is refused until the
 // cluster has reached upgrade level 3 (View.Upgraded), and must not be proposed before then. Unless
 // it is refused, the Value of its Result is the version of the topology.
@@ -80,17 +117,25 @@ func (c SetBackup) apply(s *pendingView, _ wire.Term) Result {
 	case g.Backup.Equal(c.Backup):
 		return Result{Unchanged, s.Topology.Version}
 	}
+	leavesPlace := g.Backup.To != c.Backup.To || g.Backup.Endpoint != c.Backup.Endpoint
+	if leavesPlace && g.Backup.To != "" && s.Level() >= level.Version08 {
+		g.FormerBackups = withFormer(g.FormerBackups, g.Backup)
+	}
 	g.Backup = c.Backup
 	s.putGroup(g)
 	return Result{Done, s.Topology.Version}
 }
 
 // validBackup checks that no group but group 0 has backup settings, and that group 0 has them only
-// if the cluster has reached upgrade level 3.
+// if the cluster has reached upgrade level 3. Former places need level 8.
 func validBackup(s *View) error {
 	for i := range s.Groups {
-		if g := &s.Groups[i]; !g.Backup.IsZero() && (g.ID != wire.MetadataGroup || !s.Upgraded) {
+		g := &s.Groups[i]
+		if !g.Backup.IsZero() && (g.ID != wire.MetadataGroup || !s.Upgraded) {
 			return fmt.Errorf("group %d has a backup, but is not group 0 of an upgraded cluster", g.ID)
+		}
+		if len(g.FormerBackups) > 0 && (g.ID != wire.MetadataGroup || s.Level() < level.Version08) {
+			return fmt.Errorf("group %d has former places of the backup, but is not group 0 at level 8", g.ID)
 		}
 	}
 	return nil

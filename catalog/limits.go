@@ -145,6 +145,7 @@ var codec = record.Codec{Limits: record.Limits{
 	"seconds":     Never,
 	"recipients":  MaxRecipients,
 	"recipient":   maxRecipient,
+	"places":      MaxFormerBackups,
 	"revocations": MaxRevocations,
 	"revoked":     maxRevocationName,
 	"note":        MaxRevocationNote,

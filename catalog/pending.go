@@ -128,6 +128,7 @@ func (g *Group) equal(o *Group) bool {
 		g.Tenant == o.Tenant &&
 		g.Standby.Equal(o.Standby) &&
 		g.Founding == o.Founding &&
+		equalLists(g.FormerBackups, o.FormerBackups) &&
 		g.Machine == o.Machine
 }
 

@@ -54,6 +54,7 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		Standby{Life: 1},
 		level.Machine{Required: 1},
 		2,
+		[]FormerBackup{{To: "/a"}},
 	})
 	for i := range full.NumField() {
 		var g Group

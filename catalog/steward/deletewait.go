@@ -90,9 +90,8 @@ func (a *Admin) deleteAfterBackup(ctx context.Context, g *catalog.Group, lag Bac
 		}
 	}
 
-	// Until is the time of the deletion, rounded up.
 	keptAs := derivedName(g.Name, catalog.DeletedSuffix(g.ID))
-	if err := a.setAside(ctx, g.ID, g.Name, keptAs, time.Now().Unix()+1); err != nil {
+	if err := a.setAside(ctx, g.ID, g.Name, keptAs, deletionTime(a.s.cfg.Meta.View(), g.Name)); err != nil {
 		return err
 	}
 	if !lag.Failing && a.discardSoon(ctx, g.ID) {
@@ -103,6 +102,19 @@ func (a *Admin) deleteAfterBackup(ctx context.Context, g *catalog.Group, lag Bac
 		g.Name, lag.describe(), keptAs,
 	))
 	return nil
+}
+
+// deletionTime returns the Group.Until for a keyspace that is deleted now. That is the present time
+// rounded up, but later than that of each waiting deletion of the same name. So a restore finds
+// their order even if the clock was set back in between.
+func deletionTime(v *catalog.View, name string) int64 {
+	last := time.Now().Unix()
+	for g := range v.Live() {
+		if g.FormerName == name && g.AwaitsBackup() {
+			last = max(last, g.Until)
+		}
+	}
+	return last + 1
 }
 
 // discardSoon tries for a while to finish the deletion of keyspace id, and reports whether it has.

@@ -148,7 +148,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 		}
 
 		err = t.putPiece(ctx, e, func(w *objectWriter) error {
-			return w.add(e, s.parentHashAt(e.Group, e.To), func(to io.Writer) error {
+			return w.add(e, s.tiesOfBase(e), func(to io.Writer) error {
 				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
 				return err
 			})
@@ -301,9 +301,11 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	now := time.Now().UnixMilli()
 	e := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}
 	after := position{Group: id, Shipped: now, BaseAt: now}
-	var parent parentHash
-	if id == wire.MetadataGroup {
-		parent = s.parentOfCatalog()
+	var tied ties
+	if id != wire.MetadataGroup {
+		tied = s.tiesOfSnapshot(e)
+	} else {
+		tied.parent = s.parentOfCatalog()
 		// A catalog has no revision, so the field carries its count of deleted groups. The removal
 		// of expired objects from the backup needs that count.
 		e.Revision = deletionCount(s.host.View())
@@ -311,7 +313,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	}
 
 	err := t.putPiece(ctx, e, func(w *objectWriter) error {
-		return w.add(e, parent, func(to io.Writer) error {
+		return w.add(e, tied, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)
 			after.Index = header.Index
 			return err

@@ -319,3 +319,33 @@ func TestRestartDoesNotShortenTheLagOfAFailingBackup(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitingDeletionsKeepTheirOrderWhateverTheClockSays(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		ctx := t.Context()
+		earlier, _ := c.writeInOutage()
+		// The clock was a day ahead at the first deletion.
+		deletion := catalog.SetAside{ID: earlier, Name: "a", NewName: "a" + catalog.DeletedSuffix(earlier)}
+		deletion.Until = time.Now().Add(24 * time.Hour).Unix()
+		_, err := c.probe.ProposeMeta(ctx, deletion.Append(nil))
+		check(t, err)
+		later := c.create("a")
+		last := c.apply(later, put("k", "later", 0))
+		c.delete("a")
+		c.moveBackup()
+		c.wait(6 * shipInterval)
+		c.expectKept(earlier, false)
+		c.expectKept(later, false)
+
+		a, err := c.reader().readAccount(ctx, question{names: []string{"a"}})
+		check(t, err)
+		for i := range a.byID()[historyID{"a", earlier}].pieces {
+			a.byID()[historyID{"a", earlier}].pieces[i].First += dayMillis
+		}
+		check(t, a.sortByHolder(ctx, a.histories))
+		if got := a.histories[1].id().Group; got != later {
+			t.Errorf("group %d is the last holder, want %d", got, later)
+		}
+		c.expectRevision("a", Moment{}, last.revision)
+	})
+}

@@ -33,6 +33,7 @@
 //	keys.go            the names of objects
 //	changes.go         the commands in a section
 //	parenthash.go      the hash that links a section to the history before it
+//	lastcommand.go     the last command of a section, for a node without the private key
 //	lives.go           the lives of clusters at a location, and choosing one
 //	uploads.go         what the bucket has once had, and keeping that proof over an audit
 //	expirycheck.go     telling a deleted group that has expired from one that is lost
@@ -66,9 +67,13 @@
 //	leftbehind.go      what a recovery has left in an earlier life
 //	namedplace.go      finding the place that a recovery is told to compare
 //	lacking.go         tracking the writes of earlier lives that the cluster lacks
+//	lackingends.go     where the groups of an earlier life end
+//	lackinglogs.go     asking the leaders about those ends
 //	lackingjudge.go    whether the Raft logs have those writes
 //	lackingrecord.go   storing the result
 //	lackingreport.go   warning of it, and settling it
+//	formerplaces.go    comparing the places that the backup has left
+//	movednote.go       telling such a place where the backup has gone
 //	audit.go           comparing the folder with what was shipped
 //	lifecycle.go       the bucket's lifecycle rules, and archived objects
 //	refill.go          shipping again what is missing
@@ -95,6 +100,7 @@
 //	doubt.go           refusing such a moment, and the revisions to choose from
 //	mixed.go           refusing pieces of two histories
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
+//	absence.go         whether a keyspace has ended while the backup was elsewhere
 //	replay.go          Restore
 //	restoreeach.go     restoring many keyspaces side by side
 //	presence.go        whether the objects of a dry run's plan exist

@@ -85,7 +85,7 @@ func (f *forged) ship(released bool, batches ...[]timedWrite) {
 		}
 
 		fill := func(w *objectWriter) error {
-			err := w.addSmall(e, parentHash{}, content)
+			err := w.addSmall(e, ties{}, content)
 			if err == nil && e.To == f.damagedTo {
 				w.index.Sections[0].Sum[0] ^= 1
 			}
@@ -288,7 +288,7 @@ func (f *forged) putBase(revision int64, second int) {
 	e.To, e.Revision = s.index, s.Revision
 	e.First, e.Last = f.time(second).UnixMilli(), f.time(second).UnixMilli()
 	check(f.t, f.target.putPiece(f.t.Context(), e, func(w *objectWriter) error {
-		return w.add(e, parentHash{}, func(to io.Writer) error {
+		return w.add(e, ties{}, func(to io.Writer) error {
 			_, err := s.WriteTo(to)
 			return err
 		})
@@ -341,7 +341,7 @@ func (f *forged) expectVerified(outOfOrder bool) {
 func (f *forged) copyPiece(p piece, e extent) {
 	check(f.t, f.reader().readPieces(f.t.Context(), []piece{p}, func(_ extent, content io.Reader) error {
 		return f.target.putPiece(f.t.Context(), e, func(w *objectWriter) error {
-			return w.add(e, parentHash{}, func(to io.Writer) error {
+			return w.add(e, ties{}, func(to io.Writer) error {
 				_, err := io.Copy(to, content)
 				return err
 			})
@@ -360,7 +360,7 @@ func TestBaseThatIsDatedTooEarlyIsNoEarlierState(t *testing.T) {
 		e := f.base.extent
 		e.To, e.Revision, e.First, e.Last = s.index, s.Revision, f.time(50).UnixMilli(), f.time(50).UnixMilli()
 		check(t, f.target.putPiece(t.Context(), e, func(w *objectWriter) error {
-			return w.add(e, parentHash{}, func(to io.Writer) error {
+			return w.add(e, ties{}, func(to io.Writer) error {
 				_, err := s.WriteTo(to)
 				return err
 			})

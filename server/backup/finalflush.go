@@ -330,7 +330,7 @@ func (s *Shipper) putFinalFlush(ctx context.Context, t *target, f finalFlush) er
 	return s.guard.Persist(e.Group, workFinalFlushes, func() error {
 		content := encodeChanges(&e, f.commands, nil)
 		return t.putPiece(ctx, e, func(w *objectWriter) error {
-			return w.addSmall(e, f.parentHash, content)
+			return w.addSmall(e, tiesOfChanges(f.parentHash, f.commands), content)
 		})
 	})
 }

@@ -168,7 +168,11 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	}
 	var keys []string
 	if !slices.Contains(lives[t.lifeID].series, t.settings.Series) {
-		keys = append(keys, seriesEntry{t.lifeID, s.cluster(), t.settings.Series, time.Now().UnixMilli()}.key())
+		at, err := s.timeForSeries(ctx, t, lives)
+		if err != nil {
+			return false, err
+		}
+		keys = append(keys, seriesEntry{t.lifeID, s.cluster(), t.settings.Series, at}.key())
 	}
 	if !lives[t.lifeID].hasMarker {
 		keys = append(keys, clustersFolder+t.lifeID.String())
@@ -177,6 +181,31 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 		err = errors.Join(err, t.bucket.Put(ctx, key, strings.NewReader(s.host.View().Identity.ClusterName)))
 	}
 	return len(keys) > 0, err
+}
+
+// timeForSeries returns the time for a new series entry of t's life. These times put the lives and
+// their series in order. So the result is later than all that may precede the series, even if a
+// clock has been set back since, as at the revert of a virtual machine.
+func (s *Shipper) timeForSeries(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (int64, error) {
+	at, isNewLife := time.Now().UnixMilli(), lives[t.lifeID].began == 0
+	for _, life := range lives {
+		if life.cluster == s.cluster() {
+			at = max(at, life.latest.time+1)
+			continue
+		}
+		// A life of another cluster precedes this one if it has ended by now (see lineage).
+		if !isNewLife || life.name(ctx, t.bucket) != s.host.View().Identity.ClusterName {
+			continue
+		}
+		times, err := life.times(ctx, t.bucket)
+		if err != nil {
+			return 0, err
+		}
+		for _, writtenAt := range times {
+			at = max(at, writtenAt+1)
+		}
+	}
+	return at, nil
 }
 
 // ensureRegistered calls register before anything is shipped to t's life. It does nothing for a

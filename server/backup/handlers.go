@@ -14,9 +14,10 @@ func init() {
 	ops.Register(ops.ReviewBackupAt, handleReviewAt)
 	ops.Register(ops.SettleBackup, handleSettle)
 	ops.Register(ops.RestoreGroup, handleRestoreGroup)
-	// These two are not in that interface, which cannot grow.
+	// These are not in that interface, which cannot grow.
 	ops.Register(ops.ShowLacking, handleShowLacking)
 	ops.Register(ops.SettleLacking, handleSettleLacking)
+	ops.Register(ops.ShowBackupPlaces, handleShowBackupPlaces)
 }
 
 // handleReview reports what the backup has that the cluster lacks. If the backup cannot be read, it

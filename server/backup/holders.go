@@ -22,7 +22,8 @@ import (
 //  2. The older catalogs, which show in which order the former holders have lost it. The retention
 //     keeps those around each deletion.
 //  3. The times at which the histories begin. They decide between two saved catalogs, and for a
-//     reader without the private key.
+//     reader without the private key. But deletions that have waited for the backup together go by
+//     the times in the catalog, which rise even if the clock was set back.
 
 // maxTraced is how many of the last former holders of a name are looked up in the older catalogs.
 // It bounds the downloads for a name that is deleted and created all day.
@@ -143,21 +144,23 @@ func (a *account) traceFormerHolders(ctx context.Context, holders []holder) erro
 
 	// The searches meet the same catalogs, so note what each says of all the holders.
 	catalogs := a.catalogs[:len(a.catalogs)-len(a.skipped)]
-	standings := map[int][]standing{}
+	rows := map[int][]holderRow{}
 	var failure error
-	standingsIn := func(i int) []standing {
-		if standings[i] == nil {
+	rowsIn := func(i int) []holderRow {
+		if rows[i] == nil {
 			c, err := a.readCatalog(ctx, catalogs[i])
 			failure = cmp.Or(failure, err)
 			for _, h := range former {
-				standings[i] = append(standings[i], standingOf(c.View, h.historyID))
+				rows[i] = append(rows[i], holderRowOf(c.View, h.historyID))
 			}
 		}
-		return standings[i]
+		return rows[i]
 	}
-	lostName := make([]int, len(former))
+	lostName, deletedAt := make([]int, len(former)), make([]int64, len(former))
 	for h := range former {
-		lostName[h] = sort.Search(len(catalogs)-1, func(i int) bool { return standingsIn(i)[h] == formerHolder })
+		hasLostName := func(i int) bool { return rowsIn(i)[h].standing == formerHolder }
+		lostName[h] = sort.Search(len(catalogs)-1, hasLostName)
+		deletedAt[h] = rowsIn(lostName[h])[h].deletedAt
 	}
 
 	if isPieceError(failure) {
@@ -166,7 +169,48 @@ func (a *account) traceFormerHolders(ctx context.Context, holders []holder) erro
 	for h := range former {
 		former[h].lostName = lostName[h]
 	}
+	orderWaitingDeletions(former, deletedAt)
 	return failure
+}
+
+// holderRow is what one catalog says of a holder. deletedAt is 0 unless it awaits the backup there.
+type holderRow struct {
+	standing  standing
+	deletedAt int64
+}
+
+func holderRowOf(view *catalog.View, id historyID) holderRow {
+	row := holderRow{standing: standingOf(view, id)}
+	if view == nil {
+		return row
+	}
+	if g, _ := view.FindGroup(id.Group); g.AwaitsBackup() {
+		row.deletedAt = g.Until
+	}
+	return row
+}
+
+// orderWaitingDeletions lets the holders that have waited for the backup in the same catalog
+// exchange their beginnings, so that those are in the order of deletedAt. That has an element for
+// each holder.
+func orderWaitingDeletions(holders []holder, deletedAt []int64) {
+	byCatalog := map[int][]int{}
+	for h := range holders {
+		if deletedAt[h] != 0 {
+			byCatalog[holders[h].lostName] = append(byCatalog[holders[h].lostName], h)
+		}
+	}
+	for _, waiting := range byCatalog {
+		var beginnings []int64
+		for _, h := range waiting {
+			beginnings = append(beginnings, holders[h].began)
+		}
+		slices.Sort(beginnings)
+		slices.SortStableFunc(waiting, func(a, b int) int { return cmp.Compare(deletedAt[a], deletedAt[b]) })
+		for i, h := range waiting {
+			holders[h].began = beginnings[i] + int64(i) // The addition breaks ties.
+		}
+	}
 }
 
 // lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base

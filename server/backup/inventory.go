@@ -256,7 +256,7 @@ func newPartKey(life wire.ClusterID) string {
 func putPart(ctx context.Context, b bucket.Bucket, life wire.ClusterID, key string, stored storedInventory) error {
 	unencrypted := objectWriter{index: index{Cluster: life}}
 	return putObject(ctx, verifyingBucket{retryingBucket{b}}, key, unencrypted, func(w *objectWriter) error {
-		return w.addSmall(inventoryExtent, parentHash{}, codec.Marshal(&stored))
+		return w.addSmall(inventoryExtent, ties{}, codec.Marshal(&stored))
 	})
 }
 

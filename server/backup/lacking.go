@@ -17,13 +17,15 @@ import (
 // (ADR 0070). It does not matter why that life was left: a revert of all disks, a recovery, a
 // restore of the cluster or a new bootstrap. The leader of group 0 does the work:
 //
-//  1. It lists each earlier life once, and notes where the last keyspace of each name ends.
+//  1. It lists each earlier life once, and notes where its groups end (lackingends.go).
 //  2. It judges those ends against the Raft logs (lackingjudge.go), and drops the ones that the
 //     cluster has. That must happen soon, because the logs are compacted.
 //  3. It stores what remains in the present life's folder (lackingrecord.go), where later leaders
 //     and later lives find it.
 //  4. Status warns until the operator settles an entry, or its data has left the bucket
 //     (lackingreport.go).
+//
+// The places that the backup has left get the same treatment (formerplaces.go).
 //
 // Nothing of an earlier life expires, so the writes stay for as long as the warning does.
 
@@ -68,8 +70,12 @@ func (w *lackingWatch) isCurrentFor(settings catalog.Backup) bool {
 }
 
 func (w *lackingWatch) isRelistDue() bool {
-	pause := min(max(time.Since(w.loadedAt)/relistShare, leftBehindInterval), maxRelistPause)
-	return len(w.record.Entries) > 0 && time.Since(w.listedAt) >= pause
+	return len(w.record.Entries) > 0 && time.Since(w.listedAt) >= pauseAfter(time.Since(w.loadedAt))
+}
+
+// pauseAfter returns the pause before the next look at something that has been watched for so long.
+func pauseAfter(watched time.Duration) time.Duration {
+	return min(max(watched/relistShare, leftBehindInterval), maxRelistPause)
 }
 
 // watchLacking reviews the earlier lives while this node leads group 0. It is no part of
@@ -99,22 +105,32 @@ func (s *Shipper) reviewLackingIfDue() {
 		s.workErrors.record(workLacking, nil)
 		return
 	}
-	if w.isCurrentFor(settings) && !w.record.hasUndecided() && !w.isRelistDue() {
+	hasWork := w.record.hasUndecided() || w.isRelistDue() || len(w.record.newlyKept(s.host.View())) > 0
+	if w.isCurrentFor(settings) && !hasWork {
+		w.settings = settings // The series may have changed.
 		s.workErrors.record(workLacking, nil)
 		return
 	}
 
 	ctx, cancel := s.whileFollowed(s.ctx, settings)
 	defer cancel()
-	err := s.guard.Do(guard.NoGroup, workLacking, func() error { return s.reviewLacking(ctx, settings, nil) })
+	s.runReview(ctx, settings, nil)
+}
+
+// runReview is reviewLacking for the background, whose errors status shows.
+func (s *Shipper) runReview(ctx context.Context, settings catalog.Backup, edit lackingEdit) {
+	err := s.guard.Do(guard.NoGroup, workLacking, func() error { return s.reviewLacking(ctx, settings, edit) })
 	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
 		s.workErrors.record(workLacking, err)
 	}
 }
 
+// lackingEdit changes a record. If it returns true, the change counts only once it is stored.
+type lackingEdit func(*lackingRecord) (mustBeStored bool)
+
 // reviewLacking brings the record up to date, and stores it if it has changed. edit, unless it is
 // nil, may change it before that. The caller holds the lock.
-func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, edit func(*lackingRecord)) error {
+func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, edit lackingEdit) error {
 	t, err := s.openFenced(settings)
 	if err != nil {
 		return err
@@ -139,15 +155,15 @@ func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, ed
 	if err := s.judgeUndecided(ctx, t, &next); err != nil {
 		return err
 	}
-	if edit != nil {
-		edit(&next)
-	}
+	mustBeStored := edit != nil && edit(&next)
+	next.Kept = append(next.Kept, next.newlyKept(s.host.View())...)
+	next.dropOutdated(s.host.View())
 
 	if !next.equal(stored) {
 		err = next.store(ctx, t)
 	}
-	// A bucket that is full or read-only must not hide a loss. But it must not confirm an edit.
-	if err == nil || edit == nil {
+	// A bucket that is full or read-only must not hide a loss. But it must not settle one.
+	if err == nil || !mustBeStored {
 		w.shown.Store(&next)
 		w.record, w.settings, w.isCurrent = next, settings, err == nil
 	}
@@ -195,16 +211,22 @@ func (s *Shipper) loadLacking(ctx context.Context, t *target) (stored, next lack
 			return stored, next, err
 		}
 	}
+	if err := s.addLostMoves(ctx, t.bucket, own, &next); err != nil {
+		return stored, next, err
+	}
 	for _, id := range earlier {
 		if slices.Contains(next.Covered, id) {
 			continue
+		}
+		if err := s.addLostMoves(ctx, t.bucket, found[id], &next); err != nil {
+			return stored, next, err
 		}
 		entries, err := s.listEnds(ctx, t, found[id])
 		if err != nil {
 			return stored, next, err
 		}
 		next.Covered = append(next.Covered, id)
-		next.Entries = append(next.Entries, entries...)
+		next.add(entries...)
 	}
 	return stored, next, nil
 }
@@ -221,56 +243,10 @@ func (s *Shipper) inheritLacking(ctx context.Context, t *target, earlier []wire.
 		}
 		for i := range record.Entries {
 			e := &record.Entries[i]
-			e.Undecided = e.Undecided || (e.End.Name != "" && e.Place == "")
+			e.Undecided = e.Undecided || (!e.isOfWholeLife() && e.Place == "")
 		}
+		record.Kept = nil
 		return record, nil
 	}
 	return lackingRecord{}, nil
-}
-
-// lastHolders returns the end of the last keyspace of each name in a life. isWhole is false if some
-// pack could not be read.
-func (s *Shipper) lastHolders(
-	ctx context.Context,
-	t *target,
-	life wire.ClusterID,
-) (ends map[string]groupEnd, isWhole bool, _ error) {
-	r := readerOf(t.bucket, life)
-	defer s.comparisons.share(r)()
-	ends = map[string]groupEnd{}
-	err := r.eachKeyspace(ctx, "", newestState, func(history *keyspaceHistory) error {
-		end := history.findEnd()
-		end.holder = holderOf(nil, history)
-		if other, found := ends[end.last.Name]; !found || compareHolders(other.holder, end.holder) < 0 {
-			ends[end.last.Name] = end
-		}
-		return nil
-	})
-	return ends, len(r.unreadable) == 0, err
-}
-
-// dropVanished removes the entries whose data is no longer in the bucket.
-func (s *Shipper) dropVanished(ctx context.Context, t *target, record *lackingRecord) error {
-	// A mount point without its volume would look as if everything had vanished.
-	if _, exists, err := readLackingRecord(ctx, t.bucket, t.lifeID); err != nil || !exists {
-		return err
-	}
-	for _, life := range record.livesHere() {
-		has, err := hasHistory(ctx, t.bucket, life)
-		if err != nil {
-			return err
-		}
-		ends, isWhole := map[string]groupEnd{}, true
-		if has {
-			ends, isWhole, err = s.lastHolders(ctx, t, life)
-			if err != nil {
-				return err
-			}
-		}
-		record.Entries = slices.DeleteFunc(record.Entries, func(e lackingEntry) bool {
-			isThere := ends[e.End.Name].revision > EmptyRevision || (e.End.Name == "" && has)
-			return e.Life == life && e.Place == "" && isWhole && !isThere
-		})
-	}
-	return nil
 }

@@ -2,141 +2,21 @@ package backup
 
 import (
 	"context"
-	"errors"
-	"maps"
 	"slices"
-	"strings"
 
-	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/restore"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/ownfield"
 	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/revisions"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 
-// This file decides whether the cluster has the last writes of a keyspace in an earlier life.
+// This file decides whether the cluster has the last writes of a group in an earlier life.
 //
 // Revisions cannot tell: new writes reuse them after a revert, and a recovery or a restore raises
 // them. But all three keep a group's id and its log indexes. So the cluster has the writes if its
-// log has the life's last command at the same index.
-
-// leadersService asks a node to describe one entry in the log of each of several keyspaces. The
-// node answers only for those that it leads, because a leader's log has all that is committed.
-var leadersService = peerrpc.NewService(
-	"backup.leaders", peerrpc.Record[leaderEntries](&codec), peerrpc.Record[leaderEntries](&codec),
-)
-
-// leaderEntries is the request and the reply of leadersService.
-type leaderEntries struct{ Of []leaderEntry }
-
-// leaderEntry describes the entry at Index in a leader's log. A request sets only Group and Index.
-type leaderEntry struct {
-	Group flotilla.GroupID
-	Index flotilla.Index
-
-	// Revision is the keyspace's present revision.
-	Revision int64
-	// Beyond says that the log ends before Index, and Compacted that it begins after it.
-	Beyond, Compacted bool
-	// Hash is the parentHash of the entry's last command, or zero if it has none. Time is the time
-	// in that command, or 0.
-	Hash [16]byte
-	Time int64
-}
-
-func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEntries) (reply leaderEntries, _ error) {
-	reached := s.host.Reached()
-	for _, e := range q.Of {
-		r, _ := s.host.Replica(e.Group)
-		machine := s.node.Store().Lookup(e.Group)
-		last, _, err := s.host.Group(e.Group).LogEnd()
-		if err != nil || machine == nil || !s.leads(e.Group) || !hasMajority(r.Voters, reached) {
-			continue
-		}
-		e.Beyond = last < e.Index
-		if !e.Beyond && r.Applied < e.Index {
-			continue // A new leader has yet to commit the entry.
-		}
-		_, e.Revision = machine.Latest()
-
-		commands, _, err := s.host.Group(e.Group).Commands(max(e.Index, 1)-1, e.Index, 1)
-		e.Compacted = errors.Is(err, flotilla.ErrCompacted)
-		if err != nil && !e.Compacted {
-			continue
-		}
-		if n := len(commands); n > 0 {
-			e.Hash = parentHashOf(commands[n-1])
-			e.Time = timeIn(commands[n-1].Data)
-		}
-		reply.Of = append(reply.Of, e)
-	}
-	return reply, nil
-}
-
-// timeIn returns the time at which a command was made, or 0. The command with which a recovery
-// begins has that time in a field of its own.
-func timeIn(command []byte) int64 {
-	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpRecover {
-		var fields [ownfield.RecoverTime + 1]int64
-		_ = mvccwire.Decode(command[1:], fields[:], nil) // It was applied, so it is well-formed.
-		return fields[ownfield.RecoverTime]
-	}
-	proposedAt, _ := mvccwire.ReadTime(command)
-	return proposedAt
-}
-
-// askLeaders returns the answers to the questions that a leader has answered. Each is stored under
-// its question.
-func (s *Shipper) askLeaders(ctx context.Context, questions []leaderEntry) map[leaderEntry]leaderEntry {
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
-	defer cancel()
-	answers := map[leaderEntry]leaderEntry{}
-	for some := range slices.Chunk(questions, perGossip/2) {
-		for _, reply := range leadersService.Gather(ctx, s.host, s.host.Reached(), leaderEntries{some}) {
-			for _, e := range reply.Of {
-				answers[leaderEntry{Group: e.Group, Index: e.Index}] = e
-			}
-		}
-	}
-	return answers
-}
-
-// listEnds returns an undecided entry for each keyspace that was written to and not deleted in an
-// earlier life.
-func (s *Shipper) listEnds(ctx context.Context, t *target, life foundLife) (entries []lackingEntry, _ error) {
-	ends, _, err := s.lastHolders(ctx, t, life.id)
-	if err != nil {
-		return nil, err
-	}
-	leftAfterRevert, err := wasLeftAfterRevert(ctx, t.bucket, life.id)
-	if err != nil {
-		return nil, err
-	}
-	unchecked, _, err := uncheckedForks(ctx, t.bucket, life.id, s.host.View().Recovery().Forks)
-	if err != nil {
-		return nil, err
-	}
-
-	entry := lackingEntry{Life: life.id, Undecided: true, SameCluster: life.cluster == s.cluster()}
-	// A recovery of group 0 marks the folder as forked too, before it notes why.
-	entry.Reverted = entry.SameCluster && leftAfterRevert && len(unchecked) == 0
-	if entry.Reverted {
-		entries = append(entries, entry)
-	}
-	for _, name := range slices.Sorted(maps.Keys(ends)) {
-		end := ends[name]
-		if !end.deleted && end.revision > EmptyRevision && !strings.Contains(name, "-restoring-") {
-			entry.End = end.last.extent
-			entry.End.Revision = end.revision
-			entries = append(entries, entry)
-		}
-	}
-	return entries, nil
-}
+// log has the life's last command at the same index. Where the log cannot tell and a loss is
+// possible, the writes are reported as uncertain.
 
 // lackVerdict is the result of judging a lackingEntry.
 type lackVerdict int
@@ -144,21 +24,36 @@ type lackVerdict int
 const (
 	lackUndecided lackVerdict = iota // it is left for a later try
 	lackDisproved                    // the log has the life's last command
-	lackUnlikely                     // nothing shows a loss, or an operator has replaced it
+	lackUnlikely                     // nothing shows a loss, or an operator has deleted it
+	lackPossible                     // the history is broken, and nothing shows where
 	lackFound
 )
 
-// earlierLife is what judging needs to know of a life besides its entries.
+// earlierLife is what judging needs to know of a life besides its entries. It is zero for one at a
+// former place.
 type earlierLife struct {
-	*Reader
 	// isRecoveredFrom says that recoveries have led from it to the present life.
 	isRecoveredFrom bool
 	// forks are the recoveries of group 0 that may have lost changes of its catalog. isSettled says
 	// that `flotilla cluster recover` has dealt with those.
 	forks     []catalog.Fork
 	isSettled bool
-	// ends has the last pieces of its keyspaces, once one of them was needed.
-	ends map[string]groupEnd
+
+	// reader reads the life. ends has the last pieces of its keyspaces, once one was needed.
+	reader *Reader
+	ends   map[string][]groupEnd
+}
+
+// lackJudge has the evidence for one round of judging.
+type lackJudge struct {
+	view    *catalog.View
+	reached []wire.NodeID
+	// answers has what the leaders have said, under the questions.
+	answers map[leaderEntry]leaderEntry
+	// stored returns the last command of an entry as the backup has it. hasKey is hasKeyOfRevision.
+	// They are called only if needed, because they are costly.
+	stored func(lackingEntry, *earlierLife) storedCommand
+	hasKey func(g wire.GroupID, revision int64) (bool, error)
 }
 
 // judgeUndecided judges the undecided entries of record, and removes those that show no loss.
@@ -167,66 +62,92 @@ func (s *Shipper) judgeUndecided(ctx context.Context, t *target, record *lacking
 	if !record.hasUndecided() || !s.confirmCatalog(ctx) {
 		return nil
 	}
-	lives := map[wire.ClusterID]*earlierLife{}
-	for _, id := range record.livesHere() {
-		life := &earlierLife{Reader: readerOf(t.bucket, id), isRecoveredFrom: descendsFrom(t.lifeID, id)}
-		var err error
-		life.forks, life.isSettled, err = uncheckedForks(ctx, t.bucket, id, s.host.View().Recovery().Forks)
-		if err != nil {
-			return err
+	lives, err := s.openEarlierLives(ctx, t, record.livesHere())
+	if err != nil {
+		return err
+	}
+	lifeOf := func(e lackingEntry) *earlierLife {
+		if e.Place != "" {
+			return &earlierLife{}
 		}
-		lives[id] = life
+		return lives[e.Life]
 	}
 
-	view := s.host.View()
+	j := lackJudge{view: s.host.View(), reached: s.host.Reached()}
+	j.hasKey = func(g wire.GroupID, revision int64) (bool, error) { return s.hasKeyOfRevision(ctx, g, revision) }
+	j.stored = func(e lackingEntry, life *earlierLife) storedCommand {
+		if life.reader == nil {
+			return storedCommand{}
+		} else if life.ends == nil {
+			life.ends, _, err = s.keyspaceEnds(ctx, life.reader)
+		}
+		return life.reader.commandAtEnd(ctx, endOfEntry(life.ends, e).last)
+	}
 	var questions []leaderEntry
 	for _, e := range record.Entries {
-		if q, hasHolder := e.question(view); e.Undecided && hasHolder {
+		if q, exists := j.question(e, lifeOf(e)); e.Undecided && exists {
 			questions = append(questions, q)
 		}
 	}
-	answers := s.askLeaders(ctx, questions)
+	j.answers = s.askLeaders(ctx, questions)
 
 	var kept []lackingEntry
 	for _, e := range record.Entries {
 		verdict := lackUndecided
-		if life := lives[e.Life]; e.Undecided && e.End.Name != "" && life != nil {
-			var err error
-			verdict = e.judge(view, life, answers, func() (hash parentHash) {
-				if life.ends == nil {
-					life.ends, _, err = s.lastHolders(ctx, t, e.Life)
-				}
-				return life.hashAtEnd(ctx, life.ends[e.End.Name].last)
-			})
-			if err != nil {
-				return err
-			}
+		if e.Undecided && !e.isOfWholeLife() {
+			verdict = j.judge(e, lifeOf(e))
 		}
-		// Only a proof overrules what an earlier life has found.
-		if verdict == lackDisproved || (verdict == lackUnlikely && !e.Lacks) {
-			continue
+		if err != nil {
+			return err
 		}
-		if verdict != lackUndecided {
-			e.Lacks, e.Undecided = true, false
+		if e, stays := e.withVerdict(verdict); stays {
+			kept = append(kept, e)
 		}
-		kept = append(kept, e)
 	}
 	record.Entries = judgeOtherChanges(kept)
 	return ctx.Err()
 }
 
-// judgeOtherChanges decides the entries without a name. A reverted life has something that the
-// cluster lacks. If that is no keyspace, it must be in the catalog or in another group.
+func (s *Shipper) openEarlierLives(ctx context.Context, t *target, ids []wire.ClusterID) (map[wire.ClusterID]*earlierLife, error) {
+	lives := map[wire.ClusterID]*earlierLife{}
+	for _, id := range ids {
+		life := &earlierLife{reader: readerOf(t.bucket, id), isRecoveredFrom: descendsFrom(t.lifeID, id)}
+		var err error
+		life.forks, life.isSettled, err = uncheckedForks(ctx, t.bucket, id, s.host.View().Recovery().Forks)
+		if err != nil {
+			return nil, err
+		}
+		lives[id] = life
+	}
+	return lives, nil
+}
+
+// withVerdict returns e after a verdict, and whether it stays in the record. Only a proof overrules
+// what an earlier life has found.
+func (e lackingEntry) withVerdict(verdict lackVerdict) (_ lackingEntry, stays bool) {
+	if verdict == lackUndecided {
+		return e, true
+	}
+	stays = verdict >= lackPossible || (verdict == lackUnlikely && e.Lacks)
+	if !e.Lacks || verdict == lackFound {
+		e.Uncertain = verdict == lackPossible
+	}
+	e.Lacks, e.Undecided = true, false
+	return e, stays
+}
+
+// judgeOtherChanges decides the entries of whole lives. A reverted life has something that the
+// cluster lacks. If that is in no other group, it must be in the catalog.
 func judgeOtherChanges(entries []lackingEntry) (kept []lackingEntry) {
 	lacks, waits := map[wire.ClusterID]bool{}, map[wire.ClusterID]bool{}
 	for _, e := range entries {
-		if e.End.Name != "" {
+		if !e.isOfWholeLife() {
 			lacks[e.Life] = lacks[e.Life] || e.Lacks
 			waits[e.Life] = waits[e.Life] || e.Undecided
 		}
 	}
 	for _, e := range entries {
-		if e.End.Name == "" && e.Undecided {
+		if e.isOfWholeLife() && e.Undecided {
 			if lacks[e.Life] {
 				continue
 			}
@@ -237,98 +158,134 @@ func judgeOtherChanges(entries []lackingEntry) (kept []lackingEntry) {
 	return kept
 }
 
-// question returns what to ask the leader of the keyspace that has e's name in the cluster.
-func (e lackingEntry) question(view *catalog.View) (_ leaderEntry, hasHolder bool) {
-	holder, hasHolder := view.Keyspace(e.End.Name)
-	return leaderEntry{Group: holder, Index: e.End.To}, hasHolder
+// isAncestor reports whether the catalog has simply gone on from some state of e's life. After a
+// new bootstrap an id is that of another keyspace, and a restore of the cluster marks what it
+// leaves out as deleted.
+func (e lackingEntry) isAncestor(life *earlierLife) bool {
+	return e.Reverted || e.Own || life.isRecoveredFrom
 }
 
-// judge decides whether the cluster lacks the writes of e. storedHash returns the hash of their
-// last command in the backup, or zero if that cannot be read.
-func (e lackingEntry) judge(
-	view *catalog.View,
-	life *earlierLife,
-	answers map[leaderEntry]leaderEntry,
-	storedHash func() parentHash,
-) lackVerdict {
-	end := e.End
-	// After a new bootstrap, the id is that of another keyspace. A restore of the cluster marks
-	// what it leaves out as deleted. So the catalog counts only if it has simply gone on from that
-	// life.
-	isAncestor := e.Reverted || life.isRecoveredFrom
-	g, _ := view.FindGroup(end.Group)
-	if isAncestor && (isDeleted(view, end.Group) || g.FormerName == end.Name) {
-		return lackUnlikely // The cluster itself has deleted or replaced it.
+// question returns what to ask a leader about e. That is the leader of e's own group, even if that
+// has lost its name since, and otherwise of the keyspace that has the name now.
+func (j lackJudge) question(e lackingEntry, life *earlierLife) (_ leaderEntry, exists bool) {
+	q := leaderEntry{Group: e.End.Group, Index: e.End.To}
+	g, isKnown := j.view.FindGroup(q.Group)
+	if e.End.Name == "" {
+		return q, isKnown && !g.Deleted && g.Name == "" && !e.isOfWholeLife()
 	}
-	isLostAt := func(f catalog.Fork) bool { return lostAt(f, view, end) != "" }
+	// A keyspace that a restore has replaced because it had no quorum will never answer.
+	isSetAside := g.FormerName == e.End.Name && (e.isAncestor(life) || e.Kept)
+	if g.Name == e.End.Name || (isSetAside && hasMajority(g.Members.Voters, j.reached)) {
+		return q, true
+	}
+	q.Group, exists = j.view.Keyspace(e.End.Name)
+	return q, exists && !e.Kept
+}
+
+// judge decides whether the cluster lacks the writes of e.
+func (j lackJudge) judge(e lackingEntry, life *earlierLife) lackVerdict {
+	// A recovery deletes a keyspace whose name the lost nodes had given to another, even if they
+	// had kept it. Any other deletion is an operator's.
+	if e.isAncestor(life) && isDeleted(j.view, e.End.Group) && !(e.Kept && life.isRecoveredFrom) {
+		return lackUnlikely
+	}
+	isLostAt := func(f catalog.Fork) bool { return lostAt(f, j.view, e.End) != "" }
 	if life.isRecoveredFrom && !life.isSettled && slices.ContainsFunc(life.forks, isLostAt) {
 		return lackUndecided // The recovery is not finished, and leftbehind.go warns of that.
 	}
-	q, hasHolder := e.question(view)
-	if !hasHolder {
-		return lackFound
-	}
-	log, answered := answers[q]
-	if !answered {
-		return lackUndecided
-	}
 
+	q, exists := j.question(e, life)
+	log, answered := j.answers[q]
+	switch {
+	case !exists:
+		return lackFound
+	case !answered:
+		return lackUndecided
+	case e.End.Name == "":
+		return e.judgeOtherGroup(log)
+	}
+	return j.judgeKeyspace(e, life, log)
+}
+
+// judgeKeyspace is judge for a keyspace about which a leader has answered.
+func (j lackJudge) judgeKeyspace(e lackingEntry, life *earlierLife, log leaderEntry) lackVerdict {
+	end, isAncestor := e.End, e.isAncestor(life)
 	// Restores and recoveries raise a revision to the clock.
 	wasRaised := log.Revision > end.Revision && log.Revision >= revisions.Fresh(0, timeAt(end.Last))
-	if q.Group != end.Group {
+	if log.Group != end.Group {
 		// The recovery also raises a keyspace that the lost nodes had replaced.
-		isPredecessor := life.isRecoveredFrom && recovery.GotNameAfter(view, end.Group, q.Group)
+		isPredecessor := life.isRecoveredFrom && recovery.GotNameAfter(j.view, end.Group, log.Group)
 		if wasRaised && !isPredecessor {
-			return lackUnlikely
+			return j.judgeRestored(end, log.Group)
 		}
 		return lackFound
 	}
 
-	verdict := judgeEntry(end, log, isAncestor, storedHash)
+	verdict := judgeEntry(end, log, isAncestor, func() storedCommand { return j.stored(e, life) })
 	switch {
 	case verdict == lackDisproved:
-	case wasRaised && !life.isRecoveredFrom && (e.SameCluster || view.Epoch < restore.EpochMargin):
+	case wasRaised && !isAncestor && (e.SameCluster || j.view.Epoch < restore.EpochMargin):
 		// The cluster was bootstrapped again, and a restored keyspace has got the same id. A
 		// restore of the whole cluster would have changed its id and raised its epoch.
-		return lackUnlikely
-	case log.Compacted && e.SameCluster && log.Revision != end.Revision:
-		// The log cannot tell any more. Suspect a keyspace whose history is known to be broken.
-		if e.Reverted || (wasRaised && !life.isSettled) {
-			return lackFound
-		}
+		return j.judgeRestored(end, log.Group)
+	case verdict == lackFound || !log.Compacted || log.Revision == end.Revision:
+	case !isAncestor && !e.SameCluster && !log.Precedes:
+		// The log no longer shows from which state the cluster was restored.
+		return j.judgeRestored(end, log.Group)
+	case e.Reverted || (e.SameCluster && wasRaised && !life.isSettled):
+		return lackPossible
 	}
 	return verdict
 }
 
-// judgeEntry compares the last piece of a group with the entry at the same index of its log.
+// judgeRestored decides for a keyspace g that was restored from some unknown state.
+func (j lackJudge) judgeRestored(end extent, g wire.GroupID) lackVerdict {
+	hasLastWrite, err := j.hasKey(g, end.Revision)
+	if err == nil && hasLastWrite {
+		return lackUnlikely
+	}
+	// The last write may also have been a deletion, or have been overwritten since.
+	return lackPossible
+}
+
+// judgeOtherGroup decides for a group that is no keyspace. Its commands have no times, and a revert
+// may give another command the same index and term.
+func (e lackingEntry) judgeOtherGroup(log leaderEntry) lackVerdict {
+	isExact := e.Term != 0
+	switch {
+	case isExact && (log.Beyond || (!log.Compacted && log.Command.Term != e.Term)):
+		return lackFound
+	case log.Beyond || e.Reverted:
+		return lackPossible
+	}
+	return lackUnlikely
+}
+
+// judgeEntry compares the last piece of a keyspace with the entry at the same index of its log.
 // isAncestor says that the cluster has gone on from some state of the piece's life.
-func judgeEntry(end extent, log leaderEntry, isAncestor bool, storedHash func() parentHash) lackVerdict {
-	hasCommand := log.Hash != parentHash{}
+func judgeEntry(end extent, log leaderEntry, isAncestor bool, stored func() storedCommand) lackVerdict {
+	hasCommand, proposedAt := log.Hash != parentHash{}, log.Command.Time
 	switch {
 	case log.Beyond || log.Revision < end.Revision:
 		return lackFound
 	case log.Compacted:
 		// A cluster that is restored from this very state begins its log here.
 		return lackUnlikely
-	case hasCommand && end.Kind == kindChanges && log.Time == end.Last:
-		return lackDisproved
-	case hasCommand && isAncestor && end.Kind != kindChanges && log.Time <= end.Last:
-		// The cluster's own commands are later than all of that life. This spares a download for
-		// each idle keyspace.
+	case hasCommand && end.Kind == kindChanges && proposedAt == end.Last:
 		return lackDisproved
 	}
 
-	if hash := storedHash(); hash == log.Hash && hasCommand {
+	if isSame, isKnown := stored().isSame(log.Hash, log.Command); isSame {
 		return lackDisproved
-	} else if hash != (parentHash{}) {
+	} else if isKnown {
 		return lackFound
 	}
-	// The backup is encrypted, so only the times are left. That of a piece of changes may be a
-	// little later than its last command (see encodeChanges). A command without a time is from
-	// before the backup began, so an ancestor has it too.
-	isFromBeforeBackup := hasCommand && isAncestor && log.Time == 0
-	isTooEarly := end.Kind == kindChanges && log.Time < end.Last-ordinarySkew && !isFromBeforeBackup
-	if log.Time > end.Last || isTooEarly {
+	// Only the times are left, as when a release before 0.8 has encrypted the piece. That of a
+	// piece of changes may be a little later than its last command (see encodeChanges). A command
+	// without a time is from before the backup began, so an ancestor has it too.
+	isFromBeforeBackup := hasCommand && isAncestor && proposedAt == 0
+	isTooEarly := end.Kind == kindChanges && proposedAt < end.Last-ordinarySkew && !isFromBeforeBackup
+	if proposedAt > end.Last || isTooEarly {
 		return lackFound
 	}
 	return lackUnlikely

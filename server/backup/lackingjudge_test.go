@@ -11,16 +11,22 @@ func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 	const at = 1_800_000_000_000
 	changes := extent{Kind: kindChanges, To: 9, Revision: 5, Last: at}
 	base := extent{Kind: kindBase, To: 9, Revision: 5, Last: at}
-	command := func(time int64) leaderEntry { return leaderEntry{Revision: 7, Hash: parentHash{1}, Time: time} }
-	encrypted, same, other := parentHash{}, parentHash{1}, parentHash{2}
+	command := func(time int64) leaderEntry {
+		return leaderEntry{Revision: 7, Hash: parentHash{1}, Command: commandID{9, 2, time}}
+	}
+	encrypted, same, other := storedCommand{}, storedCommand{hash: parentHash{1}}, storedCommand{hash: parentHash{2}}
+	stanza := func(time int64) storedCommand { return storedCommand{id: commandID{9, 2, time}} }
 	for name, c := range map[string]struct {
 		end    extent
 		log    leaderEntry
-		stored parentHash
+		stored storedCommand
 		want   lackVerdict
 	}{
 		"the same command":                 {changes, command(at), encrypted, lackDisproved},
 		"a leader whose clock was ahead":   {changes, command(at + 9000), same, lackDisproved},
+		"the same, by its stanza":          {changes, command(at + 9000), stanza(at + 9000), lackDisproved},
+		"another command, by its stanza":   {changes, command(at - 10), stanza(at), lackFound},
+		"the same for a base":              {base, command(at - 10), stanza(at - 20), lackFound},
 		"a later command":                  {changes, command(at + 1), encrypted, lackFound},
 		"a clock that was reverted too":    {changes, command(at - 1), other, lackFound},
 		"a much earlier command":           {changes, command(at - 60_000), encrypted, lackFound},
@@ -35,7 +41,7 @@ func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 		"a command from before the backup": {base, command(0), same, lackDisproved},
 		"an election in the base's place":  {base, leaderEntry{Revision: 7}, other, lackFound},
 	} {
-		if got := judgeEntry(c.end, c.log, false, func() parentHash { return c.stored }); got != c.want {
+		if got := judgeEntry(c.end, c.log, false, func() storedCommand { return c.stored }); got != c.want {
 			t.Errorf("%s: the verdict is %d, want %d", name, got, c.want)
 		}
 	}
@@ -45,10 +51,11 @@ func TestTheLogShowsWhetherItHasTheLastPiece(t *testing.T) {
 // whose index it has taken.
 func TestARecoveryInThePlaceOfTheLastWriteIsALoss(t *testing.T) {
 	const at = 1_800_000_000_000
-	encrypted := func() parentHash { return parentHash{} }
+	encrypted := func() storedCommand { return storedCommand{} }
 	for _, kind := range []kind{kindChanges, kindBase} {
 		end := extent{Kind: kind, To: 9, Revision: 5, Last: at}
-		log := leaderEntry{Revision: 1e12, Hash: parentHash{1}, Time: timeIn(mvccwire.Recover(1e12, at+1))}
+		log := leaderEntry{Revision: 1e12, Hash: parentHash{1}}
+		log.Command.Time = timeIn(mvccwire.Recover(1e12, at+1))
 		if got := judgeEntry(end, log, true, encrypted); got != lackFound {
 			t.Errorf("after a piece of kind %d, the verdict is %d", kind, got)
 		}
@@ -60,7 +67,7 @@ func TestOnlyADescendantsTombstoneExcusesAKeyspace(t *testing.T) {
 	view.Groups = []catalog.Group{{}, {ID: 5, Deleted: true}}
 	e := lackingEntry{End: extent{Name: "a", Group: 5}, SameCluster: true}
 	for descends, want := range map[bool]lackVerdict{true: lackUnlikely, false: lackFound} {
-		if got := e.judge(view, &earlierLife{isRecoveredFrom: descends}, nil, nil); got != want {
+		if got := (lackJudge{view: view}).judge(e, &earlierLife{isRecoveredFrom: descends}); got != want {
 			t.Errorf("descends: %t: the verdict is %d, want %d", descends, got, want)
 		}
 	}

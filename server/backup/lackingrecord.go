@@ -23,47 +23,154 @@ const maxLackingBytes = 64 << 20
 // lackingRecord says which writes of earlier lives the cluster lacks (see lacking.go). It is stored
 // in the folder of the present life, so that no other cluster changes it.
 //
-// Invariant: each keyspace of a life in Covered has an entry, unless the cluster has its writes,
-// the operator has settled them, or they have left the bucket.
+// Invariant: each group of a life in Covered has an entry, unless the cluster has its writes, the
+// operator has settled them, or they have left the bucket. No two entries have the same id.
 type lackingRecord struct {
 	Covered []wire.ClusterID
 	Entries []lackingEntry
+	// Kept lists the keyspaces that have been kept for good in this life. A later life learns from
+	// it that they still matter, although another keyspace may have their name.
+	Kept []wire.GroupID
+	// Visits are those of the former places (see formerplaces.go).
+	Visits []visit
+	// Settled has the entries of other places that have ended here. The records there still have
+	// them.
+	Settled []entryID
 }
 
-// lackingEntry describes the last keyspace of one name in an earlier life. An entry without a name
-// stands for that life's other changes.
+// lackingEntry describes the end of one group in an earlier life. An entry without a group stands
+// for that life as a whole.
 type lackingEntry struct {
 	Life wire.ClusterID
-	// End is the extent of the keyspace's last piece, with the highest revision of all its pieces.
-	End extent
-	// Lacks says that the cluster was found to lack the writes. Undecided says that this life has
-	// yet to judge that. Both are set in an entry that it has inherited.
-	Lacks, Undecided bool
+	// End is the extent of a keyspace's last piece, with the highest revision of all its pieces.
+	// For any other group, End.To and Term are those of its last command (see commandID).
+	End  extent
+	Term wire.Term
+	// Lacks says that the cluster was found to lack the writes, and Uncertain that this is only
+	// possible. Undecided says that this life has yet to judge that. Lacks and Undecided are both
+	// set in an entry that it has inherited.
+	Lacks, Uncertain, Undecided bool
 	// SameCluster says that the life has this cluster's id. Reverted says that it was left because
-	// it had gone further than the cluster's disks.
-	SameCluster, Reverted bool
-	// Place and Endpoint are set if the life is at a place from which the backup has moved away.
-	Place, Endpoint string
+	// it had gone further than the cluster's disks. Own says that the catalog remembers it.
+	SameCluster, Reverted, Own bool
+	// Kept says that the keyspace was set aside for good, and Superseded that another has had its
+	// name later.
+	Kept, Superseded bool
+	// Place and Endpoint are set if the life is not at the present place. Note is the key of a
+	// moved note, if the life is known only from that.
+	Place, Endpoint, Note string
 }
 
-// storedLacking is the content of the object, which ends with the SHA-256 of this record.
+// entryID identifies an entry, whichever record has it.
+type entryID struct {
+	Life wire.ClusterID
+	End  extent
+	Note string
+}
+
+func (e lackingEntry) id() entryID {
+	return entryID{e.Life, e.End, e.Note}
+}
+
+func (e lackingEntry) isOfWholeLife() bool { return e.End == extent{} }
+
+// storedLacking is the content of the object.
 type storedLacking struct {
 	Format uint64
 	Record lackingRecord
 }
 
-func lackingKey(life wire.ClusterID) string { return life.String() + "/earlier/lacking" }
+// earlierFolder has a life's lackingRecord and its moved notes.
+func earlierFolder(life wire.ClusterID) string { return life.String() + "/earlier/" }
+
+func lackingKey(life wire.ClusterID) string { return earlierFolder(life) + "lacking" }
 
 func (r lackingRecord) clone() lackingRecord {
-	return lackingRecord{slices.Clone(r.Covered), slices.Clone(r.Entries)}
+	return lackingRecord{
+		Covered: slices.Clone(r.Covered),
+		Entries: slices.Clone(r.Entries),
+		Kept:    slices.Clone(r.Kept),
+		Visits:  slices.Clone(r.Visits),
+		Settled: slices.Clone(r.Settled),
+	}
 }
 
 func (r lackingRecord) equal(other lackingRecord) bool {
-	return slices.Equal(r.Covered, other.Covered) && slices.Equal(r.Entries, other.Entries)
+	return slices.Equal(r.Covered, other.Covered) &&
+		slices.Equal(r.Entries, other.Entries) &&
+		slices.Equal(r.Kept, other.Kept) &&
+		slices.Equal(r.Visits, other.Visits) &&
+		slices.Equal(r.Settled, other.Settled)
 }
 
 func (r lackingRecord) hasUndecided() bool {
 	return slices.ContainsFunc(r.Entries, func(e lackingEntry) bool { return e.Undecided })
+}
+
+// add appends those of the entries that r neither has, nor has settled.
+func (r *lackingRecord) add(entries ...lackingEntry) {
+	known := setOf(r.Settled)
+	for _, e := range r.Entries {
+		known[e.id()] = true
+	}
+	for _, e := range entries {
+		if !known[e.id()] {
+			known[e.id()] = true
+			r.Entries = append(r.Entries, e)
+		}
+	}
+}
+
+// settle removes the entries for which isSelected is true.
+func (r *lackingRecord) settle(isSelected func(lackingEntry) bool) {
+	for _, e := range r.Entries {
+		if e.Place != "" && isSelected(e) {
+			r.Settled = append(r.Settled, e.id())
+		}
+	}
+	r.Entries = slices.DeleteFunc(r.Entries, isSelected)
+}
+
+func setOf[T comparable](list []T) map[T]bool {
+	set := map[T]bool{}
+	for _, element := range list {
+		set[element] = true
+	}
+	return set
+}
+
+// newlyKept returns the keyspaces that view keeps for good, and that r.Kept lacks.
+func (r lackingRecord) newlyKept(view *catalog.View) (ids []wire.GroupID) {
+	for g := range view.Live() {
+		if g.IsKept() && g.FormerName != "" && !slices.Contains(r.Kept, g.ID) {
+			ids = append(ids, g.ID)
+		}
+	}
+	return ids
+}
+
+// visitOf returns the visit of the former place with that series, which may not have begun.
+func (r lackingRecord) visitOf(series uint64) visit {
+	for _, v := range r.Visits {
+		if v.Series == series {
+			return v
+		}
+	}
+	return visit{Series: series}
+}
+
+func (r *lackingRecord) setVisit(v visit) {
+	r.Visits = slices.DeleteFunc(r.Visits, func(other visit) bool { return other.Series == v.Series })
+	r.Visits = append(r.Visits, v)
+}
+
+// dropOutdated removes what concerns places that the catalog has forgotten. It also removes the
+// moves to the present place, whose lives have entries of their own.
+func (r *lackingRecord) dropOutdated(view *catalog.View) {
+	r.Visits = slices.DeleteFunc(r.Visits, func(v visit) bool {
+		return !slices.ContainsFunc(view.FormerBackups(), func(f catalog.FormerBackup) bool { return f.Series == v.Series })
+	})
+	r.settle(func(e lackingEntry) bool { return e.Note != "" && isAt(view.Backup(), e.Place, e.Endpoint) })
 }
 
 // livesHere returns the lives that have entries, and are at the backup's present place.
@@ -76,31 +183,45 @@ func (r lackingRecord) livesHere() (lives []wire.ClusterID) {
 	return lives
 }
 
-// carry adds the lacking writes of old, the record that was kept under the settings was, if the
-// backup has moved since. A move is no decision about them. Without a move it adds only those at
-// former places, which the present place may have failed to store.
+// carry adds what the leader remembers in old, the record that it has kept under the settings was.
+// So a move needs nothing from the former place, which may be down. Without a move it adds only the
+// entries of other places, which the present one may have failed to store.
 func (r *lackingRecord) carry(old lackingRecord, was, now catalog.Backup) {
-	hasMoved := was.To != now.To || was.Endpoint != now.Endpoint
-	known := map[extent]bool{}
-	for _, e := range r.Entries {
-		known[e.End] = true
+	hasMoved := !isAt(was, now.To, now.Endpoint)
+	old = old.clone()
+	old.Entries = slices.DeleteFunc(old.Entries, func(e lackingEntry) bool {
+		return e.Place == "" && !(hasMoved && e.Lacks)
+	})
+	r.takeOver(old, was)
+}
+
+// takeOver merges the record of the place former into r.
+func (r *lackingRecord) takeOver(other lackingRecord, former catalog.Backup) {
+	isSettled := setOf(r.Settled)
+	for _, id := range other.Settled {
+		if !isSettled[id] {
+			isSettled[id] = true
+			r.Settled = append(r.Settled, id)
+		}
 	}
-	for _, e := range old.Entries {
-		if !e.Lacks || known[e.End] || (!hasMoved && e.Place == "") {
-			continue
+	r.Entries = slices.DeleteFunc(r.Entries, func(e lackingEntry) bool { return isSettled[e.id()] })
+
+	entries := slices.Clone(other.Entries)
+	for i := range entries {
+		if e := &entries[i]; e.Place == "" {
+			e.Place, e.Endpoint = former.To, former.Endpoint
 		}
-		if e.Place == "" {
-			e.Place, e.Endpoint = was.To, was.Endpoint
+	}
+	r.add(entries...)
+	for _, v := range other.Visits {
+		if own := r.visitOf(v.Series); !own.Compared && !own.Ended && own != v {
+			r.setVisit(v)
 		}
-		e.Undecided = false
-		r.Entries = append(r.Entries, e)
 	}
 }
 
 func (r lackingRecord) store(ctx context.Context, t *target) error {
-	content := codec.Marshal(&storedLacking{lackingFormat, r})
-	sum := sha256.Sum256(content)
-	return t.bucket.Put(ctx, lackingKey(t.lifeID), bytes.NewReader(append(content, sum[:]...)))
+	return putChecked(ctx, t.bucket, lackingKey(t.lifeID), &storedLacking{lackingFormat, r})
 }
 
 // readLackingRecord returns the record in the folder of a life. A damaged one counts as missing, so
@@ -110,26 +231,45 @@ func readLackingRecord(
 	b bucket.Bucket,
 	life wire.ClusterID,
 ) (_ lackingRecord, exists bool, _ error) {
-	var size int64
-	for o, err := range b.List(ctx, life.String()+"/earlier/") {
-		if err != nil {
-			return lackingRecord{}, false, err
-		} else if o.Key == lackingKey(life) {
-			size = o.Size
-		}
+	objects, err := listEarlierFolder(ctx, b, life)
+	i := slices.IndexFunc(objects, func(o bucket.Object) bool { return o.Key == lackingKey(life) })
+	if err != nil || i < 0 {
+		return lackingRecord{}, false, err
 	}
-	if size <= sha256.Size || size > maxLackingBytes {
-		return lackingRecord{}, false, nil
-	}
-	object, err := fetch(ctx, b, lackingKey(life), 0, size)
-	if err != nil {
-		return lackingRecord{}, false, fmt.Errorf("read %s: %w", lackingKey(life), err)
-	}
-
-	content, sum := object[:size-sha256.Size], [sha256.Size]byte(object[size-sha256.Size:])
 	var stored storedLacking
-	if sha256.Sum256(content) != sum || codec.Unmarshal(content, &stored) != nil || stored.Format != lackingFormat {
-		return lackingRecord{}, false, nil
+	isIntact, err := readChecked(ctx, b, objects[i], &stored)
+	if !isIntact || stored.Format != lackingFormat {
+		return lackingRecord{}, false, err
 	}
 	return stored.Record, true, nil
+}
+
+func listEarlierFolder(ctx context.Context, b bucket.Bucket, life wire.ClusterID) (objects []bucket.Object, _ error) {
+	for o, err := range b.List(ctx, earlierFolder(life)) {
+		if err != nil {
+			return nil, err
+		}
+		objects = append(objects, o)
+	}
+	return objects, nil
+}
+
+// putChecked stores a record, followed by its SHA-256.
+func putChecked(ctx context.Context, b bucket.Bucket, key string, record any) error {
+	content := codec.Marshal(record)
+	sum := sha256.Sum256(content)
+	return b.Put(ctx, key, bytes.NewReader(append(content, sum[:]...)))
+}
+
+// readChecked decodes an object that putChecked has stored.
+func readChecked(ctx context.Context, b bucket.Bucket, o bucket.Object, record any) (isIntact bool, _ error) {
+	if o.Size <= sha256.Size || o.Size > maxLackingBytes {
+		return false, nil
+	}
+	object, err := fetch(ctx, b, o.Key, 0, o.Size)
+	if err != nil {
+		return false, fmt.Errorf("read %s: %w", o.Key, err)
+	}
+	content, sum := object[:o.Size-sha256.Size], [sha256.Size]byte(object[o.Size-sha256.Size:])
+	return sha256.Sum256(content) == sum && codec.Unmarshal(content, record) == nil, nil
 }

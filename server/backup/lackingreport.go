@@ -62,19 +62,20 @@ func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lacking
 		return list, nil
 	}
 
-	err = s.reviewLacking(ctx, view.Backup(), func(record *lackingRecord) {
+	err = s.reviewLacking(ctx, view.Backup(), func(record *lackingRecord) (mustBeStored bool) {
 		selected := slices.DeleteFunc(record.lacking(view), func(k ops.Lacking) bool { return !q.Selection.Selects(k) })
 		list.Keyspaces = selected[:min(len(selected), ops.MaxGroupsPerRequest)]
 		list.More = uint64(len(selected) - len(list.Keyspaces))
 		// The operator has not seen an undecided entry, so only its life and its name settle it.
 		isNamed := q.Selection.Life != "" && q.Selection.Keyspace != ""
-		record.Entries = slices.DeleteFunc(record.Entries, func(e lackingEntry) bool {
+		record.settle(func(e lackingEntry) bool {
 			restored := q.Selection
 			if restored.Group != 0 && (restored.Group != e.End.Group || restored.Revision < e.End.Revision) {
 				return false
 			}
 			return q.Settles && (e.Lacks || isNamed) && q.Selection.Selects(e.describe(view))
 		})
+		return true
 	})
 	if err != nil {
 		return list, &wire.Error{
@@ -93,27 +94,47 @@ func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lacking
 }
 
 func (e lackingEntry) describe(view *catalog.View) ops.Lacking {
-	_, nameTaken := view.Keyspace(e.End.Name)
-	return ops.Lacking{
+	k := ops.Lacking{
 		Keyspace:  e.End.Name,
 		Life:      e.Life.String(),
-		Revision:  e.End.Revision,
-		Time:      e.End.Last,
 		Place:     e.Place,
 		Endpoint:  e.Endpoint,
-		NameTaken: nameTaken && e.End.Name != "",
+		Uncertain: e.Uncertain,
+		Moved:     e.Note != "",
 	}
+	if k.Keyspace == "" {
+		return k
+	}
+	k.Revision, k.Time = e.End.Revision, e.End.Last
+	_, k.NameTaken = view.Keyspace(k.Keyspace)
+	if e.Superseded {
+		k.Superseded = e.End.Group
+	}
+	return k
 }
 
-// lacking returns the entries that are known to show a loss. r may be nil.
+// lacking returns the entries that show a loss. The groups of a life that are not keyspaces share
+// one. r may be nil.
 func (r *lackingRecord) lacking(view *catalog.View) (list []ops.Lacking) {
 	if r == nil {
 		return nil
 	}
+	nameless := map[ops.Lacking]int{}
 	for _, e := range r.Entries {
-		if e.Lacks {
-			list = append(list, e.describe(view))
+		if !e.Lacks {
+			continue
 		}
+		k := e.describe(view)
+		if k.Keyspace == "" {
+			certain := k
+			certain.Uncertain = false
+			if i, isListed := nameless[certain]; isListed {
+				list[i].Uncertain = list[i].Uncertain && k.Uncertain
+				continue
+			}
+			nameless[certain] = len(list)
+		}
+		list = append(list, k)
 	}
 	return list
 }
@@ -135,6 +156,28 @@ func (s *Shipper) describeLeftBehind(view *catalog.View) (text phrase.Phrase, ne
 }
 
 func describeLacking(list []ops.Lacking) phrase.Phrase {
+	var certain, possible []ops.Lacking
+	var parts []phrase.Phrase
+	for _, k := range list {
+		switch {
+		case k.Moved:
+			parts = append(parts, phrase.Of("the backup has gone on at %s, in a history that the cluster lacks", k.Place))
+		case k.Uncertain:
+			possible = append(possible, k)
+		default:
+			certain = append(certain, k)
+		}
+	}
+	if len(certain) > 0 {
+		parts = append(parts, describeWrites("lacks", certain))
+	}
+	if len(possible) > 0 {
+		parts = append(parts, describeWrites("may lack", possible))
+	}
+	return phrase.Join(parts, "; and ")
+}
+
+func describeWrites(verb string, list []ops.Lacking) phrase.Phrase {
 	var lives, names []string
 	for _, k := range list {
 		lives = append(lives, k.Life)
@@ -150,13 +193,16 @@ func describeLacking(list []ops.Lacking) phrase.Phrase {
 		parts = append(parts, phrase.Words("the catalog, or groups that are not keyspaces"))
 	}
 	slices.Sort(lives)
-	return phrase.Of("the backup's earlier life %s has acknowledged writes that the cluster lacks, in %s",
-		strings.Join(slices.Compact(lives), " or "), phrase.Join(parts, ", and in "))
+	return phrase.Of("the backup's earlier life %s has acknowledged writes that the cluster %s, in %s",
+		strings.Join(slices.Compact(lives), " or "), phrase.Words(verb), phrase.Join(parts, ", and in "))
 }
 
 func adviseOnLacking(list []ops.Lacking, isEncrypted bool) string {
 	advice := fmt.Sprintf("get them with `%s`", list[0].Command())
-	if isEncrypted {
+	if list[0].Moved {
+		advice = fmt.Sprintf("see what is there with `%s`; once `flotilla backup configure` has moved the backup there again, "+
+			"this warning names each keyspace and its command", list[0].Command())
+	} else if isEncrypted {
 		advice += " and --identity"
 	}
 	if len(list) > 1 {

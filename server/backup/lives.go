@@ -103,6 +103,8 @@ type foundLife struct {
 	series []uint64
 	// began is the time of the earliest series entry, or 0 if there is none.
 	began int64
+	// latest is the series entry with the latest time, or zero.
+	latest seriesEntry
 }
 
 // findLives lists the lives in a bucket, by id.
@@ -122,6 +124,9 @@ func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLi
 				}
 			} else if e, ok := parseSeriesEntry(o.Key); ok {
 				l := lives[e.life]
+				if e.time >= l.latest.time {
+					l.latest = e
+				}
 				lives[e.life] = foundLife{
 					id:         e.life,
 					cluster:    e.cluster,
@@ -129,7 +134,8 @@ func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLi
 					hasMarker:  l.hasMarker,
 					series:     append(l.series, e.series),
 					// keep the earlier time; l.began is 0 at the first entry
-					began: min(cmp.Or(l.began, e.time), e.time),
+					began:  min(cmp.Or(l.began, e.time), e.time),
+					latest: l.latest,
 				}
 			}
 		}

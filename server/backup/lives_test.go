@@ -181,7 +181,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 
 			content := encodeChanges(&e, commands, nil)
 			check(t, putObject(t.Context(), to.bucket, e.key(to.lifeID), to.writer(), func(w *objectWriter) error {
-				return w.addSmall(e, x.after, content)
+				return w.addSmall(e, ties{parent: x.after}, content)
 			}))
 			_, err := c.restored("a", Moment{})
 			if !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.lifeID)) {
@@ -215,7 +215,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 // Version 0.3 hands a section to the decoder as it is.
 func TestDecoderSkipsAParentHash(t *testing.T) {
 	var stored bytes.Buffer
-	check(t, (&objectWriter{out: &stored}).addSmall(sampleExtent, parentHash{1}, []byte("content")))
+	check(t, (&objectWriter{out: &stored}).addSmall(sampleExtent, ties{parent: parentHash{1}}, []byte("content")))
 	d, err := zstd.NewReader(&stored, zstd.WithDecoderConcurrency(1))
 	check(t, err)
 	defer d.Close()
@@ -242,7 +242,7 @@ func TestStatusReportsMixedHistories(t *testing.T) {
 		}
 		content := encodeChanges(&e, []flotilla.Command{{Index: e.To, Term: 1, Data: put("k", "other", 0)}}, nil)
 		check(t, putObject(t.Context(), to.bucket, e.key(to.lifeID), to.writer(), func(w *objectWriter) error {
-			return w.addSmall(e, parentHash{}, content)
+			return w.addSmall(e, ties{}, content)
 		}))
 		for _, want := range [][]string{{"backup_incomplete"}, nil} {
 			check(t, s.audit(t.Context(), to))

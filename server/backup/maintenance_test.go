@@ -55,7 +55,7 @@ func TestMixedHistoriesAreStillRefusedAfterASorting(t *testing.T) {
 		to := &target{bucket: r.bucket, lifeID: r.lifeID}
 		key := packKey(to.lifeID, 1, time.Now())
 		check(t, putObject(t.Context(), to.bucket, key, to.writer(), func(w *objectWriter) error {
-			return w.addSmall(e, parentHash{}, content)
+			return w.addSmall(e, ties{}, content)
 		}))
 
 		c.wait(shipInterval)

@@ -153,12 +153,19 @@ type objectWriter struct {
 	index      index
 }
 
-// add appends a section, whose content the function write must write. parent, unless it is zero, is
-// stored before the compressed content. It is a hash of the command that precedes the section in
-// the log. A restore uses it to check that two consecutive sections belong to the same history.
-func (w *objectWriter) add(e extent, parent parentHash, write func(io.Writer) error) error {
-	return w.encodeSection(e, func(out io.Writer) error {
-		if _, err := io.Copy(out, bytes.NewReader(parent.frame())); err != nil {
+// ties say to which Raft history a section belongs. Each is left out if it is zero.
+type ties struct {
+	// parent is stored before the compressed content. A restore uses it to check that two
+	// consecutive sections belong to the same history.
+	parent parentHash
+	// last is stored outside the encryption of a section, for the nodes.
+	last commandID
+}
+
+// add appends a section, whose content the function write must write.
+func (w *objectWriter) add(e extent, tied ties, write func(io.Writer) error) error {
+	return w.encodeSection(e, tied.last, func(out io.Writer) error {
+		if _, err := io.Copy(out, bytes.NewReader(tied.parent.frame())); err != nil {
 			return err
 		}
 		compressed := newEncoder(out)
@@ -167,16 +174,16 @@ func (w *objectWriter) add(e extent, parent parentHash, write func(io.Writer) er
 }
 
 // addSmall is add for content that is in memory.
-func (w *objectWriter) addSmall(e extent, parent parentHash, content []byte) error {
-	return w.encodeSection(e, func(out io.Writer) error {
-		_, err := out.Write(smallEncoder().EncodeAll(content, parent.frame()))
+func (w *objectWriter) addSmall(e extent, tied ties, content []byte) error {
+	return w.encodeSection(e, tied.last, func(out io.Writer) error {
+		_, err := out.Write(smallEncoder().EncodeAll(content, tied.parent.frame()))
 		return err
 	})
 }
 
 // encodeSection appends what write writes, encrypted if w has recipients, and adds the section to
 // the index.
-func (w *objectWriter) encodeSection(e extent, write func(io.Writer) error) error {
+func (w *objectWriter) encodeSection(e extent, last commandID, write func(io.Writer) error) error {
 	sum := sha256.New()
 	stored := &byteio.CountingWriter{To: io.MultiWriter(w.out, sum)}
 	if len(w.recipients) == 0 {
@@ -184,7 +191,7 @@ func (w *objectWriter) encodeSection(e extent, write func(io.Writer) error) erro
 			return err
 		}
 	} else {
-		encrypted, err := age.Encrypt(stored, w.recipients...)
+		encrypted, err := age.Encrypt(stored, withLastCommand(w.recipients, last)...)
 		if err != nil {
 			return err
 		}

@@ -301,7 +301,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	// The section also gets a hash of the log entry before it, its parent hash. From that, a
 	// restore can tell whether two sections belong to the same history.
 	content := encodeChanges(&e, commands, appliedPoints)
-	if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
+	if err := p.addSmall(e, tiesOfChanges(s.parentHashAt(e.Group, e.From), commands), content); err != nil {
 		return err
 	}
 
@@ -374,7 +374,7 @@ func (s *Shipper) addBase(p *pack, t *target, due dueKeyspace, at position, rest
 	if _, err := capture.WriteTo(&content); err != nil {
 		return err
 	}
-	if err := p.addSmall(e, s.parentHashAt(e.Group, e.To), content.Bytes()); err != nil {
+	if err := p.addSmall(e, s.tiesOfBase(e), content.Bytes()); err != nil {
 		return err
 	}
 	p.bytesLeft = p.bytesLeft - content.Len()

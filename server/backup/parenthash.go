@@ -28,7 +28,8 @@ import (
 // wrote the section.
 //
 // A snapshot of the catalog continues no commands. In place of a hash it has the index of the
-// catalog that was saved before it (see checkNoneLostBetween).
+// catalog that was saved before it (see checkNoneLostBetween). That of any other group has the
+// index and the term of its last command (see tiesOfSnapshot).
 type parentHash [16]byte
 
 // parentHashHeader begins a skippable zstd frame that holds a parent hash. It consists of the magic
@@ -50,13 +51,21 @@ func parentHashOf(c flotilla.Command) parentHash {
 
 // parentHashAt returns the hash of the last command in the entry at index of group g's local log.
 func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentHash {
-	// Read the one entry in (index-1, index]. After an error there is no command, and the hash
-	// is zero.
+	return parentHashOf(s.commandAt(g, index))
+}
+
+// commandAt returns the last command in the entry at index of group g's local log. The result is
+// zero if that entry has no command, or cannot be read.
+func (s *Shipper) commandAt(g flotilla.GroupID, index flotilla.Index) flotilla.Command {
 	commands, _, _ := s.host.Group(g).Commands(max(index, 1)-1, index, 1)
+	return lastOf(commands)
+}
+
+func lastOf(commands []flotilla.Command) flotilla.Command {
 	if len(commands) == 0 {
-		return parentHash{}
+		return flotilla.Command{}
 	}
-	return parentHashOf(commands[len(commands)-1])
+	return commands[len(commands)-1]
 }
 
 // parentHashAfterCatalog returns the parent hash of a catalog that follows the one at index.

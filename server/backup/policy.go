@@ -125,17 +125,33 @@ func (r *Reader) lastPolicy(
 }
 
 // lastCatalogBefore returns the last of the catalogs for which isGone is false, or newest if there
-// is none. newest is the content of the last catalog, and isGone is true for it.
-//
-// The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
-// fails only if no later catalog turns out to have it. It also fails if the true last one is lost.
+// is none. It fails if the true last one is lost. The arguments are those of catalogsAround.
 func (r *Reader) lastCatalogBefore(
 	ctx context.Context,
 	catalogs []piece,
 	newest savedCatalog,
 	isGone func(savedCatalog) bool,
-) (last savedCatalog, lastErr error) {
-	last, next := newest, newest
+) (savedCatalog, error) {
+	last, next, err := r.catalogsAround(ctx, catalogs, newest, isGone)
+	if err != nil {
+		return last, err
+	}
+	return last, r.checkNoneLostBetween(last, next)
+}
+
+// catalogsAround returns the last of the catalogs for which isGone is false, or newest if there is
+// none, and the first for which it is true. newest is the content of the last catalog, and isGone
+// is true for it.
+//
+// The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
+// fails only if no later catalog turns out to have it.
+func (r *Reader) catalogsAround(
+	ctx context.Context,
+	catalogs []piece,
+	newest savedCatalog,
+	isGone func(savedCatalog) bool,
+) (last, next savedCatalog, lastErr error) {
+	last, next = newest, newest
 	// The search goes on among the later catalogs after each false, and among the earlier ones
 	// after each true. So the two that are kept here end up as neighbours.
 	sort.Search(len(catalogs)-1, func(i int) bool {
@@ -147,8 +163,5 @@ func (r *Reader) lastCatalogBefore(
 		last, lastErr = c, err
 		return false
 	})
-	if lastErr != nil {
-		return last, lastErr
-	}
-	return last, r.checkNoneLostBetween(last, next)
+	return last, next, lastErr
 }

@@ -158,7 +158,7 @@ func sampleObject(t testing.TB) []byte {
 	w := objectWriter{out: &stored, index: index{Cluster: wire.ClusterID{1}}}
 	first := change{flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, 1000}
 	second := change{flotilla.Command{Index: 5, Term: 2, Data: []byte("two")}, 1200}
-	check(t, w.addSmall(sampleExtent, parentHash{}, appendChange(appendChange(nil, first, change{}), second, first)))
+	check(t, w.addSmall(sampleExtent, ties{}, appendChange(appendChange(nil, first, change{}), second, first)))
 	check(t, w.close())
 	return stored.Bytes()
 }

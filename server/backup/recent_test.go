@@ -24,7 +24,7 @@ func (c *cluster) storeBase(to *target, revision int64, at time.Time) {
 	defer s.Close()
 	ms := at.UnixMilli()
 	e := extent{Kind: kindBase, Group: s.Group, Name: "a", To: s.index, Revision: revision, First: ms, Last: ms}
-	check(c.t, to.putPiece(ctx, e, func(w *objectWriter) error { return w.add(e, parentHash{}, s.machine.WriteState) }))
+	check(c.t, to.putPiece(ctx, e, func(w *objectWriter) error { return w.add(e, ties{}, s.machine.WriteState) }))
 	_, err = to.mergeInventory(ctx)
 	check(c.t, err)
 }

@@ -415,7 +415,7 @@ func (x *lostCluster) predecessorIsNotTheLatest() {
 		e.key(r.lifeID),
 		objectWriter{index: index{Cluster: r.lifeID}},
 		func(w *objectWriter) error {
-			return w.add(e, parentHash{}, s.machine.WriteState)
+			return w.add(e, ties{}, s.machine.WriteState)
 		},
 	))
 	_, err = x.restored("b", Moment{})

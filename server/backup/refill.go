@@ -223,7 +223,7 @@ func (s *Shipper) refill(p *pack, t *target, due dueKeyspace) error {
 		// The piece carries its parent hash, which is the hash of the log entry just before it. The
 		// keyspace's position does not move, because the hole lies before it.
 		content := encodeChanges(&e, commands, nil)
-		if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
+		if err := p.addSmall(e, tiesOfChanges(s.parentHashAt(e.Group, e.From), commands), content); err != nil {
 			return err
 		}
 		p.bytesLeft = p.bytesLeft - len(content)

@@ -59,6 +59,10 @@ type State struct {
 	Successor wire.GroupID
 	// Avoided has a sentence for each unusable object that the restore has worked around.
 	Avoided []string
+	// Absence, unless it is nil, says that the keyspace was deleted or replaced while the backup
+	// was stopped or at another place. It may have taken later writes. It is nil unless Latest is
+	// set.
+	Absence *Absence
 
 	dir     string
 	store   *mvcc.Store
@@ -142,6 +146,9 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	if s.Successor != 0 && m.Time.IsZero() {
 		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
 			ErrNoMoment, name, s.Revision)
+	}
+	if err == nil {
+		s.Absence, err = a.absenceAtEnd(ctx, s.Group)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

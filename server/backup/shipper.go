@@ -201,6 +201,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchLacking) })
+	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.visitFormerPlaces) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.finishDeletions) })
 	return s
 }

@@ -227,28 +227,27 @@ func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pi
 	if err != nil || last != end.To {
 		return pieceAccepted // The log has nothing to compare.
 	}
-	var command flotilla.Command
-	if len(commands) > 0 {
-		command = commands[len(commands)-1]
-	}
+	command := lastOf(commands)
 	proposedAt := timeIn(command.Data)
-	isExplained := len(commands) > 0 || end.Revision <= EmptyRevision
-	if isExplained && (proposedAt == end.Last || (end.Kind == kindBase && proposedAt < end.Last)) {
+	if end.Revision <= EmptyRevision && end.Kind == kindBase && proposedAt <= end.Last {
+		return pieceAccepted // The piece has no write that could be lost.
+	} else if len(commands) > 0 && proposedAt == end.Last {
 		return pieceAccepted
 	}
 
-	hash, err := stored.hashOf(end)
-	switch {
-	case err != nil:
+	theirs, err := stored.commandAt(end)
+	if err != nil {
 		return pieceUndecided
-	case hash != parentHash{} && hash != parentHashOf(command):
-		return pieceDiffersFromLog
-	case hash != parentHash{}:
+	}
+	if isSame, isKnown := theirs.isSame(parentHashOf(command), idOf(command)); isSame {
 		return pieceAccepted
+	} else if isKnown {
+		return pieceDiffersFromLog
 	}
 
-	// The backup is encrypted, so only the times are left. The clock of a command's proposer may
-	// have been a little ahead, and the base of a deleted keyspace is dated back (baseOf).
+	// A release before 0.8 has encrypted the piece, so only the times are left. The clock of a
+	// command's proposer may have been a little ahead, and the base of a deleted keyspace is dated
+	// back (baseOf).
 	g, _ := s.host.View().FindGroup(end.Group)
 	mayBeDatedBack := end.Kind == kindBase && g.Until != 0
 	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+ordinarySkew {
@@ -270,9 +269,8 @@ type storedEnds struct {
 	err    error
 }
 
-// hashOf returns the hash of the last command in the piece with the extent end, or zero if that
-// cannot be read.
-func (e *storedEnds) hashOf(end extent) (parentHash, error) {
+// commandAt returns what can be read of the last command in the piece with the extent end.
+func (e *storedEnds) commandAt(end extent) (storedCommand, error) {
 	ctx, cancel := e.shipper.whileFollowed(e.ctx, e.target.settings)
 	defer cancel()
 	if e.reader == nil {
@@ -290,9 +288,9 @@ func (e *storedEnds) hashOf(end extent) (parentHash, error) {
 	}
 	p, found := e.pieces[end]
 	if e.err != nil || !found {
-		return parentHash{}, e.err
+		return storedCommand{}, e.err
 	}
-	return e.reader.hashAtEnd(ctx, p), ctx.Err()
+	return e.reader.commandAtEnd(ctx, p), ctx.Err()
 }
 
 // hasFewerCommands detects a fork that wasOverwritten misses, in which the empty entries of

@@ -1,7 +1,9 @@
 package ops
 
 import (
+	"fmt"
 	"strings"
+	"time"
 
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/textutil"
@@ -31,6 +33,15 @@ var (
 		Audit:  LogChange,
 		Traits: LongTimeout,
 	}).inPart(partRow[LackingRequest, LackingList]{part: backupPart, subject: lackingText})
+	// ShowBackupPlaces lists the former places of the backup. It reads only the catalog.
+	ShowBackupPlaces = NewCommand[None, BackupPlaces](Op{
+		Name:   "backup places",
+		Action: "list the former places of the backup",
+		Level:  level.Base,
+		Rights: DataReaders,
+		Retry:  Read,
+		Audit:  Quiet,
+	}).inPart(partRow[None, BackupPlaces]{part: backupPart})
 )
 
 // LackingRequest selects by a prefix of the life's id, and by name. An empty field selects all.
@@ -41,11 +52,14 @@ type LackingRequest struct {
 	// settles no writes of another group, or of a later revision.
 	Group    wire.GroupID
 	Revision int64
+	// Moved selects only the entries that have Lacking.Moved.
+	Moved bool
 }
 
 // Selects reports whether q selects k.
 func (q LackingRequest) Selects(k Lacking) bool {
-	return strings.HasPrefix(k.Life, q.Life) && (q.Keyspace == "" || q.Keyspace == k.Keyspace)
+	hasName := q.Keyspace == "" || q.Keyspace == k.Keyspace
+	return strings.HasPrefix(k.Life, q.Life) && hasName && (k.Moved || !q.Moved)
 }
 
 func lackingText(q LackingRequest) (keyspace, target string) {
@@ -71,14 +85,24 @@ type Lacking struct {
 	Endpoint string `json:"endpoint,omitzero"`
 	// NameTaken says that the cluster has a keyspace of this name.
 	NameTaken bool `json:"name_taken,omitzero"`
+	// Superseded is the keyspace's group, if another one has had its name later in that life.
+	Superseded wire.GroupID `json:"superseded_group,omitzero"`
+	// Uncertain says that the cluster cannot prove to have the writes, but has no proof of a loss.
+	Uncertain bool `json:"uncertain,omitzero"`
+	// Moved says that the backup has gone on at Place, in a history that the cluster has lost. The
+	// nodes have not read that place.
+	Moved bool `json:"moved,omitzero"`
 }
 
-// Command returns the command that gets k out of the backup. It replaces no keyspace.
+// Command returns the command that gets k out of the backup. It replaces no keyspace. For a place
+// that the nodes have not read, it lists what is there.
 func (k Lacking) Command() textutil.Command {
-	const maxName, lifeDigits = 63, 8
+	const lifeDigits = 8
 	shortLife := k.Life[:min(len(k.Life), lifeDigits)]
 	command := textutil.Command{"flotilla", "keyspace", "restore", k.Keyspace}
-	if k.Keyspace == "" {
+	if k.Moved {
+		command = textutil.Command{"flotilla", "backup", "list"}
+	} else if k.Keyspace == "" {
 		command = textutil.Command{"flotilla", "backup", "assemble", "life-" + shortLife + ".snap"}
 	}
 	if k.Place != "" {
@@ -88,14 +112,33 @@ func (k Lacking) Command() textutil.Command {
 		command = append(command, "--s3-endpoint", k.Endpoint)
 	}
 	command = append(command, "--life", k.Life)
-	if k.NameTaken {
-		// A name that is too long loses its middle, since tenants often differ only at one end.
-		suffix := "-" + shortLife
-		name := k.Keyspace
-		if room := maxName - len(suffix); len(name) > room {
-			name = name[:room/2] + name[len(name)-room/2:]
-		}
-		command = append(command, "--as", name+suffix)
+
+	switch {
+	case k.Superseded != 0:
+		at := time.UnixMilli(k.Time).UTC().Format("2006-01-02T15:04:05.000Z")
+		return append(command, "--at", at, "--as", withSuffix(k.Keyspace, fmt.Sprint("-", shortLife, "-", k.Superseded)))
+	case k.NameTaken:
+		return append(command, "--as", withSuffix(k.Keyspace, "-"+shortLife))
 	}
 	return command
 }
+
+// withSuffix returns a valid name that ends with suffix. A name that is too long loses its middle,
+// since tenants often differ only at one end.
+func withSuffix(name, suffix string) string {
+	const maxName = 63
+	if room := maxName - len(suffix); len(name) > room {
+		name = name[:room/2] + name[len(name)-room/2:]
+	}
+	return name + suffix
+}
+
+// BackupPlaces lists the places that the backup has left, apart from its present one.
+type BackupPlaces struct {
+	Former []FormerPlace
+	// Complete says that the backup has had no others.
+	Complete bool
+}
+
+// FormerPlace is a directory or a bucket, and the latter's endpoint.
+type FormerPlace struct{ Place, Endpoint string }

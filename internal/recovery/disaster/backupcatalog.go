@@ -360,5 +360,19 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 			return err
 		})
 	}
+	if err == nil && b.place.URL != "" && !b.options.WithoutBackup {
+		b.settleMoves(ctx, review.Lives())
+	}
 	return notes, err
+}
+
+// settleMoves ends the warning that the lost nodes had moved the backup, since the recovery has
+// taken what those lives have. If that fails, status only warns needlessly.
+func (b *Bucket) settleMoves(ctx context.Context, lives []string) {
+	for _, life := range lives {
+		_ = b.call(ctx, func(ctx context.Context) error {
+			_, err := ops.SettleLacking.Call(ctx, b.cluster, ops.LackingRequest{Life: life, Moved: true})
+			return err
+		})
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/replica/kept"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
 
@@ -54,29 +55,51 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 	p := find(c, ops.AsideQuery{Keyspaces: names})
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	switch backup, err := c.BackupSettings(ctx); {
+	backup, err := c.BackupSettings(ctx)
+	switch {
 	case err != nil:
 		p.gaps = append(p.gaps, "the cluster has not said whether it has a backup, which would still have the data")
 	case !backup.IsZero():
 		for _, name := range names {
 			p.add(name, "the backup keeps the data of %s until its retention ends, or until `flotilla backup purge %[1]s`", name)
 		}
-		p.gaps = append(p.gaps, formerPlaces)
 	}
+	p.gaps = append(p.gaps, formerPlaces(c, !backup.IsZero())...)
 	return p
 }
 
-// formerPlaces is said of every backup, because a cluster does not remember where that has been.
-const formerPlaces = "if the backup has had other places before, those may still have the data"
+// unknownPlaces is said of a backup whose former places are not all known.
+const unknownPlaces = "if the backup has had other places before, those may still have the data"
+
+// formerPlaces returns a sentence for each place that the backup has left. Nothing expires there.
+func formerPlaces(c connect.Connection, hasBackup bool) (sentences []string) {
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	// After an error, as from a node before 0.8, the list is empty and not complete.
+	places, _ := ops.ShowBackupPlaces.Call(ctx, c, ops.None{})
+	for _, former := range places.Former {
+		purge := textutil.Command{"flotilla", "backup", "purge", "NAME", "--from", former.Place}
+		if former.Endpoint != "" {
+			purge = append(purge, "--s3-endpoint", former.Endpoint)
+		}
+		sentences = append(sentences,
+			fmt.Sprintf("the backup's former place %s may still have the data: `%s`", former.Place, purge))
+	}
+	if hasBackup && !places.Complete {
+		sentences = append(sentences, unknownPlaces)
+	}
+	return sentences
+}
 
 // AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
 // Client if the backup was read without its cluster.
 func AfterPurge(c connect.Connection, name string, groups []wire.GroupID) []string {
 	if c.Client == nil {
 		unasked := "no node was asked, and one may have set data of " + name + " aside: see `flotilla aside list`"
-		return []string{unasked, formerPlaces}
+		return []string{unasked, unknownPlaces}
 	}
-	return append(find(c, ops.AsideQuery{Keyspaces: []string{name}, Groups: groups}).of(name), formerPlaces)
+	p := find(c, ops.AsideQuery{Keyspaces: []string{name}, Groups: groups})
+	return append(p.of(name), formerPlaces(c, true)...)
 }
 
 // find asks all nodes for the folders, files and replaced keyspaces that q selects.

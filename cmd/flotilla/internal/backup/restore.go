@@ -123,9 +123,13 @@ type restorer struct {
 	// lossWarnings are printed if an older state is restored.
 	newestCopy   ops.BackupCopy
 	lossWarnings []string
+	// absenceWarning is set if the keyspace has ended while the backup was not at this place.
+	absenceWarning string
 	// presentLife is set if the user wants the latest state of whichever life the cluster writes
 	// to. It has the flags for reading that.
 	presentLife *backup.Source
+	// namesLife says that the user has chosen a life, which may be an earlier one.
+	namesLife bool
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -151,6 +155,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 
 	moment, source := readMoment(s), readSource(s)
+	x.namesLife = source.Life != ""
 	// --from names a file unless it is a bucket or a directory.
 	info, err := os.Stat(source.URL)
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
@@ -290,7 +295,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	if err := x.sendState(reader, state, clusterShips); err != nil {
 		return err
 	}
-	if moment == (backup.Moment{}) && x.presentLife == nil {
+	if x.namesLife || (moment == (backup.Moment{}) && x.presentLife == nil) {
 		x.settleRestored(reader, state)
 	}
 	return nil
@@ -379,6 +384,11 @@ func (x *restorer) noteGaps(state *backup.State, live protocol.KeyspaceStatus, m
 		note := fmt.Sprintf("%s was restored or re-created after this state, and the backup has nothing of that group %d",
 			x.name, state.Successor)
 		x.sh.PrintNotes([]string{note})
+	}
+
+	if state.Absence != nil {
+		x.absenceWarning = state.Absence.Describe(x.name)
+		x.sh.PrintNotes([]string{x.absenceWarning})
 	}
 
 	// The requested time may lie after state.Complete, the last moment for which the backup is
@@ -553,6 +563,9 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	result.Group = imported.Group
 	result.Revision = imported.Revision
 	result.Notes = append(x.lossWarnings, imported.Notes...)
+	if x.absenceWarning != "" {
+		result.Notes = append(result.Notes, x.absenceWarning)
+	}
 	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d",
 		x.name, what, imported.Revision)
 	if x.targetName != x.name {

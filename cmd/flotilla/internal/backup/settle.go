@@ -93,9 +93,10 @@ func printLacking(sh *shell.Shell, mode string, list ops.LackingList) (err error
 	return t.Print(sh.Out)
 }
 
-// settleRestored ends the warning about a keyspace whose last state was just restored from the life
-// that r reads, if that is an earlier life. r may read a stale copy of the backup, so the cluster
-// checks that state has the writes. The restore is done, so a failure is only noted.
+// settleRestored ends the warning about a keyspace that was just restored from the life that r
+// reads, if that is an earlier life. The state may be an older one, or from a stale copy of the
+// backup, so the cluster checks that it has the writes. The restore is done, so a failure is only
+// noted.
 func (x *restorer) settleRestored(r *backup.Reader, state *backup.State) {
 	ctx, cancel := x.OperationContext()
 	defer cancel()

@@ -1,0 +1,144 @@
+package backup
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// A move of the backup is no decision about what the former place has. That may be writes which
+// the cluster is known to lack, or writes that it has lost unnoticed while the place was down. So
+// the leader of group 0 visits each former place once (ADR 0070):
+//
+//  1. It compares the lives there with the cluster, including the one that the backup has left, and
+//     adds the result to the present record (see lacking.go).
+//  2. It leaves a note of where the backup has gone (see movednote.go).
+//
+// A backup is often moved because its place is gone, so a visit that fails is no finding. It is
+// repeated, at longer and longer intervals, for the retention period.
+
+// visit records how far the visit of one former place has come.
+type visit struct {
+	// Series identifies the catalog.FormerBackup.
+	Series uint64
+	// Compared says that step 1 is done, and Ended that nothing is left to try.
+	Compared, Ended bool
+	// FailingSince is the time of the first failure in Unix milliseconds, or 0.
+	FailingSince int64
+}
+
+// visitFormerPlaces makes the visits that are due, until the Shipper stops. It holds no lock while
+// it reads a former place, which may hang.
+func (s *Shipper) visitFormerPlaces() {
+	lastTry := map[uint64]time.Time{}
+	for syncutil.Sleep(s.ctx, shipInterval) == nil {
+		places := placesOf(s.host.View())
+		present := places[len(places)-1]
+		// The newest come first, because their records know which of the older ones are done.
+		for i, former := range slices.Backward(places[:len(places)-1]) {
+			record := s.lacking.shown.Load() // It is nil unless this node leads group 0.
+			if record == nil || present.IsZero() {
+				break
+			}
+			v := record.visitOf(former.Series)
+			// The lives at the present place are compared anyway.
+			if v.Ended || isAt(present, former.To, former.Endpoint) || !v.isDue(lastTry[v.Series]) {
+				continue
+			}
+			s.visitFormerPlace(v, former, places[i+1], present)
+			lastTry[v.Series] = time.Now()
+		}
+	}
+}
+
+func (v visit) isDue(lastTry time.Time) bool {
+	pause := leftBehindInterval
+	if v.FailingSince != 0 {
+		pause = pauseAfter(time.Since(timeAt(v.FailingSince)))
+	}
+	return time.Since(lastTry) >= pause
+}
+
+// visitFormerPlace does what v has left to do at the place former, which the backup has left for
+// next. It stores the result in the record of the present place.
+func (s *Shipper) visitFormerPlace(v visit, former, next, present catalog.Backup) {
+	ctx, cancel := s.whileFollowed(s.ctx, present)
+	defer cancel()
+	// The function may outlast readLives, so it hands its result over through a channel.
+	compared := make(chan lackingRecord, 1)
+	isCompared := v.Compared
+	err := s.readLives(ctx, former, reachTimeout, func(ctx context.Context, t *target, found map[wire.ClusterID]foundLife) error {
+		if !isCompared {
+			record, err := s.compareFormerPlace(ctx, t, found[t.lifeID])
+			if err != nil {
+				return err
+			}
+			compared <- record
+		}
+		return s.leaveNote(ctx, t, next)
+	})
+	if ctx.Err() != nil {
+		return
+	}
+
+	v.Ended = err == nil
+	if err != nil && v.FailingSince == 0 {
+		v.FailingSince = time.Now().UnixMilli()
+		s.log.Warn("the backup's former place cannot be used, and is tried again later", "error", err)
+	} else if err != nil {
+		keep := max(time.Duration(present.KeepSeconds)*time.Second, DefaultKeep)
+		v.Ended = time.Since(timeAt(v.FailingSince)) > keep
+	}
+
+	unlock, err := s.lacking.lock(ctx)
+	if err != nil {
+		return
+	}
+	defer unlock()
+	if !s.leads(wire.MetadataGroup) {
+		return
+	}
+	s.runReview(ctx, present, func(record *lackingRecord) (mustBeStored bool) {
+		if len(compared) > 0 {
+			record.takeOver(<-compared, former)
+			v.Compared = true
+		}
+		record.setVisit(v)
+		return false
+	})
+}
+
+// compareFormerPlace returns the record of the former place t, with the entries of the life left,
+// which is the cluster's last there.
+func (s *Shipper) compareFormerPlace(ctx context.Context, t *target, left foundLife) (lackingRecord, error) {
+	_, record, err := s.loadLacking(ctx, t)
+	if err != nil {
+		return record, err
+	}
+	left.id = t.lifeID // The place may have lost the objects that announce the life.
+	entries, err := s.listEnds(ctx, t, left)
+	if err != nil {
+		return record, err
+	}
+	record.add(entries...)
+	err = s.judgeUndecided(ctx, t, &record)
+	return record, err
+}
+
+func handleShowBackupPlaces(s *Shipper, _ context.Context, _ ops.None) (list ops.BackupPlaces, _ error) {
+	view := s.host.View()
+	for _, f := range view.FormerBackups() {
+		place := ops.FormerPlace{Place: f.To, Endpoint: f.Endpoint}
+		if !isAt(view.Backup(), f.To, f.Endpoint) && !slices.Contains(list.Former, place) {
+			list.Former = append(list.Former, place)
+		}
+	}
+	// Only a cluster that was founded at level 8 has a mark, and has always remembered its places.
+	list.Complete = view.Founded() > wire.FoundingUnmarked && len(view.FormerBackups()) < catalog.MaxFormerBackups
+	return list, nil
+}

@@ -1,0 +1,152 @@
+package backup
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// This file lists where the groups of an earlier life end, which is the first step of lacking.go.
+
+// keyspaceEnds returns the end of each keyspace in a life, by name and then oldest first. isWhole
+// is false if some pack could not be read.
+func (s *Shipper) keyspaceEnds(ctx context.Context, r *Reader) (ends map[string][]groupEnd, isWhole bool, _ error) {
+	defer s.comparisons.share(r)()
+	ends = map[string][]groupEnd{}
+	err := r.eachKeyspace(ctx, "", newestState, func(history *keyspaceHistory) error {
+		end := history.findEnd()
+		end.holder = holderOf(nil, history)
+		ends[end.last.Name] = append(ends[end.last.Name], end)
+		return nil
+	})
+	for _, namesakes := range ends {
+		slices.SortFunc(namesakes, func(a, b groupEnd) int { return compareHolders(a.holder, b.holder) })
+	}
+	return ends, len(r.unreadable) == 0, err
+}
+
+// endOfEntry returns the end among ends that e describes, or zero.
+func endOfEntry(ends map[string][]groupEnd, e lackingEntry) groupEnd {
+	for _, end := range ends[e.End.Name] {
+		if end.last.Group == e.End.Group {
+			return end
+		}
+	}
+	return groupEnd{}
+}
+
+// listEnds returns an undecided entry for each group that was written to in a life, and was still
+// wanted at its end.
+func (s *Shipper) listEnds(ctx context.Context, t *target, life foundLife) (entries []lackingEntry, _ error) {
+	common, err := s.describeLife(ctx, t, life)
+	if err != nil {
+		return nil, err
+	}
+	if common.Reverted {
+		entries = append(entries, common)
+	}
+
+	r := readerOf(t.bucket, life.id)
+	ends, _, err := s.keyspaceEnds(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	record, _, err := readLackingRecord(ctx, t.bucket, life.id)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(ends)) {
+		if !strings.Contains(name, "-restoring-") {
+			entries = append(entries, wantedEnds(common, ends[name], record.Kept)...)
+		}
+	}
+
+	err = r.eachSnapshotHistory(ctx, groupsFolder(life.id), newestState, func(history *keyspaceHistory) error {
+		end := history.findEnd()
+		if end.deleted || end.last.Group == wire.MetadataGroup {
+			return nil
+		}
+		if last := r.lastCommandOfSnapshot(ctx, end.last); last.Index != 0 {
+			e := common
+			e.End, e.Term = end.last.extent, last.Term
+			e.End.To = last.Index
+			entries = append(entries, e)
+		}
+		return ctx.Err()
+	})
+	return entries, err
+}
+
+// describeLife returns an undecided entry with the fields that all entries of a life share.
+func (s *Shipper) describeLife(ctx context.Context, t *target, life foundLife) (lackingEntry, error) {
+	view := s.host.View()
+	leftAfterRevert, err := wasLeftAfterRevert(ctx, t.bucket, life.id)
+	if err != nil {
+		return lackingEntry{}, err
+	}
+	unchecked, _, err := uncheckedForks(ctx, t.bucket, life.id, view.Recovery().Forks)
+	if err != nil {
+		return lackingEntry{}, err
+	}
+
+	e := lackingEntry{Life: life.id, Undecided: true}
+	e.Own = life.id == t.lifeID || slices.ContainsFunc(view.FormerBackups(), func(f catalog.FormerBackup) bool {
+		return slices.Contains(life.series, f.Series)
+	})
+	e.SameCluster = e.Own || life.cluster == s.cluster()
+	// A recovery of group 0 marks the folder as forked too, before it notes why.
+	e.Reverted = e.SameCluster && leftAfterRevert && len(unchecked) == 0
+	return e, nil
+}
+
+// wantedEnds returns entries for the keyspaces that have had one name, oldest first. It takes the
+// last of them, and those that were kept. The others were deleted or replaced on purpose.
+func wantedEnds(common lackingEntry, namesakes []groupEnd, kept []wire.GroupID) (entries []lackingEntry) {
+	var youngest wire.GroupID
+	for _, end := range namesakes {
+		youngest = max(youngest, end.last.Group)
+	}
+	for i, end := range namesakes {
+		e := common
+		e.End = end.last.extent
+		e.End.Revision = end.revision
+		e.Kept = slices.Contains(kept, e.End.Group)
+		e.Superseded = i < len(namesakes)-1
+		// The order goes by times. If a clock was wrong, the youngest group was really the last.
+		isWanted := !e.Superseded || e.Kept || e.End.Group == youngest
+		if isWanted && !end.deleted && end.revision > EmptyRevision {
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
+// dropVanished removes the entries whose data is no longer in the bucket.
+func (s *Shipper) dropVanished(ctx context.Context, t *target, record *lackingRecord) error {
+	// A mount point without its volume would look as if everything had vanished.
+	if _, exists, err := readLackingRecord(ctx, t.bucket, t.lifeID); err != nil || !exists {
+		return err
+	}
+	for _, life := range record.livesHere() {
+		has, err := hasHistory(ctx, t.bucket, life)
+		if err != nil {
+			return err
+		}
+		ends, isWhole := map[string][]groupEnd{}, true
+		if has {
+			ends, isWhole, err = s.keyspaceEnds(ctx, readerOf(t.bucket, life))
+			if err != nil {
+				return err
+			}
+		}
+		record.Entries = slices.DeleteFunc(record.Entries, func(e lackingEntry) bool {
+			isThere := endOfEntry(ends, e).revision > EmptyRevision || (e.End.Name == "" && has)
+			return e.Life == life && e.Place == "" && isWhole && !isThere
+		})
+	}
+	return nil
+}

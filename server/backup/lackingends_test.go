@@ -1,0 +1,146 @@
+//go:build integration
+
+package backup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/kv"
+	"flotilla/raft/wire"
+)
+
+// setAside frees a name, and keeps its keyspace for good.
+func (c *cluster) setAside(name string) {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, s *Shipper) error {
+		_, err := s.host.Admin().SetKeyspaceAside(ctx, name)
+		return err
+	})
+}
+
+func TestAKeptKeyspaceIsComparedAlthoughItsNameIsUsedAgain(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		kept := c.createBackedUp("a")
+		old := c.image()
+		lost := c.putAndShip(kept, "lost")
+		c.setAside("a")
+		c.putAndShip(c.create("a"), "of the next tenant")
+		c.revert(old)
+
+		k := c.expectLacking("a", "a")[0]
+		if !strings.HasSuffix(k.Command().String(), fmt.Sprintf("--at %s --as a-%.8s-%d", formatTime(k.Time), k.Life, kept)) {
+			t.Errorf("the advice is %s", k.Command())
+		}
+		c.source.Life = k.Life
+		c.expectRevision("a", Moment{Time: timeAt(k.Time)}, lost.revision)
+	})
+}
+
+func TestARecoveryReportsTheKeyspaceThatTheLostNodesHadKept(t *testing.T) {
+	view := &catalog.View{}
+	view.Groups = []catalog.Group{{}, {ID: 5, Deleted: true}}
+	e := lackingEntry{End: extent{Name: "a", Group: 5}, SameCluster: true, Kept: true}
+	if got := (lackJudge{view: view}).judge(e, &earlierLife{isRecoveredFrom: true}); got != lackFound {
+		t.Errorf("the verdict is %d", got)
+	}
+}
+
+func TestAKeyspaceThatIsRestoredAfterARevertIsStillCompared(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		a, whole := c.create("a"), c.createBackedUp("whole")
+		c.putAndShip(whole, "old")
+		old := c.image()
+		c.putAndShip(a, "lost")
+		c.wait(shipInterval)
+		c.setBucketUp(false)
+		c.revert(old)
+		c.apply(a, put("k", "new", 0))
+		c.replace(c.leader(a), "a", a)
+		c.replace(c.leader(whole), "whole", whole)
+		c.restartAll()
+		c.setBucketUp(true)
+		c.wait(4 * shipInterval)
+		c.expectLacking("a")
+	})
+}
+
+func TestANewClusterIsToldOfKeyspacesThatItHasRestoredFromOlderStates(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.configure(catalog.Backup{})
+		saved := map[string]*bytes.Buffer{"stale": {}, "whole": {}}
+		for name, state := range saved {
+			g := c.create(name)
+			c.putAndShip(g, "old")
+			check(t, c.nodes[1].node.Store().Lookup(g).WriteState(state))
+			if name == "stale" {
+				c.putAndShip(g, "lost")
+			}
+		}
+		c.revert("")
+		for name, state := range saved {
+			options := flotilla.RestoreOptions{State: true, Replace: true}
+			_, err := c.nodes[1].host.Admin().RestoreKeyspace(t.Context(), name, state, options)
+			check(t, err)
+		}
+		c.configure(catalog.Backup{})
+		if k := c.expectLacking("stale")[0]; !k.Uncertain {
+			t.Errorf("the loss is called certain: %+v", k)
+		}
+	})
+}
+
+func TestARestoredClusterWhoseLogIsCompactedGoesByTheKeys(t *testing.T) {
+	const at = 1_800_000_000_000
+	e := lackingEntry{End: extent{Kind: kindChanges, Name: "a", Group: 5, To: 9, Revision: 5, Last: at}}
+	for _, tc := range []struct {
+		precedes, hasKey bool
+		want             lackVerdict
+	}{{true, false, lackUnlikely}, {false, true, lackUnlikely}, {false, false, lackPossible}} {
+		j := lackJudge{view: &catalog.View{}, hasKey: func(wire.GroupID, int64) (bool, error) { return tc.hasKey, nil }}
+		j.view.Epoch = wire.MaxNumber
+		log := leaderEntry{Group: 5, Index: 9, Revision: 1 << 60, Compacted: true, Precedes: tc.precedes}
+		if got := j.judgeKeyspace(e, &earlierLife{}, log); got != tc.want {
+			t.Errorf("%+v: the verdict is %d", tc, got)
+		}
+	}
+}
+
+func TestLostWritesOfOtherGroupsAreReportedBesideThoseOfKeyspaces(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		g := c.create("a")
+		b.EverySeconds = int64(MinEvery.Seconds())
+		c.configure(b)
+		old := c.image()
+		c.apply(g, put("k", "lost", 0))
+		c.retry(func(ctx context.Context, s *Shipper) error {
+			_, err := s.host.Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
+			return err
+		})
+		c.wait(MinEvery)
+		c.revert(old)
+		c.expectLacking("a", "")
+	})
+}
+
+func TestALifeFollowsItsPredecessorWhateverTheClockSays(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		old := c.image()
+		c.putAndShip(g, "lost")
+		entries, err := filepath.Glob(filepath.Join(c.source.URL, livesFolder, "*"))
+		check(t, err)
+		e, _ := parseSeriesEntry(livesFolder + filepath.Base(entries[0]))
+		e.time += dayMillis
+		check(t, os.Rename(entries[0], filepath.Join(c.source.URL, e.key())))
+		c.revert(old)
+		c.expectLacking("a")
+	})
+}

@@ -1,0 +1,79 @@
+package backup
+
+import (
+	"bytes"
+	"io"
+	"math"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+func TestAnEncryptedSectionNamesItsLastCommand(t *testing.T) {
+	classic, err := age.GenerateX25519Identity()
+	check(t, err)
+	hybrid, err := age.GenerateHybridIdentity()
+	check(t, err)
+	b, err := bucket.Open(bucket.Location{URL: t.TempDir()}, nil)
+	check(t, err)
+	defer b.Close()
+	check(t, bucket.Prepare(b))
+
+	largest := commandID{wire.MaxNumber, wire.MaxNumber, math.MinInt64}
+	keys := map[age.Identity]age.Recipient{classic: classic.Recipient(), hybrid: hybrid.Recipient()}
+	for identity, recipient := range keys {
+		for _, want := range []commandID{{}, {7, 2, 1_800_000_000_000}, largest} {
+			var stored bytes.Buffer
+			w := objectWriter{out: &stored, recipients: []age.Recipient{recipient, recipient}}
+			check(t, w.addSmall(sampleExtent, ties{last: want}, []byte("content")))
+			check(t, w.close())
+			p := piece{extent: sampleExtent, object: bucket.Object{Key: "object", Size: int64(stored.Len())}}
+			check(t, b.Put(t.Context(), p.object.Key, bytes.NewReader(stored.Bytes())))
+
+			if got, _, err := readerOf(b, wire.ClusterID{}).readStanza(t.Context(), p); got != want || err != nil {
+				t.Errorf("the stanza has %+v, want %+v: %v", got, want, err)
+			}
+			check(t, decodeSection(w.index.Sections[0], &stored, []age.Identity{identity}, func(r io.Reader) error {
+				content, err := io.ReadAll(r)
+				if string(content) != "content" {
+					t.Errorf("the section has %q", content)
+				}
+				return err
+			}))
+		}
+	}
+}
+
+// The times cannot tell such a command from one whose proposer's clock was a little ahead.
+func TestAnotherCommandOfAlmostTheSameTimeIsAFork(t *testing.T) {
+	key, err := age.GenerateX25519Identity()
+	check(t, err)
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.create("a")
+		c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
+		c.apply(g, put("k", "v", 0))
+		s := c.nodes[1]
+		index, revision := s.node.Store().Lookup(g).Latest()
+		ours := idOf(s.commandAt(g, index))
+		to, err := s.open(s.host.View().Backup())
+		check(t, err)
+		defer to.close()
+		c.wait(2 * shipInterval)
+
+		for want, theirs := range map[pieceVerdict]int64{pieceAccepted: ours.Time, pieceDiffersFromLog: ours.Time - 900} {
+			end := extent{kindChanges, g, "a", index - 1, index, revision, theirs - 100, theirs - 100}
+			check(t, to.putPiece(t.Context(), end, func(w *objectWriter) error {
+				return w.addSmall(end, ties{last: commandID{index, ours.Term, theirs}}, []byte("unread"))
+			}))
+			stored := &storedEnds{shipper: s, target: to, ctx: t.Context()}
+			if got := s.judgeLastEntry(unverifiedPiece{end, time.Now().UnixMilli()}, stored); got != want {
+				t.Errorf("the verdict is %d, want %d", got, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,108 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// A cluster whose disks are reverted to before a move of the backup knows only the old place, which
+// agrees with those disks. So a life that the backup leaves gets a note that names the next place.
+// A cluster that finds a note which its own catalog does not explain has lost that move.
+//
+// The nodes only report the place. They do not go there, because a bucket must not be able to
+// direct them, with their credentials, to any server.
+
+// movedFormat is the version of a movedNote. Older releases never look into its folder.
+var movedFormat = level.Version08.Format("backup moved")
+
+// movedNote says where the backup has gone on after the series Left.
+type movedNote struct {
+	Format       uint64
+	Left         uint64
+	To, Endpoint string `max:"text"`
+	Life         wire.ClusterID
+}
+
+// movedKey names both series, because a reverted cluster may leave the same one for another place.
+func movedKey(life wire.ClusterID, left, next uint64) string {
+	return fmt.Sprintf("%smoved-%d-%d", earlierFolder(life), left, next)
+}
+
+// placesOf returns the former places of the backup, followed by the present one.
+func placesOf(view *catalog.View) (places []catalog.Backup) {
+	for _, f := range view.FormerBackups() {
+		places = append(places, catalog.Backup{
+			To:          f.To,
+			Endpoint:    f.Endpoint,
+			Region:      f.Region,
+			Credentials: f.Credentials,
+			Life:        f.Life,
+			Series:      f.Series,
+		})
+	}
+	return append(places, view.Backup())
+}
+
+// isAt reports whether the settings b name that place.
+func isAt(b catalog.Backup, to, endpoint string) bool { return b.To == to && b.Endpoint == endpoint }
+
+// leaveNote tells the former place t that the backup has gone on with the settings next.
+func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup) error {
+	if isAt(t.settings, next.To, next.Endpoint) {
+		return nil // The backup was only stopped for a while.
+	}
+	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
+		return err
+	}
+	life, _ := parseID(next.Life)
+	note := movedNote{movedFormat, t.settings.Series, next.To, next.Endpoint, cmp.Or(life, s.cluster())}
+	return putChecked(ctx, t.bucket, movedKey(t.lifeID, t.settings.Series, next.Series), &note)
+}
+
+// showsLostMove reports whether the note in life tells of a move that the catalog lacks.
+func (note movedNote) showsLostMove(view *catalog.View, life foundLife) bool {
+	if life.latest.series != note.Left {
+		return false // The backup has come back to the life since.
+	}
+	places := placesOf(view)
+	left := slices.IndexFunc(places, func(b catalog.Backup) bool { return b.Series == note.Left })
+	// The lives of a place are compared once the backup is there, whichever way has led to it.
+	wentThere := func(b catalog.Backup) bool { return isAt(b, note.To, note.Endpoint) }
+	return !wentThere(view.Backup()) && (left < 0 || !slices.ContainsFunc(places[left+1:], wentThere))
+}
+
+// addLostMoves adds an entry to record for each note in life that shows a lost move.
+func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, life foundLife, record *lackingRecord) error {
+	objects, err := listEarlierFolder(ctx, b, life.id)
+	if err != nil {
+		return err
+	}
+	for _, o := range objects {
+		if o.Key == lackingKey(life.id) {
+			continue
+		}
+		var note movedNote
+		isIntact, err := readChecked(ctx, b, o, &note)
+		if err != nil {
+			return err
+		}
+		if isIntact && note.Format == movedFormat && note.showsLostMove(s.host.View(), life) {
+			record.add(lackingEntry{
+				Life:      note.Life,
+				Place:     note.To,
+				Endpoint:  note.Endpoint,
+				Lacks:     true,
+				Uncertain: true,
+				Note:      o.Key,
+			})
+		}
+	}
+	return nil
+}

@@ -44,9 +44,14 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 		if others {
 			checks = nil
 		}
-		checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
-		// This header shows the caller that the check was made. Versions before 0.4 ignore ?whole,
-		// and answer "ok" without checking.
+		// No survey can turn a failed check into a 200. It would only take time from a node that is
+		// rebuilding, and the pause after it would delay the first answer that can be 200.
+		hasFailed := slices.ContainsFunc(checks, func(c Check) bool { return c.Err != nil })
+		if !hasFailed || r.URL.Query().Has("verbose") {
+			checks = append(checks, Check{Name: "whole", Err: s.checkWhole(others)})
+		}
+		// This header shows the caller that a 200 includes the check. Versions before 0.4 ignore
+		// ?whole, and answer "ok" without checking.
 		w.Header().Set("Flotilla-Checked", "whole")
 	}
 

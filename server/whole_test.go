@@ -1,8 +1,13 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -37,4 +42,47 @@ func TestOnlyTheVotesOfOtherNodesAreMissed(t *testing.T) {
 	want("it was removed, and can be replaced", wire.NoNode, false)
 	st.Nodes[1], g.State = protocol.NodeStatus{ID: 2, State: "removed"}, protocol.GroupLeaderless
 	want("the majority was removed", wire.NoNode, true)
+}
+
+// reportingHost is a node without peers, whose reports a test makes.
+type reportingHost struct {
+	*fakeHost
+	makeReport func() *protocol.Status
+}
+
+func (h reportingHost) report() *protocol.Status { return h.makeReport() }
+
+func (h reportingHost) fetchReports(context.Context, []wire.NodeID, []string) ([]client.Report, error) {
+	return nil, nil
+}
+
+func newReportingServer(t *testing.T, h *fakeHost, makeReport func() *protocol.Status) *Server {
+	s := newServer(reportingHost{h, makeReport}, Config{}, defaultLimits())
+	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
+	return s
+}
+
+func TestANodeThatIsNotReadySurveysOnlyIfTheAnswerNeedsIt(t *testing.T) {
+	host := &fakeHost{id: 1, b: newBackend(1)}
+	surveyed := false
+	s := newReportingServer(t, host, func() *protocol.Status {
+		surveyed = true
+		return &protocol.Status{Node: 1}
+	})
+	want := func(query string, code int, withSurvey bool) {
+		t.Helper()
+		surveyed = false
+		answer := httptest.NewRecorder()
+		s.readyz(answer, httptest.NewRequest("GET", "/readyz?"+query, nil))
+		if answer.Code != code || surveyed != withSurvey || answer.Header().Get("Flotilla-Checked") != "whole" {
+			t.Errorf("%s: %d with %v, surveyed: %v", query, answer.Code, answer.Header(), surveyed)
+		}
+	}
+
+	host.health.Store(&Health{Checks: []Check{{Name: "replicas", Err: errors.New("no vote yet")}}})
+	want("whole", http.StatusServiceUnavailable, false)
+	want("whole&verbose", http.StatusServiceUnavailable, true)
+	want("whole=others", http.StatusOK, true)
+	host.health.Store(&Health{})
+	want("whole", http.StatusOK, true)
 }

@@ -103,15 +103,17 @@ type wholeChecks struct {
 // Concurrent callers share one survey. If exceptSelf is set, the replicas on this node may be
 // missing.
 func (s *Server) checkWhole(exceptSelf bool) error {
-	// After each survey, pause for four times as long as it took, but at most a second.
-	// Unauthorized callers then cannot keep the nodes busy with surveys.
+	// After each survey, pause for four times as long as it worked, but at most a second.
+	// Unauthorized callers then cannot keep the nodes busy with surveys. The delays between a
+	// survey's rounds do not count, because they keep no node busy.
 	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
 		// Sleep fails only if the server is closing, and the check "serving" reports that.
 		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next))
-		began := time.Now()
+		before := s.surveys.worked.Load()
 		surveyed := s.survey()
-		s.wholeChecks.next = time.Now().Add(min(idlePerWork*time.Since(began), maxIdle))
+		worked := time.Duration(s.surveys.worked.Load() - before)
+		s.wholeChecks.next = time.Now().Add(min(idlePerWork*worked, maxIdle))
 		return surveyed
 	})
 	if exceptSelf {

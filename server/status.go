@@ -56,6 +56,9 @@ type surveys struct {
 	// inside share.
 	begun   atomic.Uint64
 	waiting atomic.Int64
+	// worked sums the time that the surveys have spent on reports, without the delays between their
+	// rounds. It is a time.Duration.
+	worked atomic.Int64
 	// turn is full during a survey, and guards the fields below. It is no mutex, because a survey
 	// waits for other nodes, and a goroutine that waits for a mutex stops the clock of a simulated
 	// test.
@@ -90,6 +93,9 @@ func (s *surveys) share(run func() *protocol.Status) *protocol.Status {
 	}
 	return result
 }
+
+// noteWork adds the time since began to s.worked.
+func (s *surveys) noteWork(began time.Time) { s.worked.Add(int64(time.Since(began))) }
 
 // plainStatus returns the status of the host.
 func (s *Server) plainStatus() *protocol.Status {
@@ -137,17 +143,18 @@ func (s *Server) report() *protocol.Status {
 func (s *Server) survey() *protocol.Status {
 	host, ok := s.host.(reporter)
 	if !ok {
+		defer s.surveys.noteWork(time.Now())
 		return s.plainStatus()
 	}
 
 	return s.surveys.share(func() *protocol.Status {
-		began, merged := time.Now(), s.collect(host, s.report())
+		began, merged := time.Now(), s.surveyOnce(host)
 		// If a group is in the middle of a routine change, collect the reports once more. Skip that
 		// if the first round was slow, because a second one might exceed the client's timeout.
 		if slices.ContainsFunc(merged.Groups, unsettled) &&
 			time.Since(began) < reportTimeout/4 &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			merged = s.collect(host, s.report())
+			merged = s.surveyOnce(host)
 		}
 		// Collect the reports again, for up to settleTime, while there is a finding that may be
 		// transient and that the previous survey did not end with.
@@ -155,11 +162,17 @@ func (s *Server) survey() *protocol.Status {
 		for slices.ContainsFunc(transientFindings(merged), isNew) &&
 			time.Since(began)+resurveyDelay < settleTime &&
 			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			merged = s.collect(host, s.report())
+			merged = s.surveyOnce(host)
 		}
 		s.surveys.persistent = transientFindings(merged)
 		return merged
 	})
+}
+
+// surveyOnce makes one round of a survey.
+func (s *Server) surveyOnce(host reporter) *protocol.Status {
+	defer s.surveys.noteWork(time.Now())
+	return s.collect(host, s.report())
 }
 
 // transientFindings returns the codes of those findings in st that may only mean that a node is

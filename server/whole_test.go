@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -85,4 +87,46 @@ func TestANodeThatIsNotReadySurveysOnlyIfTheAnswerNeedsIt(t *testing.T) {
 	want("whole=others", http.StatusOK, true)
 	host.health.Store(&Health{})
 	want("whole", http.StatusOK, true)
+}
+
+func TestThePauseAfterASurveyFollowsItsWorkAndNotItsWaiting(t *testing.T) {
+	for name, c := range map[string]struct {
+		reportTakes time.Duration
+		electing    bool
+		pause       time.Duration
+	}{
+		"one round":                 {10 * time.Millisecond, false, 40 * time.Millisecond},
+		"two rounds around a delay": {10 * time.Millisecond, true, 80 * time.Millisecond},
+		"a slow round":              {400 * time.Millisecond, false, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				var began []time.Time
+				s := newReportingServer(t, &fakeHost{id: 1, b: newBackend(1)}, func() *protocol.Status {
+					began = append(began, time.Now())
+					time.Sleep(c.reportTakes)
+					return reportOfOneGroup(c.electing)
+				})
+				_ = s.checkWhole(false)
+				ended, rounds := time.Now(), len(began)
+				_ = s.checkWhole(false)
+				if pause := began[rounds].Sub(ended); pause != c.pause {
+					t.Errorf("after %d rounds the pause is %v, want %v", rounds, pause, c.pause)
+				}
+			})
+		})
+	}
+}
+
+// reportOfOneGroup returns the report of node 1, the only voter of group 0.
+func reportOfOneGroup(electing bool) *protocol.Status {
+	g := protocol.GroupStatus{Voters: []wire.NodeID{1}, Leader: 1, Term: 1, Commit: 9, Applied: 9}
+	if electing {
+		g.Leader = wire.NoNode
+	}
+	return &protocol.Status{
+		Node:   1,
+		Nodes:  []protocol.NodeStatus{{ID: 1, State: "up", Reached: true}},
+		Groups: []protocol.GroupStatus{g},
+	}
 }

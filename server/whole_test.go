@@ -1,9 +1,16 @@
 package server
 
 import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
 	"testing"
+	"time"
 
+	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -37,4 +44,89 @@ func TestOnlyTheVotesOfOtherNodesAreMissed(t *testing.T) {
 	want("it was removed, and can be replaced", wire.NoNode, false)
 	st.Nodes[1], g.State = protocol.NodeStatus{ID: 2, State: "removed"}, protocol.GroupLeaderless
 	want("the majority was removed", wire.NoNode, true)
+}
+
+// reportingHost is a node without peers, whose reports a test makes.
+type reportingHost struct {
+	*fakeHost
+	makeReport func() *protocol.Status
+}
+
+func (h reportingHost) report() *protocol.Status { return h.makeReport() }
+
+func (h reportingHost) fetchReports(context.Context, []wire.NodeID, []string) ([]client.Report, error) {
+	return nil, nil
+}
+
+func newReportingServer(t *testing.T, h *fakeHost, makeReport func() *protocol.Status) *Server {
+	s := newServer(reportingHost{h, makeReport}, Config{}, defaultLimits())
+	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
+	return s
+}
+
+func TestANodeThatIsNotReadySurveysOnlyIfTheAnswerNeedsIt(t *testing.T) {
+	host := &fakeHost{id: 1, b: newBackend(1)}
+	surveyed := false
+	s := newReportingServer(t, host, func() *protocol.Status {
+		surveyed = true
+		return &protocol.Status{Node: 1}
+	})
+	want := func(query string, code int, withSurvey bool) {
+		t.Helper()
+		surveyed = false
+		answer := httptest.NewRecorder()
+		s.readyz(answer, httptest.NewRequest("GET", "/readyz?"+query, nil))
+		if answer.Code != code || surveyed != withSurvey || answer.Header().Get("Flotilla-Checked") != "whole" {
+			t.Errorf("%s: %d with %v, surveyed: %v", query, answer.Code, answer.Header(), surveyed)
+		}
+	}
+
+	host.health.Store(&Health{Checks: []Check{{Name: "replicas", Err: errors.New("no vote yet")}}})
+	want("whole", http.StatusServiceUnavailable, false)
+	want("whole&verbose", http.StatusServiceUnavailable, true)
+	want("whole=others", http.StatusOK, true)
+	host.health.Store(&Health{})
+	want("whole", http.StatusOK, true)
+}
+
+func TestThePauseAfterASurveyFollowsItsWorkAndNotItsWaiting(t *testing.T) {
+	for name, c := range map[string]struct {
+		reportTakes time.Duration
+		electing    bool
+		pause       time.Duration
+	}{
+		"one round":                 {10 * time.Millisecond, false, 40 * time.Millisecond},
+		"two rounds around a delay": {10 * time.Millisecond, true, 80 * time.Millisecond},
+		"a slow round":              {400 * time.Millisecond, false, time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				var began []time.Time
+				s := newReportingServer(t, &fakeHost{id: 1, b: newBackend(1)}, func() *protocol.Status {
+					began = append(began, time.Now())
+					time.Sleep(c.reportTakes)
+					return reportOfOneGroup(c.electing)
+				})
+				_ = s.checkWhole(false)
+				ended, rounds := time.Now(), len(began)
+				_ = s.checkWhole(false)
+				if pause := began[rounds].Sub(ended); pause != c.pause {
+					t.Errorf("after %d rounds the pause is %v, want %v", rounds, pause, c.pause)
+				}
+			})
+		})
+	}
+}
+
+// reportOfOneGroup returns the report of node 1, the only voter of group 0.
+func reportOfOneGroup(electing bool) *protocol.Status {
+	g := protocol.GroupStatus{Voters: []wire.NodeID{1}, Leader: 1, Term: 1, Commit: 9, Applied: 9}
+	if electing {
+		g.Leader = wire.NoNode
+	}
+	return &protocol.Status{
+		Node:   1,
+		Nodes:  []protocol.NodeStatus{{ID: 1, State: "up", Reached: true}},
+		Groups: []protocol.GroupStatus{g},
+	}
 }

@@ -18,7 +18,7 @@ import (
 // docs/reference/set-aside.md describes its fields.
 type Aside = ops.Aside
 
-// AsideGroup is a group of which an Aside has data. Its Standing says what has become of the group
+// AsideGroup describes one group's data in an Aside. Its Standing says what has become of the group
 // in the cluster: "unknown", "no_replica", "replaced", "unchecked", "deleted" or "continued". None
 // of these proves that the cluster has every write of the Aside.
 type AsideGroup = ops.AsideGroup

@@ -89,7 +89,7 @@ type Aside struct {
 // Time returns when a was last changed, which is normally when it was set aside.
 func (a Aside) Time() time.Time { return time.Unix(0, a.Stamp).UTC() }
 
-// AsideGroup is a group of which an Aside has data.
+// AsideGroup describes one group's data in an Aside.
 type AsideGroup struct {
 	ID wire.GroupID `json:"group"`
 	// Keyspace is the name under which a save has the group. It is empty unless that is a keyspace.

@@ -40,7 +40,7 @@ type contents struct {
 	inspected time.Time
 }
 
-// heldGroup is a group of which an entry has commands or a state.
+// heldGroup describes the commands or the state that an entry holds for one group.
 type heldGroup struct {
 	id              wire.GroupID
 	hasKeyspaceFile bool

@@ -114,7 +114,7 @@ func liveGroup(view *catalog.View, id wire.GroupID) (catalog.Group, bool) {
 	return g, found && !g.Deleted
 }
 
-// standingByID judges a group of which only the id is known. That id may have meant another group.
+// standingByID judges a group by its id alone. That id may have meant another group.
 func (c *cluster) standingByID(id wire.GroupID) ops.Standing {
 	is, found := c.now.FindGroup(id)
 	switch {

@@ -26,6 +26,8 @@ const (
 type question struct {
 	// names selects keyspaces. It is everyName for all, and empty for none.
 	names []string
+	// group, unless it is 0, leaves out all other keyspaces of those names.
+	group wire.GroupID
 	// allGroups asks for the snapshots of all groups that are not keyspaces. Without it, an account
 	// has only those of the catalog.
 	allGroups bool
@@ -373,6 +375,9 @@ func (a *account) readHistories(ctx context.Context) error {
 	}
 	if err := a.addVanished(ctx); err != nil {
 		return err
+	}
+	if a.group != 0 {
+		a.histories = slices.DeleteFunc(a.histories, func(h *keyspaceHistory) bool { return h.id().Group != a.group })
 	}
 	err := a.sortByHolder(ctx, a.histories)
 	a.backdateVanished()

@@ -168,10 +168,7 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 	}
 	var keys []string
 	if !slices.Contains(lives[t.lifeID].series, t.settings.Series) {
-		at, err := s.timeForSeries(ctx, t, lives)
-		if err != nil {
-			return false, err
-		}
+		at := s.timeForSeries(ctx, t, lives)
 		keys = append(keys, seriesEntry{t.lifeID, s.cluster(), t.settings.Series, at}.key())
 	}
 	if !lives[t.lifeID].hasMarker {
@@ -186,26 +183,28 @@ func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ erro
 // timeForSeries returns the time for a new series entry of t's life. These times put the lives and
 // their series in order. So the result is later than all that may precede the series, even if a
 // clock has been set back since, as at the revert of a virtual machine.
-func (s *Shipper) timeForSeries(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (int64, error) {
-	at, isNewLife := time.Now().UnixMilli(), lives[t.lifeID].began == 0
+func (s *Shipper) timeForSeries(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) int64 {
+	// A slow listing must not hold the backup up, so the times of the objects are best effort.
+	ctx, cancel := context.WithTimeout(ctx, shipInterval)
+	defer cancel()
+	now := time.Now().UnixMilli()
+	at, isNewLife := now, lives[t.lifeID].began == 0
 	for _, life := range lives {
 		if life.cluster == s.cluster() {
 			at = max(at, life.latest.time+1)
+		}
+		if !isNewLife {
 			continue
 		}
-		// A life of another cluster precedes this one if it has ended by now (see lineage).
-		if !isNewLife || life.name(ctx, t.bucket) != s.host.View().Identity.ClusterName {
-			continue
-		}
-		times, err := life.times(ctx, t.bucket)
-		if err != nil {
-			return 0, err
-		}
-		for _, writtenAt := range times {
-			at = max(at, writtenAt+1)
+		// A life of another cluster precedes this one only if it has ended by then (see lineage).
+		isSetBack := life.cluster == s.cluster() && life.latest.time > now
+		isNamesake := life.cluster != s.cluster() && life.name(ctx, t.bucket) == s.host.View().Identity.ClusterName
+		if isSetBack || isNamesake {
+			times, _ := life.times(ctx, t.bucket)
+			at = max(at, slices.Max(append(times, 0))+1)
 		}
 	}
-	return at, nil
+	return at
 }
 
 // ensureRegistered calls register before anything is shipped to t's life. It does nothing for a

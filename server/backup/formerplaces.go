@@ -42,12 +42,15 @@ func (s *Shipper) visitFormerPlaces() {
 		// The newest come first, because their records know which of the older ones are done.
 		for i, former := range slices.Backward(places[:len(places)-1]) {
 			record := s.lacking.shown.Load() // It is nil unless this node leads group 0.
-			if record == nil || present.IsZero() {
+			if record == nil || s.lacking.shownFor.Load() != backupLocationOf(present) {
 				break
 			}
 			v := record.visitOf(former.Series)
-			// The lives at the present place are compared anyway.
-			if v.Ended || isAt(present, former.To, former.Endpoint) || !v.isDue(lastTry[v.Series]) {
+			// A later stay at the same place has compared the lives of this one.
+			hasReturned := slices.ContainsFunc(places[i+1:], func(b catalog.Backup) bool {
+				return isAt(b, former.To, former.Endpoint)
+			})
+			if v.Ended || hasReturned || !v.isDue(lastTry[v.Series]) {
 				continue
 			}
 			s.visitFormerPlace(v, former, places[i+1], present)

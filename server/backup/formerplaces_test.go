@@ -80,6 +80,18 @@ func TestWhatWasSettledAfterAMoveStaysSettled(t *testing.T) {
 	})
 }
 
+func TestAMoveDoesNotBringBackWhatWasSettled(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.configure(catalog.Backup{})
+		c.stopBackup()
+		c.loseWrites(catalog.Backup{})
+		c.expectLacking("a", "newcomer")
+		c.callLacking(lackingCall{Settles: true})
+		c.moveBackup()
+		c.expectLacking()
+	})
+}
+
 func TestARevertToBeforeAMoveIsReported(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, first := c.createBackedUp("a"), c.source.URL

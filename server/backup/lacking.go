@@ -40,7 +40,9 @@ const (
 // lackingWatch is what the leader of group 0 knows of the lacking writes.
 type lackingWatch struct {
 	// shown is the record for readers, or nil. A record never changes once it is stored here.
-	shown atomic.Pointer[lackingRecord]
+	// shownFor is the backupLocation to which it belongs.
+	shown    atomic.Pointer[lackingRecord]
+	shownFor atomic.Value
 
 	// turn is a lock that guards the other fields, and is held during a review. It is a channel so
 	// that a caller can give up.
@@ -105,7 +107,7 @@ func (s *Shipper) reviewLackingIfDue() {
 		s.workErrors.record(workLacking, nil)
 		return
 	}
-	hasWork := w.record.hasUndecided() || w.isRelistDue() || len(w.record.newlyKept(s.host.View())) > 0
+	hasWork := w.record.hasUndecided() || w.isRelistDue() || !slices.Equal(w.record.Kept, s.keptAfter(w.record.Kept))
 	if w.isCurrentFor(settings) && !hasWork {
 		w.settings = settings // The series may have changed.
 		s.workErrors.record(workLacking, nil)
@@ -156,7 +158,7 @@ func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, ed
 		return err
 	}
 	mustBeStored := edit != nil && edit(&next)
-	next.Kept = append(next.Kept, next.newlyKept(s.host.View())...)
+	next.Kept = s.keptAfter(next.Kept)
 	next.dropOutdated(s.host.View())
 
 	if !next.equal(stored) {
@@ -165,6 +167,7 @@ func (s *Shipper) reviewLacking(ctx context.Context, settings catalog.Backup, ed
 	// A bucket that is full or read-only must not hide a loss. But it must not settle one.
 	if err == nil || !mustBeStored {
 		w.shown.Store(&next)
+		w.shownFor.Store(backupLocationOf(settings))
 		w.record, w.settings, w.isCurrent = next, settings, err == nil
 	}
 	if err != nil {
@@ -191,7 +194,7 @@ func (s *Shipper) loadLacking(ctx context.Context, t *target) (stored, next lack
 	own := found[t.lifeID]
 	if own.began == 0 {
 		// The life is not announced yet, or the announcement is lost.
-		own = foundLife{id: t.lifeID, cluster: s.cluster(), began: time.Now().UnixMilli()}
+		own = foundLife{id: t.lifeID, cluster: s.cluster(), began: s.timeForSeries(ctx, t, found)}
 	}
 	if len(found) == 0 && t.settings.Life != "" {
 		return stored, next, fmt.Errorf("%s has nothing of this cluster", t.settings.To)

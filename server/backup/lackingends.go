@@ -103,6 +103,21 @@ func (s *Shipper) describeLife(ctx context.Context, t *target, life foundLife) (
 	return e, nil
 }
 
+// keptAfter brings lackingRecord.Kept up to date. A keyspace leaves it only by a deletion that is
+// surely of this life. Reverted disks merely lack it, and a recovery may be about to leave the life.
+func (s *Shipper) keptAfter(was []wire.GroupID) []wire.GroupID {
+	view := s.host.View()
+	kept := slices.DeleteFunc(slices.Clone(was), func(id wire.GroupID) bool {
+		return isDeleted(view, id) && s.isReconciled(view) && s.knownHistory().Fork == ""
+	})
+	for g := range view.Live() {
+		if g.IsKept() && g.FormerName != "" && !slices.Contains(kept, g.ID) {
+			kept = append(kept, g.ID)
+		}
+	}
+	return kept
+}
+
 // wantedEnds returns entries for the keyspaces that have had one name, oldest first. It takes the
 // last of them, and those that were kept. The others were deleted or replaced on purpose.
 func wantedEnds(common lackingEntry, namesakes []groupEnd, kept []wire.GroupID) (entries []lackingEntry) {

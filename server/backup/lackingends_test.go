@@ -36,11 +36,16 @@ func TestAKeptKeyspaceIsComparedAlthoughItsNameIsUsedAgain(t *testing.T) {
 		c.revert(old)
 
 		k := c.expectLacking("a", "a")[0]
-		if !strings.HasSuffix(k.Command().String(), fmt.Sprintf("--at %s --as a-%.8s-%d", formatTime(k.Time), k.Life, kept)) {
+		if !strings.HasSuffix(k.Command().String(), fmt.Sprintf("--group %d --as a-%.8s-%[1]d", kept, k.Life)) {
 			t.Errorf("the advice is %s", k.Command())
 		}
 		c.source.Life = k.Life
-		c.expectRevision("a", Moment{Time: timeAt(k.Time)}, lost.revision)
+		state, err := c.reader().RestoreNamesake(t.Context(), "a", kept, Moment{})
+		check(t, err)
+		defer state.Close()
+		if state.Group != kept || state.Revision != lost.revision {
+			t.Errorf("it gives revision %d of group %d", state.Revision, state.Group)
+		}
 	})
 }
 
@@ -141,6 +146,10 @@ func TestALifeFollowsItsPredecessorWhateverTheClockSays(t *testing.T) {
 		e.time += dayMillis
 		check(t, os.Rename(entries[0], filepath.Join(c.source.URL, e.key())))
 		c.revert(old)
-		c.expectLacking("a")
+		earlier := c.expectLacking("a")[0].Life
+		c.source.Life = LatestLife
+		if c.reader().Life() == earlier {
+			t.Error("the earlier life counts as the latest")
+		}
 	})
 }

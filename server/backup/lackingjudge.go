@@ -173,9 +173,11 @@ func (j lackJudge) question(e lackingEntry, life *earlierLife) (_ leaderEntry, e
 	if e.End.Name == "" {
 		return q, isKnown && !g.Deleted && g.Name == "" && !e.isOfWholeLife()
 	}
-	// A keyspace that a restore has replaced because it had no quorum will never answer.
+	// A keyspace that a restore has replaced because it had no quorum may never answer. One that is
+	// kept is waited for, unless its quorum is given up.
 	isSetAside := g.FormerName == e.End.Name && (e.isAncestor(life) || e.Kept)
-	if g.Name == e.End.Name || (isSetAside && hasMajority(g.Members.Voters, j.reached)) {
+	mayAnswer := hasMajority(g.Members.Voters, j.reached) || (e.Kept && 2*j.view.LostVoters(&g) < len(g.Members.Voters))
+	if g.Name == e.End.Name || (isSetAside && mayAnswer) {
 		return q, true
 	}
 	q.Group, exists = j.view.Keyspace(e.End.Name)
@@ -184,9 +186,7 @@ func (j lackJudge) question(e lackingEntry, life *earlierLife) (_ leaderEntry, e
 
 // judge decides whether the cluster lacks the writes of e.
 func (j lackJudge) judge(e lackingEntry, life *earlierLife) lackVerdict {
-	// A recovery deletes a keyspace whose name the lost nodes had given to another, even if they
-	// had kept it. Any other deletion is an operator's.
-	if e.isAncestor(life) && isDeleted(j.view, e.End.Group) && !(e.Kept && life.isRecoveredFrom) {
+	if j.wasGivenUp(e, life) {
 		return lackUnlikely
 	}
 	isLostAt := func(f catalog.Fork) bool { return lostAt(f, j.view, e.End) != "" }
@@ -202,9 +202,20 @@ func (j lackJudge) judge(e lackingEntry, life *earlierLife) lackVerdict {
 	case !answered:
 		return lackUndecided
 	case e.End.Name == "":
-		return e.judgeOtherGroup(log)
+		return e.judgeOtherGroup(log, e.isAncestor(life))
 	}
 	return j.judgeKeyspace(e, life, log)
+}
+
+// wasGivenUp reports whether e's group was deleted by somebody who wanted none of its writes.
+func (j lackJudge) wasGivenUp(e lackingEntry, life *earlierLife) bool {
+	if !e.isAncestor(life) || !isDeleted(j.view, e.End.Group) {
+		return false
+	}
+	// A recovery deletes a keyspace whose name the lost nodes had given to another, even if they
+	// had kept it. And after a revert, it may have been replaced by an older state and expired.
+	_, hasSuccessor := j.view.Keyspace(e.End.Name)
+	return !(e.Kept && life.isRecoveredFrom) && !(e.Reverted && !e.Kept && hasSuccessor)
 }
 
 // judgeKeyspace is judge for a keyspace about which a leader has answered.
@@ -243,19 +254,21 @@ func (j lackJudge) judgeRestored(end extent, g wire.GroupID) lackVerdict {
 	hasLastWrite, err := j.hasKey(g, end.Revision)
 	if err == nil && hasLastWrite {
 		return lackUnlikely
+	} else if wire.CodeOf(err) == wire.CodeNoLeader {
+		return lackUndecided
 	}
 	// The last write may also have been a deletion, or have been overwritten since.
 	return lackPossible
 }
 
 // judgeOtherGroup decides for a group that is no keyspace. Its commands have no times, and a revert
-// may give another command the same index and term.
-func (e lackingEntry) judgeOtherGroup(log leaderEntry) lackVerdict {
+// or a new bootstrap may give another command the same index and term.
+func (e lackingEntry) judgeOtherGroup(log leaderEntry, isAncestor bool) lackVerdict {
 	isExact := e.Term != 0
 	switch {
 	case isExact && (log.Beyond || (!log.Compacted && log.Command.Term != e.Term)):
 		return lackFound
-	case log.Beyond || e.Reverted:
+	case log.Beyond || e.Reverted || (!isAncestor && !log.Precedes):
 		return lackPossible
 	}
 	return lackUnlikely

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -69,6 +70,50 @@ func TestOnlyADescendantsTombstoneExcusesAKeyspace(t *testing.T) {
 	for descends, want := range map[bool]lackVerdict{true: lackUnlikely, false: lackFound} {
 		if got := (lackJudge{view: view}).judge(e, &earlierLife{isRecoveredFrom: descends}); got != want {
 			t.Errorf("descends: %t: the verdict is %d, want %d", descends, got, want)
+		}
+	}
+}
+
+func TestOnlyTheStateOfAnEntrySettlesIt(t *testing.T) {
+	end := extent{Name: "a", Group: 5, Revision: 7, Last: 900}
+	here, former := lackingEntry{End: end}, lackingEntry{End: end, Place: "/former", Own: true}
+	returnedTo := lackingEntry{End: end, Place: "/present", Own: true}
+	for name, c := range map[string]struct {
+		entry          lackingEntry
+		place          string
+		revision, time int64
+		want           bool
+	}{
+		"its place":                      {here, "", 7, 950, true},
+		"an older state":                 {here, "", 6, 800, false},
+		"another name of its place":      {here, "/mounted", 7, 900, true},
+		"its former place":               {former, "/former", 7, 950, true},
+		"the same id at another place":   {former, "", 8, 2000, false},
+		"a life that has gone on itself": {returnedTo, "", 8, 2000, false},
+	} {
+		q := ops.LackingRequest{Group: 5, Place: c.place, Revision: c.revision, Time: c.time}
+		if got := c.entry.isRestoredBy(q, "/present"); got != c.want {
+			t.Errorf("%s settles it: %t", name, got)
+		}
+	}
+}
+
+func TestAnotherGroupIsClearedOnlyByItsOwnHistory(t *testing.T) {
+	e, same := lackingEntry{Term: 2}, leaderEntry{Command: commandID{Term: 2}}
+	for name, c := range map[string]struct {
+		log        leaderEntry
+		isAncestor bool
+		want       lackVerdict
+	}{
+		"its own log":               {same, true, lackUnlikely},
+		"a recovery in its place":   {leaderEntry{Command: commandID{Term: 9}}, true, lackFound},
+		"a new bootstrap":           {same, false, lackPossible},
+		"restored from that state":  {leaderEntry{Compacted: true, Precedes: true}, false, lackUnlikely},
+		"restored, and compacted":   {leaderEntry{Compacted: true}, false, lackPossible},
+		"restored from an old copy": {leaderEntry{Beyond: true}, false, lackFound},
+	} {
+		if got := e.judgeOtherGroup(c.log, c.isAncestor); got != c.want {
+			t.Errorf("%s: the verdict is %d, want %d", name, got, c.want)
 		}
 	}
 }

@@ -15,6 +15,10 @@ import (
 
 // This file gathers the cluster's side of the evidence for lackingjudge.go.
 
+// maxElections is how many entries without a command are expected between the last command of a
+// saved state and its index.
+const maxElections = 32
+
 // leadersService asks a node to describe one entry in the log of each of several groups. The
 // node answers only for those that it leads, because a leader's log has all that is committed.
 var leadersService = peerrpc.NewService(
@@ -32,7 +36,7 @@ type leaderEntry struct {
 	// Revision is the present revision of a keyspace.
 	Revision int64
 	// Beyond says that the log ends before Index, and Compacted that it begins after it. Precedes
-	// says that it begins right after it.
+	// says that it begins at most maxElections entries later, as after a restore of that state.
 	Beyond, Compacted, Precedes bool
 	// Hash is the parentHash of the entry's last command, and Command its id. Both are zero if it
 	// has none.
@@ -64,7 +68,7 @@ func (s *Shipper) serveLeaders(_ context.Context, _ flotilla.NodeID, q leaderEnt
 		if err != nil && !e.Compacted {
 			continue
 		}
-		e.Precedes = e.Compacted && !s.hasCompacted(position{Group: e.Group, Index: e.Index})
+		e.Precedes = e.Compacted && !s.hasCompacted(position{Group: e.Group, Index: e.Index + maxElections})
 		e.Hash, e.Command = parentHashOf(lastOf(commands)), idOf(lastOf(commands))
 		reply.Of = append(reply.Of, e)
 	}

@@ -33,8 +33,7 @@ type lackingRecord struct {
 	Kept []wire.GroupID
 	// Visits are those of the former places (see formerplaces.go).
 	Visits []visit
-	// Settled has the entries of other places that have ended here. The records there still have
-	// them.
+	// Settled has the entries that have ended. The record of another place may still have them.
 	Settled []entryID
 }
 
@@ -124,7 +123,7 @@ func (r *lackingRecord) add(entries ...lackingEntry) {
 // settle removes the entries for which isSelected is true.
 func (r *lackingRecord) settle(isSelected func(lackingEntry) bool) {
 	for _, e := range r.Entries {
-		if e.Place != "" && isSelected(e) {
+		if isSelected(e) {
 			r.Settled = append(r.Settled, e.id())
 		}
 	}
@@ -137,16 +136,6 @@ func setOf[T comparable](list []T) map[T]bool {
 		set[element] = true
 	}
 	return set
-}
-
-// newlyKept returns the keyspaces that view keeps for good, and that r.Kept lacks.
-func (r lackingRecord) newlyKept(view *catalog.View) (ids []wire.GroupID) {
-	for g := range view.Live() {
-		if g.IsKept() && g.FormerName != "" && !slices.Contains(r.Kept, g.ID) {
-			ids = append(ids, g.ID)
-		}
-	}
-	return ids
 }
 
 // visitOf returns the visit of the former place with that series, which may not have begun.

@@ -69,8 +69,7 @@ func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lacking
 		// The operator has not seen an undecided entry, so only its life and its name settle it.
 		isNamed := q.Selection.Life != "" && q.Selection.Keyspace != ""
 		record.settle(func(e lackingEntry) bool {
-			restored := q.Selection
-			if restored.Group != 0 && (restored.Group != e.End.Group || restored.Revision < e.End.Revision) {
+			if q.Selection.Group != 0 && !e.isRestoredBy(q.Selection, view.Backup().To) {
 				return false
 			}
 			return q.Settles && (e.Lacks || isNamed) && q.Selection.Selects(e.describe(view))
@@ -91,6 +90,17 @@ func (s *Shipper) serveLacking(ctx context.Context, _ flotilla.NodeID, q lacking
 		return list, &wire.Error{Code: wire.CodeNoLeader, Detail: "the backup has yet to be checked against the recovery"}
 	}
 	return list, nil
+}
+
+// isRestoredBy reports whether the state that a restore has read has the writes of e. present is
+// the backup's present place.
+//
+// A revert reuses revisions, so a higher one counts only in e's own life. That takes the same
+// place, and a life to which the cluster has not returned. Any other place must have e's very end.
+func (e lackingEntry) isRestoredBy(q ops.LackingRequest, present string) bool {
+	isSameLife := cmp.Or(q.Place, present) == cmp.Or(e.Place, present) && !(e.Own && e.Place == present)
+	isSameEnd := q.Revision == e.End.Revision && q.Time == e.End.Last
+	return q.Group == e.End.Group && (isSameEnd || (isSameLife && q.Revision >= e.End.Revision))
 }
 
 func (e lackingEntry) describe(view *catalog.View) ops.Lacking {

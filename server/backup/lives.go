@@ -48,7 +48,13 @@ type Life struct {
 	// written to. Both are zero if the bucket has no object that shows a time.
 	Began time.Time `json:"began,omitzero"`
 	Last  time.Time `json:"last,omitzero"`
+
+	// setBack is how much later than Began the life stands among the others (see timeForSeries).
+	setBack time.Duration
 }
+
+// place returns the time by which the life is put in order.
+func (l Life) place() time.Time { return l.Began.Add(l.setBack) }
 
 // seriesEntry is a small object in the bucket, which records that a series is stored in the folder
 // of a life. A series is a period in which the backup runs with one location and one set of
@@ -184,10 +190,13 @@ func describeLives(
 		if len(times) > 0 {
 			l.Began, l.Last = timeAt(slices.Min(times)), timeAt(slices.Max(times))
 		}
+		if f.began != 0 {
+			l.setBack = timeAt(f.began).Sub(l.Began)
+		}
 		lives = append(lives, l)
 	}
 	slices.SortFunc(lives, func(a, b Life) int {
-		return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(a.place().Compare(b.place()), cmp.Compare(a.ID, b.ID))
 	})
 	return lives, nil
 }
@@ -356,11 +365,11 @@ func ranAlongside(ctx context.Context, b bucket.Bucket, earlier, later Life) (bo
 		earlier.Last = sorted
 	}
 
-	if !earlier.Last.After(later.Began) {
+	if !earlier.Last.After(later.place()) {
 		return false, nil
 	}
 	isSuccessor := earlier.Cluster == later.Cluster && descendsFrom(laterID, earlierID)
-	if !isSuccessor || earlier.Last.After(later.Began.Add(handOverTime)) {
+	if !isSuccessor || earlier.Last.After(later.place().Add(handOverTime)) {
 		return true, nil
 	}
 	// A cluster that was ever recovered gives the id of a successor also after a revert.

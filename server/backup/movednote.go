@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"flotilla/catalog"
@@ -55,9 +56,6 @@ func isAt(b catalog.Backup, to, endpoint string) bool { return b.To == to && b.E
 
 // leaveNote tells the former place t that the backup has gone on with the settings next.
 func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup) error {
-	if isAt(t.settings, next.To, next.Endpoint) {
-		return nil // The backup was only stopped for a while.
-	}
 	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
 		return err
 	}
@@ -66,11 +64,39 @@ func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup)
 	return putChecked(ctx, t.bucket, movedKey(t.lifeID, t.settings.Series, next.Series), &note)
 }
 
-// showsLostMove reports whether the note in life tells of a move that the catalog lacks.
-func (note movedNote) showsLostMove(view *catalog.View, life foundLife) bool {
-	if life.latest.series != note.Left {
-		return false // The backup has come back to the life since.
+// WasLeft reports whether the backup has gone on at another place after the life that r reads. It
+// is exported for flotilla's own packages.
+func (r *Reader) WasLeft(ctx context.Context) (bool, error) {
+	notes, err := readMovedNotes(ctx, r.bucket, r.life)
+	return len(notes) > 0, err
+}
+
+// readMovedNotes returns the notes of a life by their keys. It leaves out those after which the
+// backup has come back to the life.
+func readMovedNotes(ctx context.Context, b bucket.Bucket, life foundLife) (map[string]movedNote, error) {
+	objects, err := listEarlierFolder(ctx, b, life.id)
+	if err != nil {
+		return nil, err
 	}
+	notes := map[string]movedNote{}
+	for _, o := range objects {
+		if o.Key == lackingKey(life.id) {
+			continue
+		}
+		var note movedNote
+		isIntact, err := readChecked(ctx, b, o, &note)
+		if err != nil {
+			return nil, err
+		}
+		if isIntact && note.Format == movedFormat && note.Left == life.latest.series {
+			notes[o.Key] = note
+		}
+	}
+	return notes, nil
+}
+
+// showsLostMove reports whether the note tells of a move that the catalog lacks.
+func (note movedNote) showsLostMove(view *catalog.View) bool {
 	places := placesOf(view)
 	left := slices.IndexFunc(places, func(b catalog.Backup) bool { return b.Series == note.Left })
 	// The lives of a place are compared once the backup is there, whichever way has led to it.
@@ -80,29 +106,18 @@ func (note movedNote) showsLostMove(view *catalog.View, life foundLife) bool {
 
 // addLostMoves adds an entry to record for each note in life that shows a lost move.
 func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, life foundLife, record *lackingRecord) error {
-	objects, err := listEarlierFolder(ctx, b, life.id)
-	if err != nil {
-		return err
-	}
-	for _, o := range objects {
-		if o.Key == lackingKey(life.id) {
-			continue
-		}
-		var note movedNote
-		isIntact, err := readChecked(ctx, b, o, &note)
-		if err != nil {
-			return err
-		}
-		if isIntact && note.Format == movedFormat && note.showsLostMove(s.host.View(), life) {
+	notes, err := readMovedNotes(ctx, b, life)
+	for _, key := range slices.Sorted(maps.Keys(notes)) {
+		if note := notes[key]; note.showsLostMove(s.host.View()) {
 			record.add(lackingEntry{
 				Life:      note.Life,
 				Place:     note.To,
 				Endpoint:  note.Endpoint,
+				Note:      key,
 				Lacks:     true,
 				Uncertain: true,
-				Note:      o.Key,
 			})
 		}
 	}
-	return nil
+	return err
 }

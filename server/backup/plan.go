@@ -141,33 +141,19 @@ func (a *account) newPlan(ctx context.Context) (*plan, error) {
 }
 
 // adviceForKept says how to restore the last state of g, a keyspace that is set aside for good. The
-// backup has it under its former name, so the advice needs a moment that selects no namesake.
+// backup has it under its former name, which may be that of later keyspaces too.
 func (p *plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
 	const longestName = 63
-	a, err := p.readAccount(ctx, question{names: []string{g.FormerName}, need: wholeHistory})
+	a, err := p.readAccount(ctx, question{names: []string{g.FormerName}, group: g.ID, need: newestState})
 	if err != nil {
 		return fmt.Sprintf("look for group %d in `flotilla backup list %s`", g.ID, g.FormerName)
 	}
-	i := slices.IndexFunc(a.histories, func(h *keyspaceHistory) bool { return h.id().Group == g.ID })
-	if i < 0 {
+	if len(a.histories) == 0 {
 		return "this backup does not have it"
-	}
-	last, _ := a.histories[i].newestChain()
-	selectsIt := func(m Moment) bool {
-		c, err := chooseChain(a.histories, m)
-		return err == nil && c.base.Group == g.ID
 	}
 
 	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.url, "--life", p.Life()}
-	switch at := timeAt(last.end.Last); {
-	case selectsIt(Moment{Revision: last.end.Revision}):
-		command = append(command, "--revision", fmt.Sprint(last.end.Revision))
-	case selectsIt(Moment{Time: at}):
-		command = append(command, "--at", at.UTC().Format(time.RFC3339Nano))
-	default:
-		return fmt.Sprintf("no time or revision selects its last state; see group %d in `flotilla backup list %s`",
-			g.ID, g.FormerName)
-	}
+	command = append(command, "--group", fmt.Sprint(g.ID))
 	suffix := fmt.Sprint("-kept-", g.ID)
 	name := g.FormerName[:min(len(g.FormerName), longestName-len(suffix))] + suffix
 	return fmt.Sprintf("`%s` brings it back", append(command, "--as", name))

@@ -105,11 +105,18 @@ func (s *State) Close() error {
 // that it uses. If an object cannot be used, it tries other chains that lead to the same state. It
 // fails if m is a time, and a wrong clock makes it uncertain which state that time means. Errors
 // are ErrNoMoment, *ObjectError, ErrScratch, and those of the bucket.
-func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
+func (r *Reader) Restore(ctx context.Context, name string, m Moment) (*State, error) {
+	return r.RestoreNamesake(ctx, name, 0, m)
+}
+
+// RestoreNamesake is like Restore, but takes only the given group among the keyspaces that have had
+// the name. With 0 it takes any. A keyspace that was set aside may have gone on beside a later one
+// of its name, and then no moment alone selects its last state.
+func (r *Reader) RestoreNamesake(ctx context.Context, name string, group wire.GroupID, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	q := question{names: []string{name}, moment: m, need: newestState, waits: true}
+	q := question{names: []string{name}, group: group, moment: m, need: newestState, waits: true}
 	err = r.consult(ctx, q, func(a *account) (err error) {
 		s, err = a.restore(ctx, name, m)
 		return err
@@ -142,7 +149,9 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	}
 
 	// A later state could also be in a later group of this name that has no base.
-	s.Successor, err = a.lostSuccessor(source.namesakes)
+	if a.group == 0 {
+		s.Successor, err = a.lostSuccessor(source.namesakes)
+	}
 	if s.Successor != 0 && m.Time.IsZero() {
 		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
 			ErrNoMoment, name, s.Revision)

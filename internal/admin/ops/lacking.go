@@ -3,7 +3,6 @@ package ops
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"flotilla/internal/format/level"
 	"flotilla/internal/util/textutil"
@@ -48,18 +47,21 @@ var (
 type LackingRequest struct {
 	Life     string `max:"text"`
 	Keyspace string `max:"name"`
-	// Group and Revision are set after a restore, to the state that it has read. The request then
-	// settles no writes of another group, or of a later revision.
-	Group    wire.GroupID
-	Revision int64
-	// Moved selects only the entries that have Lacking.Moved.
+	// Group, Revision and Time are set after a restore, to those of the state that it has read. The
+	// request then settles no writes of another group, or of a later revision.
+	Group          wire.GroupID
+	Revision, Time int64
+	// Place is where that state was read, or "" for the backup's present place. A life may have the
+	// same id at several places.
+	Place string `max:"text"`
+	// Moved selects only the entries that have Lacking.Moved, and name Place.
 	Moved bool
 }
 
 // Selects reports whether q selects k.
 func (q LackingRequest) Selects(k Lacking) bool {
 	hasName := q.Keyspace == "" || q.Keyspace == k.Keyspace
-	return strings.HasPrefix(k.Life, q.Life) && hasName && (k.Moved || !q.Moved)
+	return strings.HasPrefix(k.Life, q.Life) && hasName && (!q.Moved || (k.Moved && k.Place == q.Place))
 }
 
 func lackingText(q LackingRequest) (keyspace, target string) {
@@ -115,8 +117,8 @@ func (k Lacking) Command() textutil.Command {
 
 	switch {
 	case k.Superseded != 0:
-		at := time.UnixMilli(k.Time).UTC().Format("2006-01-02T15:04:05.000Z")
-		return append(command, "--at", at, "--as", withSuffix(k.Keyspace, fmt.Sprint("-", shortLife, "-", k.Superseded)))
+		group := fmt.Sprint(k.Superseded)
+		return append(command, "--group", group, "--as", withSuffix(k.Keyspace, "-"+shortLife+"-"+group))
 	case k.NameTaken:
 		return append(command, "--as", withSuffix(k.Keyspace, "-"+shortLife))
 	}

@@ -41,6 +41,7 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("at", "", "restore to this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
 			cmdline.Text("revision", "", "restore to revision `N`"),
 			cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
+			cmdline.Text("group", "", "with --as: among the keyspaces that have had the name, take the one of this group `ID`"),
 			cmdline.Text("quota", "", "the new quota, a `SIZE` like 8GiB"),
 			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
 			cmdline.Toggle("data-only", "restore a deleted keyspace without its saved trust, settings and revocations"),
@@ -128,8 +129,9 @@ type restorer struct {
 	// presentLife is set if the user wants the latest state of whichever life the cluster writes
 	// to. It has the flags for reading that.
 	presentLife *backup.Source
-	// namesLife says that the user has chosen a life, which may be an earlier one.
-	namesLife bool
+	// group is the value of --group, or 0. named has the place and the life that the user has given.
+	group wire.GroupID
+	named backup.Source
 }
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -155,12 +157,17 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	}
 
 	moment, source := readMoment(s), readSource(s)
-	x.namesLife = source.Life != ""
+	x.group, x.named = wire.GroupID(s.Number("group", 1, wire.MaxNumber)), source
+	if x.group != 0 && x.options.Replace {
+		s.Refuse("--group needs --as, since that keyspace may be another tenant's than the last one of the name")
+	}
 	// --from names a file unless it is a bucket or a directory.
 	info, err := os.Stat(source.URL)
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
 	if fromFile && moment != (backup.Moment{}) {
 		s.Refuse("a file holds only one point in time: --at and --revision need the continuous backup")
+	} else if fromFile && x.group != 0 {
+		s.Refuse("a file holds only one keyspace of a name: --group needs the continuous backup")
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -198,7 +205,7 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		defer r.Close()
 		// The running cluster ships this keyspace to the backup that is being read if that backup
 		// is its own, and it still has the keyspace.
-		clusterShips := !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
+		clusterShips := x.group == 0 && !x.isLostKeyspace(r) && (inEarlierLife || isOwnBackup(c, r, source))
 		return classifyBackupError(x.fromBackup(r, moment, clusterShips))
 	})
 }
@@ -262,14 +269,14 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	}
 
 	ctx, endListing := ShowListing(x.BaseCtx, x.sh)
-	state, err := reader.Restore(ctx, x.name, moment)
+	state, err := reader.RestoreNamesake(ctx, x.name, x.group, moment)
 	endListing()
 	if err != nil {
 		return suggestOtherLives(x.BaseCtx, reader, x.name, err)
 	}
 	defer state.Close()
 	// The user wants the latest state, and that is of a keyspace that was never written to.
-	if moment == (backup.Moment{}) && state.Revision == backup.EmptyRevision {
+	if moment == (backup.Moment{}) && x.group == 0 && state.Revision == backup.EmptyRevision {
 		if err := x.refuseIfEarlierHadData(reader); err != nil {
 			return err
 		}
@@ -295,7 +302,7 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 	if err := x.sendState(reader, state, clusterShips); err != nil {
 		return err
 	}
-	if x.namesLife || (moment == (backup.Moment{}) && x.presentLife == nil) {
+	if x.named.Life != "" || (moment == (backup.Moment{}) && x.presentLife == nil) {
 		x.settleRestored(reader, state)
 	}
 	return nil

@@ -100,7 +100,14 @@ func printLacking(sh *shell.Shell, mode string, list ops.LackingList) (err error
 func (x *restorer) settleRestored(r *backup.Reader, state *backup.State) {
 	ctx, cancel := x.OperationContext()
 	defer cancel()
-	restored := ops.LackingRequest{Life: r.Life(), Keyspace: x.name, Group: state.Group, Revision: state.Revision}
+	restored := ops.LackingRequest{
+		Life:     r.Life(),
+		Keyspace: x.name,
+		Group:    state.Group,
+		Revision: state.Revision,
+		Time:     state.Time.UnixMilli(),
+		Place:    x.named.URL,
+	}
 	_, err := ops.SettleLacking.Call(ctx, x.Connection, restored)
 	// ErrUsage comes from a node that gives no such warning.
 	if err != nil && !errors.Is(err, client.ErrUsage) {

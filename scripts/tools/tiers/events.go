@@ -17,6 +17,9 @@ type event struct {
 	Elapsed                       float64
 }
 
+// leftToItsTurn is the Action of the events that rota adds to those of go test.
+const leftToItsTurn = "left"
+
 // readEvents reads the output of go test -json, and calls f for each line. A line that is not JSON,
 // such as a message of the go command, is passed as an "output" event with an empty Package.
 func readEvents(in io.Reader, f func(e event, line []byte) error) error {
@@ -104,10 +107,11 @@ var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "ma
 //
 // tags names the tiers that were run. If it is not empty, report also makes sure that no test was
 // forgotten: each test of those tiers must have a result, and each test in the source must belong
-// to some tier.
+// to some tier. Only a test that was left to its turn needs no result. It is counted apart.
 func report(events io.Reader, tests []test, tags []string, out io.Writer) error {
 	passed := map[string]float64{}
 	failed := map[string]bool{}
+	left := map[string]string{} // the package of each test that was left to its turn
 	err := readEvents(events, func(e event, _ []byte) error {
 		switch name := e.Package + " " + e.Test; {
 		case e.Test == "" || strings.Contains(e.Test, "/"):
@@ -116,6 +120,8 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 			passed[name] = max(passed[name], e.Elapsed)
 		case e.Action == "fail":
 			failed[name] = true
+		case e.Action == leftToItsTurn:
+			left[name] = e.Package
 		}
 		return nil
 	})
@@ -133,7 +139,7 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 
 	for _, t := range tests {
 		name := t.pkg() + " " + t.name
-		if _, ok := passed[name]; ok || failed[name] || len(tags) == 0 {
+		if _, ok := passed[name]; ok || failed[name] || left[name] != "" || len(tags) == 0 {
 			continue
 		}
 		// The test has no result. That is a failure if it belongs to no tier at all, or to one of
@@ -145,9 +151,30 @@ func report(events io.Reader, tests []test, tags []string, out io.Writer) error 
 	}
 
 	maps.DeleteFunc(passed, func(name string, _ float64) bool { return failed[name] })
-	fmt.Fprintf(out, "%d passed, %d failed\n", len(passed), len(failed))
+	maps.DeleteFunc(left, func(name, _ string) bool {
+		_, ok := passed[name]
+		return ok || failed[name]
+	})
+	printLeft(left, out)
+	fmt.Fprintf(out, "%d passed, %d failed, %d left to their turn\n", len(passed), len(failed), len(left))
 	if len(failed) > 0 {
 		return fmt.Errorf("not passed: %s", strings.Join(slices.Sorted(maps.Keys(failed)), ", "))
 	}
 	return nil
+}
+
+// printLeft prints how many tests of each package were left to their turn. left has the package of
+// each such test.
+func printLeft(left map[string]string, out io.Writer) {
+	if len(left) == 0 {
+		return
+	}
+	counts := map[string]int{}
+	for _, pkg := range left {
+		counts[pkg]++
+	}
+	fmt.Fprintln(out, "Tests that were left to their turn, and that --all runs:")
+	for _, pkg := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(out, "%8d  %s\n", counts[pkg], pkg)
+	}
 }

@@ -5,6 +5,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -17,6 +19,7 @@ func TestReportFailsForATestThatDidNotRun(t *testing.T) {
 		{"passed", "", "pass", true},
 		{"failed", "", "fail", false},
 		{"skipped", "", "skip", false},
+		{"left to its turn", "e2e", leftToItsTurn, true},
 		{"in no step", "e2e", "", false},
 		{"only under the race detector", "race", "", false},
 		{"misspelt tag", "e2f", "", false},
@@ -60,27 +63,41 @@ no JSON
 	}
 }
 
-func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
-	var all strings.Builder
+// forty returns four lines for each of the packages p0 to p9.
+func forty() (lines []string) {
 	for i := range 40 {
-		fmt.Fprintf(&all, "p%d search%d\n", i/4, i)
+		lines = append(lines, fmt.Sprintf("p%d Test%d", i/4, i))
 	}
+	return lines
+}
 
-	choose := func(commit int, changed map[string]bool) string {
-		var out strings.Builder
-		err := (turns{fmt.Sprint(commit), changed, 4}).filter(strings.NewReader(all.String()), &out)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return out.String()
+// at returns the turns of a commit that has changed these packages.
+func at(commit int, changed ...string) turns {
+	t := turns{commit: fmt.Sprint(commit), changed: map[string]bool{}}
+	for _, dir := range changed {
+		t.changed[dir] = true
 	}
+	return t
+}
+
+// countOf returns how many of the lines belong to a package.
+func countOf(lines []string, dir string) (n int) {
+	for _, line := range lines {
+		if packageOf(line) == dir {
+			n++
+		}
+	}
+	return n
+}
+
+func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
 	seen := map[string]bool{}
 	for commit := range 30 {
-		chosen := choose(commit, map[string]bool{"p3": true})
-		if strings.Count(chosen, "p3 ") != 4 || strings.Count(chosen, "\n") != 4+9 {
-			t.Fatalf("commit %d has chosen\n%s", commit, chosen)
+		chosen := at(commit, "p3").sample(forty(), 4)
+		if countOf(chosen, "p3") != 4 || len(chosen) != 4+9 {
+			t.Fatalf("commit %d has chosen %q", commit, chosen)
 		}
-		for line := range strings.Lines(chosen) {
+		for _, line := range chosen {
 			seen[line] = true
 		}
 	}
@@ -88,11 +105,52 @@ func TestChangedPackagesRunAndTheOthersTakeTurns(t *testing.T) {
 	if len(seen) != 40 {
 		t.Errorf("only %d of 40 searches had a turn", len(seen))
 	}
-	most := map[string]bool{}
-	for i := range 7 {
-		most[fmt.Sprint("p", i)] = true
-	}
-	if n := strings.Count(choose(0, most), "\n"); n != 20 {
+	wide := at(0, "p0", "p1", "p2", "p3", "p4", "p5", "p6")
+	if n := len(wide.sample(forty(), 4)); n != 20 {
 		t.Errorf("a wide change runs %d searches, want half", n)
+	}
+}
+
+func TestADrawStaysInOnePackageAndPrefersAChangedOne(t *testing.T) {
+	const commits = 1000
+	seen := map[string]bool{}
+	ofChanged := 0
+	for commit := range commits {
+		chosen := at(commit, "p3").draw(forty(), 3)
+		if len(chosen) != 3 || countOf(chosen, packageOf(chosen[0])) != 3 {
+			t.Fatalf("commit %d has drawn %q", commit, chosen)
+		}
+		for _, line := range chosen {
+			seen[line] = true
+		}
+		if packageOf(chosen[0]) == "p3" {
+			ofChanged++
+		}
+	}
+
+	if len(seen) != 40 || ofChanged < commits*2/3 {
+		t.Errorf("%d of 40 lines had a turn, and %d of %d draws the changed package", len(seen), ofChanged, commits)
+	}
+}
+
+func TestReportCountsWhatTheRotaHasLeftOut(t *testing.T) {
+	var events, out strings.Builder
+	chosen, err := at(1).rota(forty(), 4, regexp.MustCompile("^p0 "), &events)
+	if err != nil || countOf(chosen, "p0") != 4 || len(chosen) != 4+9 {
+		t.Fatalf("has chosen %q: %v", chosen, err)
+	}
+
+	// A test that was left out may still run, because a test of another package has its name.
+	ran := forty()[4]
+	if slices.Contains(chosen, ran) {
+		t.Fatalf("%s was not left out", ran)
+	}
+	for _, line := range append(chosen, ran) {
+		dir, name, _ := strings.Cut(line, " ")
+		fmt.Fprintf(&events, `{"Action":"pass","Package":"flotilla/%s","Test":%q}`+"\n", dir, name)
+	}
+	err = report(strings.NewReader(events.String()), nil, nil, &out)
+	if err != nil || !strings.HasSuffix(out.String(), "14 passed, 0 failed, 26 left to their turn\n") {
+		t.Errorf("%v:\n%s", err, &out)
 	}
 }

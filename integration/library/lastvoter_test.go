@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -33,13 +32,9 @@ func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
 			corruptValue(t, k.snapshotFiles(id)[0])
 		}
 		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
-		var last flotilla.NodeID
-		eventually(t, "one file of the keyspace is left", func() bool {
-			g, _ := k.hosts[1].View().FindGroup(k.id)
-			last = g.Members.Voters[0]
-			left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*.tree"))
-			return len(g.Members.Members()) == 1 && len(left) == 1
-		})
+		eventually(t, "one file of the keyspace is left", k.hasOneReplica)
+		g, _ := k.hosts[1].View().FindGroup(k.id)
+		last := g.Members.Voters[0]
 		k.restartWithoutFile(last)
 		k.awaitAllKeys(last)
 	})

@@ -73,6 +73,13 @@ func (k *largeKeyspace) snapshotFiles(id flotilla.NodeID) []string {
 	return files
 }
 
+// hasOneReplica reports whether the keyspace has one member, and no other node has its file.
+func (k *largeKeyspace) hasOneReplica() bool {
+	g, _ := k.hosts[1].View().FindGroup(k.id)
+	files, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*.tree"))
+	return len(g.Members.Members()) == 1 && len(files) == 1
+}
+
 // restartWithoutFile restarts nodes without the keyspace's file.
 func (k *largeKeyspace) restartWithoutFile(ids ...flotilla.NodeID) {
 	for _, id := range ids {
@@ -238,10 +245,9 @@ func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 // stays has a copy.
 func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 	// The keyspace's leader is the one that stays. The corrupt file is at that node, and then at
-	// each of the others. A single run of the first case can miss a last voter without a copy, so
-	// that case is repeated.
+	// each of the others.
 	const stays = 1
-	for _, corrupted := range []flotilla.NodeID{stays, stays, stays, stays, 2, 3} {
+	for corrupted := flotilla.NodeID(1); corrupted <= 3; corrupted++ {
 		t.Run(fmt.Sprint("at node ", corrupted), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
@@ -253,7 +259,9 @@ func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 				check(t, k.hosts[1].Admin().TransferLeader(t.Context(), k.id, stays))
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
 				// until the other replicas are gone, so that none can repair the last one
-				time.Sleep(5 * time.Minute)
+				for began := time.Now(); !k.hasOneReplica() && time.Since(began) < 5*time.Minute; {
+					time.Sleep(time.Second)
+				}
 				g, _ := k.hosts[1].View().FindGroup(k.id)
 				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(
 					t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"),

@@ -61,7 +61,7 @@ var snapshotsFaults = []Mutant{
 	{
 		Name:   "last-voter-without-copy",
 		Breaks: "removes a keyspace's other voters before the last one has a copy",
-		Killer: "integration/library TestFewerVotersLoseNoKeyToOneCorruptFile",
+		Killer: "integration/library TestLastVoterReadsTheCopyThatItHas",
 		Edits: []Edit{{
 			"internal/replica/repair/lastvoter.go",
 			"if len(voters) != 1 ||",

@@ -135,7 +135,11 @@ func TestChecksAreOffByDefault(t *testing.T) {
 		t,
 		3,
 		"embedder",
-		func(cfg *flotilla.Config) { cfg.CheckInterval = 0 },
+		func(cfg *flotilla.Config) {
+			cfg.CheckInterval = 0
+			// Heartbeats are all that the minutes of fake time cost.
+			cfg.Heartbeat, cfg.ElectionTimeout = 200*time.Millisecond, 2*time.Second
+		},
 		func(t *testing.T, c *checkedCluster) {
 			time.Sleep(6 * time.Minute) // a first pass comes within five, whatever the interval
 			if n := c.faults[1].freezes.Load(); n > 0 {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -489,7 +490,12 @@ func testChurn(t *testing.T, c *checkedCluster) {
 	defer writers.Wait()
 	defer cancel()
 
-	for range 3 {
+	// Only a keyspace flushes and sweeps beside a check, so it gets all writers at the small size too.
+	count := 3
+	if testenv.Quick() && c.new != nil {
+		count = 1
+	}
+	for range count {
 		g := c.hosts[1].Group(c.group)
 		writers.Go(func() {
 			for i := 0; ctx.Err() == nil; i++ {

@@ -1,3 +1,5 @@
+//go:build integration
+
 // These tests need a node with keyspaces. The package that assembles one imports package server, so
 // they are external tests.
 

@@ -29,11 +29,11 @@ const recent = 4 * time.Hour
 // the commit and the working tree, so a failure can be repeated.
 type turns struct {
 	commit  string
-	changed map[string]bool // the folders that have a changed file
+	changed map[string]bool // the changed files, and their folders
 }
 
-// turnsFromGit finds the changed folders. It compares the working tree with the commit $GATE_BASE
-// if that is set, and otherwise with the last commit that is not recent.
+// turnsFromGit finds what has changed. It compares the working tree with the commit $GATE_BASE if
+// that is set, and otherwise with the last commit that is not recent.
 func turnsFromGit() (turns, error) {
 	head, err := git("log", "-1", "--format=%H %ct")
 	if err != nil {
@@ -54,6 +54,7 @@ func turnsFromGit() (turns, error) {
 	files, err := git("diff", "--name-only", "--no-renames", base, "--")
 	t := turns{commit: head[0], changed: map[string]bool{}}
 	for _, file := range files {
+		t.changed[file] = true
 		t.changed[path.Dir(file)] = true
 	}
 	return t, err
@@ -122,9 +123,10 @@ func (t turns) draw(lines []string, n int) []string {
 	return chosen[:min(len(chosen), n)]
 }
 
-// rota is sample for tests that no other step runs. Each line is "PACKAGE TEST". It returns the
-// lines that match always, and a sample of the rest. For each test that it leaves out it writes an
-// event to results, so that report can tell that test from a forgotten one.
+// rota is sample for tests that no other step runs. Each line is "PACKAGE TEST", or "FILE NAME" for
+// a script of the command line. rota returns the lines that match always, and a sample of the rest.
+// For each test that it leaves out it writes an event to results, so that report can tell that test
+// from a forgotten one.
 func (t turns) rota(lines []string, oneIn int, always *regexp.Regexp, results io.Writer) ([]string, error) {
 	rest := slices.DeleteFunc(slices.Clone(lines), always.MatchString)
 	sampled := t.sample(rest, oneIn)
@@ -136,6 +138,9 @@ func (t turns) rota(lines []string, oneIn int, always *regexp.Regexp, results io
 		}
 
 		dir, name, _ := strings.Cut(line, " ")
+		if path.Ext(dir) == ".txtar" {
+			dir = path.Dir(dir)
+		}
 		left := event{Action: leftToItsTurn, Package: test{dir: dir}.pkg(), Test: name}
 		// Encode makes a single write, so several processes may append to the file.
 		if err := json.NewEncoder(results).Encode(left); err != nil {

@@ -490,7 +490,7 @@ func testChurn(t *testing.T, c *checkedCluster) {
 	defer writers.Wait()
 	defer cancel()
 
-	// Only a keyspace flushes and sweeps beside a check, so it gets all writers at the small size too.
+	// Only a keyspace flushes and sweeps beside a check, so it always gets all writers.
 	count := 3
 	if testenv.Quick() && c.new != nil {
 		count = 1

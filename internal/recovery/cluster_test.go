@@ -189,6 +189,11 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 
 		c.Kill(other)
 		put := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte("a"), Value: []byte("1")})
+		// A replica with an empty log is not set aside, so group 2 gets a write as well.
+		eventually(t, "group 2 takes a write", func() bool {
+			_, err := c.Node(leader).Group(2).Propose(ctx, put)
+			return err == nil
+		})
 		_, err := c.Node(leader).Group(1).Propose(ctx, put)
 		check(t, err)
 		c.Kill(left)

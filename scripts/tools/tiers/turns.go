@@ -124,9 +124,9 @@ func (t turns) draw(lines []string, n int) []string {
 }
 
 // rota is sample for tests that no other step runs. Each line is "PACKAGE TEST", or "FILE NAME" for
-// a script of the command line. rota returns the lines that match always, and a sample of the rest.
-// For each test that it leaves out it writes an event to results, so that report can tell that test
-// from a forgotten one.
+// a script or a page that a test plays. rota returns the lines that match always, and a sample of
+// the rest. For each test that it leaves out it writes an event to results, so that report can tell
+// that test from a forgotten one.
 func (t turns) rota(lines []string, oneIn int, always *regexp.Regexp, results io.Writer) ([]string, error) {
 	rest := slices.DeleteFunc(slices.Clone(lines), always.MatchString)
 	sampled := t.sample(rest, oneIn)
@@ -138,7 +138,7 @@ func (t turns) rota(lines []string, oneIn int, always *regexp.Regexp, results io
 		}
 
 		dir, name, _ := strings.Cut(line, " ")
-		if path.Ext(dir) == ".txtar" {
+		if path.Ext(dir) != "" {
 			dir = path.Dir(dir)
 		}
 		left := event{Action: leftToItsTurn, Package: test{dir: dir}.pkg(), Test: name}

@@ -248,7 +248,8 @@ func TestReplacedKeyspaceThatNoBackupHasDoesNotExpire(t *testing.T) {
 
 func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		last := c.apply(c.createBackedUp("a"), put("k", "kept", 0))
+		kept := c.createBackedUp("a")
+		last := c.apply(kept, put("k", "kept", 0))
 		keptAs, err := c.nodes[1].host.Admin().SetKeyspaceAside(t.Context(), "a")
 		check(t, err)
 		c.wait(2 * shipInterval)
@@ -261,12 +262,10 @@ func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
 		cluster, err := c.reader().Saved(t.Context(), time.Time{})
 		check(t, err)
 		notes := strings.Join(cluster.Notes, "\n")
-		_, rest, _ := strings.Cut(notes, " --at ")
-		at, err := time.Parse(time.RFC3339, strings.Split(rest, " ")[0])
-		if err != nil || !strings.Contains(notes, keptAs) {
+		if !strings.Contains(notes, fmt.Sprint(" --group ", kept, " --as ")) || !strings.Contains(notes, keptAs) {
 			t.Fatalf("the notes are %q", notes)
 		}
-		got, err := c.reader().Restore(t.Context(), "a", Moment{Time: at})
+		got, err := c.reader().RestoreNamesake(t.Context(), "a", kept, Moment{})
 		check(t, err)
 		defer got.Close()
 		if got.Group == next || got.Revision != last.revision {

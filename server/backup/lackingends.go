@@ -104,7 +104,8 @@ func (s *Shipper) describeLife(ctx context.Context, t *target, life foundLife) (
 }
 
 // keptAfter brings lackingRecord.Kept up to date. A keyspace leaves it only by a deletion that is
-// surely of this life. Reverted disks merely lack it, and a recovery may be about to leave the life.
+// surely of this life. Reverted disks merely lack it, and a recovery may be about to leave the
+// life.
 func (s *Shipper) keptAfter(was []wire.GroupID) []wire.GroupID {
 	view := s.host.View()
 	kept := slices.DeleteFunc(slices.Clone(was), func(id wire.GroupID) bool {

@@ -129,7 +129,8 @@ type restorer struct {
 	// presentLife is set if the user wants the latest state of whichever life the cluster writes
 	// to. It has the flags for reading that.
 	presentLife *backup.Source
-	// group is the value of --group, or 0. named has the place and the life that the user has given.
+	// group is the value of --group, or 0. named has the place and the life that the user has
+	// given.
 	group wire.GroupID
 	named backup.Source
 }

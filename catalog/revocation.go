@@ -250,6 +250,12 @@ func (c SetSuspended) apply(s *pendingView, term wire.Term) Result {
 	return r
 }
 
+// MayHaveForgottenNames reports whether so many keyspaces were deleted that HadTenant may miss one.
+func (s *View) MayHaveForgottenNames() bool {
+	meta, _ := s.FindGroup(wire.MetadataGroup)
+	return len(meta.Access.Former) >= maxFormerNames
+}
+
 // rememberDeletedName records the name of a keyspace that is deleted. Below upgrade level 3 it does
 // nothing, as older versions do.
 func (s *pendingView) rememberDeletedName(name string) {

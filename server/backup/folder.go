@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
@@ -55,7 +56,8 @@ func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Nu
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
-//  1. the newest life at that location that some node remembers shipping to;
+//  1. the newest life at that location that some node remembers shipping to, unless another
+//     history has gone on there;
 //  2. the folder of the cluster's id, if no life has used that id;
 //  3. a new life.
 func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
@@ -81,7 +83,7 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 		}
 	}
 
-	if own.began != 0 {
+	if own.began != 0 && !s.wasUsedSince(own, peers) {
 		s.moveTo(t, own.id)
 		return nil
 	}
@@ -98,6 +100,18 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	}
 	s.moveTo(t, newLifeID())
 	return nil
+}
+
+// wasUsedSince reports whether a life has a later series than any that the cluster remembers. The
+// disks were then reverted while they had no backup there. Below upgrade level 8 the nodes forget
+// too much to tell.
+func (s *Shipper) wasUsedSince(life foundLife, peers map[flotilla.NodeID]historyState) bool {
+	view := s.host.View()
+	remembered := slices.ContainsFunc(placesOf(view), func(b catalog.Backup) bool { return b.Series == life.latest.series })
+	for _, peer := range peers {
+		remembered = remembered || slices.Contains(peer.Followed, life.latest.series)
+	}
+	return !remembered && view.Level() >= level.Version08
 }
 
 func newLifeID() (id wire.ClusterID) {

@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -74,6 +75,9 @@ type forkDetector struct {
 	// startedAt is when the node began to use that location, or last saw the clock jump.
 	// clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
+	// logEnds has the last index that the local log of each group had at startedAt. It leaves out
+	// the keyspaces, whose commands have times.
+	logEnds map[flotilla.GroupID]flotilla.Index
 	// listedAt is when the node got the result of a listing, or zero before that.
 	listedAt   time.Time
 	unverified map[flotilla.GroupID]unverifiedPiece
@@ -96,12 +100,24 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	// Start over on the first call for a folder, and after a jump of the clock.
 	checkedAt := detector.clockCheckedAt
 	if checkedAt.IsZero() || wallClockLead(checkedAt, now) > maxClockJump {
-		detector.startedAt = now
+		detector.startedAt, detector.logEnds = now, s.logEndsOfOtherGroups()
 		detector.listedAt = time.Time{}
 		detector.unverified = map[flotilla.GroupID]unverifiedPiece{}
 	}
 	detector.clockCheckedAt = now
 	return detector, b
+}
+
+func (s *Shipper) logEndsOfOtherGroups() map[flotilla.GroupID]flotilla.Index {
+	ends := map[flotilla.GroupID]flotilla.Index{}
+	for g := range s.host.View().Live() {
+		if g.Name == "" && g.Hosted(s.host.NodeID()) {
+			if last, _, err := s.host.Group(g.ID).LogEnd(); err == nil {
+				ends[g.ID] = last
+			}
+		}
+	}
+	return ends
 }
 
 // wallClockLead returns how much more time the wall clock has counted between two readings than the
@@ -342,6 +358,9 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 			last = ends[0]
 		}
 		state.Unverified = append(state.Unverified, unverifiedPiece{last.extent, startedAt})
+		if len(history.ofKind(kindEnded)) == 0 && hasReusedID(s.host.View(), last.extent) {
+			state.Fork = "the catalog has never had its keyspace " + last.Name
+		}
 		// Revisions that fall or jump without a reason show that the folder mixes two histories.
 		if r.checkRevisions(ctx, history) != nil {
 			state.Fork = "it is mixed in keyspace " + last.Name
@@ -379,6 +398,17 @@ func isForeign(view *catalog.View, e extent) bool {
 	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
 	otherName := g.Name != e.Name && !temporary
 	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || otherName)
+}
+
+// hasReusedID reports whether the catalog has deleted a group with the id of the keyspace in e, but
+// has never had a keyspace of that name. A revert makes the catalog give ids out again, so that
+// tombstone is another keyspace's. Taken for e's, it would let the only copy expire.
+func hasReusedID(view *catalog.View, e extent) bool {
+	if e.Name == "" || strings.Contains(e.Name, "-restoring-") || !isDeleted(view, e.Group) {
+		return false
+	}
+	_, isTaken := view.NameHolder(e.Name)
+	return !isTaken && !certauth.WasDeleted(view, e.Name) && !view.MayHaveForgottenNames()
 }
 
 // subject names the group or keyspace of e, for messages.

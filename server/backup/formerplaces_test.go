@@ -114,6 +114,32 @@ func TestARevertToBeforeAMoveIsReported(t *testing.T) {
 	})
 }
 
+func TestARevertToBeforeAMoveIsReportedAlthoughTheBackupHadReturned(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.configure(catalog.Backup{})
+		old, first := c.image(), c.source.URL
+		c.moveBackup()
+		c.putAndShip(c.create("mail"), "lost")
+		c.setAside("mail")
+		between := c.source.URL
+		c.source.URL = first
+		if warning, err := c.reader().Moved(t.Context()); !strings.Contains(warning, "--from "+between) {
+			t.Errorf("a reader of the first place is told %q: %v", warning, err)
+		}
+		c.configure(catalog.Backup{})
+		if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
+			t.Errorf("after the return, a reader is told %q: %v", warning, err)
+		}
+
+		c.revert(old)
+		c.wait(4 * shipInterval)
+		isMove := func(k ops.Lacking) bool { return k.Moved && k.Place == between }
+		if list := c.callLacking(lackingCall{}); !slices.ContainsFunc(list, isMove) {
+			t.Errorf("the cluster lacks only %+v", list)
+		}
+	})
+}
+
 func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		first := c.source.URL

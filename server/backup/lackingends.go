@@ -94,10 +94,10 @@ func (s *Shipper) describeLife(ctx context.Context, t *target, life foundLife) (
 	}
 
 	e := lackingEntry{Life: life.id, Undecided: true}
-	e.Own = life.id == t.lifeID || slices.ContainsFunc(view.FormerBackups(), func(f catalog.FormerBackup) bool {
-		return slices.Contains(life.series, f.Series)
+	e.Own = slices.ContainsFunc(view.FormerBackups(), func(f catalog.FormerBackup) bool {
+		return f.Series == life.latest.series
 	})
-	e.SameCluster = e.Own || life.cluster == s.cluster()
+	e.SameCluster = life.id == t.lifeID || life.cluster == s.cluster()
 	// A recovery of group 0 marks the folder as forked too, before it notes why.
 	e.Reverted = e.SameCluster && leftAfterRevert && len(unchecked) == 0
 	return e, nil

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -51,7 +52,7 @@ func TestAKeptKeyspaceIsComparedAlthoughItsNameIsUsedAgain(t *testing.T) {
 
 func TestARecoveryReportsTheKeyspaceThatTheLostNodesHadKept(t *testing.T) {
 	view := &catalog.View{}
-	view.Groups = []catalog.Group{{}, {ID: 5, Deleted: true}}
+	view.Groups = []catalog.Group{{Access: catalog.Access{Former: []string{"a"}}}, {ID: 5, Deleted: true}}
 	e := lackingEntry{End: extent{Name: "a", Group: 5}, SameCluster: true, Kept: true}
 	if got := (lackJudge{view: view}).judge(e, &earlierLife{isRecoveredFrom: true}); got != lackFound {
 		t.Errorf("the verdict is %d", got)
@@ -151,5 +152,73 @@ func TestALifeFollowsItsPredecessorWhateverTheClockSays(t *testing.T) {
 		if c.reader().Life() == earlier {
 			t.Error("the earlier life counts as the latest")
 		}
+	})
+}
+
+func TestAnotherKeyspaceOfTheSameIDDoesNotHideALostOne(t *testing.T) {
+	for name, tc := range map[string]struct {
+		isStopped bool
+		reuse     string
+	}{
+		"the backup was stopped":         {true, "scratch"},
+		"and the name is the same too":   {true, "mail"},
+		"the deletion is forced instead": {false, "scratch"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				b := catalog.Backup{KeepSeconds: 60}
+				c.configure(b)
+				if tc.isStopped {
+					c.stopBackup()
+				}
+				old := c.image()
+				c.configure(b)
+				id := c.create("mail")
+				lost := c.putAndShip(id, "lost")
+				c.wait(shipInterval)
+				c.setBucketUp(false)
+				c.revert(old)
+				if reused := c.create(tc.reuse); reused != id {
+					t.Fatalf("the new keyspace has the id %d, and not %d", reused, id)
+				}
+				check(t, c.nodes[1].host.Admin().ForceDeleteKeyspace(t.Context(), tc.reuse))
+				c.setBucketUp(true)
+				c.configure(b)
+
+				c.wait(5 * time.Minute)
+				c.source.Life = c.expectLacking("mail")[0].Life
+				c.expect("mail", Moment{}, lost)
+			})
+		})
+	}
+}
+
+func TestARevertOfAnotherGroupIsFoundAlthoughItsLogHasCaughtUp(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		write := func(n int) {
+			for range n {
+				c.retry(func(ctx context.Context, s *Shipper) error {
+					_, err := s.host.Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
+					return err
+				})
+			}
+		}
+		b.EverySeconds = int64(MinEvery.Seconds())
+		c.configure(b)
+		write(3)
+		c.wait(2 * MinEvery)
+		// A crash that loses the positions is no fork.
+		old := c.image()
+		c.expectLacking()
+		c.lives(1)
+
+		write(5)
+		c.wait(2 * MinEvery)
+		c.setBucketUp(false)
+		c.revert(old)
+		write(20)
+		c.setBucketUp(true)
+		c.wait(4 * shipInterval)
+		c.expectLacking("")
 	})
 }

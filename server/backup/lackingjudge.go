@@ -209,7 +209,7 @@ func (j lackJudge) judge(e lackingEntry, life *earlierLife) lackVerdict {
 
 // wasGivenUp reports whether e's group was deleted by somebody who wanted none of its writes.
 func (j lackJudge) wasGivenUp(e lackingEntry, life *earlierLife) bool {
-	if !e.isAncestor(life) || !isDeleted(j.view, e.End.Group) {
+	if !e.isAncestor(life) || !isDeleted(j.view, e.End.Group) || hasReusedID(j.view, e.End) {
 		return false
 	}
 	// A recovery deletes a keyspace whose name the lost nodes had given to another, even if they

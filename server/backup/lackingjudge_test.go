@@ -65,7 +65,7 @@ func TestARecoveryInThePlaceOfTheLastWriteIsALoss(t *testing.T) {
 
 func TestOnlyADescendantsTombstoneExcusesAKeyspace(t *testing.T) {
 	view := &catalog.View{}
-	view.Groups = []catalog.Group{{}, {ID: 5, Deleted: true}}
+	view.Groups = []catalog.Group{{Access: catalog.Access{Former: []string{"a"}}}, {ID: 5, Deleted: true}}
 	e := lackingEntry{End: extent{Name: "a", Group: 5}, SameCluster: true}
 	for descends, want := range map[bool]lackVerdict{true: lackUnlikely, false: lackFound} {
 		if got := (lackJudge{view: view}).judge(e, &earlierLife{isRecoveredFrom: descends}); got != want {

@@ -50,7 +50,8 @@ type lackingEntry struct {
 	// set in an entry that it has inherited.
 	Lacks, Uncertain, Undecided bool
 	// SameCluster says that the life has this cluster's id. Reverted says that it was left because
-	// it had gone further than the cluster's disks. Own says that the catalog remembers it.
+	// it had gone further than the cluster's disks. Own says that the catalog remembers
+	// leaving it, and that no other history has used it since.
 	SameCluster, Reverted, Own bool
 	// Kept says that the keyspace was set aside for good, and Superseded that another has had its
 	// name later.

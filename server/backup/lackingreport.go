@@ -120,7 +120,13 @@ func (e lackingEntry) describe(view *catalog.View) ops.Lacking {
 	if e.Superseded {
 		k.Superseded = e.End.Group
 	}
-	return k
+	// Lives at several places may have the same id, and so the same name for a copy.
+	for {
+		if _, isTaken := view.NameHolder(k.CopyName()); !isTaken {
+			return k
+		}
+		k.Copies++
+	}
 }
 
 // lacking returns the entries that show a loss. The groups of a life that are not keyspaces share

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -64,15 +65,20 @@ func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup)
 	return putChecked(ctx, t.bucket, movedKey(t.lifeID, t.settings.Series, next.Series), &note)
 }
 
-// WasLeft reports whether the backup has gone on at another place after the life that r reads. It
-// is exported for flotilla's own packages.
-func (r *Reader) WasLeft(ctx context.Context) (bool, error) {
+// Moved returns a warning if the backup has gone on at another place after the life that r reads,
+// and otherwise "".
+func (r *Reader) Moved(ctx context.Context) (warning string, _ error) {
 	notes, err := readMovedNotes(ctx, r.bucket, r.life)
-	return len(notes) > 0, err
+	for _, key := range slices.Sorted(maps.Keys(notes)) {
+		if note := notes[key]; note.Left == r.life.latest.series {
+			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next place: look with `%s`",
+				ops.Lacking{Moved: true, Life: note.Life.String(), Place: note.To, Endpoint: note.Endpoint}.Command())
+		}
+	}
+	return warning, err
 }
 
-// readMovedNotes returns the notes of a life by their keys. It leaves out those after which the
-// backup has come back to the life.
+// readMovedNotes returns the notes of a life by their keys.
 func readMovedNotes(ctx context.Context, b bucket.Bucket, life foundLife) (map[string]movedNote, error) {
 	objects, err := listEarlierFolder(ctx, b, life.id)
 	if err != nil {
@@ -88,7 +94,7 @@ func readMovedNotes(ctx context.Context, b bucket.Bucket, life foundLife) (map[s
 		if err != nil {
 			return nil, err
 		}
-		if isIntact && note.Format == movedFormat && note.Left == life.latest.series {
+		if isIntact && note.Format == movedFormat {
 			notes[o.Key] = note
 		}
 	}
@@ -108,7 +114,11 @@ func (note movedNote) showsLostMove(view *catalog.View) bool {
 func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, life foundLife, record *lackingRecord) error {
 	notes, err := readMovedNotes(ctx, b, life)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
-		if note := notes[key]; note.showsLostMove(s.host.View()) {
+		note := notes[key]
+		// A move and a return are no loss to a cluster that was restored from this life. But one that
+		// is reverted may lack a keyspace that was set aside in between, and so has not returned.
+		mayMatter := life.cluster == s.cluster() || note.Left == life.latest.series
+		if mayMatter && note.showsLostMove(s.host.View()) {
 			record.add(lackingEntry{
 				Life:      note.Life,
 				Place:     note.To,

@@ -104,6 +104,10 @@ func (a *account) newPlan(ctx context.Context) (*plan, error) {
 		return nil, err
 	}
 	p.reportUnreadablePacks()
+	// A note that cannot be read must not keep the cluster from being restored.
+	if warning, _ := p.Moved(ctx); warning != "" {
+		p.addWarning(wholeCluster, "%s", warning)
+	}
 
 	// Leave out the keyspaces whose folder is "mixed": it has pieces from two diverging histories
 	// of the cluster. mixed has an error for each such name.

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
 )
 
 // maxClockSkew is assumed to exceed the difference between the clocks of any two nodes. So if a
@@ -108,8 +109,10 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 		}
 		return pieceUndecided
 	}
-	if last.Name == "" {
-		return pieceAccepted // The group is no keyspace, so the backup has no commands to compare.
+	if last.Group == wire.MetadataGroup {
+		return pieceAccepted // The pieces of the other groups show its forks (isForeign).
+	} else if last.Name == "" {
+		return s.judgeSnapshot(last, stored)
 	}
 	if s.wasOverwritten(pending) || (known && s.hasFewerCommands(last, at)) {
 		return pieceDiffersFromLog
@@ -126,6 +129,39 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 		s.resume(t, last)
 	}
 	return pieceAccepted
+}
+
+// judgeSnapshot checks the last snapshot of a group that is no keyspace against the local log,
+// which has reached its index.
+//
+// A revert may give another command the same index and term. But a leader has every committed entry,
+// so one that is older than this node's start was in its log by then. The exception is a leader that
+// was still catching up at its start, when no node remembers the snapshot either. That only begins a
+// life needlessly.
+func (s *Shipper) judgeSnapshot(end extent, stored *storedEnds) pieceVerdict {
+	theirs, err := stored.commandAt(end)
+	if err != nil {
+		return pieceUndecided
+	}
+	id := theirs.id
+	commands, last, err := s.host.Group(end.Group).Commands(max(id.Index, 1)-1, id.Index, 1)
+	if id.Term == 0 {
+		return pieceAccepted // The snapshot names no command.
+	} else if err == nil && last == id.Index && lastOf(commands).Term != id.Term {
+		return pieceDiffersFromLog
+	}
+
+	detector, _ := s.lockForkDetector()
+	logEnd, isKnown := detector.logEnds[end.Group]
+	isFromBeforeStart := end.Last < detector.startedAt.UnixMilli()
+	detector.mu.Unlock()
+	switch {
+	case !isKnown || !isFromBeforeStart || id.Index <= logEnd:
+		return pieceAccepted
+	case s.leads(end.Group):
+		return pieceDiffersFromLog
+	}
+	return pieceUndecided
 }
 
 // confirmCatalog reports whether the local catalog has every change that was acknowledged before
@@ -256,7 +292,7 @@ func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pi
 	return pieceAccepted
 }
 
-// storedEnds reads the last pieces of keyspaces during one call of verifyPieces. It lists the
+// storedEnds reads the last pieces of groups during one call of verifyPieces. It lists the
 // folder at most once. That may take long, so ctx lacks the time limit of that call.
 type storedEnds struct {
 	shipper *Shipper
@@ -276,7 +312,7 @@ func (e *storedEnds) commandAt(end extent) (storedCommand, error) {
 	if e.reader == nil {
 		e.reader, e.pieces = readerOf(e.target.bucket, e.target.lifeID), map[extent]piece{}
 		defer e.target.comparisons.share(e.reader)()
-		e.err = e.reader.eachKeyspace(ctx, "", newestState, func(history *keyspaceHistory) error {
+		e.err = e.reader.eachGroup(ctx, newestState, func(history *keyspaceHistory) error {
 			furthest := history.findEnd().last.To
 			for _, p := range history.pieces {
 				if p.To == furthest {
@@ -289,6 +325,9 @@ func (e *storedEnds) commandAt(end extent) (storedCommand, error) {
 	p, found := e.pieces[end]
 	if e.err != nil || !found {
 		return storedCommand{}, e.err
+	}
+	if p.Kind == kindSnapshot {
+		return storedCommand{id: e.reader.lastCommandOfSnapshot(ctx, p)}, ctx.Err()
 	}
 	return e.reader.commandAtEnd(ctx, p), ctx.Err()
 }

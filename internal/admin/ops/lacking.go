@@ -54,14 +54,11 @@ type LackingRequest struct {
 	// Place is where that state was read, or "" for the backup's present place. A life may have the
 	// same id at several places.
 	Place string `max:"text"`
-	// Moved selects only the entries that have Lacking.Moved, and name Place.
-	Moved bool
 }
 
 // Selects reports whether q selects k.
 func (q LackingRequest) Selects(k Lacking) bool {
-	hasName := q.Keyspace == "" || q.Keyspace == k.Keyspace
-	return strings.HasPrefix(k.Life, q.Life) && hasName && (!q.Moved || (k.Moved && k.Place == q.Place))
+	return strings.HasPrefix(k.Life, q.Life) && (q.Keyspace == "" || q.Keyspace == k.Keyspace)
 }
 
 func lackingText(q LackingRequest) (keyspace, target string) {
@@ -85,8 +82,10 @@ type Lacking struct {
 	// Place and Endpoint say where the life is, if the backup has moved since.
 	Place    string `json:"place,omitzero"`
 	Endpoint string `json:"endpoint,omitzero"`
-	// NameTaken says that the cluster has a keyspace of this name.
-	NameTaken bool `json:"name_taken,omitzero"`
+	// NameTaken says that the cluster has a keyspace of this name. Copies counts the names for a
+	// copy of it that are taken too (see CopyName).
+	NameTaken bool   `json:"name_taken,omitzero"`
+	Copies    uint64 `json:"-"`
 	// Superseded is the keyspace's group, if another one has had its name later in that life.
 	Superseded wire.GroupID `json:"superseded_group,omitzero"`
 	// Uncertain says that the cluster cannot prove to have the writes, but has no proof of a loss.
@@ -99,13 +98,11 @@ type Lacking struct {
 // Command returns the command that gets k out of the backup. It replaces no keyspace. For a place
 // that the nodes have not read, it lists what is there.
 func (k Lacking) Command() textutil.Command {
-	const lifeDigits = 8
-	shortLife := k.Life[:min(len(k.Life), lifeDigits)]
 	command := textutil.Command{"flotilla", "keyspace", "restore", k.Keyspace}
 	if k.Moved {
 		command = textutil.Command{"flotilla", "backup", "list"}
 	} else if k.Keyspace == "" {
-		command = textutil.Command{"flotilla", "backup", "assemble", "life-" + shortLife + ".snap"}
+		command = textutil.Command{"flotilla", "backup", "assemble", "life-" + k.shortLife() + ".snap"}
 	}
 	if k.Place != "" {
 		command = append(command, "--from", k.Place)
@@ -115,14 +112,30 @@ func (k Lacking) Command() textutil.Command {
 	}
 	command = append(command, "--life", k.Life)
 
-	switch {
-	case k.Superseded != 0:
-		group := fmt.Sprint(k.Superseded)
-		return append(command, "--group", group, "--as", withSuffix(k.Keyspace, "-"+shortLife+"-"+group))
-	case k.NameTaken:
-		return append(command, "--as", withSuffix(k.Keyspace, "-"+shortLife))
+	if k.Superseded != 0 {
+		command = append(command, "--group", fmt.Sprint(k.Superseded))
+	}
+	if k.Superseded != 0 || k.NameTaken {
+		command = append(command, "--as", k.CopyName())
 	}
 	return command
+}
+
+// CopyName returns the name under which Command restores k if it cannot take its own.
+func (k Lacking) CopyName() string {
+	suffix := "-" + k.shortLife()
+	if k.Superseded != 0 {
+		suffix += fmt.Sprint("-", k.Superseded)
+	}
+	if k.Copies > 0 {
+		suffix += fmt.Sprint("-v", k.Copies+1)
+	}
+	return withSuffix(k.Keyspace, suffix)
+}
+
+func (k Lacking) shortLife() string {
+	const lifeDigits = 8
+	return k.Life[:min(len(k.Life), lifeDigits)]
 }
 
 // withSuffix returns a valid name that ends with suffix. A name that is too long loses its middle,

@@ -109,11 +109,10 @@ func (c BackupCopy) Describe() string {
 }
 
 // CopyCommand returns the command, in backquotes, that restores the copy of a keyspace under
-// another name. It gives the time, because a later keyspace of that life may have the same name.
+// another name. It gives the group, because a later keyspace of that life may have the same name.
 func (c BackupCopy) CopyCommand() string {
-	at := time.UnixMilli(c.Time).UTC().Format("2006-01-02T15:04:05.000Z")
-	return fmt.Sprintf("`flotilla keyspace restore %[1]s --life %[2]s --at %[3]s --as %.32[1]s-backup-%[4]d`",
-		c.Name, c.Life, at, c.Group)
+	return fmt.Sprintf("`flotilla keyspace restore %[1]s --life %[2]s --group %[3]d --as %.32[1]s-backup-%[3]d`",
+		c.Name, c.Life, c.Group)
 }
 
 // The commands with which a recovery uses the backup. inPart says that they are carried out by the

@@ -360,27 +360,5 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 			return err
 		})
 	}
-	if err == nil && b.place.URL != "" && !b.options.WithoutBackup {
-		b.settleMoves(ctx, review.Lives())
-	}
 	return notes, err
-}
-
-// settleMoves ends the warning that the lost nodes had moved the backup to the named place, since
-// the recovery has taken what those lives have there. The warning stays if they had moved it on. If
-// a request fails, status only warns needlessly.
-func (b *Bucket) settleMoves(ctx context.Context, lives []string) {
-	for _, life := range lives {
-		_ = b.call(ctx, func(ctx context.Context) error {
-			r, err := b.reader(ctx, life)
-			if err != nil {
-				return err
-			}
-			if wasLeft, err := r.WasLeft(ctx); err != nil || wasLeft {
-				return err
-			}
-			_, err = ops.SettleLacking.Call(ctx, b.cluster, ops.LackingRequest{Life: life, Place: b.place.URL, Moved: true})
-			return err
-		})
-	}
 }

@@ -124,8 +124,8 @@ type restorer struct {
 	// lossWarnings are printed if an older state is restored.
 	newestCopy   ops.BackupCopy
 	lossWarnings []string
-	// absenceWarning is set if the keyspace has ended while the backup was not at this place.
-	absenceWarning string
+	// gapWarnings say that later writes may be at another place of the backup.
+	gapWarnings []string
 	// presentLife is set if the user wants the latest state of whichever life the cluster writes
 	// to. It has the flags for reading that.
 	presentLife *backup.Source
@@ -300,6 +300,12 @@ func (x *restorer) fromBackup(reader *backup.Reader, moment backup.Moment, clust
 		x.lossWarnings = nil
 	}
 	x.noteGaps(state, live, moment)
+	if x.named.URL != "" && state.Latest {
+		// A note that cannot be read must not keep the keyspace from being restored.
+		if warning, _ := reader.Moved(x.BaseCtx); warning != "" {
+			x.warnOfGap(warning)
+		}
+	}
 	if err := x.sendState(reader, state, clusterShips); err != nil {
 		return err
 	}
@@ -395,8 +401,7 @@ func (x *restorer) noteGaps(state *backup.State, live protocol.KeyspaceStatus, m
 	}
 
 	if state.Absence != nil {
-		x.absenceWarning = state.Absence.Describe(x.name)
-		x.sh.PrintNotes([]string{x.absenceWarning})
+		x.warnOfGap(state.Absence.Describe(x.name))
 	}
 
 	// The requested time may lie after state.Complete, the last moment for which the backup is
@@ -408,6 +413,12 @@ func (x *restorer) noteGaps(state *backup.State, live protocol.KeyspaceStatus, m
 			x.name, state.Complete.Format(TimeLayout))
 		x.sh.PrintNotes([]string{note})
 	}
+}
+
+// warnOfGap prints a warning before the question, and keeps it for the result.
+func (x *restorer) warnOfGap(warning string) {
+	x.gapWarnings = append(x.gapWarnings, warning)
+	x.sh.PrintNotes([]string{warning})
 }
 
 // sendState streams state, which reader has read, to the cluster.
@@ -570,10 +581,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 	result.Name = x.targetName
 	result.Group = imported.Group
 	result.Revision = imported.Revision
-	result.Notes = append(x.lossWarnings, imported.Notes...)
-	if x.absenceWarning != "" {
-		result.Notes = append(result.Notes, x.absenceWarning)
-	}
+	result.Notes = slices.Concat(x.lossWarnings, x.gapWarnings, imported.Notes)
 	message := fmt.Sprintf("keyspace %s is restored to %s, and continues from revision %d",
 		x.name, what, imported.Revision)
 	if x.targetName != x.name {

@@ -271,7 +271,7 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// This group may have taken writes during a partition. The plan does not say which version
 		// has made it, and so whether the backup is known to have those.
 		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it stays only " +
-			"in the backup, where `flotilla backup list --life " + g.Backup.Life + "` shows it; " +
+			"in the backup, where `flotilla backup list --life " + g.Backup.Life + "` shows it, with any --from of this command; " +
 			"nodes before version 0.7 do not check that this has all its writes, so with those " +
 			"first run 'keyspace export --stale'"
 	case g.From == ops.FromBackup:

@@ -39,11 +39,11 @@ type authRequest struct {
 // field's number says which call it is, and its content is etcd's request for that call.
 //
 // A node may have appended up to three more fields: the caller, the leader's time, and a mark that
-// lets the command write to a retired keyspace (one that a restore has replaced). No other field is
-// allowed.
+// concerns a keyspace which has been replaced (see seal.go). No other field is allowed.
 func parseAuth(message []byte) (r authRequest, err error) {
 	// Cut off the mark and the caller. Both have been checked before the call gets here.
 	message, _ = mvccwire.CutDespiteRetirement(message)
+	message, _ = mvccwire.CutOfPresent(message)
 	_, message, _ = mvccwire.CutCaller(message)
 	f := mvccwire.Fields{Rest: message}
 	// indexed by field number; this is the highest

@@ -31,7 +31,7 @@ import (
 
 // Link returns the keyspace's link. Like Fenced and Corrupt, it reads the local replica's state,
 // which may be out of date. It is exported for flotilla's own packages.
-func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
+func (m *Machine) Link() linkwire.Link { return m.view.Load().shownLink() }
 
 // Fenced reports whether another keyspace has taken over from this one. It is exported for
 // flotilla's own packages.
@@ -114,9 +114,6 @@ func (h *head) checkLinkedQuery(op mvccwire.Op, message []byte) error {
 		allowsStale = !h.link.Forward
 	case mvccwire.OpMayRenew:
 		// This query asks whether a lease may be renewed, and is refused as the renewal would be.
-		if h.Retired {
-			return mvccwire.ErrRetired
-		}
 		return h.linkRefusal()
 	default:
 		return nil
@@ -236,8 +233,6 @@ func (d *draft) answerMayWrite(message []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case d.Retired:
-		return mvccwire.ErrRetired
 	case d.link != nil && d.link.Follows() && !d.link.Replays():
 		// The keyspace has not taken over, but is not replaying its source either.
 		return d.linkRefusal()

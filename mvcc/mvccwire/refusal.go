@@ -61,6 +61,7 @@ const (
 	ErrBehindSource
 	ErrLinkChanged
 	ErrOutOfOrder
+	ErrSealed
 )
 
 // These are the status codes of gRPC that the refusals use.
@@ -132,6 +133,8 @@ var refusals = [...]struct {
 	ErrBehindSource: {unavailable, "flotilla: the keyspace has not caught up with its source: try again"},
 	ErrLinkChanged:  {failedPrecondition, "flotilla: the keyspace's leader or the state of its link has changed"},
 	ErrOutOfOrder:   {failedPrecondition, "flotilla: the replayed changes do not continue where the keyspace stands"},
+
+	ErrSealed: {unavailable, "flotilla: the keyspace is being replaced or deleted: try again"},
 }
 
 // known reports whether the table refusals has an entry for r.

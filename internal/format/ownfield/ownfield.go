@@ -25,6 +25,9 @@ const SetQuotaBytes = 1
 // another.
 const RetireOn = 1
 
+// RetireSuccessor makes mvccwire.OpRetire seal the keyspace for that group, or lift that seal.
+const RetireSuccessor = 2
+
 // The message of mvccwire.OpRecover.
 const (
 	// RecoverRevision is the revision to which a keyspace jumps after its recovery from a lost

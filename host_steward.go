@@ -428,7 +428,7 @@ func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) erro
 	if err := h.keyspaces.AdmitEntry(ctx, id); err != nil {
 		return err
 	}
-	return hooks.SetQuota(ctx, h.Group(id), bytes)
+	return hooks.SetQuota(ctx, hooks.PastSeal(h.Group(id), h.View), bytes)
 }
 
 // afterBackup wraps closeGroup, so that a group is closed only after the continuous backup has

@@ -73,8 +73,9 @@ const (
 	kindSetStandby = 48
 	kindSetIssuers = 49
 
-	kindSetAside = 60
-	kindKeep     = 61
+	kindSetAside       = 60
+	kindKeep           = 61
+	kindSwapWithPolicy = 62
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the
@@ -122,6 +123,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetIssuers:     read[SetIssuers],
 	kindSetAside:       read[SetAside],
 	kindKeep:           read[Keep],
+	kindSwapWithPolicy: read[SwapWithPolicy],
 }
 
 // Change is one command of group 0, which changes the catalog. Only types of this package

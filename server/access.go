@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"slices"
 
+	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
@@ -42,7 +44,11 @@ func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan,
 	}
 	// Check that the keyspace exists. That also brings the local catalog up to date, for the
 	// view below.
-	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil {
+	_, err = t.host().Admin().FindKeyspace(ctx, q.Keyspace)
+	if q.Free && errors.Is(err, flotilla.ErrNoKeyspace) {
+		err = t.host().Admin().ValidateAuthority(ca)
+	}
+	if err != nil {
 		return ops.TrustPlan{}, err
 	}
 	view := t.host().View()

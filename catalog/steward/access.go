@@ -45,7 +45,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 	}
 	var added []catalog.Authority
 	for _, c := range cas {
-		if err := a.validateCA(c); err != nil {
+		if err := a.ValidateAuthority(c); err != nil {
 			return err
 		}
 		added = append(added, catalog.Authority(c.Raw))
@@ -57,9 +57,9 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 	}, property.Trust)
 }
 
-// validateCA returns an error if a keyspace may not trust c: if it is no valid CA, is too large, or
+// ValidateAuthority returns an error if a keyspace may not trust c: if it is no valid CA, is too large, or
 // has the key of the cluster's own CA.
-func (a *Admin) validateCA(c *x509.Certificate) error {
+func (a *Admin) ValidateAuthority(c *x509.Certificate) error {
 	sameKey := func(own *x509.Certificate) bool {
 		return bytes.Equal(own.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 	}

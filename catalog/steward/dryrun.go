@@ -45,4 +45,4 @@ func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.G
 }
 
 // TryAuthority runs the checks of TrustAuthorities on one certificate, and proposes nothing.
-func (a *Admin) TryAuthority(c *x509.Certificate) error { return a.validateCA(c) }
+func (a *Admin) TryAuthority(c *x509.Certificate) error { return a.ValidateAuthority(c) }

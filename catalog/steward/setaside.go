@@ -64,22 +64,24 @@ func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name, newName str
 		return err
 	}
 
-	r, err := a.s.propose(ctx, catalog.SetAside{ID: id, Name: name, NewName: newName, Until: until})
-	switch {
-	case err != nil:
-		return err
-	case r.Outcome == catalog.RefusedName:
-		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "another keyspace has the name " + newName}
-	case r.Outcome.Refused():
-		return &wire.Error{
-			Code:   wire.CodeConflict,
-			Group:  id,
-			Detail: "nothing was set aside, because the keyspaces have changed meanwhile: " + r.Outcome.String(),
+	g, _ := a.s.cfg.Meta.View().FindGroup(id)
+	err := a.whileSealed(&g, func() error {
+		r, err := a.s.propose(ctx, catalog.SetAside{ID: id, Name: name, NewName: newName, Until: until})
+		switch {
+		case err != nil || !r.Outcome.Refused():
+			return err
+		case r.Outcome == catalog.RefusedName:
+			return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "another keyspace has the name " + newName}
 		}
+		return nameMoved(id)
+	})
+	if err != nil {
+		return err
 	}
 
-	// A node that is cut off from group 0 would go on taking writes under the old name. If retiring
-	// fails, the keyspace does not expire, so such writes are kept too.
+	// If the keyspace could not be sealed, a node that is cut off from group 0 would go on taking
+	// writes under the old name. If retiring fails too, the keyspace does not expire, so such writes
+	// are kept.
 	if keyspaces, ok := a.s.restorer.(retirer); ok {
 		keyspaces.Retire(ctx, id)
 	}

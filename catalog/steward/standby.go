@@ -37,6 +37,15 @@ func (a *Admin) ChangeStandby(ctx context.Context, edit func(catalog.Standby) ca
 // SetIssuers sets the other clusters whose certificates a keyspace accepts, if they were issued for
 // its name.
 func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.Issuer) error {
+	if err := checkIssuers(issuers); err != nil {
+		return err
+	}
+	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+		return catalog.SetIssuers{ID: g.ID, Issuers: issuers}, nil
+	}, property.Trust)
+}
+
+func checkIssuers(issuers []catalog.Issuer) error {
 	for _, issuer := range issuers {
 		_, err := x509.ParseCertificate([]byte(issuer.CA))
 		if err != nil || pki.ValidateCluster(issuer.Cluster) != nil {
@@ -47,9 +56,7 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 	if len(issuers) > catalog.MaxAuthorities {
 		return badRequest("%d CAs of other clusters: a keyspace has %d at most", len(issuers), catalog.MaxAuthorities)
 	}
-	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		return catalog.SetIssuers{ID: g.ID, Issuers: issuers}, nil
-	}, property.Trust)
+	return nil
 }
 
 // Mirror copies another cluster's revocations, and its bindings of CAs to keyspaces. The call is

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 
 	"flotilla"
@@ -52,14 +51,8 @@ func (m *Manager) turnAround(
 	// confirm, which repeats the check. Afterwards it calls expires, to ask whether the old content
 	// may be deleted automatically.
 	confirm := func(ctx context.Context) error {
-		if _, err := m.checkTakenOver(ctx, name, id, info, o); err != nil {
-			return err
-		}
-		// Give the keyspace a new, random tenant id; the low bit keeps it from being 0. The other
-		// site may still have its former link, which keeps the keyspace with the old tenant id
-		// fenced, even after a restore. With the old id, that link would mistake the new copy for a
-		// restored keyspace, and fence it again after the next switch.
-		return m.host.Admin().SetTenant(ctx, id, rand.Uint64()|1)
+		_, err := m.checkTakenOver(ctx, name, id, info, o)
+		return err
 	}
 	// The old content must not expire before it is compared with the first copy (retireFenced).
 	expires := func(context.Context) bool { return false }

@@ -16,6 +16,10 @@ func (c *call) snapshot() error {
 	if err := c.permitLatest(mvccwire.NeedAdmin); err != nil {
 		return err
 	}
+	// The export goes by the group's id, so first have the group confirm that it was not replaced.
+	if _, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), linearizableRead, noExtraTime)); err != nil {
+		return err
+	}
 
 	file, err := c.server.node.Snapshot(c.ctx, c.keyspace.id)
 	if err != nil {

@@ -46,6 +46,7 @@ func (n *Node) Findings() []protocol.Finding {
 		n.guardFindings(),
 		n.memoryFindings(),
 		n.replacedFindings(),
+		n.sealFindings(),
 		n.compactor.findings(),
 		headroom.Findings(n.userLimit()),
 	)

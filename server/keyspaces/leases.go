@@ -74,6 +74,9 @@ type leases struct {
 	// following. updateLeader gives their leases their full time again, and removes them from
 	// switched.
 	following, switched map[flotilla.GroupID]bool
+	// sealed has the groups that take no keep-alives because of a seal. When that is lifted, they
+	// pass through switched too.
+	sealed map[flotilla.GroupID]bool
 }
 
 // leaseCursor is the position of loadAll in the leases of one machine. from is the lease id at
@@ -94,6 +97,7 @@ func newLeases(n *Node, memory int64) *leases {
 	l.renewals.waiting = map[flotilla.GroupID][]renewal{}
 	l.following = map[flotilla.GroupID]bool{}
 	l.switched = map[flotilla.GroupID]bool{}
+	l.sealed = map[flotilla.GroupID]bool{}
 	l.postponedWarning.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{
 		Leased:     l.leased,
@@ -321,9 +325,11 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 }
 
 // renewableLocked reports whether clients can renew the leases of g. Leases expire only then.
-// Clients cannot renew while the keyspace follows a source, is being imported, or is suspended.
+// Clients cannot renew while the keyspace follows a source, is being imported, is suspended, or
+// is sealed and not resumed.
 func (l *leases) renewableLocked(g flotilla.GroupID) bool {
-	return !l.following[g] && !l.importing(g) && !l.node.host.View().IsSuspended(g)
+	isStopped := l.sealed[g] && !l.node.isResumed(g)
+	return !l.following[g] && !isStopped && !l.importing(g) && !l.node.host.View().IsSuspended(g)
 }
 
 // updateLink keeps the leases of g from expiring while g follows a source. No keep-alive reaches
@@ -339,6 +345,20 @@ func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 		delete(l.following, g)
 		l.switched[g] = true
 	}
+}
+
+// updateSeal is like updateLink, for the time in which g is sealed.
+func (l *leases) updateSeal(g flotilla.GroupID, isSealed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if isSealed {
+		l.sealed[g] = true
+		l.changeLocked(g, func() { l.queue.Lead(g, noTerm, l.now()) })
+	} else {
+		delete(l.sealed, g)
+	}
+	// A resumed keyspace is sealed again whenever its machine is loaded, and must go on expiring.
+	l.switched[g] = true
 }
 
 // justSwitched returns the groups that have stopped following a source, and whose leases

@@ -294,10 +294,11 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		l.changeLocked(g, func() {
 			// Extend renews the lease in memory. If it cannot, the keep-alive must use the log.
 			//
-			// The log is also needed if a restore has replaced the keyspace (ErrRetired). An
-			// operator may have allowed such a keyspace to be used again, and only the node that
-			// proposes a command can mark it accordingly.
-			if refusal == mvccwire.ErrRetired || (ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now())) {
+			// The log is also needed if the keyspace is retired or sealed. An operator may have
+			// allowed such a keyspace to be used again, and only the node that proposes a command
+			// can mark it accordingly.
+			isReplaced := refusal == mvccwire.ErrRetired || refusal == mvccwire.ErrSealed
+			if isReplaced || (ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now())) {
 				answers[i] = nil
 			}
 		})

@@ -277,6 +277,9 @@ type TrustRequest struct {
 	Keyspace  string `max:"text"`
 	Authority []byte
 	Move      bool
+	// Free says that the keyspace is about to be restored under a name that is free. PlanTrust then
+	// also refuses a CA that cannot be trusted. A node before version 0.8 refuses the field.
+	Free bool `record:",optional"`
 }
 
 // TrustPlan says what trusting the CA would do to the clients of other keyspaces.

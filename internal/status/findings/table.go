@@ -54,6 +54,8 @@ var (
 	ReplicaOutvoted     = fault("replica_outvoted", "FlotillaReplicaOutvoted")
 	ReplicasDisagree    = fault("replicas_disagree", "FlotillaReplicasDisagree")
 	GroupElecting       = fault("group_electing")
+	// KeyspaceSealed means that a keyspace has stopped for its successor, and waits for group 0.
+	KeyspaceSealed = fault("keyspace_sealed")
 	// GroupShort means that a group serves, but has too few replicas.
 	GroupShort   = fault("group_short", "FlotillaReplicasShort")
 	GroupUnknown = fault("group_unknown")

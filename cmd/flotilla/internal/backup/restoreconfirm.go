@@ -53,6 +53,8 @@ func (x *restorer) confirmReplace(what string) error {
 				loss.Costs,
 				"it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
 					"or they acknowledge writes that the restored keyspace lacks",
+				"without a quorum, a fence or a link that only its missing replicas had heard of is gone, "+
+					"and another site may then take writes too",
 			)
 		}
 	}

@@ -1,0 +1,53 @@
+package steward
+
+import (
+	"errors"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// ErrNameMoved is the cause of a CodeConflict if a keyspace has lost its name while a command was
+// at work on it. It is exported for flotilla's own packages.
+var ErrNameMoved = errors.New("the keyspace was deleted, set aside or replaced meanwhile")
+
+// anyName stands for the name of a group that the caller has chosen by its id.
+const anyName = ""
+
+// sealer is the optional part of a Restorer that stops a keyspace before it loses its name.
+type sealer interface {
+	// SealForRemoval seals a keyspace for no successor, if it has a quorum. It first waits briefly
+	// for the end of another seal. lift undoes it, if the keyspace still has its name.
+	SealForRemoval(wire.GroupID) (lift func())
+}
+
+// whileSealed calls remove, which takes the name from g for good. The seal decides between that and
+// a successor (ADR 0071). If the successor wins, the error is ErrNameMoved.
+func (a *Admin) whileSealed(g *catalog.Group, remove func() error) error {
+	keyspaces, ok := a.s.restorer.(sealer)
+	if !ok || g.Name == "" || g.Until != 0 {
+		return remove()
+	}
+	lift := keyspaces.SealForRemoval(g.ID)
+	if err := checkStillNamed(a.s.cfg.Meta.View(), g.ID, g.Name); err != nil {
+		return err
+	}
+	err := remove()
+	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
+		lift()
+	}
+	return err
+}
+
+// checkStillNamed fails if the keyspace id has got another name. One that is deleted, or still
+// being imported, passes.
+func checkStillNamed(v *catalog.View, id wire.GroupID, name string) error {
+	if now := v.NameOf(id); name == anyName || now == "" || now == name {
+		return nil
+	}
+	return nameMoved(id)
+}
+
+func nameMoved(id wire.GroupID) error {
+	return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: ErrNameMoved, Detail: "nothing was changed"}
+}

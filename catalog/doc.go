@@ -47,6 +47,7 @@
 //	recovery.go            a lost majority of group 0
 //	keyspace.go            names; import.go: imports
 //	swap.go                replacing a keyspace by its successor
+//	policy.go              giving a successor its tenant, access and settings with its name
 //	setaside.go            freeing a keyspace's name, and keeping its data
 //	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back

@@ -99,6 +99,7 @@
 //
 // Following a source:
 //
+//	seal.go         what a keyspace refuses once its name passes to another
 //	link.go         the link's transitions, and what a linked keyspace refuses
 //	fence.go        what a keyspace refuses once another has taken over from it
 //	replay.go       storing the source's revisions, leases and compactions

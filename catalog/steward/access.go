@@ -59,6 +59,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 
 // ValidateAuthority returns an error if a keyspace may not trust c: if it is no valid CA, is too large, or
 // has the key of the cluster's own CA.
+// It is exported for flotilla's own packages.
 func (a *Admin) ValidateAuthority(c *x509.Certificate) error {
 	sameKey := func(own *x509.Certificate) bool {
 		return bytes.Equal(own.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)

@@ -31,6 +31,8 @@
 //	missing.go             what a restore has not brought back
 //	standby.go             the declaration of a standby, and the access that it copies
 //	keyspace.go            keyspaces; etcdfile.go: import and export; restore.go: restore and copy
+//	policy.go              checking the policy with which a keyspace is restored
+//	seal.go                deciding between a deletion and a successor
 //	setaside.go            freeing a name without deleting; ending an expiry
 //	expiry.go              deleting a replaced keyspace after a day
 //	deletewait.go          a deletion that waits for the backup

@@ -273,6 +273,11 @@ func (c *cluster) restored(name string, m Moment) (recordedState, error) {
 		return recordedState{}, err
 	}
 	defer s.Close()
+	// A deletion ends with a seal, which every restore drops.
+	unseal := flotilla.Command{Index: s.index + 1, Term: s.term, Data: mvccwire.Unseal(mvccwire.NoSuccessor)}
+	if _, err := s.machine.Apply([]flotilla.Command{unseal}); err != nil {
+		return recordedState{}, err
+	}
 	sum, err := s.sum()
 	return recordedState{s.Time, s.Revision, sum}, err
 }

@@ -52,6 +52,7 @@ func TestRecoveryExpectsNothingOfAPurgedKeyspace(t *testing.T) {
 func TestInterruptedPurgeLeavesNoRecordOfALoss(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		deleted, _ := c.deleteAudited()
+		c.sort() // The seal of the deletion is in a pack.
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		ctx = testprobe.WithBucketHook(ctx, func(string) {

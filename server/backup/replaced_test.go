@@ -67,7 +67,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 		c.net.Cut(c.addrs[1], c.addrs[3]) // the route to the keyspace's leader is through node 2
 		made := c.replace(s, "a", old)
 		notes := strings.Join(made.Notes, "\n")
-		if !strings.Contains(notes, "node 3: the old keyspace takes no more writes") {
+		if !strings.Contains(notes, "node 3: a node that runs and is cut off answers only serializable reads") {
 			t.Errorf("the notes: %s", notes)
 		}
 

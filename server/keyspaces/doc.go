@@ -120,6 +120,7 @@
 //	restoreplan.go    the path of a restore, and what it takes from the keyspace that it replaces
 //	inherit.go        keeping what is set on that keyspace while the restore runs
 //	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
-//	retire.go         ending the writes to a keyspace that a restore has replaced
+//	seal.go           stopping a keyspace before its name moves, and undoing that
+//	retire.go         the requests to a keyspace that was replaced, and its expiry
 //	shipping.go       what package server/backup is notified of, and the log that it retains
 package keyspaces

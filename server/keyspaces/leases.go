@@ -343,9 +343,12 @@ func (l *leases) updateLink(g flotilla.GroupID, link linkwire.Link) {
 		l.changeLocked(g, func() { l.queue.Lead(g, noTerm, l.now()) })
 	} else if l.following[g] {
 		delete(l.following, g)
-		l.switched[g] = true
+		l.restartLocked(g)
 	}
 }
+
+// restartLocked has updateLeader give the leases of g their full time again.
+func (l *leases) restartLocked(g flotilla.GroupID) { l.switched[g] = true }
 
 // updateSeal is like updateLink, for the time in which g is sealed.
 func (l *leases) updateSeal(g flotilla.GroupID, isSealed bool) {
@@ -358,7 +361,7 @@ func (l *leases) updateSeal(g flotilla.GroupID, isSealed bool) {
 		delete(l.sealed, g)
 	}
 	// A resumed keyspace is sealed again whenever its machine is loaded, and must go on expiring.
-	l.switched[g] = true
+	l.restartLocked(g)
 }
 
 // justSwitched returns the groups that have stopped following a source, and whose leases

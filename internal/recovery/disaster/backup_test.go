@@ -226,8 +226,9 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		must(err)
 		r, err := c.recover(ctx, disaster.BackupOptions{}, false)
 		must(err)
+		// The backup has one more command of the deleted keyspace, which is its seal.
 		want := []string{
-			"default from survivor", "doomed from survivor", "mail from backup", "newcomer from backup",
+			"default from survivor", "doomed from backup", "mail from backup", "newcomer from backup",
 			"shop from backup",
 		}
 		if !slices.Equal(sourcesOf(plan), want) || !slices.Equal(sourcesOf(r), want) {

@@ -17,6 +17,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/quictransport/pki"
@@ -33,6 +34,10 @@ type fake struct {
 	bound   bool
 	// old says that the nodes lack ops.RepeatRevocation.
 	old bool
+	// level is the cluster's upgrade level, and the highest that its node knows.
+	level level.Level
+	// options are those of the restore.
+	options client.RestoreOptions
 	// refused is the change that fails.
 	refused   string
 	changes   []string
@@ -85,6 +90,9 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 		reply, _ := ops.NoteMissing.EncodeReply(ops.None{})
 		return reply, err
 	}
+	if name == ops.ShowUpgrade.Name {
+		return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Nodes: []ops.UpgradeNode{{ID: 1, Level: f.level}}})
+	}
 	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
 }
 
@@ -103,13 +111,18 @@ func (f *fake) KeyspaceSettings(context.Context, string) (map[string]string, err
 	return nil, nil
 }
 
+// Keyspaces takes the revision for the group.
+func (f *fake) Keyspaces(context.Context) ([]protocol.KeyspaceStatus, error) {
+	return []protocol.KeyspaceStatus{{Name: "a", Group: wire.GroupID(f.live)}}, nil
+}
+
 func (f *fake) RestoreKeyspace(
 	_ context.Context,
 	_ string,
 	_ io.Reader,
 	o client.RestoreOptions,
 ) (client.Imported, error) {
-	f.bump, f.missingAtData = o.Bump, f.missingNames()
+	f.bump, f.missingAtData, f.options = o.Bump, f.missingNames(), o
 	return client.Imported{}, f.change("data")
 }
 
@@ -335,5 +348,44 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 			t.Errorf("%s: missing with the data %q, in the end %q; notes %q",
 				name, f.missingAtData, f.missingNames(), r.Notes)
 		}
+	}
+}
+
+func TestFromLevel8ThePolicyComesWithTheName(t *testing.T) {
+	ca, err := pki.CreateCA("tenant")
+	if err != nil {
+		t.Fatal(err)
+	}
+	trusted := []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}
+	saved := catalog.Access{Suspended: true, Open: true, Authorities: trusted}
+	for refusal, want := range map[error]catalog.Access{nil: saved, errors.New("declined"): {Suspended: true}} {
+		f := &fake{level: level.Version08}
+		f.policy = backup.Terms{Access: saved, Tenant: 7, Shared: trusted}
+		f.policy.Routes = map[catalog.Authority][]catalog.Revocation{trusted[0]: {{Kind: catalog.RevokedForeign, Name: "62"}}}
+		q := f.request()
+		q.ConfirmAccess = func(backup.Terms) error { return refusal }
+		result, err := Keyspace(t.Context(), f, q)
+		if err != nil || !f.options.Free || f.options.Policy.Tenant != 7 || !f.options.Policy.Access.Equal(want) {
+			t.Fatalf("the options are %+v: %v", f.options, err)
+		}
+		// Only the routes of the shared CA are set apart from the swap, and before it.
+		if f.changes[len(f.changes)-1] != "data" || (len(f.changes) == 2) != (refusal == nil) {
+			t.Errorf("the changes are %q", f.changes)
+		}
+		if len(result.Applied)+len(result.Withheld) != 3 || (len(result.Withheld) == 0) != (refusal == nil) {
+			t.Errorf("it reports %+v", result)
+		}
+	}
+}
+
+func TestNodesBefore08GetNoRestoreOverANameThatWasTakenAtTheQuestion(t *testing.T) {
+	f := &fake{level: level.Version07}
+	q := f.request()
+	q.Confirm = func(bool) error {
+		f.live = 7
+		return nil
+	}
+	if _, err := Keyspace(t.Context(), f, q); !errors.Is(err, client.ErrPrecondition) || len(f.changes) > 0 {
+		t.Errorf("the changes are %q: %v", f.changes, err)
 	}
 }

@@ -39,8 +39,8 @@ var backupFaults = []Mutant{
 		Killer: "integration/crossings TestStandbyKnowsItsSourceAfterALostCatalog",
 		Edits: []Edit{{
 			"server/keyspaces/restore.go",
-			`|| planned.Tenant == 0 {`,
-			`|| planned.Tenant == 0 || FAULT {`,
+			`catalog.Policy{Tenant: planned.Tenant}`,
+			`catalog.Policy{Tenant: mutant.If(FAULT, 0, planned.Tenant)}`,
 		}},
 	},
 	{

@@ -39,6 +39,26 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
+		Name:   "sealed-keyspace-answers-reads",
+		Breaks: "lets a sealed keyspace answer linearizable reads",
+		Killer: "mvcc TestSealedKeyspaceRefusesAllThatASuccessorWouldLack",
+		Edits: []Edit{{
+			"mvcc/seal.go",
+			"if !h.Retired && h.Successor == 0 {",
+			"if !h.Retired && (FAULT || h.Successor == 0) {",
+		}},
+	},
+	{
+		Name:   "seal-lifted-beside-its-successor",
+		Breaks: "lets a keyspace serve again while its successor can still take the name",
+		Killer: "server/etcd TestAKeyspaceServesAgainIfNoSwapFollowsItsSeal",
+		Edits: []Edit{{
+			"server/keyspaces/seal.go",
+			"AbandonSuccessor(ctx, successor)",
+			"AbandonSuccessor(ctx, mutant.If(FAULT, 0, successor))",
+		}},
+	},
+	{
 		Name:   "restore-inherits-only-at-its-start",
 		Breaks: "lets a restore lose a quota or a fence that was set while it ran",
 		Killer: "server/etcd TestARestoreKeepsWhatWasSetWhileItRan",

@@ -1,0 +1,53 @@
+package catalog
+
+import (
+	"testing"
+
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+)
+
+func TestPolicyComesWithTheName(t *testing.T) {
+	policy := Policy{7, Access{Suspended: true, Authorities: []Authority{"x"}}, Wishes{AuditWrites: true}}
+	parsed, err := ParsePolicy(policy.Text())
+	must(t, err)
+	free := SwapWithPolicy{Swap{4, 0, "b", "was", 200}, parsed}
+
+	c, path := withSuccessor(t)
+	wantOutcomes(t, apply(t, c, 1, free, RaiseLevel{To: level.Version08}), RefusedInvalid, Done)
+	missing := []Missing{{Keyspace: "b", Name: property.Open}, {Keyspace: "b", Name: property.Trust}}
+	apply(t, c, 1, SetMissing{Missing: missing})
+	ofCluster := free
+	ofCluster.Policy.Access.Former = []string{"c"}
+	wantOutcomes(t, apply(t, c, 1, ofCluster), RefusedInvalid)
+	wantSetAside(t, c, 4, "next", 100)
+
+	wantOutcomes(t, apply(t, c, 1, free), Done)
+	if g := group(t, c, 4); g.Name != "b" || g.Tenant != 7 || !g.Access.Equal(policy.Access) || !g.Wishes.AuditWrites {
+		t.Errorf("the keyspace is %+v", g)
+	}
+	if left := group(t, c, 0).Missing; len(left) != 1 || left[0].Name != property.Open {
+		t.Errorf("these are still missing: %+v", left)
+	}
+	// A repetition undoes nothing that an operator has done since.
+	wantOutcomes(t, apply(t, c, 1, SetSuspended{4, false}, free), Done, Unchanged)
+	if group(t, c, 4).Access.Suspended {
+		t.Error("it is suspended again")
+	}
+	wantRoundTrips(t, c, path)
+}
+
+func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
+	c, _ := withSuccessor(t)
+	apply(t, c, 1, RaiseLevel{To: level.Version08}, SetTenant{3, 5})
+	apply(t, c, 1, SwapWithPolicy{Swap{4, 3, "a", "was", 200}, Policy{Tenant: 7, Access: Access{Open: true}}})
+	if old, g := group(t, c, 3), group(t, c, 4); old.Tenant != 5 || g.Tenant != 7 || g.Access.Open {
+		t.Errorf("the old keyspace is %+v, and its successor %+v", old, g)
+	}
+}
+
+func TestSuccessorThatIsKeptGetsNoName(t *testing.T) {
+	c, _ := withSuccessor(t)
+	apply(t, c, 1, RaiseLevel{To: level.Version08})
+	wantOutcomes(t, apply(t, c, 1, Keep{4}, Swap{4, 3, "a", "was", 200}), Done, RefusedInvalid)
+}

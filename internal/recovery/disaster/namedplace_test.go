@@ -58,6 +58,11 @@ func TestRecoveryComparesThePlaceThatItIsGiven(t *testing.T) {
 				c.expect("shop", "early", "late")
 				c.expect("newcomer", "late")
 				c.expect("default", "early")
+				if name == "moved" {
+					// The survivor's settings name the old place, until the operator moves the backup again.
+					c.expectBackupFindings("backup_left_behind")
+					move(c, place)
+				}
 				if name != "a copy" {
 					c.expectBackupFindings()
 				}

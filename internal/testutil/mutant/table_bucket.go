@@ -34,8 +34,8 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`if !earlier.Last.After(later.Began) {`,
-			`if FAULT || !earlier.Last.After(later.Began) {`,
+			`if !earlier.Last.After(later.place()) {`,
+			`if FAULT || !earlier.Last.After(later.place()) {`,
 		}},
 	},
 	{
@@ -43,11 +43,11 @@ var bucketFaults = []Mutant{
 		Killer: "server/backup TestCloneThatRunsBesideItsOriginalIsNotTheLatest",
 		Edits: []Edit{{
 			"server/backup/lives.go",
-			`if !isSuccessor || earlier.Last.After(later.Began.Add(handOverTime)) {`,
-			`if FAULT && !earlier.Last.After(later.Began.Add(handOverTime)) {
+			`if !isSuccessor || earlier.Last.After(later.place().Add(handOverTime)) {`,
+			`if FAULT && !earlier.Last.After(later.place().Add(handOverTime)) {
 		return false, nil
 	}
-	if !isSuccessor || earlier.Last.After(later.Began.Add(handOverTime)) {`,
+	if !isSuccessor || earlier.Last.After(later.place().Add(handOverTime)) {`,
 		}},
 	},
 	{

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
@@ -56,7 +55,7 @@ func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Nu
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
-//  1. the newest life at that location that some node remembers shipping to, unless another
+//  1. the newest life at that location that the cluster remembers shipping to, unless another
 //     history has gone on there;
 //  2. the folder of the cluster's id, if no life has used that id;
 //  3. a new life.
@@ -66,24 +65,24 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 		return err
 	}
 
-	// Ask the reachable nodes which series they remember.
-	peers := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{})
 	// idInUse says that this cluster id has had a life in a folder that is not named after the id.
-	// own becomes the newest life that has a series which some node remembers. Its start time,
+	// own becomes the newest life that has a series which the cluster remembers. Its start time,
 	// began, stays 0 if there is no such life.
+	remembered := s.rememberedSeries(ctx)
 	idInUse := false
 	var own foundLife
 	for id, life := range lives {
 		idInUse = idInUse || (life.cluster == s.cluster() && id != life.cluster)
-		for _, peer := range peers {
-			followed := func(series uint64) bool { return slices.Contains(peer.Followed, series) }
-			if life.began > own.began && slices.ContainsFunc(life.series, followed) {
-				own = life
-			}
+		isRemembered := slices.ContainsFunc(life.series, func(series uint64) bool { return remembered[series] })
+		if life.began > own.began && isRemembered {
+			own = life
 		}
 	}
 
-	if own.began != 0 && !s.wasUsedSince(own, peers) {
+	// If the life has a later series, the disks were reverted while they had no backup there. Below
+	// upgrade level 8 the cluster forgets too much to tell.
+	wasUsedSince := !remembered[own.latest.series] && s.host.View().Level() >= level.Version08
+	if own.began != 0 && !wasUsedSince {
 		s.moveTo(t, own.id)
 		return nil
 	}
@@ -102,16 +101,16 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	return nil
 }
 
-// wasUsedSince reports whether a life has a later series than any that the cluster remembers. The
-// disks were then reverted while they had no backup there. Below upgrade level 8 the nodes forget
-// too much to tell.
-func (s *Shipper) wasUsedSince(life foundLife, peers map[flotilla.NodeID]historyState) bool {
-	view := s.host.View()
-	remembered := slices.ContainsFunc(placesOf(view), func(b catalog.Backup) bool { return b.Series == life.latest.series })
-	for _, peer := range peers {
-		remembered = remembered || slices.Contains(peer.Followed, life.latest.series)
+// rememberedSeries returns the series that the catalog or a reachable node remembers.
+func (s *Shipper) rememberedSeries(ctx context.Context) map[uint64]bool {
+	var all []uint64
+	for _, place := range placesOf(s.host.View()) {
+		all = append(all, place.Series)
 	}
-	return !remembered && view.Level() >= level.Version08
+	for _, peer := range historyService.Gather(ctx, s.host, s.host.Reached(), historyState{}) {
+		all = append(all, peer.Followed...)
+	}
+	return setOf(all)
 }
 
 func newLifeID() (id wire.ClusterID) {

@@ -1,8 +1,10 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -206,6 +208,13 @@ func (s *Shipper) loadLacking(ctx context.Context, t *target) (stored, next lack
 	}
 	// The ids show the lives before a recovery even if a clock was wrong.
 	earlier := slices.Concat(lives[1:], earlierLives(found, t.lifeID))
+	// While the right disks were away, the nodes may have run as another cluster with the same id.
+	var interludes []wire.ClusterID
+	for _, life := range slices.SortedFunc(maps.Values(found), func(a, b foundLife) int { return cmp.Compare(a.began, b.began) }) {
+		if life.cluster == s.cluster() && life.id != own.id && life.began > own.began {
+			interludes = append(interludes, life.id)
+		}
+	}
 
 	next = stored.clone()
 	if !exists {
@@ -217,7 +226,7 @@ func (s *Shipper) loadLacking(ctx context.Context, t *target) (stored, next lack
 	if err := s.addLostMoves(ctx, t.bucket, own, &next); err != nil {
 		return stored, next, err
 	}
-	for _, id := range earlier {
+	for _, id := range slices.Concat(earlier, interludes) {
 		if slices.Contains(next.Covered, id) {
 			continue
 		}

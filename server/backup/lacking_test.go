@@ -213,10 +213,10 @@ func TestMovingTheBackupAndBackRaisesNoWarning(t *testing.T) {
 		c.source.URL = t.TempDir()
 		c.configure(catalog.Backup{})
 		c.apply(g, put("k", "second", 0))
-		c.image() // The node forgets the first place, and so begins a new life there.
+		c.restartAll() // Only the catalog remembers the first place then.
 		c.source.URL = first
 		c.configure(catalog.Backup{})
-		c.lives(2)
+		c.lives(1)
 		c.expectLacking()
 	})
 }

@@ -222,3 +222,42 @@ func TestARevertOfAnotherGroupIsFoundAlthoughItsLogHasCaughtUp(t *testing.T) {
 		c.expectLacking("")
 	})
 }
+
+func TestWritesOfABootWithoutTheDisksAreReportedOnceThoseReturn(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.putAndShip(c.createBackedUp("a"), "kept")
+		disks := c.image()
+		c.revert("")
+		c.putAndShip(c.createBackedUp("b"), "lost")
+		c.revert(disks)
+		c.expectLacking("b")
+	})
+}
+
+func TestNeitherARestoreNorADeletionAfterARevertHidesTheLoss(t *testing.T) {
+	for name, hide := range map[string]func(*cluster, flotilla.GroupID){
+		"restore":  func(c *cluster, g flotilla.GroupID) { c.replace(c.leader(g), "a", g) },
+		"deletion": func(c *cluster, _ flotilla.GroupID) { c.delete("a") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g := c.createBackedUp("a")
+				if name == "restore" {
+					c.stopBackup()
+				}
+				old := c.image()
+				c.configure(catalog.Backup{})
+				c.putAndShip(g, "lost")
+				c.wait(shipInterval)
+				c.setBucketUp(false)
+				c.revert(old)
+				c.apply(g, put("k", "of the same revision", 0))
+				hide(c, g)
+				c.setBucketUp(true)
+				c.configure(catalog.Backup{})
+				c.wait(4 * shipInterval)
+				c.expectLacking("a")
+			})
+		})
+	}
+}

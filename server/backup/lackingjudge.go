@@ -54,6 +54,8 @@ type lackJudge struct {
 	// They are called only if needed, because they are costly.
 	stored func(lackingEntry, *earlierLife) storedCommand
 	hasKey func(g wire.GroupID, revision int64) (bool, error)
+	// isInPresentLife reports whether the backup's present life has the group of an entry too.
+	isInPresentLife func(lackingEntry) bool
 }
 
 // judgeUndecided judges the undecided entries of record, and removes those that show no loss.
@@ -82,6 +84,13 @@ func (s *Shipper) judgeUndecided(ctx context.Context, t *target, record *lacking
 			life.ends, _, err = s.keyspaceEnds(ctx, life.reader)
 		}
 		return life.reader.commandAtEnd(ctx, endOfEntry(life.ends, e).last)
+	}
+	var presentEnds map[string][]groupEnd
+	j.isInPresentLife = func(e lackingEntry) bool {
+		if presentEnds == nil {
+			presentEnds, _, err = s.keyspaceEnds(ctx, readerOf(t.bucket, t.lifeID))
+		}
+		return e.Life != t.lifeID && endOfEntry(presentEnds, e).last.Group != 0
 	}
 	var questions []leaderEntry
 	for _, e := range record.Entries {
@@ -175,7 +184,7 @@ func (j lackJudge) question(e lackingEntry, life *earlierLife) (_ leaderEntry, e
 	}
 	// A keyspace that a restore has replaced because it had no quorum may never answer. One that is
 	// kept is waited for, unless its quorum is given up.
-	isSetAside := g.FormerName == e.End.Name && (e.isAncestor(life) || e.Kept)
+	isSetAside := g.FormerName == e.End.Name && (e.SameCluster || e.Kept)
 	mayAnswer := hasMajority(g.Members.Voters, j.reached) || (e.Kept && 2*j.view.LostVoters(&g) < len(g.Members.Voters))
 	if g.Name == e.End.Name || (isSetAside && mayAnswer) {
 		return q, true
@@ -212,10 +221,13 @@ func (j lackJudge) wasGivenUp(e lackingEntry, life *earlierLife) bool {
 	if !e.isAncestor(life) || !isDeleted(j.view, e.End.Group) || hasReusedID(j.view, e.End) {
 		return false
 	}
-	// A recovery deletes a keyspace whose name the lost nodes had given to another, even if they
-	// had kept it. And after a revert, it may have been replaced by an older state and expired.
+	if e.Kept && life.isRecoveredFrom {
+		return false // A recovery deletes it if the lost nodes had given its name to another.
+	}
+	// After a revert it may have been replaced by an older state, and have expired. Or it was deleted
+	// in its reverted state, which a restore from the present life would bring back.
 	_, hasSuccessor := j.view.Keyspace(e.End.Name)
-	return !(e.Kept && life.isRecoveredFrom) && !(e.Reverted && !e.Kept && hasSuccessor)
+	return !e.Reverted || !((hasSuccessor && !e.Kept) || j.isInPresentLife(e))
 }
 
 // judgeKeyspace is judge for a keyspace about which a leader has answered.
@@ -232,9 +244,14 @@ func (j lackJudge) judgeKeyspace(e lackingEntry, life *earlierLife, log leaderEn
 		return lackFound
 	}
 
+	holder, _ := j.view.Keyspace(end.Name)
 	verdict := judgeEntry(end, log, isAncestor, func() storedCommand { return j.stored(e, life) })
 	switch {
 	case verdict == lackDisproved:
+	case !isAncestor && !e.Kept && holder != 0 && holder != log.Group && log.Revision < end.Revision:
+		// The cluster was bootstrapped again, and has restored the keyspace over a new one. That has
+		// not reused the revision, which could otherwise have come into the restored state.
+		return j.judgeRestored(end, holder)
 	case wasRaised && !isAncestor && (e.SameCluster || j.view.Epoch < restore.EpochMargin):
 		// The cluster was bootstrapped again, and a restored keyspace has got the same id. A
 		// restore of the whole cluster would have changed its id and raised its epoch.
@@ -268,7 +285,9 @@ func (e lackingEntry) judgeOtherGroup(log leaderEntry, isAncestor bool) lackVerd
 	switch {
 	case isExact && (log.Beyond || (!log.Compacted && log.Command.Term != e.Term)):
 		return lackFound
-	case log.Beyond || e.Reverted || (!isAncestor && !log.Precedes):
+	case !isAncestor && log.Precedes:
+		return lackDisproved // The cluster was restored from that snapshot.
+	case log.Beyond || e.Reverted || !isAncestor:
 		return lackPossible
 	}
 	return lackUnlikely

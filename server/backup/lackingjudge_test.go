@@ -108,7 +108,7 @@ func TestAnotherGroupIsClearedOnlyByItsOwnHistory(t *testing.T) {
 		"its own log":               {same, true, lackUnlikely},
 		"a recovery in its place":   {leaderEntry{Command: commandID{Term: 9}}, true, lackFound},
 		"a new bootstrap":           {same, false, lackPossible},
-		"restored from that state":  {leaderEntry{Compacted: true, Precedes: true}, false, lackUnlikely},
+		"restored from that state":  {leaderEntry{Compacted: true, Precedes: true}, false, lackDisproved},
 		"restored, and compacted":   {leaderEntry{Compacted: true}, false, lackPossible},
 		"restored from an old copy": {leaderEntry{Beyond: true}, false, lackFound},
 	} {

@@ -221,6 +221,9 @@ func adviseOnLacking(list []ops.Lacking, isEncrypted bool) string {
 	} else if isEncrypted {
 		advice += " and --identity"
 	}
+	if list[0].Keyspace == "" && !list[0].Moved {
+		advice += ", and a separate cluster that you restore from that file with --without-backup"
+	}
 	if len(list) > 1 {
 		return advice + "; `flotilla backup settle --dry-run` prints the commands for all, " +
 			"and without that flag ends this warning"

@@ -1,11 +1,22 @@
 package catalog
 
 import (
+	"fmt"
 	"testing"
 
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 )
+
+// reachLevel8 raises a catalog of three nodes to level 8.
+func reachLevel8(t *testing.T, c *Catalog) {
+	t.Helper()
+	for _, id := range nodes(1, 2, 3) {
+		registration := RegisterNode{ID: id, Generation: 5, Addr: fmt.Sprint("a:", id), Version: MarkVersion("0.8")}
+		apply(t, c, 1, registration)
+	}
+	wantOutcomes(t, apply(t, c, 1, RaiseLevel{To: level.Version08}), Done)
+}
 
 func TestPolicyComesWithTheName(t *testing.T) {
 	policy := Policy{7, Access{Suspended: true, Authorities: []Authority{"x"}}, Wishes{AuditWrites: true}}
@@ -14,7 +25,8 @@ func TestPolicyComesWithTheName(t *testing.T) {
 	free := SwapWithPolicy{Swap{4, 0, "b", "was", 200}, parsed}
 
 	c, path := withSuccessor(t)
-	wantOutcomes(t, apply(t, c, 1, free, RaiseLevel{To: level.Version08}), RefusedInvalid, Done)
+	wantOutcomes(t, apply(t, c, 1, free), RefusedInvalid)
+	reachLevel8(t, c)
 	missing := []Missing{{Keyspace: "b", Name: property.Open}, {Keyspace: "b", Name: property.Trust}}
 	apply(t, c, 1, SetMissing{Missing: missing})
 	ofCluster := free
@@ -39,7 +51,8 @@ func TestPolicyComesWithTheName(t *testing.T) {
 
 func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 	c, _ := withSuccessor(t)
-	apply(t, c, 1, RaiseLevel{To: level.Version08}, SetTenant{3, 5})
+	reachLevel8(t, c)
+	apply(t, c, 1, SetTenant{3, 5})
 	apply(t, c, 1, SwapWithPolicy{Swap{4, 3, "a", "was", 200}, Policy{Tenant: 7, Access: Access{Open: true}}})
 	if old, g := group(t, c, 3), group(t, c, 4); old.Tenant != 5 || g.Tenant != 7 || g.Access.Open {
 		t.Errorf("the old keyspace is %+v, and its successor %+v", old, g)
@@ -48,6 +61,6 @@ func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 
 func TestSuccessorThatIsKeptGetsNoName(t *testing.T) {
 	c, _ := withSuccessor(t)
-	apply(t, c, 1, RaiseLevel{To: level.Version08})
+	reachLevel8(t, c)
 	wantOutcomes(t, apply(t, c, 1, Keep{4}, Swap{4, 3, "a", "was", 200}), Done, RefusedInvalid)
 }

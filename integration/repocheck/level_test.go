@@ -135,9 +135,10 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 }
 
 // A level goes by a command's operation alone. An older replica would skip a new field of a known
-// operation, and so diverge.
+// operation, and so diverge. Two fields are exceptions (ADR 0071): the leader checks the level of a
+// seal by its field, and the mark of mvccwire.OfPresent is only on queries.
 func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
-	const known = 32
+	const known = 34
 	found := 0
 	for _, f := range sources(t) {
 		for _, c := range constants(f) {

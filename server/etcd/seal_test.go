@@ -105,8 +105,8 @@ func TestADeletionGoesOnWithTheSuccessorThatHasWonTheSeal(t *testing.T) {
 		time.Sleep(time.Second)
 
 		wantError(t, errors.Join(resume(), <-deleted), nil)
-		if left := host.View().Keyspaces(); len(left) != 1 || left[0].Group != old {
-			t.Errorf("the keyspaces are %v, and not just the replaced one", left)
+		if left := host.View().Keyspaces(); len(left) != 2 || left[0].Group != old {
+			t.Errorf("the keyspaces are %v, and not just the replaced one and default", left)
 		}
 	})
 }

@@ -57,7 +57,7 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 		spec["commonName"] = "flotilla-client"
 	}
 
-	err := r.API.Apply(ctx, certificateKind, c.secret, r.labels(), map[string]any{"spec": spec})
+	err := r.API.reapply(ctx, certificateKind, c.secret, r.labels(), map[string]any{"spec": spec})
 	if errors.Is(err, ErrNotFound) {
 		return &RefusalError{
 			"this Kubernetes cluster does not have cert-manager's Certificate resource",

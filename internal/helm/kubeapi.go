@@ -17,6 +17,8 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+
+	"flotilla/internal/admin/ops"
 )
 
 // accountDir is where the kubelet puts the files of a pod's service account.
@@ -119,6 +121,35 @@ func (c *KubeClient) Apply(
 	return c.applyAt(ctx, kind, name, "", labels, fields)
 }
 
+// reapply is Apply for an object that is probably as wanted already. It counts as a change of the
+// job (ops.Changes) only if the API server gives the object a new version.
+func (c *KubeClient) reapply(
+	ctx context.Context,
+	kind Kind,
+	name string,
+	labels map[string]string,
+	fields map[string]any,
+) error {
+	before := c.versionOf(ctx, kind, name)
+	untracked, _ := ops.TrackChanges(ctx)
+	if err := c.Apply(untracked, kind, name, labels, fields); err != nil {
+		return err
+	}
+	if before == "" || c.versionOf(ctx, kind, name) != before {
+		ops.NoteChange(ctx)
+	}
+	return nil
+}
+
+// versionOf returns the resourceVersion of an object, or "" if it cannot be read.
+func (c *KubeClient) versionOf(ctx context.Context, kind Kind, name string) string {
+	var object struct {
+		Metadata struct{ ResourceVersion string }
+	}
+	_ = c.Get(ctx, kind, name, &object)
+	return object.Metadata.ResourceVersion
+}
+
 // applyAt is Apply with a precondition. If version is not empty and differs from the object's
 // resourceVersion, the API server refuses with a conflict.
 func (c *KubeClient) applyAt(
@@ -203,6 +234,9 @@ func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string,
 		var status struct{ Message string }
 		_ = json.Unmarshal(content, &status) // a proxy may answer in plain text
 		return nil, &KubeRefusalError{cmp.Or(status.Message, response.Status), response.StatusCode}
+	case how.method != http.MethodGet:
+		// A job that has written anything must not end as refused.
+		ops.NoteChange(ctx)
 	}
 	return content, err
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"flotilla/internal/admin/ops"
 )
 
 func TestOnlyDueCertificatesAreRenewed(t *testing.T) {
@@ -46,4 +48,31 @@ func TestOnlyDueCertificatesAreRenewed(t *testing.T) {
 
 	w.Validity = time.Minute // certificates are backdated by more than a third of this
 	renews("when they are old", all...)
+}
+
+// The exit code of a refusal says that nothing has changed.
+func TestAJobNotesWhatItWrites(t *testing.T) {
+	w := newTestEnv(t)
+	w.upgrade(1)
+	ctx, changes := ops.TrackChanges(t.Context())
+	w.must(w.RenewDue(ctx))
+	if changes.Made() {
+		t.Error("a change is noted although no certificate was due")
+	}
+	w.Validity = time.Minute
+	w.must(w.RenewDue(ctx))
+	if !changes.Made() {
+		t.Error("no change is noted after a renewal")
+	}
+
+	for _, step := range []struct {
+		spec    string
+		changes bool
+	}{{"a", true}, {"a", false}, {"b", true}} {
+		ctx, changes := ops.TrackChanges(t.Context())
+		w.must(w.API.reapply(ctx, certificateKind, "c", nil, map[string]any{"spec": step.spec}))
+		if changes.Made() != step.changes {
+			t.Errorf("%+v: a change is noted: %v", step, changes.Made())
+		}
+	}
 }

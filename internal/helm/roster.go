@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"flotilla/client"
-	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -229,7 +228,6 @@ func (r *Release) writeRoster(ctx context.Context, podRoster *roster) error {
 	} else if err != nil {
 		return err
 	}
-	ops.NoteChange(ctx)
 	podRoster.stored = string(raw)
 	r.Log.Info("wrote the roster", "nodes", podRoster.IDs[:podRoster.Replicas], "founding", podRoster.Founding)
 	return nil

@@ -87,14 +87,17 @@ func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	return keyspace == defaultKeyspace
 }
 
-// Shared returns those CAs of the keyspace g that another keyspace trusts too, or whose home is
-// not g.
+// Shared returns those CAs of the keyspace g that have clients which may belong to another
+// keyspace: another keyspace trusts the CA too, its home is not g, or a CA in its chain outranks it.
 func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	for _, der := range g.Access.Authorities {
-		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
-			if b, trusting := effectiveBinding(v, ca); len(trusting) > 1 || !b.LeadsTo(g.Name) {
-				shared = append(shared, der)
-			}
+		ca, err := x509.ParseCertificate([]byte(der))
+		if err != nil {
+			continue
+		}
+		b, trusting := effectiveBinding(v, ca)
+		if len(trusting) > 1 || !b.LeadsTo(g.Name) || len(chainRoutes(v, ca, b)) > 0 {
+			shared = append(shared, der)
 		}
 	}
 	return shared
@@ -105,14 +108,16 @@ func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 //   - For each other keyspace that trusts the CA, a record that lists its name as deleted. The
 //     other cluster then knows these names, and refuses their clients until the keyspaces
 //     exist there.
-//   - Last, the record of the CA's binding.
+//   - The bindings that outrank the CA's in its chain (chainRoutes).
+//   - Last, the record of the CA's binding, unless g is its home and alone trusts it.
 //
-// A CA is left out if more keyspaces trust it than a cluster can record names (maxUnused).
+// A CA is left out if it needs more records than a cluster keeps (maxUnused).
 func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]catalog.Revocation) {
 	for _, der := range Shared(v, g) {
 		ca, _ := x509.ParseCertificate([]byte(der)) // Shared has parsed it
 		b, trusting := effectiveBinding(v, ca)
-		if len(trusting) > maxUnused {
+		ofChain := chainRoutes(v, ca, b)
+		if len(trusting) > maxUnused || len(ofChain) > maxUnused {
 			continue
 		}
 		if routes == nil {
@@ -127,11 +132,49 @@ func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]c
 				}))
 			}
 		}
-		// The other cluster counts the versions of its records from the start.
-		b.version = 0
-		routes[der] = append(routes[der], nextRecord(caPrefix+string(IDOf(ca)), b))
+		routes[der] = append(routes[der], ofChain...)
+		if len(trusting) > 1 || !b.LeadsTo(g.Name) {
+			// The other cluster counts the versions of its records from the start.
+			b.version = 0
+			routes[der] = append(routes[der], nextRecord(caPrefix+string(IDOf(ca)), b))
+		}
 	}
 	return routes
+}
+
+// chainRoutes returns the records of those bindings that outrank own, the binding of ca, and lead
+// elsewhere. It looks at the CA that has signed ca, and at those that ca has signed. Without the
+// records, their clients would go to whichever keyspace is restored first.
+//
+// Each record gets a rank that wins over own, and over any binding that the other cluster makes
+// when a keyspace trusts ca.
+func chainRoutes(v *catalog.View, ca *x509.Certificate, own Binding) (routes []catalog.Revocation) {
+	for _, id := range append(signedBy(v, ca), IssuerOf(ca)) {
+		b, _ := Find(v, id)
+		if b.rank != noRank && b.rank < own.rank && b.home != own.home {
+			winner := Binding{home: b.home, rank: min(inheritedRank, own.rank-1)}
+			routes = append(routes, nextRecord(caPrefix+string(id), winner))
+		}
+	}
+	return routes
+}
+
+// signedBy returns the trusted CAs that name ca as their issuer.
+func signedBy(v *catalog.View, ca *x509.Certificate) (ids []ID) {
+	id, key := IDOf(ca), string(keyOf(ca))
+	for g := range v.Live() {
+		for _, der := range g.Access.Authorities {
+			// Searching for the key is much cheaper than parsing.
+			if string(der) == string(ca.Raw) || !strings.Contains(string(der), key) {
+				continue
+			}
+			if below, err := x509.ParseCertificate([]byte(der)); err == nil && IssuerOf(below) == id {
+				ids = append(ids, IDOf(below))
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // idOfDER returns the ID of the CA in der, or "" if this version cannot parse the certificate.

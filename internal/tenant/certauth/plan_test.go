@@ -1,6 +1,8 @@
 package certauth
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
@@ -146,6 +148,65 @@ func TestOnlyTheControllersCAsGoWithoutARecord(t *testing.T) {
 		c.edit(ca)
 		if got := len(BeforeTrust(c.view, "a", ca)); got != c.records {
 			t.Errorf("%s: %d records, want %d", name, got, c.records)
+		}
+	}
+}
+
+// rootAndIntermediate returns a root CA, and a CA that it has signed.
+func rootAndIntermediate(t *testing.T) (root, intermediate *x509.Certificate) {
+	_, rootKey, _ := ed25519.GenerateKey(nil)
+	issue := func(name string, key any, issuer *x509.Certificate) *x509.Certificate {
+		template := &x509.Certificate{Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true}
+		if issuer == nil {
+			issuer = template
+		}
+		der, err := x509.CreateCertificate(rand.Reader, template, issuer, key, rootKey)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ca, _ := x509.ParseCertificate(der)
+		return ca
+	}
+	root = issue("root", rootKey.Public(), nil)
+	key, _, _ := ed25519.GenerateKey(nil)
+	return root, issue("intermediate", key, root)
+}
+
+// The clients of the intermediate CA belong to the keyspace that was the first to trust either CA.
+// The other keyspace is restored first, into a cluster with a younger catalog.
+func TestAChainIsBoundAsSavedWhateverTheOrderOfRestores(t *testing.T) {
+	root, intermediate := rootAndIntermediate(t)
+	record := func(v *catalog.View, r catalog.Revocation) {
+		all := &v.Groups[0].Access.Revoked
+		*all = append(*all, r)
+		slices.SortFunc(*all, catalog.Revocation.Compare)
+	}
+	trust := func(v *catalog.View, name string, ca *x509.Certificate) {
+		v.Topology.Version++
+		for _, change := range BeforeTrust(v, name, ca) {
+			record(v, change.(catalog.Revoke).Revocation)
+		}
+		g := catalog.Group{ID: v.Groups[len(v.Groups)-1].ID + 1, Name: name}
+		g.Access.Authorities = []catalog.Authority{catalog.Authority(ca.Raw)}
+		v.Groups = append(v.Groups, g)
+	}
+
+	for _, cas := range [][2]*x509.Certificate{{root, intermediate}, {intermediate, root}} {
+		var saved, restored catalog.View
+		saved.Groups, restored.Groups = []catalog.Group{{}}, []catalog.Group{{}}
+		saved.Topology.Version = 100
+		trust(&saved, "first", cas[0])
+		trust(&saved, "second", cas[1])
+
+		for _, r := range Routes(&saved, &saved.Groups[2])[catalog.Authority(cas[1].Raw)] {
+			record(&restored, r)
+		}
+		trust(&restored, "second", cas[1])
+		trust(&restored, "first", cas[0])
+		ofRoot, _ := Find(&restored, IDOf(root))
+		ofIntermediate, _ := Find(&restored, IDOf(intermediate))
+		if b := ofRoot.Merge(ofIntermediate); !b.LeadsTo("first") {
+			t.Errorf("%s was trusted first, and the clients are bound to %q", cas[0].Subject, b.home)
 		}
 	}
 }

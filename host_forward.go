@@ -83,7 +83,7 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 
 // outbound wraps the transport through which the engine forwards requests. If a reply is a ticket,
 // outbound fetches the parked reply, and returns that. It also holds writes back until the
-// membership check of the node's start is over, and after a refusal.
+// membership check after a start or a pause is over, and after a refusal.
 type outbound struct {
 	*quictransport.Transport
 	host *Host

@@ -38,6 +38,9 @@ const (
 	minPause       = 5 * time.Second
 )
 
+// membershipPoll is how often a write that waits for the membership check looks whether it is over.
+const membershipPoll = 10 * time.Millisecond
+
 // otherMembers returns the other nodes in the local catalog that are not removed.
 func (h *Host) otherMembers() (ids []NodeID) {
 	for _, n := range h.catalog.View().Topology.Nodes {
@@ -78,37 +81,40 @@ func (h *Host) hasStartedReplicas() bool {
 }
 
 // awaitRightToForward returns nil once request may go to another node. A write waits for the
-// membership check of this start, as it would at a local replica, and never leaves a node that was
-// refused. Its leader may be a lost node that has not heard of its ban, and would commit it.
+// membership check after a start or a pause, as it would at a local replica, and never leaves a
+// node that was refused. Its leader may be a lost node that has not heard of its ban, and would
+// commit it.
 //
 // The wait ends early with ctx, until or the node. Each error says that nothing was sent.
 func (h *Host) awaitRightToForward(ctx, until context.Context, request []byte) error {
-	isMember := h.hasStartedReplicas() && !h.refused.Load()
-	if isMember || !multiraft.IsForwardedWrite(request) {
+	hasAsked := func() bool { return h.hasStartedReplicas() && !h.membershipInDoubt() }
+	if !multiraft.IsForwardedWrite(request) {
 		return nil
 	}
 
-	select {
-	case <-h.replicasStarted:
-	case <-ctx.Done():
-	case <-until.Done():
-	case <-h.ctx.Done():
-	}
-
-	// The refusal is read last, because it is set before the answer that lets the replicas start.
-	started := h.hasStartedReplicas()
 	const asking = "this node has yet to learn whether it is still a member"
-	switch {
-	case h.refused.Load():
-		return &Error{Code: CodeUnreachable, Detail: "this node is no longer a member"}
-	case started:
-		return nil
-	case h.ctx.Err() != nil:
-		return &Error{Code: CodeStopped}
-	case ctx.Err() != nil:
-		return &Error{Code: CodeTimeout, Detail: asking, Cause: context.Cause(ctx)}
+	for !hasAsked() && !h.refused.Load() {
+		// Only the end of the first check is signalled. Pauses are rare, so their checks are polled.
+		started := h.replicasStarted
+		if h.hasStartedReplicas() {
+			started = nil
+		}
+		select {
+		case <-started:
+		case <-time.After(membershipPoll):
+		case <-h.ctx.Done():
+			return &Error{Code: CodeStopped}
+		case <-ctx.Done():
+			return &Error{Code: CodeTimeout, Detail: asking, Cause: context.Cause(ctx)}
+		case <-until.Done():
+			return &Error{Code: CodeUnreachable, Detail: asking}
+		}
 	}
-	return &Error{Code: CodeUnreachable, Detail: asking}
+	// The refusal is read last, because it is set before the answer that ends the check.
+	if h.refused.Load() {
+		return &Error{Code: CodeUnreachable, Detail: "this node is no longer a member"}
+	}
+	return nil
 }
 
 // watchPauses asks the members again after each long pause of the process.

@@ -171,6 +171,26 @@ func TestNodeThatWasShutOutForwardsNoWrite(t *testing.T) {
 	}
 }
 
+// As above, but node 3 returns from a pause, and is still connected to node 2.
+func TestPausedNodeThatWasShutOutForwardsNoWrite(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = oneVoterEach
+		c.openAll()
+		group := c.groupOnlyAt(2)
+		c.sim.Cut(c.addrs[1], c.addrs[2])
+		c.sim.Cut(c.addrs[1], c.addrs[3])
+		c.shutOutAtNode1(2, 3)
+		time.Sleep(3 * time.Second)
+		add(t, c.hosts[3], group, 1) // it cannot know better
+
+		c.sim.Heal()
+		c.sim.Cut(c.addrs[1], c.addrs[2])
+		c.probes[3].Paused()
+		c.wantNoWrites(3)
+		c.wantOutForGood("recovered without it", 3)
+	})
+}
+
 // A dead peer makes the check of the membership last for an election timeout.
 func TestForwardedWritesWaitWhileAMemberAsks(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {

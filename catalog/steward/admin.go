@@ -117,21 +117,68 @@ const (
 )
 
 // DrainNode moves leaderships and replicas away from a node, which stays a member. It refuses a
-// node that is being removed.
+// node that is being removed. If too few other nodes are up to take the replicas, the error is
+// CodeUnsafe.
 func (a *Admin) DrainNode(ctx context.Context, id wire.NodeID) error {
-	return a.setState(ctx, id, catalog.NodeDraining)
+	return a.setState(ctx, id, catalog.NodeDraining, Gently)
+}
+
+// ForceDrainNode is like DrainNode, but accepts that groups are left with fewer replicas than they
+// want.
+func (a *Admin) ForceDrainNode(ctx context.Context, id wire.NodeID) error {
+	return a.setState(ctx, id, catalog.NodeDraining, Force)
 }
 
 // UndrainNode lets a node that was drained, or is leaving, take replicas again.
 func (a *Admin) UndrainNode(ctx context.Context, id wire.NodeID) error {
-	return a.setState(ctx, id, catalog.NodeActive)
+	return a.setState(ctx, id, catalog.NodeActive, Gently)
 }
 
-func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.NodeState) error {
+// setState drains or undrains a node. The change names the topology that was checked, so of two
+// drains at once the second is checked again.
+func (a *Admin) setState(ctx context.Context, id wire.NodeID, state catalog.NodeState, how Removal) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		change := catalog.SetNodeState{ID: id, State: state, IfVersion: v.Topology.Version}
-		return change, checkStateChange(v, id, state)
+		err := checkStateChange(v, id, state)
+		if err == nil && state == catalog.NodeDraining && how != Force {
+			err = checkOthersTakeReplicas(v, id, a.s.alive())
+		}
+		return catalog.SetNodeState{ID: id, State: state, IfVersion: v.Topology.Version}, err
 	})
+}
+
+// checkOthersTakeReplicas fails if a drain of node id would leave a data group with more wanted
+// voters than there are active nodes that are up.
+func checkOthersTakeReplicas(v *catalog.View, id wire.NodeID, alive func(wire.NodeID) bool) error {
+	if n, _ := v.Topology.Find(id); n.State != catalog.NodeActive {
+		return nil // The drain changes nothing.
+	}
+	up := 0
+	// A group that has yet to move off an earlier drained node may need node id to go to.
+	departing := []wire.NodeID{id}
+	for _, n := range v.Topology.Nodes {
+		switch {
+		case n.State == catalog.NodeDraining || n.State == catalog.NodeLeaving:
+			departing = append(departing, n.ID)
+		case n.State == catalog.NodeActive && n.ID != id && alive(n.ID):
+			up++
+		}
+	}
+
+	departs := func(n wire.NodeID) bool { return slices.Contains(departing, n) }
+	short, wanted := 0, 0
+	for g := range v.Live() {
+		if g.ID != wire.MetadataGroup && len(g.Voters) > up && slices.ContainsFunc(g.Voters, departs) {
+			short++
+			wanted = max(wanted, len(g.Voters))
+		}
+	}
+	if short == 0 {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
+		"draining node %d would leave %d of the groups with %d of %d replicas: "+
+			"let another node join or return first, or accept it with --force",
+		id, short, up, wanted)}
 }
 
 // checkStateChange returns an error if node id cannot be drained or undrained, as state asks.

@@ -1,6 +1,7 @@
 package steward
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -93,5 +94,37 @@ func TestAdministrationThatIsFine(t *testing.T) {
 	}
 	if m.count() == 0 {
 		t.Error("nothing was proposed")
+	}
+}
+
+// overtakingMeta lets another command take effect just before the first proposal.
+type overtakingMeta struct {
+	*fakeMeta
+	first func()
+}
+
+func (m *overtakingMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
+	if first := m.first; first != nil {
+		m.first = nil
+		first()
+	}
+	return m.fakeMeta.ProposeMeta(ctx, command)
+}
+
+// Three nodes are up, and a group wants two. It is on only one of the nodes that are drained.
+func TestOnlyOneOfTwoDrainsPasses(t *testing.T) {
+	for _, order := range [][2]wire.NodeID{{2, 3}, {3, 2}} {
+		s, m := fourNodeSteward(t)
+		s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return map[wire.NodeID]wire.Generation{2: 6, 3: 7} }
+		a, ctx := s.Admin(), t.Context()
+		_, err := a.CreateGroup(ctx, "", []wire.NodeID{1, 2})
+		must(t, err)
+
+		s.cfg.Meta = &overtakingMeta{m, func() { must(t, a.DrainNode(ctx, order[0])) }}
+		if err := a.DrainNode(ctx, order[1]); wire.CodeOf(err) != wire.CodeUnsafe {
+			t.Errorf("drains of %v: the second has ended with %v", order, err)
+		}
+		must(t, a.DrainNode(ctx, order[0]))
+		must(t, a.ForceDrainNode(ctx, order[1]))
 	}
 }

@@ -19,8 +19,8 @@ const (
 	// OpForceRemoveNode takes it out immediately.
 	OpRemoveNode      AdminOp = 2
 	OpForceRemoveNode AdminOp = 3
-	// OpDrainNode moves the leaderships and replicas off Node. OpUndrainNode lets Node have
-	// them again.
+	// OpDrainNode moves the leaderships and replicas off Node. If Text is DrainIfSafe, it is
+	// refused unless enough other nodes are up. OpUndrainNode lets Node have them again.
 	OpDrainNode   AdminOp = 4
 	OpUndrainNode AdminOp = 5
 	// OpMoveNode changes the address of Node to Text.
@@ -55,6 +55,10 @@ const (
 	// leave out the revocations of deleted keyspaces that are not named.
 	OpRevocations AdminOp = 17
 )
+
+// DrainIfSafe is the Text of an OpDrainNode that is not forced. The forced one has no Text, because
+// clients before version 0.8 send it so. A node before that version ignores the Text.
+const DrainIfSafe = "if safe"
 
 // row returns the operation's row in the table of package ops, which has its properties.
 func (o AdminOp) row() *ops.Op { return ops.Admin(uint8(o)) }

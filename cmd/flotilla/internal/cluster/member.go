@@ -124,16 +124,17 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 
 		message := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
-		if !force {
-			if err := checkDrain(ctx, c, id); err != nil {
-				return err
-			}
+		drain := c.DrainNode
+		if force {
+			drain = c.ForceDrainNode
+		} else if err := checkDrain(ctx, c, id); err != nil {
+			return err
 		}
 
 		loss := shell.Loss{Question: fmt.Sprintf("Drain node %d?", id), Yes: yes || force}
 		loss.Costs = c.Costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
 		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
-			return c.DrainNode(ctx, id)
+			return drain(ctx, id)
 		})
 		// Start a new timeout, so that the time at the prompt does not count.
 		ctx, cancel := c.OperationContext()

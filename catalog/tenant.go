@@ -62,6 +62,10 @@ func (s *View) newTenant(g *Group) uint64 {
 	return hashedID(b)
 }
 
+// TenantOfImport returns the tenant id that the keyspace i gets if its import ends now, or 0 below
+// upgrade level 5. It is exported for flotilla's own packages.
+func (s *View) TenantOfImport(i *Import) uint64 { return s.newTenant(&Group{ID: i.ID, Name: i.Name}) }
+
 // SetTenant is the catalog command that sets the tenant id of the keyspace whose group is ID.
 // Tenant must not be 0. The Value of its Result is the version of the topology, or ID after a
 // refusal.

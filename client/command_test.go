@@ -75,3 +75,24 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 		})
 	}
 }
+
+// A node before version 0.8 would close the connection on a request with the condition.
+func TestOnlyNodesThatKnowItGetTheTenantThatWasSeen(t *testing.T) {
+	seen := ops.Seen{Name: "a", Tenant: 7}
+	for version, want := range map[protocol.Version]ops.Seen{protocol.VersionSeen - 1: {}, protocol.VersionSeen: seen} {
+		withFakeCluster(t, "", 0, nil, func(s *fakeCluster) {
+			s.start(1, version, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+				if q.Kind != protocol.KindKeyspace {
+					return success(n, 1, q)
+				}
+				if ops.Seen(q.Seen) != want {
+					s.Errorf("version %d gets %+v", version, q.Seen)
+				}
+				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
+			})
+			if err := s.dial(1).DeleteKeyspace(ops.WithSeen(s.ctxWithTimeout(time.Minute), seen), "a"); err != nil {
+				s.Error(err)
+			}
+		})
+	}
+}

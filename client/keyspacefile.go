@@ -196,7 +196,9 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, onData func
 	// alone makes the change, so it may take effect from here on. For an import, upload sets
 	// mayTakeEffect at the end of the file.
 	op.mayTakeEffect = op.operation().Retry == ops.Once
-	if err := l.send(ctx, op.request()); err != nil {
+	q := op.request()
+	setSeen(ctx, q, l.version)
+	if err := l.send(ctx, q); err != nil {
 		return err
 	}
 

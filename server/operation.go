@@ -85,7 +85,7 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, refusal
 	}
 
-	ctx = contextFor(ctx, t.op)
+	ctx = contextFor(ops.WithSeen(ctx, t.seen), t.op)
 	h, known := handlers[t.op]
 	// isNode says that the Host is a real flotilla node, as in a Server that New has made. The
 	// handlers work only on such a node.

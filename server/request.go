@@ -32,6 +32,8 @@ type task struct {
 	consistency protocol.Consistency
 	admin       protocol.Admin
 	keyspace    protocol.Keyspace
+	// seen is the request's condition on the tenant of its keyspace.
+	seen ops.Seen
 	// op describes an administrative operation, and is nil for any other request.
 	op *ops.Op
 	// payload is the command or the query for the group's machine. For an administrative operation,
@@ -78,6 +80,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindKeyspace, protocol.KindCommand:
 		t.op = requestop.Of(q)
 		t.keyspace = q.Keyspace
+		t.seen = ops.Seen(q.Seen)
 		t.payload = slices.Clone(q.Value)
 		return t, nil
 	case protocol.KindAdmin:

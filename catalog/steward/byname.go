@@ -3,6 +3,7 @@ package steward
 import (
 	"context"
 
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -24,10 +25,18 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 
 	for {
 		err := change(id)
-		holder, found := a.s.cfg.Meta.View().Keyspace(name)
-		if !found || holder == id || wire.CodeOf(err) == wire.CodeUnknownOutcome {
+		holder, hasMoved := a.nextHolder(ctx, name, id)
+		if !hasMoved || wire.CodeOf(err) == wire.CodeUnknownOutcome {
 			return err
 		}
 		id = holder
 	}
+}
+
+// nextHolder returns the group that has got name after the group id, unless that is another tenant
+// than the operator has seen.
+func (a *Admin) nextHolder(ctx context.Context, name string, id wire.GroupID) (_ wire.GroupID, found bool) {
+	v := a.s.cfg.Meta.View()
+	holder, found := v.Keyspace(name)
+	return holder, found && holder != id && ops.CheckSeen(ctx, v, name, holder) == nil
 }

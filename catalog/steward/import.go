@@ -113,13 +113,26 @@ func (a *Admin) importStaged(
 	// makes Decide check the group soon, and clean up after a failure
 	defer func() { a.s.touch(i.ID) }()
 	defer a.s.setImportRunning(i.Token, false)
-	if err := a.s.importState(ctx, &i, until, state); err != nil {
+	if err := a.s.makeFirstReplica(ctx, &i, state); err != nil {
 		return 0, err
 	}
+	tenant := a.s.cfg.Meta.View().TenantOfImport(&i)
+	err := a.s.endImport(ctx, &i, until)
+	hasEnded := err == nil
+	if hasEnded {
+		crashpoint.Here(crashpoint.ImportEnded)
+		err = await(ctx, i.ID)
+	}
 
-	crashpoint.Here(crashpoint.ImportEnded)
-	err := await(ctx, i.ID)
-	if g, _ := a.s.cfg.Meta.View().FindGroup(i.ID); g.Deleted && i.Name != "" {
+	v := a.s.cfg.Meta.View()
+	switch g, _ := v.FindGroup(i.ID); {
+	case g.Deleted && hasSuccessor(v, i.Name, tenant):
+		// The import waits for all voters, but a majority is enough to replace the keyspace, as the
+		// first copy of a follower does at once.
+		return i.ID, nil
+	case !hasEnded:
+		return 0, err
+	case g.Deleted && i.Name != "":
 		return 0, &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  i.ID,
@@ -127,6 +140,13 @@ func (a *Admin) importStaged(
 		}
 	}
 	return i.ID, err
+}
+
+// hasSuccessor reports whether a keyspace of this tenant has name. Below upgrade level 5 there are
+// no tenant ids to compare, so tenant is 0, and any keyspace counts.
+func hasSuccessor(v *catalog.View, name string, tenant uint64) bool {
+	holder, isTaken := v.Keyspace(name)
+	return isTaken && (tenant == 0 || v.TenantOf(holder) == tenant)
 }
 
 // stageError wraps an error of Importer.Stage in a *wire.Error with a fitting code. It returns
@@ -162,9 +182,8 @@ func (s *Steward) isImportRunning(token uint64) bool {
 	return s.mu.imports[token]
 }
 
-// importState reserves an id, creates the replica, waits until it leads, and registers the group in
-// the catalog.
-func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int64, state Staged) error {
+// makeFirstReplica reserves an id, creates the replica, and waits until it leads.
+func (s *Steward) makeFirstReplica(ctx context.Context, i *catalog.Import, state Staged) error {
 	crashpoint.Here(crashpoint.ImportStaged)
 	begun, err := s.proposeUntilDone(ctx, catalog.BeginImport{
 		Kind:  i.Kind,
@@ -202,11 +221,11 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 	}
 
 	// Barrier commits an empty entry, so it succeeds once the new replica leads.
-	err = s.retry(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
-	if err != nil {
-		return err
-	}
+	return s.retry(ctx, func() error { return s.cfg.Engine.Barrier(ctx, i.ID) })
+}
 
+// endImport registers the group in the catalog.
+func (s *Steward) endImport(ctx context.Context, i *catalog.Import, until int64) error {
 	crashpoint.Here(crashpoint.ImportMade)
 	r, err := s.proposeUntilDone(ctx, catalog.EndImport{
 		ID:    i.ID,

@@ -40,8 +40,8 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 		if err == nil {
 			return newName, nil
 		}
-		holder, found := a.s.cfg.Meta.View().Keyspace(name)
-		if !found || holder == id || wire.CodeOf(err) != wire.CodeConflict {
+		holder, hasMoved := a.nextHolder(ctx, name, id)
+		if !hasMoved || wire.CodeOf(err) != wire.CodeConflict {
 			return "", err
 		}
 		id = holder // A restore has moved the name meanwhile.

@@ -80,11 +80,29 @@ type Request struct {
 	Keyspace Keyspace
 	// Command is the name in a KindCommand request.
 	Command string
+	// Seen may be set in a request of KindKeyspace or KindCommand, from VersionSeen on.
+	Seen Seen
 	// Encoded holds the bytes of a put or a delete from the field Session on, as they arrived. The
 	// server copies them into the group's command without encoding them again. DecodeRequest sets
 	// it, and AppendRequest ignores it.
 	Encoded []byte
 }
+
+// Seen is a condition of a request: it is refused if it concerns the keyspace called Name, and that
+// has another tenant id than Tenant. There is no condition if Tenant is 0.
+type Seen struct {
+	Name   string
+	Tenant uint64
+}
+
+// seenLength is the number of elements that a Seen adds at the end of a request.
+const seenLength = 2
+
+// mayHaveSeen reports whether q is of a kind that can carry a Seen.
+func (q *Request) mayHaveSeen() bool { return q.Kind == KindKeyspace || q.Kind == KindCommand }
+
+// hasSeen reports whether q.Seen is sent.
+func (q *Request) hasSeen() bool { return q.mayHaveSeen() && q.Seen.Tenant != 0 }
 
 // AppendRequest appends the encoding of q to dst. That is the body of one frame, without
 // its header.
@@ -130,6 +148,10 @@ func AppendRequest(dst []byte, q *Request) []byte {
 		dst = wire.AppendUint(dst, uint64(q.Group))
 		dst = wire.AppendUint(dst, uint64(q.Session))
 	}
+	if q.hasSeen() {
+		dst = wire.AppendString(dst, cut(q.Seen.Name))
+		dst = wire.AppendUint(dst, q.Seen.Tenant)
+	}
 	return dst
 }
 
@@ -154,10 +176,14 @@ var requestLengths = [math.MaxUint8 + 1]int{
 
 // length returns the number of elements in the array that encodes q, or 0 if q's kind is unknown.
 func (q *Request) length() int {
+	n := requestLengths[q.Kind]
 	if q.Kind == KindKeyspace && q.Keyspace.Op.hasValue() {
-		return requestLengths[q.Kind] + 1
+		n++
 	}
-	return requestLengths[q.Kind]
+	if q.hasSeen() {
+		n += seenLength
+	}
+	return n
 }
 
 // DecodeRequest reads the body of a frame into q, which it overwrites. q's byte slices alias body.
@@ -172,8 +198,8 @@ func DecodeRequest(body []byte, q *Request) error {
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
 	known := requestLengths[q.Kind] != 0
-	// The length of a keyspace request depends on its operation, and is checked below.
-	wrongLength := q.Kind != KindKeyspace && n != requestLengths[q.Kind]
+	// The length of a keyspace request or a command depends on its content, and is checked below.
+	wrongLength := !q.mayHaveSeen() && n != requestLengths[q.Kind]
 	if r.Err() == nil && (!known || wrongLength) {
 		r.Fail("request", wire.ErrInvalid)
 	}
@@ -201,9 +227,6 @@ func DecodeRequest(body []byte, q *Request) error {
 		if q.Keyspace.Op.hasValue() {
 			q.Value = r.Bytes()
 		}
-		if n != q.length() {
-			r.Fail("request", wire.ErrInvalid)
-		}
 	case KindCommand:
 		q.Command, q.Value = r.String(MaxTextBytes), r.Bytes()
 	case KindPiece:
@@ -213,6 +236,12 @@ func DecodeRequest(body []byte, q *Request) error {
 	case KindCloseSession:
 		q.Group = wire.GroupID(r.Uint())
 		q.Session = SessionID(r.Uint())
+	}
+	if q.mayHaveSeen() && n == q.length()+seenLength {
+		q.Seen = Seen{Name: r.String(MaxTextBytes), Tenant: r.Uint()}
+	}
+	if r.Err() == nil && n != q.length() {
+		r.Fail("request", wire.ErrInvalid)
 	}
 	return r.Done()
 }

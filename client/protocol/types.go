@@ -10,7 +10,7 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
-	VersionMax Version = 7
+	VersionMax Version = 8
 	// VersionTransfers is the first version in which a status may list the snapshots that a node is
 	// sending or receiving.
 	VersionTransfers Version = 2
@@ -33,6 +33,8 @@ const (
 	// have the field Facts. That field lets flotilla merge findings without reading their text.
 	// It is also the first with Status.Paths.
 	VersionFacts Version = 7
+	// VersionSeen is the first version with Request.Seen.
+	VersionSeen Version = 8
 )
 
 // Version is a version of the protocol. Client and server agree on one in the first frames of a

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
@@ -96,6 +97,9 @@ func (m *Manager) follow(
 	// Second, the command may only correct the address in an existing link, which can be
 	// done without the source.
 	info, err := m.identify(ctx, settings)
+	if refusal := m.checkTenant(ctx, name); refusal != nil {
+		return none, refusal
+	}
 	if mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
 			return followService.Call(ctx, m.host, node, followRequest{name, o})
@@ -136,11 +140,9 @@ func (m *Manager) createFollower(
 	// nil stands for no snapshot, so the keyspace begins empty.
 	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
 	if err != nil {
-		empty.Group = m.overtakenImport(name, err)
-		if empty.Group == 0 {
-			return none, err
-		}
+		return none, err
 	}
+	ctx = m.withTenantOf(ctx, name, empty.Group)
 
 	m.log.Info("a keyspace begins to follow a source",
 		"keyspace", name, "source", settings.Endpoints, "version", info.String())
@@ -164,30 +166,6 @@ func (m *Manager) createFollower(
 		imported.Notes = append(imported.Notes, m.advise(ctx, imported.Group)...)
 	}
 	return imported, nil
-}
-
-// overtakenImport returns the group of an empty follower whose import has failed with err, if that
-// group is deleted and another has its name. Otherwise it returns 0.
-//
-// The import waits for all voters of the empty group, while its runner needs only a majority. So if
-// a voter is slow or has just died, the runner finishes the copy and deletes the empty group first.
-// An operator may have deleted it instead, and used the name again. awaitCopy then fails, unless
-// the new keyspace has a link too.
-func (m *Manager) overtakenImport(name string, err error) flotilla.GroupID {
-	refusal, ok := errors.AsType[*flotilla.Error](err)
-	if !ok || refusal.Code != flotilla.CodeConflict {
-		return 0
-	}
-	// This refusal names the group of a rival, and not one that the import has made.
-	if errors.Is(err, flotilla.ErrKeyspaceExists) {
-		return 0
-	}
-	view := m.host.View()
-	imported, _ := view.FindGroup(refusal.Group)
-	if _, isNamed := view.Keyspace(name); !isNamed || !imported.Deleted {
-		return 0
-	}
-	return refusal.Group
 }
 
 // Check returns an error if o is not valid for a link.
@@ -289,12 +267,14 @@ func (m *Manager) followAgain(
 	info source.Info,
 	o Options,
 ) (none flotilla.Imported, _ error) {
+	ctx = m.withTenantOf(ctx, name, id)
 	l, revision, err := m.node.ReadLink(ctx, id)
 	if err != nil {
 		return none, err
 	}
 	if !l.Follows() {
-		return m.turnAround(ctx, name, id, settings, info, o)
+		// The way back gives the keyspace a new tenant id, so the old one must not be awaited.
+		return m.turnAround(ops.WithSeen(ctx), name, id, settings, info, o)
 	}
 	// sameSource says that the URLs lead to the very cluster that the link follows.
 	sameSource := Pins(l, info.ClusterID, info.Tenant)
@@ -409,19 +389,50 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
+// withTenantOf returns a context in which name stands only for the tenant of group id. If a copy
+// has replaced that group already, and it is deleted, the name's holder has its tenant id.
+//
+// Below upgrade level 5 each copy has a tenant id of its own, so any holder counts.
+func (m *Manager) withTenantOf(ctx context.Context, name string, id flotilla.GroupID) context.Context {
+	view := m.host.View()
+	if view.Level() < level.Version05 {
+		return ops.WithSeen(ctx)
+	}
+	if view.NameOf(id) == "" {
+		id, _ = view.Keyspace(name)
+	}
+	return ops.WithSeen(ctx, ops.Seen{Name: name, Tenant: view.TenantOf(id)})
+}
+
+// checkTenant fails if name belongs to another tenant than ctx allows.
+func (m *Manager) checkTenant(ctx context.Context, name string) error {
+	view := m.host.View()
+	if holder, isTaken := view.Keyspace(name); isTaken {
+		return ops.CheckSeen(ctx, view, name, holder)
+	}
+	return nil
+}
+
 // awaitCopy waits until the keyspace's name has passed from the group old to a group with a
 // complete copy, and the runner of that group answers. If the link reports a problem whose kind is
 // not among ignored, awaitCopy gives up and returns it as a *Problem.
+//
+// That group must be of the tenant that ctx names, or else of that of old. If another tenant has
+// the name, the error is ErrNoKeyspace.
 func (m *Manager) awaitCopy(
 	ctx context.Context,
 	name string,
 	old flotilla.GroupID,
 	ignored ...Kind,
 ) (none flotilla.Imported, _ error) {
+	if ops.SeenIn(ctx).Tenant == 0 {
+		ctx = m.withTenantOf(ctx, name, old)
+	}
 	var problemSince time.Time // when a problem was first seen
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
-		id, found := m.host.View().Keyspace(name)
-		if !found {
+		view := m.host.View()
+		id, found := view.Keyspace(name)
+		if !found || ops.CheckSeen(ctx, view, name, id) != nil {
 			return none, flotilla.ErrNoKeyspace
 		}
 

@@ -120,7 +120,7 @@ func TestLeaderThatIsCutOffHandsOverOnce(t *testing.T) {
 		// Only a node that is being drained reaches the source, and the drain wins.
 		f.block(preferred%3+1, (preferred+1)%3+1)
 		w.within(40*time.Second, "the way back", func() bool { return w.Leader("copy") == preferred })
-		w.ok(nil, w.running().Host.Admin().DrainNode(w.t.Context(), preferred))
+		w.ok(nil, w.running().Host.Admin().ForceDrainNode(w.t.Context(), preferred))
 		w.within(15*time.Second, "the drain", func() bool { return w.Leader("copy") != preferred })
 		time.Sleep(5 * time.Second) // placement may choose once more
 		w.wantNoElectionFor(20 * time.Second)
@@ -306,5 +306,19 @@ func TestLateWaitForACopyReportsTheCopy(t *testing.T) {
 		if copied.Group != w.id() || copied.Revision != revision || len(copied.Notes) > 0 {
 			t.Errorf("awaitReplacement = %+v, want group %d at revision %d", copied, w.id(), revision)
 		}
+	})
+}
+
+// While a command waits for its first copy, an operator deletes the keyspace and follows again.
+func TestFollowDoesNotReportAnotherTenantsCopy(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
+		w.follow(link.Options{})
+		host, deleted := w.running().Host, w.id()
+		ctx := ops.WithSeen(t.Context(), ops.Seen{Name: "copy", Tenant: host.View().TenantOf(deleted)})
+		w.ok(nil, host.Admin().DeleteKeyspace(t.Context(), "copy"))
+		w.follow(link.Options{})
+
+		_, err := link.AwaitReplacement(w.links(), ctx, "copy", 0, deleted, "")
+		w.wantErrorWith("was deleted", err)
 	})
 }

@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/client"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
@@ -97,7 +99,7 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 			export := exportOf(t, admin, "original")
 
 			create := sync.OnceFunc(func() {
-				wantError(t, admin.DrainNode(ctx, 1), nil) // the restoring node gets no replica
+				wantError(t, admin.ForceDrainNode(ctx, 1), nil) // the restoring node gets no replica
 				c.Create("a")
 				wantError(t, admin.SetKeyspace(ctx, "a", "replication", "1"), nil)
 				// The answer of a replica without any command would not count.
@@ -208,6 +210,42 @@ func TestASaveBesideADeletionSucceeds(t *testing.T) {
 		})
 		if len(got) != 2 || got["kept"] != restored.Group {
 			t.Errorf("the archive has %v, want only default, and kept in group %d", got, restored.Group)
+		}
+	})
+}
+
+func TestACommandActsOnlyOnTheTenantThatWasSeen(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		host, operator := c.Node(1).Host, c.Client()
+		first := c.Create("a")
+		ctx := ops.WithSeen(t.Context(), ops.Seen{Name: "a", Tenant: host.View().TenantOf(first)})
+
+		// A restore keeps the tenant.
+		export := bytes.NewReader(exportOf(t, host.Admin(), "a"))
+		mustValue(host.Admin().RestoreKeyspace(t.Context(), "a", export, flotilla.RestoreOptions{Replace: true}))
+		wantError(t, operator.DeleteKeyspace(ctx, "a"), nil)
+
+		other := c.Create("a")
+		follow := ops.FollowRequest{Keyspace: "a", Source: ops.Source{Endpoints: []string{c.URL(1)}}, Anew: true}
+		for command, err := range map[string]error{
+			"delete":          operator.DeleteKeyspace(ctx, "a"),
+			"delete --revoke": operator.DeleteKeyspaceAndRevoke(ctx, "a"),
+			"forced delete":   operator.ForceDeleteKeyspace(ctx, "a"),
+			"open":            operator.SetKeyspaceOpen(ctx, "a", true),
+			"set":             operator.SetKeyspace(ctx, "a", "compaction", "1h"),
+			"copy":            errOf(operator.CopyKeyspace(ctx, "a", "b", 0)),
+			"set-aside":       errOf(ops.SetAside.Call(ctx, operator, ops.KeyspaceRequest{Keyspace: "a"})),
+			"compact":         errOf(ops.Compact.Call(ctx, operator, ops.CompactRequest{Keyspace: "a"})),
+			"follow --anew":   errOf(ops.Follow.Call(ctx, operator, follow)),
+			"switch":          errOf(ops.Switch.Call(ctx, operator, ops.SwitchRequest{Keyspace: "a"})),
+		} {
+			if !errors.Is(err, client.ErrPrecondition) || !strings.Contains(err.Error(), "passed to another keyspace") {
+				t.Errorf("%s: %v", command, err)
+			}
+		}
+		if holder, _ := host.View().Keyspace("a"); holder != other {
+			t.Errorf("group %d has the name, want %d", holder, other)
 		}
 	})
 }

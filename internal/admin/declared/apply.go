@@ -186,7 +186,7 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 			return err
 		}
 	}
-	return s.do(ctx, r.client)
+	return s.do(ops.ForName(ctx, s.Keyspace), r.client)
 }
 
 // skips reports whether s must be left out because of earlier failures.

@@ -338,3 +338,11 @@ func encodePEM(certs ...*x509.Certificate) string {
 	}
 	return string(text)
 }
+
+// Names returns the names of the keyspaces that f declares.
+func (f File) Names() (names []string) {
+	for _, k := range f.Keyspaces {
+		names = append(names, k.Name)
+	}
+	return names
+}

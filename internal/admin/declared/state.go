@@ -32,6 +32,8 @@ type State struct {
 // it accepts clients without a certificate, and Suspended that it accepts none at all.
 type Actual struct {
 	Group wire.GroupID
+	// Tenant is the tenant id, or 0 from a node before version 0.8.
+	Tenant uint64
 	// Quota and Size are in bytes. Both are 0 if no replica has answered.
 	Quota, Size     int64
 	Settings        map[string]string
@@ -140,6 +142,7 @@ func StateOf(d *ops.Description) (*State, error) {
 
 		a := Actual{
 			Group:        k.Group,
+			Tenant:       k.Tenant,
 			Quota:        k.Quota,
 			Size:         k.Size,
 			Settings:     byName(k.Settings),

@@ -119,6 +119,8 @@ type DescribedKeyspace struct {
 	TrustMissing bool `record:",optional"`
 	// Deleted says that the keyspace does not exist, and that this cluster remembers deleting it.
 	Deleted bool `record:",optional"`
+	// Tenant is the keyspace's tenant id. A node before version 0.8 leaves it 0.
+	Tenant uint64 `record:",optional"`
 }
 
 // Access returns who may access the keyspace.

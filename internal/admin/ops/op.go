@@ -12,6 +12,7 @@
 //	table.go           the rows, with the records of the commands
 //	command.go         encodes and sends the typed request and reply of a command
 //	changes.go         whether the requests of a command have changed something
+//	seen.go            the tenant that an operator has seen under a name
 //	leaderwait.go      how long the client waits for a group without a leader
 //	part.go            commands that an optional part of a node carries out
 //	partaudit.go       their texts in the audit log

@@ -124,6 +124,7 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)
 		k.Group, k.Trials = id, tryExisting(r.now, r.after, g, want.Settings)
+		k.Tenant = r.now.TenantOf(id)
 		meta, _ := r.now.FindGroup(wire.MetadataGroup)
 		// Say whether a restore has failed to bring back the keyspace's trusted CAs.
 		k.TrustMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {

@@ -62,16 +62,6 @@ func dumpCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// perRequest is an ops.Sender that gives each request the whole --timeout. It ignores the caller's
-// context, and makes a new one for each request.
-type perRequest struct{ connect.Connection }
-
-func (p perRequest) Command(_ context.Context, name string, request []byte) ([]byte, error) {
-	ctx, cancel := p.OperationContext()
-	defer cancel()
-	return p.Client.Command(ctx, name, request)
-}
-
 // invalidFile makes a usage error for a mistake in the files. Usagef takes the hint, and returns a
 // function that is called like fmt.Errorf.
 var invalidFile = cmdline.Usagef("nothing was changed; docs/reference/apply.md describes the file")
@@ -129,8 +119,12 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes || dryRun, file.Names()...)
+		if err != nil {
+			return err
+		}
 		listing, endListing := backup.ShowListing(c.BaseCtx, sh)
-		plan, err := declared.Prepare(listing, perRequest{c}, file)
+		plan, err := declared.Prepare(listing, connect.PerRequest{Connection: c}, file)
 		endListing()
 		if errors.Is(err, declared.ErrInvalid) {
 			return invalidFile("%w", err)
@@ -312,7 +306,7 @@ func (r applyResult) String() string {
 
 func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		state, err := declared.ReadAll(c.BaseCtx, perRequest{c})
+		state, err := declared.ReadAll(c.BaseCtx, connect.PerRequest{Connection: c})
 		if err != nil {
 			return err
 		}

@@ -89,6 +89,16 @@ func (c Connection) OperationContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(c.BaseCtx, c.Timeout, protocol.NoAnswer(c.Timeout))
 }
 
+// PerRequest is an ops.Sender that gives each request the whole --timeout.
+type PerRequest struct{ Connection }
+
+// Command ignores the caller's context, and makes a new one for the request.
+func (p PerRequest) Command(_ context.Context, name string, request []byte) ([]byte, error) {
+	ctx, cancel := p.OperationContext()
+	defer cancel()
+	return p.Client.Command(ctx, name, request)
+}
+
 // WithEndpoints is like WithClient, but does not connect. fn gets a Connection whose Client is nil,
 // and the configuration with which to dial. If the command has recorded errors in s while it read
 // its flags, WithEndpoints returns those and does not call fn. SIGINT and SIGTERM end the context.

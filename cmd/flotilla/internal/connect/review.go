@@ -68,6 +68,10 @@ func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string,
 	if keyspace != "" {
 		f = declared.File{Keyspaces: []declared.Keyspace{{Name: keyspace, Settings: settings}}}
 	}
+	c, err := c.About(sh, yes, f.Names()...)
+	if err != nil {
+		return err
+	}
 	plan := c.Review(declared.Review, f)
 	l := LossOf(plan, fmt.Sprintf("Set %s to %s?", name, value), yes)
 	// The user may write "true" for "on", or "2d" for "48h". Send the spelling that nodes accept.

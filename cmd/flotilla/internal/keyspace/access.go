@@ -173,6 +173,10 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes || dryRun, name)
+		if err != nil {
+			return err
+		}
 		warnings := []string{}
 		for _, ca := range all {
 			plan, err := ops.PlanTrust.Call(ctx, c, ops.TrustRequest{
@@ -200,7 +204,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			Rights:   warnings,
 			Yes:      yes,
 		}
-		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
+		err = c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			return trust(ctx, c, name, all, move)
 		})
 		if err != nil {

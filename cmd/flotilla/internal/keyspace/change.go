@@ -77,6 +77,10 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes, names...)
+		if err != nil {
+			return err
+		}
 		loss := connect.LossOf(
 			planChange(c, declared.Keyspace{Open: &open}, names...),
 			"Open "+shell.FormatList(names)+"?",

@@ -20,6 +20,10 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	revision := int64(s.Number("revision", 1, math.MaxInt64))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes, names...)
+		if err != nil {
+			return err
+		}
 		// Collect warnings about who could get into the copy: users with a password of the
 		// original, and holders of certificates for an earlier keyspace that had the new name.
 		rights := append(c.Effects(effectOfCopy, names[0]), c.ReusedNames(sh, yes, names[1])...)

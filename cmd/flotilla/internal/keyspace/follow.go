@@ -120,6 +120,10 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	// configure --anew", and must not discard a copy here.
 	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes, name)
+		if err != nil {
+			return err
+		}
 		// Start from the current link. oldLink is zero if the keyspace does not exist yet
 		// (ErrNotFound) or has no link.
 		oldLink, err := ops.ShowLink.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})

@@ -149,7 +149,7 @@ func eachKeyspace(
 			defer func() { <-slots }()
 			ctx, cancel := c.OperationContext()
 			defer cancel()
-			err := do(ctx, &r)
+			err := do(ops.ForName(ctx, r.Name), &r)
 			failsOtherNamesToo := err != nil && connect.Severity(err) > 0
 			if failsOtherNamesToo {
 				stopStarting()
@@ -318,6 +318,10 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes, names...)
+		if err != nil {
+			return err
+		}
 		guard := func() error {
 			if !force {
 				return nil // The deletion needs the keyspace's quorum.

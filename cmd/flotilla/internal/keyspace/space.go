@@ -65,6 +65,10 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c, err := c.About(sh, loss.Yes, q.Keyspace)
+		if err != nil {
+			return err
+		}
 		return c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			done, err := ops.Compact.Call(ctx, c, q)
 			if err != nil {

@@ -104,6 +104,10 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes || dryRun, q.Keyspace)
+		if err != nil {
+			return err
+		}
 		group, err := linkedGroup(ctx, c, q.Keyspace)
 		if err != nil {
 			return err
@@ -229,6 +233,10 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		c, err := c.About(sh, yes, name)
+		if err != nil {
+			return err
+		}
 		group, err := linkedGroup(ctx, c, name)
 		if err != nil {
 			return err

@@ -125,10 +125,25 @@ func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	select {
 	case a := <-answer:
 		if a == "y" || a == "yes" {
-			return nil
+			return checkAfterAnswer(ctx)
 		}
 		return exit.New(exit.Refused, errors.New("not confirmed: nothing was changed"), "answer y, or add --yes")
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+type checkKey struct{}
+
+// WithCheckAfterAnswer returns a context in which Confirm calls check once the user has agreed, and
+// returns its error. check makes sure that the question is still about the same thing.
+func WithCheckAfterAnswer(ctx context.Context, check func() error) context.Context {
+	return context.WithValue(ctx, checkKey{}, check)
+}
+
+func checkAfterAnswer(ctx context.Context) error {
+	if check, found := ctx.Value(checkKey{}).(func() error); found {
+		return check()
+	}
+	return nil
 }

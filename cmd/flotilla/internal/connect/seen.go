@@ -1,0 +1,73 @@
+package connect
+
+import (
+	"errors"
+	"fmt"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+)
+
+// About returns the connection for a command that may ask a question about these keyspaces, and
+// then acts on them by name. Call it before anything is read for the question. The command is
+// refused if one of the names passes to another tenant, or is taken or freed, while the question
+// waits. From version 0.8 on, the nodes also check the tenant of each request (ADR 0074).
+//
+// A command that asks nothing means whichever keyspace has the name, so it gets c back.
+func (c Connection) About(sh *shell.Shell, yes bool, names ...string) (Connection, error) {
+	if yes || !sh.Interactive || len(names) == 0 {
+		return c, nil
+	}
+	before, err := c.holders(names)
+	if errors.Is(err, client.ErrUsage) {
+		return c, nil // Nodes before version 0.4 do not describe keyspaces.
+	} else if err != nil {
+		return c, err
+	}
+
+	var seen []ops.Seen
+	for name, k := range before {
+		seen = append(seen, ops.Seen{Name: name, Tenant: k.Tenant})
+	}
+	lookAgain := func() error {
+		now, err := c.holders(names)
+		if err != nil {
+			return err
+		}
+		return checkSameHolders(names, before, now)
+	}
+	c.BaseCtx = shell.WithCheckAfterAnswer(ops.WithSeen(c.BaseCtx, seen...), lookAgain)
+	return c, nil
+}
+
+// holders returns the keyspaces that have these names now.
+func (c Connection) holders(names []string) (map[string]declared.Actual, error) {
+	state, err := declared.Read(c.BaseCtx, PerRequest{c}, names...)
+	if err != nil {
+		return nil, err
+	}
+	return state.Keyspaces, nil
+}
+
+// checkSameHolders fails unless each name has the same tenant now as before, or is still free.
+func checkSameHolders(names []string, before, now map[string]declared.Actual) error {
+	for _, name := range names {
+		was, is := before[name], now[name]
+		// A node before version 0.8 tells no tenant id, so a restore counts as a change there.
+		isSame := was.Group == is.Group
+		if was.Tenant != 0 && is.Tenant != 0 {
+			isSame = was.Tenant == is.Tenant
+		}
+		if !isSame {
+			return exit.New(
+				exit.Precondition,
+				fmt.Errorf("keyspace %s was created, deleted or replaced while the question waited: nothing was changed", name),
+				"look at it, and repeat the command if you still want to",
+			)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,37 @@
+//go:build integration
+
+package connect
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
+)
+
+func TestAnAnswerHoldsOnlyForTheTenantThatWasSeen(t *testing.T) {
+	type holder = declared.Actual
+	for name, c := range map[string]struct {
+		before, now holder
+		holds       bool
+	}{
+		"unchanged":                 {holder{Group: 1, Tenant: 7}, holder{Group: 1, Tenant: 7}, true},
+		"restored":                  {holder{Group: 1, Tenant: 7}, holder{Group: 2, Tenant: 7}, true},
+		"still free":                {holds: true},
+		"an old node answers":       {holder{Group: 1, Tenant: 7}, holder{Group: 1}, true},
+		"another tenant":            {holder{Group: 1, Tenant: 7}, holder{Group: 2, Tenant: 9}, false},
+		"another group at old node": {holder{Group: 1}, holder{Group: 2}, false},
+		"taken":                     {now: holder{Group: 2, Tenant: 9}},
+		"freed":                     {before: holder{Group: 1, Tenant: 7}},
+	} {
+		ctx := shell.WithCheckAfterAnswer(t.Context(), func() error {
+			return checkSameHolders([]string{"a"}, map[string]holder{"a": c.before}, map[string]holder{"a": c.now})
+		})
+		sh := &shell.Shell{In: strings.NewReader("y\n"), Err: io.Discard, Interactive: true}
+		if err := sh.Confirm(ctx, "Delete a?"); (err == nil) != c.holds {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -94,7 +94,7 @@ func (h *Host) awaitRightToForward(ctx, until context.Context, request []byte) e
 
 	const asking = "this node has yet to learn whether it is still a member"
 	for !hasAsked() && !h.refused.Load() {
-		// Only the end of the first check is signalled. Pauses are rare, so their checks are polled.
+		// Only the end of the first check is signalled. Pauses are rare, so polling will do.
 		started := h.replicasStarted
 		if h.hasStartedReplicas() {
 			started = nil

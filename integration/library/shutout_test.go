@@ -186,7 +186,9 @@ func TestPausedNodeThatWasShutOutForwardsNoWrite(t *testing.T) {
 		c.sim.Heal()
 		c.sim.Cut(c.addrs[1], c.addrs[2])
 		c.probes[3].Paused()
-		c.wantNoWrites(3)
+		if _, err := c.hosts[3].Group(group).Propose(testenv.Context(t, 5*time.Second), []byte("1")); err == nil {
+			t.Error("the node has acknowledged a write")
+		}
 		c.wantOutForGood("recovered without it", 3)
 	})
 }

@@ -87,8 +87,8 @@ func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	return keyspace == defaultKeyspace
 }
 
-// Shared returns those CAs of the keyspace g that have clients which may belong to another
-// keyspace: another keyspace trusts the CA too, its home is not g, or a CA in its chain outranks it.
+// Shared returns those CAs of the keyspace g whose clients may belong to another keyspace. That is
+// so if another keyspace trusts the CA too, its home is not g, or a CA in its chain outranks it.
 func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	for _, der := range g.Access.Authorities {
 		ca, err := x509.ParseCertificate([]byte(der))

@@ -119,7 +119,7 @@ rules:
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, patch], resourceNames: {{ toJson $claims }}}
   {{- if .root.Values.certificates.issuerRef.name }}
   - {apiGroups: [""], resources: [secrets], verbs: [get, delete], resourceNames: {{ toJson $certificates }}}
-  - {apiGroups: [cert-manager.io], resources: [certificates], verbs: [create, patch, delete], resourceNames: {{ toJson $certificates }}}
+  - {apiGroups: [cert-manager.io], resources: [certificates], verbs: [get, create, patch, delete], resourceNames: {{ toJson $certificates }}}
   {{- else }}
   - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch], resourceNames: [{{ $name }}-ca]}
   - {apiGroups: [""], resources: [secrets], verbs: [get, create, patch, delete], resourceNames: {{ toJson $certificates }}}

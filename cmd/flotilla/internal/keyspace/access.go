@@ -241,6 +241,10 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		c, err := c.About(sh, loss.Yes, name)
+		if err != nil {
+			return err
+		}
 		return c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
 			if _, err := ops.ForgetName.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name}); err != nil {
 				return err

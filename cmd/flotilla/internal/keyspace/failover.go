@@ -293,6 +293,14 @@ func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 	choice := failover.Choice{SourceLost: true}
 	return withSite(ctx, sh, s, choice, func(c connect.Connection, site *failover.Site) error {
 		switched := site.Filter(func(t *failover.Tenant) bool { return t.Switched })
+		var names []string
+		for _, t := range switched {
+			names = append(names, t.Name)
+		}
+		c, err := c.About(sh, yes, names...)
+		if err != nil {
+			return err
+		}
 		if !yes && len(switched) > 0 {
 			question := fmt.Sprintf("End the links of %s to %s?",
 				phrase.Plural(len(switched), "keyspace"), sourceEndpoints(site))

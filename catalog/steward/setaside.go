@@ -40,8 +40,8 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 		if err == nil {
 			return newName, nil
 		}
-		holder, found := a.s.cfg.Meta.View().Keyspace(name)
-		if !found || holder == id || wire.CodeOf(err) != wire.CodeConflict {
+		holder, hasMoved := a.nextHolder(ctx, name, id)
+		if !hasMoved || wire.CodeOf(err) != wire.CodeConflict {
 			return "", err
 		}
 		id = holder // A restore has moved the name meanwhile.
@@ -80,8 +80,8 @@ func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name, newName str
 	}
 
 	// If the keyspace could not be sealed, a node that is cut off from group 0 would go on taking
-	// writes under the old name. If retiring fails too, the keyspace does not expire, so such writes
-	// are kept.
+	// writes under the old name. If retiring fails too, the keyspace does not expire, so such
+	// writes are kept.
 	if keyspaces, ok := a.s.restorer.(retirer); ok {
 		keyspaces.Retire(ctx, id)
 	}

@@ -224,8 +224,8 @@ func (j lackJudge) wasGivenUp(e lackingEntry, life *earlierLife) bool {
 	if e.Kept && life.isRecoveredFrom {
 		return false // A recovery deletes it if the lost nodes had given its name to another.
 	}
-	// After a revert it may have been replaced by an older state, and have expired. Or it was deleted
-	// in its reverted state, which a restore from the present life would bring back.
+	// After a revert it may have been replaced by an older state, and have expired. Or it was
+	// deleted in its reverted state, which a restore from the present life would bring back.
 	_, hasSuccessor := j.view.Keyspace(e.End.Name)
 	return !e.Reverted || !((hasSuccessor && !e.Kept) || j.isInPresentLife(e))
 }
@@ -249,8 +249,8 @@ func (j lackJudge) judgeKeyspace(e lackingEntry, life *earlierLife, log leaderEn
 	switch {
 	case verdict == lackDisproved:
 	case !isAncestor && !e.Kept && holder != 0 && holder != log.Group && log.Revision < end.Revision:
-		// The cluster was bootstrapped again, and has restored the keyspace over a new one. That has
-		// not reused the revision, which could otherwise have come into the restored state.
+		// The cluster was bootstrapped again, and has restored the keyspace over a new one. That
+		// has not reused the revision, which could otherwise have come into the restored state.
 		return j.judgeRestored(end, holder)
 	case wasRaised && !isAncestor && (e.SameCluster || j.view.Epoch < restore.EpochMargin):
 		// The cluster was bootstrapped again, and a restored keyspace has got the same id. A

@@ -115,8 +115,9 @@ func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, life foundL
 	notes, err := readMovedNotes(ctx, b, life)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
 		note := notes[key]
-		// A move and a return are no loss to a cluster that was restored from this life. But one that
-		// is reverted may lack a keyspace that was set aside in between, and so has not returned.
+		// A move and a return are no loss to a cluster that was restored from this life. But one
+		// that is reverted may lack a keyspace that was set aside in between, and so has not
+		// returned.
 		mayMatter := life.cluster == s.cluster() || note.Left == life.latest.series
 		if mayMatter && note.showsLostMove(s.host.View()) {
 			record.add(lackingEntry{

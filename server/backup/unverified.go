@@ -134,10 +134,10 @@ func (s *Shipper) judgePiece(ctx context.Context, t *target, pending unverifiedP
 // judgeSnapshot checks the last snapshot of a group that is no keyspace against the local log,
 // which has reached its index.
 //
-// A revert may give another command the same index and term. But a leader has every committed entry,
-// so one that is older than this node's start was in its log by then. The exception is a leader that
-// was still catching up at its start, when no node remembers the snapshot either. That only begins a
-// life needlessly.
+// A revert may give another command the same index and term. But a leader has every committed
+// entry, so one that is older than this node's start was in its log by then. The exception is a
+// leader that was still catching up at its start, when no node remembers the snapshot either. That
+// only begins a life needlessly.
 func (s *Shipper) judgeSnapshot(end extent, stored *storedEnds) pieceVerdict {
 	theirs, err := stored.commandAt(end)
 	if err != nil {

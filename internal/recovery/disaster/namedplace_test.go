@@ -59,7 +59,8 @@ func TestRecoveryComparesThePlaceThatItIsGiven(t *testing.T) {
 				c.expect("newcomer", "late")
 				c.expect("default", "early")
 				if name == "moved" {
-					// The survivor's settings name the old place, until the operator moves the backup again.
+					// The survivor's settings name the old place, until the operator moves the
+					// backup again.
 					c.expectBackupFindings("backup_left_behind")
 					move(c, place)
 				}

@@ -53,6 +53,9 @@ type Config struct {
 	// files of its own, must put them in a temporary place, never in a node's directory. Save uses
 	// one machine at a time and closes none.
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
+	// MachineVersion is the version of those machines, as in flotilla.Config. An older machine
+	// could misread a command or a state, so it must be at least that of the cluster.
+	MachineVersion uint32
 	// Kept, if set, lists the states that Durable machines have left in the data directory dir.
 	// Save uses such a state if it is ahead of what the snapshots and logs give, as when those are
 	// damaged. Large keyspaces and large machines with StateSize need Kept, because they have no
@@ -158,13 +161,9 @@ func (r *Report) has(v Verdict) bool {
 
 // Save reads the directories and writes the archive, whole or not at all.
 //
-// Save applies the logs to the machines of the calling program, and is not told their version
-// (flotilla.Config.MachineVersion). So call it from a program that is at least as new as the one
-// that the nodes ran last. An older one could misread a command and save a wrong state.
-//
 // If it refuses with ErrLoss, ErrEmpty or both, the Report still lists all groups. Its other errors
-// are ErrMismatch, a *flotilla.ConfigError, catalog.ErrInUse if a node is still running,
-// fs.ErrExist if the archive exists, and any error of a machine or a disk.
+// are ErrMismatch, flotilla.ErrMachineVersion, a *flotilla.ConfigError, catalog.ErrInUse if a node
+// is still running, fs.ErrExist if the archive exists, and any error of a machine or a disk.
 func Save(ctx context.Context, cfg Config) (Report, error) {
 	if len(cfg.Dirs) == 0 || cfg.Archive == "" || cfg.NewMachine == nil {
 		return Report{}, &flotilla.ConfigError{Text: "salvage needs Dirs, Archive and NewMachine"}
@@ -212,6 +211,10 @@ func (j *job) findHistories(ctx context.Context) error {
 	meta, err := j.findCatalog(ctx)
 	if err != nil {
 		return fmt.Errorf("group 0: %w", err)
+	}
+	j.requireNewestMachine()
+	if err := j.checkMachineVersion(); err != nil {
+		return err
 	}
 	// Only the catalog tells whose directory one without a catalog is.
 	j.findReverted()

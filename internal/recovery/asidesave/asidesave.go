@@ -127,10 +127,11 @@ func rebuild(
 		return result, err
 	}
 	cluster, err := salvage.Open(ctx, salvage.Config{
-		Dirs:       []string{folder},
-		Catalog:    lent,
-		NewMachine: machines.Next,
-		Kept:       clusterrestore.KeyspaceFiles,
+		Dirs:           []string{folder},
+		Catalog:        lent,
+		NewMachine:     machines.Next,
+		MachineVersion: clusterrestore.AnyMachineVersion,
+		Kept:           clusterrestore.KeyspaceFiles,
 	})
 	if err != nil {
 		return result, err

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,6 +20,10 @@ import (
 // ErrKind means that a group in the data directories has a kind of state machine that this program
 // does not know. Only the program that defines that kind can rebuild the group.
 var ErrKind = errors.New("this program has no state machine")
+
+// AnyMachineVersion is the salvage.Config.MachineVersion that goes with Machines. Those are
+// flotilla's own, so the versions of an embedder's machines do not concern them.
+const AnyMachineVersion = math.MaxUint32
 
 // Machines provides state machines to package salvage, which rebuilds the groups of a lost cluster
 // from its data directories. salvage rebuilds one group at a time, each in a new machine, and never

@@ -149,10 +149,11 @@ func (s *sources) reopenDirectories(ctx context.Context, dirs []string) error {
 func openDirectories(ctx context.Context, dirs []string, names *catalog.View) (*saved.Cluster, error) {
 	machines := &Machines{}
 	c, err := salvage.Open(ctx, salvage.Config{
-		Dirs:       dirs,
-		Catalog:    names,
-		NewMachine: machines.Next,
-		Kept:       KeyspaceFiles,
+		Dirs:           dirs,
+		Catalog:        names,
+		NewMachine:     machines.Next,
+		MachineVersion: AnyMachineVersion,
+		Kept:           KeyspaceFiles,
 	})
 	if err != nil {
 		return nil, err

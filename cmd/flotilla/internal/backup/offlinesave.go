@@ -55,16 +55,17 @@ func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	machines := &clusterrestore.Machines{Parent: filepath.Dir(s.Args[0])}
 	defer machines.Discard()
 	cfg := salvage.Config{
-		Dirs:          s.Paths("data"),
-		Archive:       s.Args[0],
-		Replace:       s.On("force"),
-		NewMachine:    machines.Next,
-		Kept:          clusterrestore.KeyspaceFiles,
-		AcceptLoss:    s.On("accept-loss"),
-		AcceptEmpty:   s.On("accept-empty"),
-		CommittedOnly: s.On("committed-only"),
-		Version:       sh.Version.Version,
-		FreeSpace:     fileutil.FreeSpace,
+		Dirs:           s.Paths("data"),
+		Archive:        s.Args[0],
+		Replace:        s.On("force"),
+		NewMachine:     machines.Next,
+		MachineVersion: clusterrestore.AnyMachineVersion,
+		Kept:           clusterrestore.KeyspaceFiles,
+		AcceptLoss:     s.On("accept-loss"),
+		AcceptEmpty:    s.On("accept-empty"),
+		CommittedOnly:  s.On("committed-only"),
+		Version:        sh.Version.Version,
+		FreeSpace:      fileutil.FreeSpace,
 	}
 	if len(cfg.Dirs) == 0 || slices.Contains(cfg.Dirs, "") {
 		s.Invalid(s.Find("data"), "name the directories that are left: DIR[,DIR]")

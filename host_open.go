@@ -373,10 +373,10 @@ func (h *Host) addStoredGroups(ctx context.Context) error {
 	}
 	defer overlapped.Wait()
 	for i, g := range groups {
-		kind := h.catalogGroup(g.Group).Kind
-		constructors[i] = h.constructorOf(g.Group, kind)
+		entry := h.catalogGroup(g.Group)
+		constructors[i] = h.constructorOf(entry)
 		// A keyspace is opened only after groupConfigWith has seen whether it is to be left closed.
-		if g.Group != wire.MetadataGroup && !h.cfg.isKeyspace(kind) {
+		if g.Group != wire.MetadataGroup && !h.cfg.isKeyspace(entry.Kind) {
 			constructors[i] = overlapped.Add(constructors[i])
 		}
 	}

@@ -13,7 +13,7 @@
 //
 //	starting and stopping   host, identity, datadir, certificate, upgrade, status, cutoff, restart
 //	groups and requests     group, leader, handover, call, monotonic, cost, closegroup, crowd
-//	state machines          machine, porting, reopen, snapshots
+//	state machines          machine, porting, reopen, snapshots, deleted
 //	group 0 and the epoch   metadata, epoch, splitbrain, reverted, wiped
 //	members and placement   admin, churn, balance, load, zone, lastvoter
 //	keyspaces               keyspace, keyspacefile, etcdfiles, diskspace

@@ -25,8 +25,8 @@ import (
 // has come from, it stores a copy (Copy) before it takes ownership.
 //
 // The record is a directory with one small file for each owned group, named after the group's id.
-// The copies lie in the same directory, and so do the marks of Inherit. Calls for different groups
-// may be concurrent.
+// The copies lie in the same directory, and so do the marks of Inherit and the notes of SetKind.
+// Calls for different groups may be concurrent.
 type Ownership struct{ dir string }
 
 // OwnershipIn returns the Ownership of the node with that data directory. Its own directory is
@@ -77,8 +77,34 @@ func (o Ownership) Initial(id wire.GroupID) (int64, error) {
 	return strconv.ParseInt(string(text), 10, 64)
 }
 
-// Release undoes Acquire. It leaves the files that Copy has written.
-func (o Ownership) Release(id wire.GroupID) error { return o.remove(o.path(id)) }
+// kindSuffix ends the name of the file that has the kind of a group's machine.
+const kindSuffix = ".kind"
+
+// SetKind durably records the kind of a group's machine. The catalog forgets that kind when the
+// group is deleted, and only such a machine can erase the state.
+func (o Ownership) SetKind(id wire.GroupID, kind string) error {
+	if was, err := o.Kind(id); err == nil && was == kind {
+		return nil
+	}
+	if err := o.create(); err != nil {
+		return err
+	}
+	return fileutil.WriteAtomic(o.path(id)+kindSuffix, []byte(kind))
+}
+
+// Kind returns what SetKind was given. If it was not called, the error is fs.ErrNotExist.
+func (o Ownership) Kind(id wire.GroupID) (string, error) {
+	kind, err := os.ReadFile(o.path(id) + kindSuffix)
+	return string(kind), err
+}
+
+// Release undoes Acquire and SetKind. It leaves the files that Copy has written.
+func (o Ownership) Release(id wire.GroupID) error {
+	if err := o.remove(o.path(id)); err != nil {
+		return err
+	}
+	return o.remove(o.path(id) + kindSuffix)
+}
 
 func (o Ownership) remove(path string) error {
 	if err := os.Remove(path); errors.Is(err, fs.ErrNotExist) {

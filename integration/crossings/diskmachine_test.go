@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"flotilla"
 )
@@ -112,8 +113,22 @@ func (m *diskMachine) Restore(at flotilla.Index, state io.Reader) error {
 	return m.store()
 }
 
-// Close erases the state, because the replica has left the node.
-func (m *diskMachine) Close() error { return os.RemoveAll(m.path) }
+// stallFile is the file that makes the Close of the machine at path stall. Host.Kill waits for a
+// Close that is under way, so a kill could not interrupt one otherwise.
+func stallFile(path string) string { return filepath.Dir(path) + ".stall-" + filepath.Base(path) }
+
+// Close erases the state, because the replica has left the node. If it is to stall, it waits for as
+// long as its stallFile exists, and erases nothing.
+func (m *diskMachine) Close() error {
+	stalls := func() bool { return errOf(os.Stat(stallFile(m.path))) == nil }
+	if !stalls() {
+		return os.RemoveAll(m.path)
+	}
+	for stalls() {
+		time.Sleep(crossingHeartbeat)
+	}
+	return errors.New("the process was killed")
+}
 
 type frozenText string
 

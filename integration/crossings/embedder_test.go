@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 
 	"flotilla"
@@ -65,6 +66,9 @@ var embedderSteps = []crossingStep{
 		w.must(w.operator().DeleteGroup(w.ctx(), id))
 		delete(w.diskGroups, id)
 	}},
+	{"kill a node that erases a group", rows(ops.DeleteGroup), onCluster(12, func(w *crossing) bool {
+		return hasDiskGroup(w) && w.whole()
+	}), (*crossing).killDuringErasure},
 	{"snapshot a group on disk", nil, when(12, hasDiskGroup), func(w *crossing, _ *tenant) {
 		id := w.drawDiskGroup()
 		for _, node := range w.in(up) {
@@ -78,9 +82,41 @@ var embedderSteps = []crossingStep{
 	}), (*crossing).loseDiskFile},
 }
 
+// The seeds of the gate seldom draw a kill during an erasure.
+func TestMachineIsErasedAfterAKill(t *testing.T) {
+	embedder := beginning{3, 1, ""}
+	tell(t, []story{{"deletion", embedder, steps("create a group on disk", "kill a node that erases a group")}})
+}
+
 func hasReplica(host *flotilla.Host, id flotilla.GroupID) bool {
 	_, found := host.Replica(id)
 	return found
+}
+
+// killDuringErasure deletes a group, and kills a node that has stored the deletion and is closing
+// the machine. A drawn kill never hits that moment, because a Close takes no simulated time.
+func (w *crossing) killDuringErasure(*tenant) {
+	id := w.drawDiskGroup()
+	node := w.drawNode(filtered(w.in(up), func(n flotilla.NodeID) bool {
+		return hasReplica(w.cluster.Node(n).Host, id)
+	}))
+	host, stall := w.cluster.Node(node).Host, stallFile(diskFile(w.cluster.Node(node).Dir, id))
+	w.must(os.WriteFile(stall, nil, 0o600))
+	defer os.Remove(stall) // if the step fails, the node must still be able to stop
+
+	w.must(w.operator().DeleteGroup(w.ctx(), id))
+	delete(w.diskGroups, id)
+	w.eventually(time.Second, func() error {
+		if hasReplica(host, id) {
+			return fmt.Errorf("node %d does not begin to remove group %d", node, id)
+		}
+		return nil
+	})
+	// Close returns only once the kill has stopped the engine, which then drops no log.
+	time.AfterFunc(crossingElection, func() { _ = os.Remove(stall) })
+	w.kill(node)
+	w.restart(node)
+	w.awaitElections()
 }
 
 // loseDiskFile restarts a node without the file of one machine, and waits until it has all again.

@@ -173,6 +173,11 @@ type Config struct {
 	// Kinds holds further kinds of state machines, by name, for groups created by
 	// Admin.CreateGroup. All nodes must have the same kinds.
 	Kinds map[string]Kind
+	// KindVersions has, for each of the Kinds that an upgrade has added, the MachineVersion that
+	// came with it. The cluster gets no group of that kind before it has reached that version. For
+	// a kind that is not listed, a node goes by the programs that it remembers having run, and a
+	// new node remembers none.
+	KindVersions map[string]uint32
 	// OpenKind creates the machines of the Kinds that have no New. It is for constructors that can
 	// fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
@@ -270,7 +275,7 @@ func (c Config) Validate() error {
 	errs.If(c.NewMachine == nil && c.OpenMachine == nil, "no state machines: set NewMachine")
 	errs.If(c.NewMachine != nil && c.OpenMachine != nil, "set NewMachine or OpenMachine, not both")
 	errs.If(
-		c.MachineVersion > 0 && !c.hasVet(),
+		c.MachineVersion > 0 && !c.hasVet() && len(c.KindVersions) == 0,
 		"machine version %d needs a Vet that marks its commands with NeedsVersion",
 		c.MachineVersion,
 	)
@@ -287,6 +292,11 @@ func (c Config) Validate() error {
 	for name, k := range c.Kinds {
 		errs.If(name == "" || (k.New == nil && c.OpenKind == nil), "kind %q of state machines: it needs a name and New",
 			name)
+	}
+	for name, version := range c.KindVersions {
+		errs.If(!slices.Contains(c.ownKinds(), name), "KindVersions has %q, which is none of the program's Kinds", name)
+		errs.If(version > c.MachineVersion, "kind %q needs machine version %d, but MachineVersion is %d",
+			name, version, c.MachineVersion)
 	}
 
 	_, hasKind := c.Kinds[catalog.KeyspaceKind]
@@ -354,6 +364,7 @@ func (c Config) preferringJoin() Config {
 func (c *Config) detach() error {
 	c.InitialCluster = maps.Clone(c.InitialCluster)
 	c.Kinds = maps.Clone(c.Kinds)
+	c.KindVersions = maps.Clone(c.KindVersions)
 	c.Join = slices.Clone(c.Join)
 	c.LeaveClosed = slices.Clone(c.LeaveClosed)
 	if c.Logger != nil {

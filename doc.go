@@ -143,8 +143,8 @@
 //
 //	machine.go               StateMachine and related interfaces; creating a group's machine
 //	machine_methods.go       Shared; warning of optional methods that have a wrong signature
-//	machine_foreignstate.go  protecting state that the node did not write
+//	machine_foreignstate.go  which state the node has written, and so may erase
 //	machine_hashcheck.go     Comparable; what the comparison of replicas may do to this node
-//	machine_version.go       NeedsVersion; keeping an old program from new commands and states
+//	machine_version.go       NeedsVersion; keeping an old program from new commands, kinds and states
 //	machine_metadata.go      the machine of group 0
 package flotilla

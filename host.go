@@ -120,6 +120,8 @@ type Host struct {
 	// node closes.
 	stopSteward context.CancelFunc
 
+	// kindVersions has the machine version that each kind needs. Open sets it.
+	kindVersions map[string]uint32
 	// machineTypes has the types of the machines created so far.
 	machineTypes sync.Map
 	machineUsers sharing.Users

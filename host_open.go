@@ -86,6 +86,7 @@ func steps() []step {
 		{name: "discard an unused first start", open: (*Host).undoBootstrap},
 		// At a first start, found a new cluster or join an existing one.
 		{name: "birth", open: (*Host).bootstrapOrJoin},
+		{name: "versions of the kinds", open: (*Host).findKindVersions},
 		{name: "incarnation", open: (*Host).nextIncarnation},
 		{
 			name:  "record of starts",

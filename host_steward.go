@@ -65,7 +65,8 @@ func (h *Host) newSteward() *steward.Steward {
 		TopLevel: func(n catalog.Node) catalog.Level {
 			return catalog.Level(h.profileOf(n).Level)
 		},
-		MachineVersion: func(n catalog.Node) uint32 { return h.profileOf(n).Machine },
+		MachineVersion:   func(n catalog.Node) uint32 { return h.profileOf(n).Machine },
+		CheckKindVersion: h.checkKindVersion,
 		Unconfirmed: func(ctx context.Context, v *catalog.View) []NodeID {
 			return catalogsync.Unconfirmed(ctx, h.calls, v)
 		},

@@ -2,14 +2,17 @@ package flotilla
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/machinestate"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -17,12 +20,15 @@ import (
 )
 
 // This file keeps a program away from commands and states that a newer version of it has made. It
-// guards three ways in: a node that starts, a command, and an import. All go by the two numbers in
-// the local catalog, whose invariants are described at level.Machine.
+// guards four ways in: a node that starts, a command, an import, and a group of a new kind. All go
+// by the two numbers in the local catalog, whose invariants are described at level.Machine.
 
 // NeedsVersion is what a Vet returns for a valid command that only programs with at least this
 // Config.MachineVersion can apply. The command is accepted once Host.MachineVersion has reached
 // that number. Until then it is refused, and stays out of the log.
+//
+// A mark accepts the command, so Vet must check all of it first. Marks may be wrapped and joined.
+// The highest one counts, and any other error that is joined with them refuses the command.
 type NeedsVersion uint32
 
 // Error says which version the command needs.
@@ -32,7 +38,7 @@ func (n NeedsVersion) Error() string {
 
 // ErrMachineVersion says that Config.MachineVersion is below that of the cluster. Open returns it,
 // or Host.Err if the node learns it only later. The node's data is kept. A node that joins is
-// refused with CodeConflict instead.
+// refused with CodeConflict instead. Package salvage returns it too.
 var ErrMachineVersion = errors.New("this program is too old for the cluster: run the newer one")
 
 // MachineVersion returns the version of the program's state machines that every node knows, and
@@ -79,6 +85,37 @@ func (h *Host) handleOutdated(e quictransport.Event) {
 	}
 }
 
+// highestMark returns the highest NeedsVersion in err, which a Vet has returned. onlyMarks is false
+// if err also refuses the command. errors.As would stop at the first mark, and so hide the rest.
+func highestMark(err error) (highest NeedsVersion, onlyMarks bool) {
+	var parts []error
+	switch e := err.(type) {
+	case nil:
+		return 0, true
+	case NeedsVersion:
+		return e, true
+	case interface{ Unwrap() []error }:
+		parts = e.Unwrap()
+	case interface{ WrappedErrors() []error }: // hashicorp/go-multierror
+		parts = e.WrappedErrors()
+	case interface{ Unwrap() error }:
+		parts = []error{e.Unwrap()}
+	}
+	if !slices.ContainsFunc(parts, func(part error) bool { return part != nil }) {
+		// An error that wraps nothing is a refusal, unless its method As makes it a mark.
+		return errors.AsType[NeedsVersion](err)
+	}
+
+	for _, part := range parts {
+		mark, isMark := highestMark(part)
+		if !isMark {
+			return 0, false
+		}
+		highest = max(highest, mark)
+	}
+	return highest, true
+}
+
 // vetWithVersion returns vet as the leader runs it. Its refusal is retryable, because the leader's
 // catalog may be behind that of the proposer.
 func (h *Host) vetWithVersion(vet func([]byte) error) func([]byte) error {
@@ -87,8 +124,11 @@ func (h *Host) vetWithVersion(vet func([]byte) error) func([]byte) error {
 	}
 	return func(command []byte) error {
 		err := vet(command)
-		needed, marked := errors.AsType[NeedsVersion](err)
-		if !marked {
+		if err == nil {
+			return nil
+		}
+		needed, onlyMarks := highestMark(err)
+		if !onlyMarks {
 			return err
 		}
 		if uint32(needed) > h.cfg.MachineVersion {
@@ -122,22 +162,28 @@ func (g *Group) checkCommandVersion(command []byte) error {
 		// Without the group's kind there is no Vet to ask. The caller catches up with group 0.
 		return &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "the cluster has no such group"}
 	}
-	needed := h.versionNeededBy(entry.Kind, command)
+	needed, refusal := h.vetAtProposer(entry.Kind, command)
 	switch {
+	case refusal != nil:
+		detail := fmt.Sprint("the state machine cannot read this command: ", refusal)
+		return &Error{Code: CodeBadRequest, Group: g.id, Detail: detail}
 	case uint32(needed) <= required:
 		return nil
 	case !view.AnyRegistered():
-		return &Error{Code: CodeNoLeader, Group: g.id, Detail: "the new cluster has no machine version yet"}
+		return &Error{Code: CodeNoLeader, Group: g.id, Detail: noVersionYet}
 	}
 	return &Error{Code: CodeConflict, Group: g.id, Detail: h.untilFinalized(needed.Error())}
 }
 
-// versionNeededBy returns the version with which the kind's Vet marks command, or 0. Any other
-// refusal, and a panic, is left for the leader to report.
-func (h *Host) versionNeededBy(kind string, command []byte) NeedsVersion {
+// noVersionYet is why something that needs a version waits until the founders have registered.
+const noVersionYet = "the new cluster has no machine version yet"
+
+// vetAtProposer returns the version with which the kind's Vet marks command, or why it refuses it.
+// A refusal cannot be left to the leader, whose Vet may be the old one.
+func (h *Host) vetAtProposer(kind string, command []byte) (needed NeedsVersion, refusal error) {
 	k, err := h.cfg.kind(kind)
 	if err != nil || k.Vet == nil || h.cfg.isKeyspace(kind) {
-		return 0
+		return 0, nil
 	}
 	call := guard.Call
 	if h.cfg.NoGoexit {
@@ -145,13 +191,21 @@ func (h *Host) versionNeededBy(kind string, command []byte) NeedsVersion {
 	}
 	// Vet may keep the command, while the proposer may reuse its buffer.
 	command = bytes.Clone(command)
-	var needed NeedsVersion
 	// The search calls methods of the program's error, so it is guarded too.
-	_ = call(func() error {
-		needed, _ = errors.AsType[NeedsVersion](k.Vet(command))
+	refusal = call(func() error {
+		verdict := k.Vet(command)
+		if _, isForNow := verdict.(multiraft.NotYet); isForNow {
+			// Only the leader knows whether the group takes commands yet.
+			return nil
+		}
+		mark, onlyMarks := highestMark(verdict)
+		if !onlyMarks {
+			return errors.New(verdict.Error())
+		}
+		needed = mark
 		return nil
 	})
-	return needed
+	return needed, refusal
 }
 
 // untilFinalized completes the refusal of something that needs a higher machine version.
@@ -183,4 +237,39 @@ func (h *Host) checkImportVersion(export io.Reader) (io.Reader, error) {
 		return nil, &Error{Code: CodeConflict, Detail: h.untilFinalized(refusal)}
 	}
 	return io.MultiReader(&header, export), nil
+}
+
+// findKindVersions sets h.kindVersions. A kind that Config.KindVersions lacks needs the version
+// with which it came to this node. It must run before this start is counted.
+func (h *Host) findKindVersions(context.Context) error {
+	kinds := h.cfg.ownKinds()
+	if len(kinds) == 0 && h.cfg.MachineVersion == 0 {
+		return nil
+	}
+	// At level 8, a program that has run here and has left no record had no kinds.
+	view := h.catalog.View()
+	wouldBeRecorded := view.Incarnation > 0 && view.Level() >= level.Version08
+
+	versions, err := machinestate.NoteKinds(h.cfg.Dir, kinds, h.cfg.MachineVersion, wouldBeRecorded)
+	if err != nil {
+		// A full disk must not keep the node from starting.
+		h.log.Warn("it could not be recorded which kinds of state machines this program has", "error", err)
+	}
+	maps.Copy(versions, h.cfg.KindVersions)
+	h.kindVersions = versions
+	return nil
+}
+
+// checkKindVersion refuses a kind that the old program lacks, as long as a node can go back to that
+// program. It is the callback steward.Config.CheckKindVersion.
+func (h *Host) checkKindVersion(kind string) error {
+	needed, view := h.kindVersions[kind], h.catalog.View()
+	switch {
+	case needed <= view.Machine().Usable:
+		return nil
+	case !view.AnyRegistered():
+		return &Error{Code: CodeNoLeader, Detail: noVersionYet}
+	}
+	refusal := fmt.Sprintf("the kind %q needs machine version %d", kind, needed)
+	return &Error{Code: CodeConflict, Detail: h.untilFinalized(refusal)}
 }

@@ -15,7 +15,7 @@ import (
 
 // CreateGroup creates a group, and returns its id once group 0 has committed the creation. kind
 // names the group's state machine, and is "" for the default one. For an unknown kind, the error is
-// CodeBadRequest.
+// CodeBadRequest. For a kind that is new in an upgrade, it is CodeConflict until FinalizeUpgrade.
 //
 // If voters is empty, CreateGroup chooses as many nodes as the replication factor says. It prefers
 // nodes that are up, lie in different zones, and have few replicas. If too few nodes are up to form
@@ -25,8 +25,8 @@ import (
 // Each call creates another group, and one that fails with CodeUnknownOutcome may leave a group
 // whose id nobody was told. EnsureGroup is safe to repeat.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	if err := a.checkKind(ctx, kind); err != nil {
+		return 0, err
 	}
 	leaveChooser := a.s.chooser.enter()
 	defer leaveChooser()
@@ -57,8 +57,8 @@ func (a *Admin) EnsureGroup(ctx context.Context, id wire.GroupID, kind string, v
 	if id == wire.MetadataGroup {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "the ids of data groups begin at 1"}
 	}
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	if err := a.checkKind(ctx, kind); err != nil {
+		return err
 	}
 	leaveChooser := a.s.chooser.enter()
 	defer leaveChooser()
@@ -87,6 +87,40 @@ func (a *Admin) EnsureGroup(ctx context.Context, id wire.GroupID, kind string, v
 		return nil, refusal
 	})
 	return err
+}
+
+// checkKind returns why no group of a kind may be created, or nil.
+func (a *Admin) checkKind(ctx context.Context, kind string) error {
+	s := a.s
+	if err := s.cfg.Imports.Knows(kind); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	if s.checkKindVersion(kind) == nil {
+		return nil
+	}
+	// This node may have missed that the upgrade is final, as at its start.
+	return s.retry(ctx, func() error {
+		if err := s.cfg.Meta.CatchUp(ctx); err != nil {
+			return err
+		}
+		return s.checkKindVersion(kind)
+	})
+}
+
+// checkKindVersion refuses a kind that some node may lack. One that has a group is in use already,
+// and a program must be able to find that group at each start.
+func (s *Steward) checkKindVersion(kind string) error {
+	if s.cfg.CheckKindVersion == nil {
+		return nil
+	}
+	refusal := s.cfg.CheckKindVersion(kind)
+	if refusal == nil {
+		return nil
+	}
+	if _, inUse := groupOfKind(s.cfg.Meta.View(), kind); inUse {
+		return nil
+	}
+	return refusal
 }
 
 // checkOwnID reports whether v has a plain group of this id and kind. If it has none, the error
@@ -133,8 +167,8 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 // It is not atomic. With an error, it returns the groups that are known to be created. If the error
 // is CodeUnknownOutcome, further groups may have been created.
 func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	if err := a.checkKind(ctx, kind); err != nil {
+		return nil, err
 	}
 	if err := a.s.cfg.Administrable(); err != nil {
 		return nil, err

@@ -33,8 +33,8 @@ func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Write
 			Detail: "a founded group is found again by its kind: give it one of its own in Config.Kinds",
 		}
 	}
-	if err := s.cfg.Imports.Knows(kind); err != nil {
-		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	if err := a.checkKind(ctx, kind); err != nil {
+		return 0, err
 	}
 
 	// A new group begins with one voter, and gains others only by copying its state to them. So if

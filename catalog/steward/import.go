@@ -64,16 +64,16 @@ type Staged interface {
 //   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the
 //     machine cannot restore it.
 //   - CodeStorage: the disk has no space for it.
-//   - CodeConflict: the export needs a higher machine version than the cluster has, the import was
-//     refused, or the group was deleted meanwhile.
+//   - CodeConflict: the export or the kind needs a higher machine version than the cluster has, the
+//     import was refused, or the group was deleted meanwhile.
 //   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the
 //     group exists.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return 0, err
 	}
-	if err := a.s.cfg.Imports.Knows(kind); err != nil {
-		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	if err := a.checkKind(ctx, kind); err != nil {
+		return 0, err
 	}
 	state, err := a.s.cfg.Imports.Stage(ctx, r)
 	if err != nil {

@@ -63,6 +63,9 @@ type Config struct {
 	TopLevel func(catalog.Node) catalog.Level
 	// MachineVersion is like TopLevel, for the version of the program's own machines. May be nil.
 	MachineVersion func(catalog.Node) uint32
+	// CheckKindVersion returns an error if a kind of machine needs a higher machine version than
+	// the local catalog has. May be nil.
+	CheckKindVersion func(kind string) error
 	// Unconfirmed returns the nodes that do not confirm, before the context ends, that they have
 	// stored the given catalog or a newer one. May be nil.
 	Unconfirmed func(context.Context, *catalog.View) []wire.NodeID

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -274,6 +275,15 @@ func TestSalvagedClusterKeepsItsMachineVersion(t *testing.T) {
 				return &versions.Counter{Knows: 2}, nil
 			},
 		}
+		for _, cfg.MachineVersion = range []uint32{0, 1} {
+			if _, err := salvage.Save(t.Context(), cfg); !errors.Is(err, flotilla.ErrMachineVersion) {
+				t.Fatalf("Save at version %d: %v", cfg.MachineVersion, err)
+			}
+			if _, err := salvage.Open(t.Context(), cfg); !errors.Is(err, flotilla.ErrMachineVersion) {
+				t.Fatalf("Open at version %d: %v", cfg.MachineVersion, err)
+			}
+		}
+		cfg.MachineVersion = 2
 		_, err = salvage.Save(t.Context(), cfg)
 		check(t, err)
 
@@ -360,4 +370,124 @@ func TestVetKeepsNoBufferOfTheCallerDuringAnUpgrade(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestMarkHidesNoOtherVerdict(t *testing.T) {
+	one, two, invalid := flotilla.NeedsVersion(1), flotilla.NeedsVersion(2), errors.New("invalid")
+	verdicts := map[string]error{
+		"usable":  errors.Join(one, fmt.Errorf("wrapped: %w", one)),
+		"too new": errors.Join(one, fmt.Errorf("wrapped: %w", errors.Join(one, two))),
+		"invalid": fmt.Errorf("%w, %w", one, invalid),
+		"both":    errors.Join(two, invalid),
+	}
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.play(1)
+		c.openAll()
+		sleepFor(t, time.Second)
+		c.close(1)
+		c.play(2)
+		upgraded := c.change
+		c.change = func(cfg *flotilla.Config) {
+			upgraded(cfg)
+			cfg.Vet = func(command []byte) error { return verdicts[string(command)] }
+		}
+		c.open(1)
+		c.awaitReady(1)
+		sleepFor(t, time.Second)
+
+		// Only node 1 refuses anything: first as the proposer, and then as the leader.
+		for _, route := range []struct {
+			from, leader flotilla.NodeID
+			tooNew       flotilla.Code
+		}{{1, 2, flotilla.CodeConflict}, {2, 1, flotilla.CodeNotApplied}} {
+			c.handOver(1, route.leader)
+			propose := func(command string) error {
+				_, err := c.hosts[route.from].Group(1).Propose(t.Context(), []byte(command))
+				return err
+			}
+			wantRefusal(t, propose("too new"), route.tooNew, "needs machine version 2")
+			wantRefusal(t, propose("invalid"), flotilla.CodeBadRequest, "invalid")
+			wantRefusal(t, propose("both"), flotilla.CodeBadRequest, "invalid")
+		}
+		_, err := c.hosts[1].Group(1).Propose(t.Context(), []byte("usable"))
+		check(t, err)
+	})
+}
+
+// addKind adds a kind to the program of the nodes that start from now on.
+func (c *testCluster) addKind(kind string, declared map[string]uint32) {
+	before := c.change
+	c.change = func(cfg *flotilla.Config) {
+		before(cfg)
+		cfg.Kinds[kind] = flotilla.Kind{New: cfg.NewMachine}
+		cfg.KindVersions = declared
+	}
+}
+
+func TestNewKindGetsNoGroupUntilTheUpgradeIsFinalized(t *testing.T) {
+	const kind = "audit"
+	for name, declared := range map[string]map[string]uint32{"declared": {kind: 2}, "remembered": nil} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, 1, func(t *testing.T, c *testCluster) {
+				ctx := testenv.Context(t, time.Minute)
+				c.play(1)
+				c.openAll()
+				var export bytes.Buffer
+				exportAnywhere(t, c, 1, &export)
+				c.play(2)
+				c.addKind(kind, declared)
+				for range 2 { // the kind is still new at the second start
+					c.close(1)
+					if declared != nil {
+						check(t, os.WriteFile(filepath.Join(c.dirOf(1), "kinds"), []byte("damaged"), 0o600))
+					}
+					c.open(1)
+					c.awaitReady(1)
+				}
+
+				admin := c.hosts[1].Admin()
+				_, created := admin.CreateGroup(ctx, kind, nil)
+				_, several := admin.CreateGroups(ctx, kind, 2)
+				_, imported := admin.ImportGroup(ctx, kind, &export)
+				_, founded := admin.FoundGroup(ctx, kind, func(io.Writer) error { return nil })
+				for _, err := range []error{admin.EnsureGroup(ctx, 9, kind, nil), created, several, imported, founded} {
+					wantRefusal(t, err, flotilla.CodeConflict, `the kind "audit" needs machine version 2`)
+				}
+				check(t, admin.EnsureGroup(ctx, 8, plainKind, nil)) // the old program has this one
+
+				check(t, admin.FinalizeUpgrade(ctx))
+				check(t, admin.EnsureGroup(ctx, 9, kind, nil))
+			})
+		})
+	}
+}
+
+func TestNewClusterWaitsForTheVersionOfAKind(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.play(2)
+		c.addKind("audit", map[string]uint32{"audit": 2})
+		first := c.open(1)
+		c.open(2)
+		c.open(3)
+		check(t, first.Admin().EnsureGroup(testenv.Context(t, time.Minute), 9, "audit", nil))
+	})
+}
+
+func TestKindVersionsAreValidated(t *testing.T) {
+	newMachine := func(flotilla.GroupID) flotilla.StateMachine { return &counter{} }
+	cfg := flotilla.Config{
+		Dir:            "data",
+		NewMachine:     newMachine,
+		MachineVersion: 1,
+		Kinds:          map[string]flotilla.Kind{"audit": {New: newMachine}},
+		KindVersions:   map[string]uint32{"audit": 1},
+	}
+	check(t, cfg.Validate()) // a version that only adds a kind needs no Vet
+
+	cfg.KindVersions = map[string]uint32{"audit": 2, "typo": 1}
+	for _, want := range []string{"but MachineVersion is 1", `"typo", which is none`} {
+		if err := cfg.Validate(); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
 }

@@ -1,4 +1,4 @@
-// Package machinestate keeps two records about an embedder's Durable machines.
+// Package machinestate keeps three records about an embedder's machines.
 //
 // [Ownership] says which state flotilla has written, and so may erase. A node that rejoins sets
 // that record aside with its logs, so the states that its machines have kept are copied before they
@@ -6,4 +6,6 @@
 //
 // [RestoreNotes] has the term of the snapshot that a machine was restored from. The machine itself
 // stores only the index, because Restore is not told the term.
+//
+// [NoteKinds] keeps the machine version with which each kind of machine came to the node.
 package machinestate

@@ -42,7 +42,7 @@ func (b *builder) writeKeyspace(to io.Writer, from saved.Snapshot, origin wire.M
 	snapshot := &byteio.CountingWriter{To: to}
 	// In one pass, copy the state and estimate the size of the file that will be built from it.
 	fileBytes, err := filesize.OfState(func(measured io.Writer) error {
-		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, func(revision int64) int64 {
+		return copyKeyspace(io.MultiWriter(snapshot, measured), from.Body, b.plan.Old.Level(), func(revision int64) int64 {
 			return b.revisionBump(revision, from.History)
 		})
 	})

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
@@ -40,8 +41,8 @@ func (b *builder) revisionBump(revision int64, history []revisions.Seen) int64 {
 // another cluster, called its source, the head also has the link, which names that source.
 //
 // The revision rises by what bumpOf returns. The exception is a keyspace that goes on following its
-// source, because it must keep the source's revisions.
-func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int64) error {
+// source, because it must keep the source's revisions. at is the cluster's upgrade level.
+func copyKeyspace(to io.Writer, from io.Reader, at level.Level, bumpOf func(revision int64) int64) error {
 	// Peek reads the head, and returns a reader that begins at the start again. An invalid head is
 	// no error here: the replica will report it when it loads the state.
 	saved, from, err := carry.Peek(from)
@@ -65,7 +66,10 @@ func copyKeyspace(to io.Writer, from io.Reader, bumpOf func(revision int64) int6
 			}
 			return h.Bump(bump)
 		})
-		return err
+		if err != nil || at < level.Version08 {
+			return err
+		}
+		return carry.MarkInherited(h)
 	})
 }
 

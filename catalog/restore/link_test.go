@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/state"
 )
@@ -14,6 +15,7 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 		linkwire.Following: linkwire.Following, linkwire.Switching: linkwire.Diverged, linkwire.Switched: linkwire.None,
 	} {
 		for bump := range int64(2) {
+			at := level.Version07 + level.Level(bump)
 			var saved, restored bytes.Buffer
 			l := linkwire.Link{
 				Source:   linkwire.Source{Forward: true},
@@ -26,7 +28,7 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 			must(t, errors.Join(
 				w.Part(0, []byte("staged")),
 				w.Close(),
-				copyKeyspace(&restored, &saved, func(int64) int64 { return bump }),
+				copyKeyspace(&restored, &saved, at, func(int64) int64 { return bump }),
 			))
 			hasPart := bytes.Contains(restored.Bytes(), []byte("staged"))
 			r, err := state.NewReader(&restored)
@@ -41,6 +43,10 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 			if err != nil || l.State != want || l.Forward || l.Attempt != 0 || l.Unlifted != nil || hasPart ||
 				r.Head().Revision != revision {
 				t.Errorf("%v with bump %d has become %+v: %v", was, bump, l, err)
+			}
+			// Replicas of 0.7 would drop the field, and so differ from the others.
+			if l.IsInherited() != l.Follows() || l.Inherited != (l.Follows() && at >= level.Version08) {
+				t.Errorf("%v at level %d has become %+v", was, at, l)
 			}
 		}
 	}

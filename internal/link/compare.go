@@ -18,8 +18,7 @@ import (
 )
 
 // Differs is the reason that is recorded in a keyspace's link when a comparison finds that the
-// keyspace differs from its source, the cluster that it follows. An inherited link keeps
-// linkwire.CauseInherited instead.
+// keyspace differs from its source, the cluster that it follows.
 const Differs Kind = "link_differs"
 
 // CompareOptions say how much to compare.

@@ -108,6 +108,7 @@
 //	fence.go         watching the fence, and raising it again
 //	lift.go          lifting the fences of aborted attempts
 //	promote.go       taking over from a lost source
+//	inherited.go     what a link that came with a restored cluster refuses, and advises
 //	finish.go        ending a link
 //
 // What an operator sees. The status is open to callers who may not read keys, so its texts name

@@ -127,7 +127,7 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	if l.Attempt == 0 {
 		return &Problem{
 			Unfenced,
-			"the link was restored from a snapshot of a cluster, so this keyspace never fences the source: see that it is shut down",
+			"the link was restored from a snapshot of a cluster, so this keyspace never fences the source: unless this is a drill, see that it is shut down",
 		}
 	}
 	// The source has not been fenced yet, as after a promotion.

@@ -11,10 +11,6 @@ import (
 	"flotilla/internal/link/source"
 )
 
-// sourceAnswers is the advice for an operator who says that a source is lost, although it still
-// answers.
-const sourceAnswers = "switch without --source-lost, which loses nothing, or stop the source first"
-
 // checkLost decides whether the source that a keyspace follows is really lost. It runs before the
 // keyspace is promoted, which means that it takes over without the source's help. A wrong promotion
 // would leave both sides taking writes.
@@ -31,6 +27,7 @@ const sourceAnswers = "switch without --source-lost, which loses nothing, or sto
 //     a doubt with --ignore-writers.
 //   - "voters" warns if the survey shows a problem with the voters themselves.
 func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters Check) {
+	advice := r.adviceOnLoss()
 	notAsked := Check{Verdict: Skipped, Detail: "the leader knows enough"}
 	for _, p := range r.currentProblems() {
 		// If the source was restored from a backup, it has lost the history that the keyspace has
@@ -47,7 +44,7 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		if _, err := s.member.Revision(limited); err == nil {
-			return failed("the source answers at %s: %s", s.member, sourceAnswers), notAsked
+			return failed("the source answers at %s: %s", s.member, advice.answers), notAsked
 		}
 	}
 
@@ -55,11 +52,11 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 	s := r.survey(ctx, r.voters(), lostQuestion)
 	// --ignore-writers sets o.Quiet, the time that the source must have had no writes, to 0.
 	ignoreWriters := o.Quiet == 0
-	lost = s.judgeLoss(r.knownCoverage(s), ignoreWriters)
+	lost = s.judgeLoss(r.knownCoverage(s), ignoreWriters, advice)
 	// The runner's own connection may have heard from the source during the survey.
 	heardMeanwhile := r.lag.sinceContact(time.Now()) < time.Since(began)
 	if lost.Verdict != Failed && heardMeanwhile {
-		lost = failed("the source answers again: %s", sourceAnswers)
+		lost = failed("the source answers again: %s", advice.answers)
 	}
 	// A survey ends as soon as the source has served a read. It is then incomplete, and says
 	// nothing about the voters.
@@ -83,22 +80,20 @@ func (r *runner) checkLost(ctx context.Context, o switchRequest) (lost, voters C
 //  3. The source may be serving other clients (doubtOfLoss): the check fails or warns.
 //  4. Another server answers, the source has no quorum, or its members are unknown: it warns.
 //  5. Otherwise the check passes.
-func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
+func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool, advice lossAdvice) Check {
 	if !slices.ContainsFunc(s.views, func(v voterView) bool { return len(v.Answers) > 0 }) {
 		return failed("no voter has asked the source: try again")
 	}
 	const readServed source.Kind = ""
 	if i, _, node := s.findAnywhere(readServed); node != 0 {
-		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], sourceAnswers)
+		return failed("the source answers node %d at %s: %s", node, s.endpoints[i], advice.answers)
 	}
 	if _, _, node := s.findAnywhere(source.Suspended); node != 0 {
-		return warned(
-			"the source is suspended, so no client writes there. Its last writes may not have arrived: resume it and switch " +
-				"without --source-lost to lose none. If it is resumed later, it takes writes until it is fenced, some seconds after that",
-		)
+		return warned("the source is suspended, so no client writes there. Its last writes may not have arrived: %s",
+			advice.suspended)
 	}
 
-	switch doubt := s.doubtOfLoss(c); {
+	switch doubt := s.doubtOfLoss(c, advice); {
 	case doubt != "" && ignoreWriters:
 		return warned("%s", doubt)
 	case doubt != "":
@@ -126,7 +121,7 @@ func (s surveyResult) judgeLoss(c coverage, ignoreWriters bool) Check {
 
 // doubtOfLoss says why a source that serves no voter may still be serving its own clients. It
 // returns "" if there is no such reason.
-func (s surveyResult) doubtOfLoss(c coverage) string {
+func (s surveyResult) doubtOfLoss(c coverage, advice lossAdvice) string {
 	for i := range s.endpoints {
 		// The member at this URL raises no doubt if it has told some voter that it has no quorum,
 		// or has turned out not to be the source. That holds even if it has refused another voter.
@@ -135,8 +130,7 @@ func (s surveyResult) doubtOfLoss(c coverage) string {
 		}
 		for _, a := range s.answersAt(i) {
 			if a.Kind == source.Credentials {
-				return "the source may be running, and could not be fenced: correct the credentials, or stop the source first: " +
-					a.Detail
+				return "the source may be running, and could not be fenced: " + advice.refuses + ": " + a.Detail
 			} else if a.Kind != source.Unreachable {
 				return "the source may be running: " + a.Detail
 			}

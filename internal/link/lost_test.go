@@ -53,7 +53,8 @@ func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 			}
 			s.endpoints, s.views = strings.Split(word, ""), append(s.views, v)
 		}
-		strict, ignored := s.judgeLoss(c.coverage, false), s.judgeLoss(c.coverage, true)
+		strict := s.judgeLoss(c.coverage, false, ordinaryAdvice)
+		ignored := s.judgeLoss(c.coverage, true, ordinaryAdvice)
 		if strict.Verdict != c.strict || ignored.Verdict != c.ignored {
 			t.Errorf("%q with %v: got %v and %v, want %s and %s",
 				c.views, c.coverage, strict, ignored, c.strict, c.ignored)

@@ -41,6 +41,10 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		lost.named("source"),
 		voters.named("voters"),
 	}
+	inherited := r.link().IsInherited()
+	if inherited {
+		result.Checks = append(result.Checks, warnOfInherited())
+	}
 	report := r.report()
 	result.Final = report.Revision
 	result.Revision = report.Revision
@@ -62,7 +66,10 @@ func (r *runner) promote(ctx context.Context, o switchRequest) (result SwitchRes
 		mayBeMissing(report),
 		"the revision is bumped and the history compacted, so watchers list again; each lease gets its full TTL",
 		linkwire.LeaseWarning("a lease that the source granted in its last seconds"),
-		"a source that is only cut off takes writes until one of the keyspace's voters can reach and fence it: keep clients away from it",
+	}
+	if !inherited {
+		result.Notes = append(result.Notes, "a source that is only cut off takes writes "+
+			"until one of the keyspace's voters can reach and fence it: keep clients away from it")
 	}
 	// Warn if the new revision has more than 14 digits. Clients that are written in Lua round such
 	// numbers.

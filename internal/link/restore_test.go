@@ -280,9 +280,14 @@ func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 		w.awaitEqual()
 		_, err := w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
 		w.wantErrorWith("follows a source", err)
-		w.wantSwitch(despiteWriters)
-		w.wantWriter("copy")
-		w.ok(nil, w.finish(link.FinishOptions{}))
+
+		// The cluster may be a drill, and a new copy does not change that.
+		w.wantSwitch(despiteWriters, "state")
+		w.follow(link.Options{Anew: true})
+		w.wantSwitch(despiteWriters, "state")
+		refusal := w.wantSwitch(link.SwitchOptions{SourceLost: true}, "source").Refusal()
+		w.wantErrorWith("In a drill", refusal)
+		w.wantWriter("source")
 	})
 }
 

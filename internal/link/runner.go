@@ -213,20 +213,9 @@ func (r *runner) change(ctx context.Context, c linkwire.Change) (linkwire.Link, 
 }
 
 // diverge commits that the copy differs from its source.
-//
-// The step replaces the link's cause, which is all that keeps the promotion of an inherited link
-// from fencing the source. So an inherited link gets its own cause again.
 func (r *runner) diverge(ctx context.Context, kind Kind, detail string) error {
 	r.log.Error("a keyspace differs from its source", "cause", kind, "detail", detail)
-	cause := string(kind)
-	if r.link().Cause == linkwire.CauseInherited {
-		cause = linkwire.CauseInherited
-	}
-	_, err := r.change(ctx, linkwire.Change{
-		Step:   linkwire.Diverge,
-		Cause:  cause,
-		Reason: detail,
-	})
+	_, err := r.change(ctx, r.link().Divergence(string(kind), detail))
 	return err
 }
 

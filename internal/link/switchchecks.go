@@ -163,6 +163,9 @@ func (r *runner) checkOwnAlarms(ctx context.Context) Check {
 func (p *preflight) checkState(context.Context) Check {
 	switch l := p.link(); l.State {
 	case linkwire.Following:
+		if l.IsInherited() {
+			return failed("%s", refusedAsInherited)
+		}
 		return passed("the keyspace follows its source")
 	case linkwire.Diverged:
 		return failed("the keyspace has diverged from its source, so copy it again with `flotilla keyspace follow`: %s",

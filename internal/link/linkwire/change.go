@@ -25,8 +25,9 @@ import (
 //
 // A link is "sealed" while a newer copy may take the keyspace's name at any moment. Link.Successor
 // is then the group of that copy, and is otherwise 0. A sealed link cannot switch. A link is
-// "inherited" if it came with a cluster that was restored from a snapshot. Its Cause is then
-// CauseInherited.
+// "inherited" if it came with a cluster that was restored from a snapshot. It fences nothing until
+// it is adopted. The transitions differ from those of released versions only if Link.Inherited is
+// set, which no cluster below upgrade level 8 does.
 type Step uint8
 
 // These are the steps.
@@ -176,6 +177,7 @@ func (l *Link) begin(attempt uint64) bool {
 	// The link must not be sealed. Unlifted must have room for this attempt, in case it is aborted.
 	// An attempt that is listed there has been aborted already.
 	if l.State == Following &&
+		!l.Inherited &&
 		l.Successor == 0 &&
 		len(l.Unlifted) < MaxUnlifted &&
 		!slices.Contains(l.Unlifted, attempt) {
@@ -232,7 +234,7 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 
 	// An inherited link must not fence its source, because this cluster may have been restored for
 	// a test while the source is in production. A link whose attempt is 0 raises no alarm.
-	if l.Cause == CauseInherited {
+	if l.IsInherited() {
 		attempt = 0
 	}
 
@@ -240,16 +242,14 @@ func (l *Link) promote(attempt uint64, revision int64) bool {
 	l.Attempt = attempt
 	l.Final = revision
 	l.Promoted = true
+	l.Inherited = false
 	l.Cause = ""
 	l.Reason = ""
 	return true
 }
 
 // diverge moves the link to Diverged. If it is there already, it keeps the first cause.
-//
-// c.Cause replaces even CauseInherited, as it does at the replicas of released versions. A proposer
-// keeps a link inherited by sending that cause. A divergence that a replay finds has no proposer,
-// so the link is an ordinary one afterwards, and its promotion fences the source.
+// c.Cause replaces even CauseInherited, as it does at the replicas of released versions.
 func (l *Link) diverge(c Change) bool {
 	if l.Follows() && l.State != Diverged {
 		l.endAttempt()
@@ -258,6 +258,27 @@ func (l *Link) diverge(c Change) bool {
 		l.Reason = cut(c.Reason, maxReason)
 	}
 	return l.State == Diverged
+}
+
+// allowsAdoption reports whether l's state allows the step Adopt. Released versions refuse it in
+// the state Diverged.
+func (l Link) allowsAdoption() bool {
+	return l.Successor == 0 && (l.State == Following || (l.State == Diverged && l.Inherited))
+}
+
+// adopt removes both marks of an inherited link. A link that has diverged keeps its reason.
+func (l *Link) adopt() bool {
+	if !l.allowsAdoption() {
+		return false
+	}
+	l.Inherited = false
+	if l.Cause == CauseInherited {
+		l.Cause = ""
+		if l.State == Following {
+			l.Reason = ""
+		}
+	}
+	return true
 }
 
 // applyMinorStep applies the steps that do not change which side takes writes, and reports whether
@@ -289,12 +310,7 @@ func (l *Link) applyMinorStep(c Change) bool {
 	case Compared:
 		l.Compared, l.ComparedAt = c.Revision, c.Time
 	case Adopt:
-		if l.State != Following || sealed {
-			return false
-		}
-		if l.Cause == CauseInherited {
-			l.Cause, l.Reason = "", ""
-		}
+		return l.adopt()
 	case Configure:
 		if l.State == Switching || sealed {
 			return false

@@ -96,6 +96,9 @@ type Link struct {
 	// Promoted says that the switch was made without the source. Fenced says that the alarm of
 	// Attempt has been seen at the source.
 	Promoted, Fenced bool
+	// Inherited says that the link came with a cluster that was restored at upgrade level 8 or
+	// higher, and has not been adopted. Readers ask IsInherited.
+	Inherited bool
 	// Since is the time of the last change of State, in Unix milliseconds.
 	Since int64
 	// Cause and Reason say what is wrong, if anything, mainly in the states Diverged and Switched.
@@ -123,11 +126,28 @@ func (l Link) Follows() bool { return l.State != None && l.State != Switched }
 // Replays reports whether the keyspace takes the changes of its source.
 func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
 
+// IsInherited reports whether the link must not fence its source, because its cluster was restored
+// and may be a drill. A restore below upgrade level 8 leaves only the cause as the mark.
+func (l Link) IsInherited() bool { return l.Inherited || l.Cause == CauseInherited }
+
+// MayBeAdopted reports whether the step Adopt would make l an ordinary link.
+func (l Link) MayBeAdopted() bool { return l.IsInherited() && l.allowsAdoption() }
+
+// Divergence returns the change that moves l to Diverged. It keeps a cause that is the only mark of
+// an inherited link.
+func (l Link) Divergence(cause, reason string) Change {
+	if l.IsInherited() && !l.Inherited {
+		cause = CauseInherited
+	}
+	return Change{Step: Diverge, Cause: cause, Reason: reason}
+}
+
 // Inherit returns the link that replaces l in a cluster that is restored from a snapshot. The
 // cluster from which the snapshot was taken may still run, or may have switched since, so the
 // restored one must not interfere with the source. The result therefore has no attempt with which
 // to fence or unfence the source, and forwards nothing to it. A keyspace that already took writes
-// loses its link, and any other keeps refusing writes.
+// loses its link, and any other keeps refusing writes. The caller sets Inherited if the cluster's
+// upgrade level allows it.
 func (l Link) Inherit() Link {
 	if !l.Follows() {
 		return Link{}
@@ -250,6 +270,7 @@ const (
 	linkSource
 	linkCause
 	linkReason
+	linkInherited
 )
 
 // appendInts appends numbers[i] as the protobuf field number i, for each i. Zeros are left out.
@@ -282,13 +303,14 @@ func (l Link) Append(b []byte) []byte {
 	}
 	// l.append is the method of the embedded Source.
 	b = appendText(b, linkSource, string(l.append(nil)))
-	return appendText(appendText(b, linkCause, l.Cause), linkReason, l.Reason)
+	b = appendText(appendText(b, linkCause, l.Cause), linkReason, l.Reason)
+	return mvccwire.AppendBool(b, linkInherited, l.Inherited)
 }
 
 // Read decodes what Link.Append wrote. The result shares no memory with message.
 func Read(message []byte) (Link, error) {
 	// Decode puts each field at the index of its number: integers in n, and bytes in b.
-	var n [linkFenced + 1]int64
+	var n [linkInherited + 1]int64
 	var b [linkReason + 1][]byte
 	if len(message) == 0 {
 		return Link{}, nil
@@ -310,6 +332,7 @@ func Read(message []byte) (Link, error) {
 		Final:        n[linkFinal],
 		Promoted:     n[linkPromoted] != 0,
 		Fenced:       n[linkFenced] != 0,
+		Inherited:    n[linkInherited] != 0,
 		Since:        n[linkSince],
 		Cause:        string(b[linkCause]),
 		Reason:       string(b[linkReason]),

@@ -243,8 +243,7 @@ func (c *comparison) compareLink(p pair) {
 	}
 	asDeclared := slices.Equal(l.Endpoints, source.OfKeyspace(c.declared.Of, p.name)) &&
 		l.Credentials == c.declared.Credentials
-	cameWithRestoredCluster := l.Cause == linkwire.CauseInherited
-	if !asDeclared || cameWithRestoredCluster {
+	if !asDeclared {
 		c.needLink = append(c.needLink, p.name)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/link/linkwire"
@@ -82,24 +84,35 @@ func (k *Keeper) keep(ctx context.Context, d catalog.Standby) {
 }
 
 // follow makes the keyspace name follow its original at the source that d declares.
-//
-// A link that came with a restored cluster is marked as inherited. Such a link never fences its
-// source, that is, never makes it refuse writes, because the restore may be only a test. But a
-// cluster that is restored for a test has no declaration. This cluster has one, so it is the real
-// standby, and follow removes the mark with the step Adopt.
 func (k *Keeper) follow(ctx context.Context, d catalog.Standby, name string) error {
-	made, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	l, _, err := k.cfg.Keyspaces.ReadLink(ctx, made.Group)
-	if err == nil && l.Cause == linkwire.CauseInherited {
-		// The 0 lets the change take effect in any Raft term.
-		_, _, err = k.cfg.Keyspaces.ChangeLink(ctx, made.Group, 0, linkwire.Change{Step: linkwire.Adopt})
-	}
+	_, err := k.cfg.Links.Follow(ctx, name, optionsOf(d, name))
 	return err
+}
+
+// adoptLinks lets the inherited links of the copies in c fence their originals again.
+//
+// A link that came with a restored cluster never fences its source, because the restore may be a
+// drill. But a drill has no declaration. This cluster has one, so it is the real standby.
+func (k *Keeper) adoptLinks(ctx context.Context, c *comparison) error {
+	// A copy without a quorum must not delay the next pass for long.
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
+	defer cancel()
+	const anyTerm = 0
+	adopt := linkwire.Change{Step: linkwire.Adopt}
+	var adopting errgroup.Group
+	adopting.SetLimit(maxCopies)
+	for _, p := range c.copies {
+		if !p.here.link.MayBeAdopted() {
+			continue
+		}
+		adopting.Go(func() error {
+			return guard.Catch(func() error {
+				_, _, err := k.cfg.Keyspaces.ChangeLink(ctx, p.here.Group, anyTerm, adopt)
+				return err
+			})
+		})
+	}
+	return adopting.Wait()
 }
 
 // pass runs one pass of the loop. It reports whether it has changed a policy, or links are being
@@ -147,6 +160,10 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	for _, name := range c.incomplete {
 		l.awaitingPolicy[name] = true
 	}
+	adoptErr := l.adoptLinks(ctx, c)
+	if adoptErr != nil {
+		c.problems.add(failed("a link that came with the restore of this cluster cannot fence its source yet", adoptErr))
+	}
 	l.queue.setWanted(ctx, c.needLink)
 	changed, err := l.copyPolicies(ctx, c, c.copies)
 	if err != nil {
@@ -164,7 +181,7 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	l.settledAt = time.Time{}
 	hadNoWork := len(changed) == 0 && len(c.needLink) == 0
-	if hadNoWork && err == nil && orphansErr == nil {
+	if hadNoWork && err == nil && orphansErr == nil && adoptErr == nil {
 		l.settledAt = time.Now()
 	}
 	changedPolicy := err == nil && len(changed) > 0

@@ -123,6 +123,17 @@ func Head(path property.Path, h, live *state.Head, raise func(*state.Head) error
 	return outcome, raise(h)
 }
 
+// MarkInherited sets Link.Inherited in a head that the path WholeCluster has made, if its keyspace
+// follows a source. That needs upgrade level 8.
+func MarkInherited(h *state.Head) error {
+	l, err := linkwire.Read([]byte(h.Link))
+	if err == nil && l.Follows() {
+		l.Inherited = true
+		h.Link = string(l.Append(nil))
+	}
+	return err
+}
+
 // withFences returns the saved alarms plus each live alarm that is a fence. A fence stops writes
 // after a switch to another keyspace. The fences come first, so that they survive when the list is
 // cut to state.MaxAlarms.
@@ -148,7 +159,7 @@ func linkNotes(path property.Path, oldLink, newLink linkwire.Link) (notes []stri
 		notes = append(notes, "the keyspace does not serve, because its link has diverged: "+newLink.Reason)
 	case newLink.Follows() && path == property.WholeCluster:
 		notes = append(notes, "the keyspace goes on following its source, with the source's revisions; "+
-			"this may be a drill, so `keyspace switch --source-lost` will not fence that source")
+			"this may be a drill, so `keyspace switch` needs --source-lost, and will not fence that source")
 	case newLink.Follows():
 		notes = append(notes, "the keyspace goes on following its source, with the source's revisions")
 	}

@@ -189,7 +189,7 @@ func (w *crossing) noteDeclared(k *tenant) {
 	if twin.exists() {
 		k.bond, twin.bond = sameTenant, reversed
 	}
-	k.group = group
+	k.group, k.origin = group, ownLink
 	k.content = &content{follows: true, writes: map[string]int64{}}
 	k.revision = 0
 	k.forgotten = false
@@ -206,6 +206,9 @@ func (w *crossing) awaitMirror() {
 	}
 	if w.declared.IsZero() {
 		return
+	}
+	for _, k := range w.tenants {
+		w.noteAdoption(k)
 	}
 	w.eventually(mirrorRound, w.checkDeclaration)
 	w.interrupt(func(*modelClient) bool { return true })

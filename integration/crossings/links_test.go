@@ -39,6 +39,38 @@ const (
 	reversed
 )
 
+// linkOrigin is what the model remembers of whether a link came with a restored cluster.
+type linkOrigin int
+
+const (
+	ownLink linkOrigin = iota
+	// inheritedLink must fence nothing.
+	inheritedLink
+	// perhapsInherited says that a declaration may have adopted the link, or that a recovery may
+	// have brought back an earlier one.
+	perhapsInherited
+)
+
+// noteOrigin records what a recovery has done to the origin of k's link. was is the model before.
+func (w *crossing) noteOrigin(k, was *tenant, clusterRestored bool) {
+	w.wasRestored = w.wasRestored || clusterRestored
+	switch {
+	case clusterRestored:
+		k.origin = inheritedLink
+	case w.wasRestored && k.group != was.group:
+		k.origin = perhapsInherited
+	default:
+		k.origin = was.origin
+	}
+}
+
+// noteAdoption records that the declaration may adopt k's link from now on.
+func (w *crossing) noteAdoption(k *tenant) {
+	if k.origin == inheritedLink && k.follows && w.covers(k.name) {
+		k.origin = perhapsInherited
+	}
+}
+
 // fenceState says whether a keyspace has stopped taking writes because its twin has taken over.
 type fenceState int
 
@@ -189,6 +221,9 @@ func (w *crossing) follow(k *tenant) {
 }
 
 func (w *crossing) becameStandby(k *tenant, made flotilla.GroupID, forward bool) {
+	if !k.follows { // a new copy of a standby keeps its link's origin
+		k.origin = ownLink
+	}
 	k.bond, w.twin(k).bond, k.revision = sameTenant, reversed, 0
 	w.interrupt(func(*modelClient) bool { return true })
 	w.named(k, made, &content{follows: true, forwards: forward})
@@ -254,8 +289,8 @@ func switchLink(ctx context.Context, operator ops.Sender, q ops.SwitchRequest) e
 // expectedSwitch is what the model knows before a switch.
 type expectedSwitch struct {
 	sourceLost, mustPass, mustFail bool
-	// inherited says that the link came with a restored cluster, so that a promotion fences
-	// nothing.
+	// inherited says that the link may have come with a restored cluster, so that a promotion need
+	// not fence.
 	inherited bool
 }
 
@@ -265,7 +300,8 @@ func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
 		_ = w.other.put(w.other.anyNode(), twin) // the model notes whether it was acknowledged
 	}
 	link := w.stored(k.group).link
-	e := expectedSwitch{sourceLost: q.SourceLost, inherited: link.Cause == linkwire.CauseInherited}
+	w.noteAdoption(k)
+	e := expectedSwitch{sourceLost: q.SourceLost, inherited: k.origin != ownLink}
 	if q.SourceLost {
 		// Members that the link does not name might be running, and only the operator can rule
 		// that out.
@@ -275,7 +311,8 @@ func (w *crossing) expectSwitch(k *tenant, q ops.SwitchRequest) expectedSwitch {
 			(namesAll || q.IgnoreWriters)
 		e.mustFail = w.mustFollow(k)
 	} else {
-		e.mustPass, e.mustFail = w.mustFollow(k) && w.other.whole(), w.sourceIsLost() || k.bond == tenantDeleted
+		e.mustPass = w.mustFollow(k) && w.other.whole() && k.origin == ownLink
+		e.mustFail = w.sourceIsLost() || k.bond == tenantDeleted || k.origin == inheritedLink
 	}
 	return e
 }

@@ -70,6 +70,8 @@ type tenant struct {
 	saved *terms
 	// bond is that to the other site's keyspace with this name.
 	bond bond
+	// origin is that of the keyspace's link, if it has one.
+	origin linkOrigin
 }
 
 // terms are a keyspace's rules of access in the catalog.
@@ -279,6 +281,8 @@ type crossing struct {
 	// differ in the next one.
 	catalogs []seenCatalog
 	asked    map[propertyOf]bool
+	// wasRestored says that the site has been through a restore of the whole cluster.
+	wasRestored bool
 }
 
 // programContext gives the nodes that start the program of the model.

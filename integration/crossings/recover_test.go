@@ -412,6 +412,7 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 	for _, k := range w.tenants {
 		was := *k
 		w.accountKeyspace(k, left, possible[0].groups[k.name] == k.group, said)
+		w.noteOrigin(k, &was, said.all)
 		for words, name := range map[string]string{
 			"the suspension of": property.Suspension,
 			"the closing of":    property.Open,

@@ -52,7 +52,8 @@ func (w *crossing) changesByItself(p propertyOf) bool {
 // must stay.
 func (w *crossing) noteFence(k *tenant) {
 	twin := w.twin(k)
-	due := twin.switched && (twin.bond == sameTenant || twin.bond == unknownBond) && !k.follows
+	due := twin.switched && (twin.bond == sameTenant || twin.bond == unknownBond) && !k.follows &&
+		twin.origin != inheritedLink
 	switch {
 	case k.fence == fenced, k.fence == unfenced && !due:
 	case !w.hasQuorum(k.group):

@@ -79,7 +79,7 @@ func (m *Manager) Compare(ctx context.Context, id flotilla.GroupID, o CompareOpt
 }
 
 func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareReply, error) {
-	c, err := r.compare(ctx, o)
+	c, err := r.compare(ctx, o, stopCopy)
 	switch {
 	case err == nil:
 		reply := compareReply{Comparison: c}
@@ -126,9 +126,18 @@ type comparer struct {
 	r *runner
 	// following says that the copy still follows its source. Otherwise the two can be compared only
 	// at the last revision that was copied.
-	following bool
-	result    Comparison
+	following    bool
+	onDifference onDifference
+	result       Comparison
 }
+
+// onDifference says what a comparison does if it finds a difference.
+type onDifference int
+
+const (
+	stopCopy   onDifference = iota // the link diverges, and the keyspace stops serving
+	onlyReport                     // the link stays as it is
+)
 
 // errRaced says that the source changed during a step of a comparison, so the step should be
 // repeated.
@@ -136,7 +145,7 @@ var errRaced = errors.New("the source kept changing")
 
 // compare runs one comparison, once no other is running for this link. The state of the link
 // decides how much can be compared.
-func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, error) {
+func (r *runner) compare(ctx context.Context, o CompareOptions, then onDifference) (Comparison, error) {
 	if err := r.comparing.gate.Acquire(ctx, 1); err != nil {
 		return Comparison{}, fmt.Errorf("wait for another comparison: %w", err)
 	}
@@ -144,7 +153,7 @@ func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, err
 	defer r.comparing.keys.Store(0)
 
 	began, l := time.Now(), r.link()
-	c := &comparer{r: r, following: l.State == linkwire.Following}
+	c := &comparer{r: r, following: l.State == linkwire.Following, onDifference: then}
 	var err error
 	switch l.State {
 	case linkwire.Following:
@@ -187,10 +196,13 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 	return err
 }
 
-// recordDifference marks the link as diverged. The stored reason names no key, because status is
-// shown to people who may not read the keyspace.
+// recordDifference marks the link as diverged, unless the comparison only reports. The stored
+// reason names no key, because status is shown to people who may not read the keyspace.
 func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	c.result.Difference = d
+	if c.onDifference == onlyReport {
+		return nil
+	}
 	reason := d.Detail
 	// The detail of a difference in the hash names no key, and can be stored as it is.
 	if d.Kind != "hash" {

@@ -81,6 +81,10 @@ func TestCompareFindsAKeyBetweenTwoPagesAndBlocksTheSwitch(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.putNumbered(w.source, 600, 100, 599)
 		w.followFromTwin(func(twin etcdClient) { w.putNumbered(twin, 600, 100, -1) })
+		w.wantSwitch(link.SwitchOptions{Quiet: -1, DryRun: true}, "compare")
+		if l := w.report().Link; l.State != linkwire.Following {
+			t.Fatalf("after a dry run, the link is %+v", l)
+		}
 		for range 2 { // the second time, the link has diverged
 			d := w.comparison(link.CompareOptions{}).Difference
 			if d == nil || d.Kind != "missing" || string(d.Key) != "k0499+" {

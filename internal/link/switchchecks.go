@@ -212,7 +212,11 @@ func (p *preflight) checkEqual(ctx context.Context) Check {
 	if p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
 		return passed("both sides were equal at revision %d", l.Compared)
 	}
-	c, err := p.compare(ctx, CompareOptions{})
+	then := stopCopy
+	if p.dryRun {
+		then = onlyReport
+	}
+	c, err := p.compare(ctx, CompareOptions{}, then)
 	switch {
 	case err != nil:
 		return failed("%v", err)

@@ -241,6 +241,7 @@ func (b *backlogReplay) flush(ctx context.Context) error {
 		return err
 	}
 	b.r.received(b.events)
+	b.replayer.newLeases = b.r.unknownLeases(ctx, b.r.source, b.events)
 	err := b.replayer.add(ctx, b.events)
 	b.events, b.bytes = nil, 0
 	if err != nil {

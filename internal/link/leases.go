@@ -18,9 +18,10 @@ import (
 // copy's leader.
 //
 // The runner learns of writes through a watch, but a watch does not show that a lease was granted.
-// So the runner lists the source's leases periodically. If a replayed put names a lease that the
-// copy lacks, the copy's machine grants a placeholder with linkwire.PlaceholderTTL. The next list
-// corrects that TTL, and also brings the leases that have no keys.
+// So the runner asks for a lease that the copy lacks before it replays a put that names it
+// (unknownLeases). If the source does not tell, the copy's machine grants a placeholder with
+// linkwire.PlaceholderTTL. The runner also lists the source's leases periodically. That corrects
+// such a TTL, and brings the leases that have no keys.
 //
 // A list has only ids, and each TTL costs another call. So mirrorLeases asks only for the TTLs that
 // are uncertain: those of leases that the copy lacks, that may be placeholders, or that have got a
@@ -60,6 +61,43 @@ func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 	defer m.mu.Unlock()
 	used, m.withNewKeys = m.withNewKeys, nil
 	return used
+}
+
+// unknownLeases returns the TTLs at member of those leases of events that the copy lacks, by id.
+//
+// It leaves out a lease that has ended, or of which member does not tell within leaseLookupTimeout.
+// The replay must go on then, because a failover loses less with a wrong TTL than without the key.
+func (r *runner) unknownLeases(ctx context.Context, member *source.Client, events ...[]*mvccpb.Event) map[int64]int64 {
+	var ids []int64
+	for _, some := range events {
+		for _, e := range some {
+			if e.Kv.Lease != 0 {
+				ids = append(ids, e.Kv.Lease)
+			}
+		}
+	}
+	slices.Sort(ids)
+	ids = slices.DeleteFunc(slices.Compact(ids), r.hasLease)
+	if len(ids) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, leaseLookupTimeout)
+	defer cancel()
+	theirs, _ := member.TimeToLive(ctx, ids...) // the answers before a failure count
+	ttls := map[int64]int64{}
+	for _, l := range theirs {
+		if l.Granted > 0 {
+			ttls[l.ID] = l.Granted
+		}
+	}
+	return ttls
+}
+
+// hasLease reports whether the copy is known to have a lease.
+func (r *runner) hasLease(id int64) bool {
+	next, _ := r.machine.LeasesFrom(id, 1)
+	return len(next) > 0 && next[0].ID == id
 }
 
 // reconcileLeases makes the copy's leases equal to the source's. It calls mirrorLeases with the

@@ -62,6 +62,8 @@ const (
 	copyUsersInterval = time.Hour
 	// leaseBatch is the number of leases that are read from the copy, or granted, in one step.
 	leaseBatch = 1024
+	// leaseLookupTimeout is how long a batch of revisions waits for the TTLs of its new leases.
+	leaseLookupTimeout = time.Second
 
 	// maxQueuedBytes and maxQueuedResponses bound the watch responses that wait to be replayed. A
 	// single response that is larger is queued only when the queue is empty. A watch that keeps up

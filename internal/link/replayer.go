@@ -17,8 +17,8 @@ import (
 // time, a copy whose voters are far apart would take only 512 KiB in each round trip.
 //
 // A command may fail while later ones are under way. That leaves no gap, because the keyspace
-// refuses a revision, or a part of one, that does not continue what it has. Leases and compactions
-// have no such check, so they must go through runner.replayCommands.
+// refuses a revision, or a part of one, that does not continue what it has. Polled leases and
+// compactions have no such check, so they must go through runner.replayCommands.
 //
 // A replayer is not used again after an error. The next one begins with a single command, so a
 // keyspace that refuses everything does not fill its log any faster.
@@ -27,6 +27,9 @@ type replayer struct {
 	encoder  linkwire.Encoder
 	commands [][]byte        // complete, and not proposed yet
 	underWay *readahead.Gate // admits more commands only while they do not queue
+	// newLeases has the TTLs of leases that the copy lacks, by id. add grants each just before its
+	// first key, because a poll may drop a lease that has no key yet.
+	newLeases map[int64]int64
 }
 
 func newReplayer(r *runner) *replayer {
@@ -37,6 +40,10 @@ func newReplayer(r *runner) *replayer {
 // maxQueuedBytes. More bytes could fill the group's queue, which the copy's reads need too.
 func (p *replayer) add(ctx context.Context, events []*mvccpb.Event) error {
 	for _, e := range events {
+		if ttl, isNew := p.newLeases[e.Kv.Lease]; isNew {
+			p.encoder.Lease(e.Kv.Lease, ttl)
+			delete(p.newLeases, e.Kv.Lease)
+		}
 		p.encoder.Event(keyValueOf(e.Kv), e.Type == mvccpb.DELETE)
 		p.commands = append(p.commands, p.encoder.Take()...)
 		if len(p.commands) < maxReplayCommands && sizeOf(p.commands) < maxQueuedBytes {

@@ -49,6 +49,23 @@ func TestForwardedLeaseKeepsItsTTLWhenTheSourceIsLost(t *testing.T) {
 	})
 }
 
+func TestKeyArrivesWithTheTTLOfItsLease(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
+		w.follow(link.Options{})
+		time.Sleep(time.Second) // the first poll of the leases is over
+		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 3600}))
+		put, err := w.source.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Lease: 1})
+		w.ok(put, err)
+		w.within(time.Second, "the key", func() bool { return w.report().Revision == put.Header.Revision })
+		w.setProxies(refuse)
+		w.wantSwitch(link.SwitchOptions{SourceLost: true})
+		r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 1})
+		if r.GetGrantedTTL() != 3600 {
+			t.Errorf("got %v, %v; want a TTL of 3600", r, err)
+		}
+	})
+}
+
 func TestStandbyAsksForANewLoginAfterAChangeOfPassword(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		ctx, dir := t.Context(), t.TempDir()

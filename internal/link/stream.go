@@ -226,8 +226,13 @@ func (s *session) replay(ctx context.Context) error {
 
 func (s *session) replayBatch(ctx context.Context, replayer *replayer, batch []queuedEvents) error {
 	defer s.queue.release(batch)
-	for _, response := range batch {
-		if err := replayer.add(ctx, response.events); err != nil {
+	responses := make([][]*mvccpb.Event, len(batch))
+	for i, response := range batch {
+		responses[i] = response.events
+	}
+	replayer.newLeases = s.r.unknownLeases(ctx, s.member, responses...)
+	for _, events := range responses {
+		if err := replayer.add(ctx, events); err != nil {
 			return err
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -17,7 +16,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -208,9 +206,12 @@ func (s *Site) tenantByLink(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, co
 	if slices.Contains(copies, k.Name) {
 		return tenantOf(k)
 	}
-	if shareAMember(k.Link.Source, s.Source) {
+	if linkwire.ShareAMember(k.Link.Source, s.Source) {
 		t := tenantOf(k)
-		if s.declared && !t.Switched && followsAnotherOriginal(k, copies) {
+		// If the plan lists other copies, it could compare the ids of the two clusters, and has not
+		// found k to be a copy. An additional follower must not take its original's place.
+		isAnother := len(copies) > 0
+		if s.declared && !t.Switched && !linkwire.FollowsOriginal(k.Link.Source, s.Source, k.Name, isAnother) {
 			t.Skipped = "it does not follow the source's keyspace of its own name"
 		}
 		return t
@@ -220,21 +221,6 @@ func (s *Site) tenantByLink(k protocol.KeyspaceStatus, plan *ops.StandbyPlan, co
 		return &Tenant{Name: k.Name, Skipped: "it follows other addresses than those of the declaration"}
 	}
 	return nil
-}
-
-// followsAnotherOriginal reports whether k, which follows the source but is not among the plan's
-// copies, is only an additional follower. It must then not take its original's place.
-func followsAnotherOriginal(k protocol.KeyspaceStatus, copies []string) bool {
-	_, original := source.CutKeyspace(k.Link.Source)
-	if original == k.Name {
-		return false
-	}
-	if original != "" {
-		return true
-	}
-	// The URLs name no keyspace. If the plan lists other copies, it could compare the two clusters,
-	// and has not found k to be a copy.
-	return len(copies) > 0
 }
 
 // readPlan returns the plan, which says what the cluster lacks as a standby. Before a planned
@@ -332,21 +318,6 @@ func tenantOf(k protocol.KeyspaceStatus) *Tenant {
 		t.lagMS = math.MaxInt64
 	}
 	return t
-}
-
-// shareAMember reports whether two lists of URLs have a host and port in common, and so lead to the
-// same cluster. It ignores the URLs' paths, which name a keyspace.
-func shareAMember(a, b []string) bool {
-	return slices.ContainsFunc(a, func(x string) bool {
-		return slices.ContainsFunc(b, func(y string) bool { return hostOf(x) == hostOf(y) })
-	})
-}
-
-func hostOf(endpoint string) string {
-	if u, err := url.Parse(endpoint); err == nil && u.Host != "" {
-		return u.Host
-	}
-	return endpoint
 }
 
 // Filter returns the keyspaces that meet a condition, in a slice of their own.

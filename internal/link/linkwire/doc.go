@@ -9,5 +9,6 @@
 //	replay.go   the items of a replay command, and the commands for leases, users and compactions
 //	encoder.go  Encoder: from watch events to replay commands
 //	identity.go Identity: what a keyspace tells a link about itself
+//	original.go whether a link's URLs lead to the original of a standby's keyspace
 //	query.go    the queries, and the fields that let a read pass
 package linkwire

@@ -160,7 +160,7 @@ func (c *comparison) compareUnanswered(p pair) {
 	if p.here == nil || !p.here.link.Follows() {
 		return
 	}
-	if p.here.isLinkedTo(p.there) || (p.here.isLinkedToTenantOf(p.there) && c.hasSourceURL(p)) {
+	if p.here.isLinkedTo(p.there) || (p.here.isLinkedToTenantOf(p.there) && c.followsOriginal(p)) {
 		c.copies = append(c.copies, p)
 	}
 }
@@ -191,13 +191,13 @@ func (c *comparison) compareFollower(p pair) {
 	case p.there != nil && p.there.link.Follows() &&
 		(p.here.isLinkedToTenantOf(p.there) || p.there.isLinkedToTenantOf(p.here)):
 		c.problems.add(bothFollow, p.name)
-	case p.here.isLinkedToTenantOf(p.there) && !c.hasSourceURL(p) && mayLinkAgain(l):
+	case p.here.isLinkedToTenantOf(p.there) && !c.followsOriginal(p) && mayLinkAgain(l):
 		// The original was restored at other addresses. Once the link has those, it goes on as in
 		// the case below of a restore in place, and keeps this copy if it may have lost writes.
 		c.addCopy(p)
 		c.problems.add(replaced, p.name)
 		c.needLink = append(c.needLink, p.name)
-	case !c.hasSourceURL(p):
+	case !c.followsOriginal(p):
 		// The link leads to another source. In the cases below it leads to the declared source, but
 		// its original is gone from there.
 		if p.there != nil && !p.there.link.Follows() {
@@ -256,23 +256,24 @@ func mayLinkAgain(l linkwire.Link) bool {
 	return l.State != linkwire.Diverged && l.State != linkwire.Switching && !l.Forward
 }
 
-// hasSourceURL reports whether the URLs in the link of the keyspace here point to the keyspace of
-// the same name at the declared source. If they name no keyspace, the link's credentials choose
-// one, and only its ids show which.
-func (c *comparison) hasSourceURL(p pair) bool {
-	keyspace, atSource := c.targetOf(p.here)
-	if keyspace == "" {
-		return atSource && p.here.isLinkedToTenantOf(p.there)
-	}
-	return atSource && keyspace == p.name
+// followsOriginal reports whether the link of the keyspace here leads to the keyspace of the same
+// name at the declared source, or would if the source had one.
+func (c *comparison) followsOriginal(p pair) bool {
+	return linkwire.FollowsOriginal(p.here.link.Endpoints, c.declared.Of, p.name, c.pinsAnother(p))
 }
 
-// targetOf returns the keyspace that the URLs in the link of k name, if any. It also reports
-// whether they lead to the declared source.
-func (c *comparison) targetOf(k *side) (keyspace string, atSource bool) {
-	ports, keyspace := source.CutKeyspace(k.link.Endpoints)
-	isDeclared := func(port string) bool { return slices.Contains(c.declared.Of, port) }
-	return keyspace, slices.ContainsFunc(ports, isDeclared)
+// pinsAnother reports whether the ids in the link of the keyspace here stand for another tenant than
+// the one that has its name at the source. If none has that name, it must be found under another.
+func (c *comparison) pinsAnother(p pair) bool {
+	if p.there != nil {
+		return !p.here.isLinkedToTenantOf(p.there)
+	}
+	for _, there := range c.keyspacesThere {
+		if p.here.isLinkedToTenantOf(there) {
+			return true
+		}
+	}
+	return false
 }
 
 // compareFenced handles a keyspace here that is fenced, because another has taken over from it. It
@@ -295,7 +296,7 @@ func (c *comparison) compareWritable(p pair) {
 	switch {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
 		// The source has no keyspace of this name that takes writes.
-	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.hasSourceURL(p)):
+	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.followsOriginal(p)):
 		// The keyspace here has just taken over from the one there. Its link fences that keyspace,
 		// or reports why it cannot.
 	case p.there.isLinkedTo(p.here):
@@ -316,7 +317,7 @@ func (c *comparison) isCopy(name string) bool {
 		return false
 	}
 	there := c.keyspacesThere[name]
-	return k.isLinkedTo(there) || c.hasSourceURL(pair{name, k, there})
+	return k.isLinkedTo(there) || c.followsOriginal(pair{name, k, there})
 }
 
 // plan returns c in the form that the commands show to the operator. changed has the keyspaces

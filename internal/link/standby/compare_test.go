@@ -119,8 +119,14 @@ func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
 // A rebuilt source must not be accepted before it has the original again. Its access rules would
 // then be copied unchecked.
 func TestAnOriginalIsMissedAlthoughTheURLsNameNoKeyspace(t *testing.T) {
-	if compareThrough("https://a:2379", &ops.Site{}).seesAllOriginals() {
-		t.Error("a source without the original would be accepted")
+	missing := compareThrough("https://a:2379", &ops.Site{})
+	if missing.seesAllOriginals() || missing.problems.names[missingThere] == nil {
+		t.Errorf("a source without the original would be accepted, or has no finding: %+v", missing.problems.findings())
+	}
+
+	deleted := compareThrough("https://a:2379", &ops.Site{Former: []string{"prod"}})
+	if got := deleted.plan(nil).Orphans; !slices.Equal(got, []string{"prod"}) {
+		t.Errorf("after the deletion of the original, the orphans are %q", got)
 	}
 
 	underAnotherName := compareThrough("https://a:2379", &ops.Site{

@@ -251,25 +251,7 @@ func (c *comparison) seesAllOriginals() bool {
 		return k != nil && (!k.Known || k.link.Follows())
 	}
 	return len(c.problems.names[missingThere]) == 0 &&
-		!slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy) &&
-		!c.mayMissUnnamedOriginal()
-}
-
-// mayMissUnnamedOriginal reports whether a keyspace follows the source through URLs that name no
-// keyspace, and the source has nothing with the ids that its link has pinned. Its original may then
-// come back under the same name.
-func (c *comparison) mayMissUnnamedOriginal() bool {
-	originals := slices.Collect(maps.Values(c.keyspacesThere))
-	for name, k := range c.keyspacesHere {
-		if !k.link.Follows() || !c.declared.Covers(name) || c.deleted[name] {
-			continue
-		}
-		keyspace, atSource := c.targetOf(k)
-		if atSource && keyspace == "" && !slices.ContainsFunc(originals, k.isLinkedToTenantOf) {
-			return true
-		}
-	}
-	return false
+		!slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy)
 }
 
 // changed returns the keyspaces that the plan changes, sorted.

@@ -142,16 +142,10 @@ func (s subject) step(kind *findings.Kind, own phrase.Step) phrase.Step {
 func (s subject) isCovered() bool { return s.declared.Covers(s.Name) }
 
 // isOfSite reports whether the declaration covers the keyspace, and its link leads to the keyspace
-// of the same name at the declared source. URLs that name no keyspace count too, since the
-// credentials may name it.
+// of the same name at the declared source. Status lacks the ids that could show another.
 func (s subject) isOfSite() bool {
-	if s.Link == nil || !s.isCovered() {
-		return false
-	}
-	return slices.ContainsFunc(s.Link.Source, func(url string) bool {
-		port := strings.TrimSuffix(url, linkwire.KeyspacePath+s.Name)
-		return slices.Contains(s.declared.Of, port)
-	})
+	const isAnother = false
+	return s.Link != nil && s.isCovered() && linkwire.FollowsOriginal(s.Link.Source, s.declared.Of, s.Name, isAnother)
 }
 
 func (s subject) linkIs(state linkwire.State) bool {

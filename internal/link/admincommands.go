@@ -27,9 +27,9 @@ const reportTimeout = time.Second
 // writes itself. A promotion is a switch without the source (SourceLost). Finish ends the link.
 //
 // If a switch is aborted, the keyspace's leader lifts the fence again. But a keyspace that is
-// deleted or suspended does no such work, and its source would stay fenced. So a deletion or
-// suspension first settles the link: it waits for a switch that is under way, and lifts the fences
-// of aborted ones.
+// deleted does no such work, and its source would stay fenced. So a deletion first settles the
+// link: it waits for a switch that is under way, and lifts the fences of aborted ones. A suspension
+// does that too, so that it does not cut a switch short.
 type Admin struct {
 	Keyspaces *keyspaces.Node
 	// Manager returns nil while the node starts. The methods of ops.Links are not called then.

@@ -35,7 +35,7 @@ type finishReply struct{ Notes []string }
 
 var (
 	finishService = newLeaderService[FinishOptions, finishReply]("link.finish")
-	settleService = newLeaderService[struct{}, struct{}]("link.settle")
+	settleService = newLeaderService[struct{}, struct{}]("link.settle").whilePaused()
 )
 
 // Finish ends the link of a switched keyspace, and returns notes for the operator. The source keeps
@@ -98,42 +98,43 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 }
 
 // Settle makes sure that no aborted switch has left the source fenced. It is called before a
-// keyspace is deleted, suspended or replaced, after which no leader would lift a fence. It waits
+// keyspace is deleted or replaced, after which no leader would lift a fence, or suspended. It waits
 // for an attempt under way, and lifts the alarms of aborted ones. An error means that the source
 // may stay fenced.
 //
 // A keyspace without a quorum must remain deletable. So Settle returns nil unless the link, as far
 // as it can be read, shows an attempt.
 func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
-	// Begin with the link as the local replica has it. If there is no replica, or it shows a
-	// keyspace that still follows, try to read the latest link.
+	if !m.mayHaveStrayFence(ctx, id) {
+		return nil
+	}
+	_, err := settleService.call(ctx, m, id, struct{}{})
+	// The runner of a suspended keyspace ends with the last fence, perhaps before it has answered.
+	if err != nil && !m.isSettled(ctx, id) {
+		return conflictf("a switch was interrupted, so check the source with `etcdctl alarm list`: %v", err)
+	}
+	return nil
+}
+
+// mayHaveStrayFence asks the latest link of a keyspace, or else the link of the local replica.
+func (m *Manager) mayHaveStrayFence(ctx context.Context, id flotilla.GroupID) bool {
 	l, here := m.node.LocalLink(id)
-	isLatest := false
 	if !here || l.Follows() {
 		reading, cancel := context.WithTimeout(ctx, abortTimeout)
 		defer cancel()
 		if latest, _, err := m.node.ReadLink(reading, id); err == nil {
-			l, isLatest = latest, true
+			l = latest
 		}
 	}
-	// Only a keyspace that still follows can have left an unwanted fence: by an attempt under way
-	// (Switching), or by an aborted one whose alarm is not known to be lifted (Unlifted).
-	if !l.Follows() || (l.State != linkwire.Switching && len(l.Unlifted) == 0) {
-		return nil
-	}
+	return l.MayHaveStrayFence()
+}
 
-	// A suspended keyspace has no runner. This node can take its place, unless an attempt may still
-	// be under way at a leader that has not heard of the suspension.
-	var err error
-	if m.host.View().PausesLink(id) && isLatest && l.State != linkwire.Switching {
-		err = m.liftWithoutRunner(ctx, id, l)
-	} else {
-		_, err = settleService.call(ctx, m, id, struct{}{})
-	}
-	if err != nil {
-		return conflictf("a switch was interrupted, so check the source with `etcdctl alarm list`: %v", err)
-	}
-	return nil
+// isSettled reports whether the latest link of a keyspace shows that no fence is left.
+func (m *Manager) isSettled(ctx context.Context, id flotilla.GroupID) bool {
+	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
+	defer cancel()
+	l, _, err := m.node.ReadLink(ctx, id)
+	return err == nil && !l.MayHaveStrayFence()
 }
 
 // serveSettle is the runner's side of Settle. A problem with the fence is no error if the keyspace

@@ -41,6 +41,8 @@ var leaderCodec = record.Codec{SkipUnknown: true}
 //   - The runner has ended before it acted (errInterrupted). call retries this.
 type leaderService[Q, R any] struct {
 	service peerrpc.Service[leaderRequest[Q], leaderReply[R]]
+	// evenIfPaused says that the runner of a suspended keyspace serves the call too.
+	evenIfPaused bool
 }
 
 type leaderRequest[Q any] struct {
@@ -58,7 +60,7 @@ type leaderReply[R any] struct {
 
 func newLeaderService[Q, R any](name string) leaderService[Q, R] {
 	return leaderService[Q, R]{
-		peerrpc.NewService(
+		service: peerrpc.NewService(
 			name,
 			peerrpc.Record[leaderRequest[Q]](&leaderCodec),
 			peerrpc.Record[leaderReply[R]](&leaderCodec),
@@ -66,12 +68,18 @@ func newLeaderService[Q, R any](name string) leaderService[Q, R] {
 	}
 }
 
+// whilePaused returns s with evenIfPaused set.
+func (s leaderService[Q, R]) whilePaused() leaderService[Q, R] {
+	s.evenIfPaused = true
+	return s
+}
+
 // serve registers handle for the service. The handler's context also ends when the runner does.
 func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Context, Q) (R, error)) {
 	s.service.Serve(m.host, func(ctx context.Context, _ flotilla.NodeID, q leaderRequest[Q]) (leaderReply[R], error) {
-		// enter returns the keyspace's runner if that is on this node, and otherwise nil. It adds
+		// enterIf returns the keyspace's runner if that is on this node, and otherwise nil. It adds
 		// this call to r.calls, so the handler must call Done.
-		r := m.enter(q.Group)
+		r := m.enterIf(q.Group, s.evenIfPaused)
 		if r == nil {
 			return leaderReply[R]{}, nil
 		}
@@ -132,7 +140,7 @@ func (s leaderService[Q, R]) callOnce(
 			return reply.Reply, err
 		}
 		// No runner has got the request.
-		if err := m.checkRunnerExpected(search, id); err != nil {
+		if err := m.checkRunnerExpected(search, id, s.evenIfPaused); err != nil {
 			return none, err
 		}
 		if syncutil.Sleep(search, delay) != nil {
@@ -147,15 +155,17 @@ func (s leaderService[Q, R]) callOnce(
 
 // checkRunnerExpected returns an error if no runner is going to start for keyspace id, so that
 // waiting for one cannot help.
-func (m *Manager) checkRunnerExpected(ctx context.Context, id flotilla.GroupID) error {
-	if l, _, err := m.node.ReadLink(ctx, id); err == nil && l.State == linkwire.None {
+func (m *Manager) checkRunnerExpected(ctx context.Context, id flotilla.GroupID, evenIfPaused bool) error {
+	l, _, err := m.node.ReadLink(ctx, id)
+	if err == nil && l.State == linkwire.None {
 		return &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
 	}
 	// A group has a FormerName once another group has taken over its name.
 	if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
 		return conflictf("a newer copy has replaced the keyspace: try again")
 	}
-	if m.host.View().PausesLink(id) {
+	pausedRunnerServes := evenIfPaused && l.MayHaveStrayFence()
+	if m.host.View().PausesLink(id) && !pausedRunnerServes {
 		return conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
 	}
 	return nil

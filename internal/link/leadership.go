@@ -87,8 +87,12 @@ func (r *runner) inTrouble() bool {
 	if r.problemSet.any() {
 		return true
 	}
-	probing := r.link().Replays() && !r.copying.active.Load()
-	return probing && r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
+	return r.isProbing() && r.lag.sinceContact(time.Now()) > idleProbeInterval+probeTimeout
+}
+
+// isProbing reports whether the runner asks the source regularly, so that a silence means trouble.
+func (r *runner) isProbing() bool {
+	return !r.paused && r.link().Replays() && !r.copying.active.Load()
 }
 
 // handOver gives the leadership to a voter that has better access to the source than this node, if

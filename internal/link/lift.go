@@ -2,12 +2,9 @@ package link
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
-	"flotilla"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 )
 
@@ -49,26 +46,6 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 		}
 		if err := r.liftAndRecord(ctx, id); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-// liftWithoutRunner lifts the alarms of the aborted attempts in l, the link of a suspended
-// keyspace. Any node may do that, because their aborts are committed. The attempts stay in
-// Unlifted, so that a later runner still looks for an alarm that arrives late.
-func (m *Manager) liftWithoutRunner(ctx context.Context, id flotilla.GroupID, l linkwire.Link) error {
-	client, err := source.New(m.sourceConfig(id, l))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-
-	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
-	defer cancel()
-	for _, aborted := range l.Unlifted {
-		if err := client.Lift(ctx, aborted); err != nil {
-			return fmt.Errorf("%w; if another node reaches the source, run `flotilla keyspace resume` first", err)
 		}
 	}
 	return nil

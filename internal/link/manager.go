@@ -114,10 +114,10 @@ func (m *Manager) Close() {
 	m.running.Wait()
 }
 
-// lead runs the link of a keyspace for one term of this node's leadership. If lead returns before
-// the term ends, the node calls it again.
-func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.Term) {
-	r, err := newRunner(ctx, m, id, term)
+// lead runs the link of a keyspace for one duty of this node's leadership. If lead returns before
+// the duty ends, the node calls it again.
+func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, duty keyspaces.LinkDuty) {
+	r, err := newRunner(ctx, m, id, duty)
 	if err != nil {
 		m.log.Warn("cannot run the link of a keyspace", "group", id, "error", err)
 		return
@@ -160,14 +160,20 @@ func (m *Manager) remove(r *runner) {
 	r.calls.Wait()
 }
 
-// enter returns the runner of a keyspace, or nil if none is running at this node. It adds one to
-// the runner's count of calls in progress, so the caller must call r.calls.Done when it has
-// finished.
+// enter returns the runner of a keyspace, or nil if none is running at this node, or if it is
+// paused. It adds one to the runner's count of calls in progress, so the caller must call
+// r.calls.Done when it has finished.
 func (m *Manager) enter(id flotilla.GroupID) *runner {
+	const evenIfPaused = false
+	return m.enterIf(id, evenIfPaused)
+}
+
+// enterIf is enter, and can also return a paused runner.
+func (m *Manager) enterIf(id flotilla.GroupID, evenIfPaused bool) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.runners[id]
-	if r == nil || r.ctx.Err() != nil {
+	if r == nil || r.ctx.Err() != nil || (r.paused && !evenIfPaused) {
 		return nil
 	}
 	r.calls.Add(1)

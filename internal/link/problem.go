@@ -147,7 +147,7 @@ func (r *runner) currentProblems() (list []Problem) {
 	switch silence := r.lag.sinceContact(time.Now()); {
 	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
 		delete(all, connecting)
-	case silence >= unreachableAfter && all[connecting].Kind == "" && l.Replays() && !r.copying.active.Load():
+	case silence >= unreachableAfter && all[connecting].Kind == "" && r.isProbing():
 		list = append(list, Problem{
 			Unreachable,
 			fmt.Sprintf("the source at %v has not answered for %v", r.source, silence.Round(time.Second)),

@@ -67,6 +67,10 @@ func (m *Manager) Reports() (list []Report) {
 	runners := slices.Collect(maps.Values(m.runners))
 	m.mu.Unlock()
 	for _, r := range runners {
+		// A paused runner measures no lag, and has something to say only if it cannot lift a fence.
+		if r.paused && !r.problemSet.any() {
+			continue
+		}
 		if report := r.report(); report.Name != "" && report.Link.State != linkwire.None {
 			list = append(list, report)
 		}

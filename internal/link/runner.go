@@ -38,6 +38,9 @@ type runner struct {
 	tenant  *keyspaces.Tenant
 	log     *slog.Logger
 	source  *source.Client
+	// paused says that the keyspace is suspended. The runner then copies nothing, and only sees to
+	// it that no aborted switch leaves the source fenced.
+	paused bool
 	// dialed has the link's settings as they were when the client in source was created.
 	dialed linkwire.Source
 
@@ -91,11 +94,12 @@ type task struct {
 	run  func(context.Context)
 }
 
-func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotilla.Term) (_ *runner, err error) {
+func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, duty keyspaces.LinkDuty) (_ *runner, err error) {
 	r := &runner{
 		m:       m,
 		id:      id,
-		term:    term,
+		term:    duty.Term,
+		paused:  duty.Paused,
 		group:   m.host.Group(id),
 		machine: m.node.Store().Lookup(id),
 		tenant:  m.node.Tenant(id),
@@ -137,16 +141,21 @@ func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Conf
 }
 
 func (r *runner) tasks() []task {
-	return []task{
-		{"following the source", r.follow},
-		{"observing the source's writers", r.observeWriters},
-		{"watching the source's identity", r.watchSource},
-		{"deleting replaced copies", r.discardReplaced},
+	forFence := []task{
 		{"watching the link's settings", r.watchSettings},
 		{"watching the fence", r.watchFence},
 		{"asking the voters about the source", r.watchVoters},
 		{"watching the leader's access to the source", r.watchAccess},
 	}
+	if r.paused {
+		return forFence
+	}
+	return append(forFence,
+		task{"following the source", r.follow},
+		task{"observing the source's writers", r.observeWriters},
+		task{"watching the source's identity", r.watchSource},
+		task{"deleting replaced copies", r.discardReplaced},
+	)
 }
 
 // run runs the tasks, and returns when the runner has ended. A panic in one task ends the runner,

@@ -170,26 +170,33 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 	})
 }
 
-// A suspension can cross a switch, and then leaves no runner to clean up after it.
+// A suspension can cross a switch, whose alarm may arrive at any later time.
 func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "copy", true))
 		time.Sleep(5 * time.Second) // simulated time, in which the link's runner stops
-		const attempt = 1
-		commit := func(step linkwire.Step) {
-			change := linkwire.Change{Step: step, Attempt: attempt}
+		begin := func(attempt uint64) {
+			change := linkwire.Change{Step: linkwire.Begin, Attempt: attempt}
 			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), change.Command()))
 		}
-		commit(linkwire.Begin)
-		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, attempt)
-		w.wantErrorWith("keyspace resume", w.links().Settle(t.Context(), w.id()))
-
-		commit(linkwire.Abort)
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 1)
+		begin(1)
 		w.ok(nil, w.links().Settle(t.Context(), w.id()))
-		w.put("after", "1")
+		written := w.put("after", "1")
+
+		begin(2)
+		time.Sleep(5 * time.Second)
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 2)
+		w.awaitUnfenced()
+		if got := w.machineOf("copy").Summary().Revision; got >= written {
+			t.Errorf("the suspended keyspace has copied revision %d", got)
+		}
 
 		w.setProxies(refuse)
+		begin(3)
 		w.wantErrorWith("alarm list", w.links().Settle(t.Context(), w.id()))
+		_, err := w.links().Switch(t.Context(), w.id(), despiteWriters)
+		w.wantErrorWith("suspended", err)
 	})
 }
 

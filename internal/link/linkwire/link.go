@@ -126,6 +126,12 @@ func (l Link) Follows() bool { return l.State != None && l.State != Switched }
 // Replays reports whether the keyspace takes the changes of its source.
 func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
 
+// MayHaveStrayFence reports whether the source may be fenced although the keyspace has not taken
+// over: by an attempt under way, or by an aborted one whose alarm is not known to be lifted.
+func (l Link) MayHaveStrayFence() bool {
+	return l.State == Switching || (l.Follows() && len(l.Unlifted) > 0)
+}
+
 // IsInherited reports whether the link must not fence its source, because its cluster was restored
 // and may be a drill. A restore below upgrade level 8 leaves only the cause as the mark.
 func (l Link) IsInherited() bool { return l.Inherited || l.Cause == CauseInherited }

@@ -4,7 +4,7 @@ package protocol
 // over from. It names no key.
 type KeyspaceLink struct {
 	// State is "copying", "following", "switching", "switched" or "diverged". It last changed at
-	// SinceUnixMS.
+	// SinceUnixMS. A copy that was replaced or set aside has "stopped" in place of "following".
 	State       string `json:"state" cut:"text"`
 	SinceUnixMS int64  `json:"since_unix_ms,omitzero"`
 	// Source has the URLs of the source's members. Forward says that clients' writes go there until

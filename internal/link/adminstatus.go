@@ -103,10 +103,22 @@ func (a Admin) Figures() []protocol.KeyspaceStatus {
 		if k.Link == nil && k.Measured {
 			if l, _ := a.Keyspaces.LocalLink(k.Group); l.State != linkwire.None {
 				k.Link = storedStatus(l)
+				if l.Replays() && a.hasLostName(k.Group) {
+					k.Link.State = stopped
+				}
 			}
 		}
 	}
 	return list
+}
+
+// stopped is shown as the state of a link that no leader will run again.
+const stopped = "stopped"
+
+// hasLostName reports whether a keyspace was replaced or set aside.
+func (a Admin) hasLostName(id flotilla.GroupID) bool {
+	g, _ := a.Keyspaces.Host().View().FindGroup(id)
+	return g.FormerName != "" && g.Until != 0
 }
 
 // storedStatus describes the replicated part of a link.

@@ -52,6 +52,8 @@ type sourceWatch struct {
 	// searchDelay is the current backoff after seekSuccessor has found no successor. copyDelay is
 	// the current backoff after copying a successor has failed.
 	searchDelay, copyDelay time.Duration
+	// succeeded says that a copy of the successor has replaced the keyspace.
+	succeeded bool
 }
 
 // watchSource runs the checks of this file periodically, until the runner ends.
@@ -89,9 +91,11 @@ func (w *sourceWatch) step(ctx context.Context) {
 	case l.State == linkwire.Following && s != nil && s.ctx.Err() == nil:
 		// s is the session through which the runner is receiving events from one member of the
 		// source. It has verified that this member's history continues the copy's.
+		w.replacementExamined.Store(false)
 		w.checkCurrent(ctx, s)
 	case w.checkSourceUnchanged() != nil && (l.State == linkwire.Following || w.wantsCopy(l)):
 		w.seekSuccessor(ctx)
+		w.replacementExamined.Store(!w.succeeded)
 	}
 }
 

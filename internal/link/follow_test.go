@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -135,6 +136,11 @@ func TestCopyBehindACompactionIsReplaced(t *testing.T) {
 		w.within(20*time.Second, "two replaced copies are left", func() bool {
 			return len(w.running().Host.View().Keyspaces()) == 4
 		})
+		for _, k := range (link.Admin{Keyspaces: w.running().Keyspaces, Manager: w.links}).Figures() {
+			if slices.Contains(names, k.Name) && k.Link.State != "stopped" {
+				t.Errorf("the link of %s is %+v", k.Name, k.Link)
+			}
+		}
 		for _, kept := range []string{names[0], names[2]} {
 			w.ok(w.running().Host.Admin().CopyKeyspace(t.Context(), kept, "from-"+kept, 0))
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/status/findings"
 	"flotilla/mvcc/mvccwire"
@@ -169,11 +170,13 @@ func (r *runner) currentProblems() (list []Problem) {
 
 func isReplacement(p Problem) bool { return p.Kind == Replaced }
 
-// problemsToReport returns the current problems, without one that may be the way back: the source
-// of a switched link becomes a copy of this keyspace, with other ids, and the link then ends.
+// problemsToReport returns the current problems, without a replacement of the source that may need
+// no operator. The source of a switched link may have become a copy of this keyspace, which ends
+// the link. A flotilla source of a follower may have been restored, and is then copied again.
 func (r *runner) problemsToReport() []Problem {
-	list := r.currentProblems()
-	if r.link().Follows() || r.replacementExamined.Load() {
+	list, l := r.currentProblems(), r.link()
+	mayHeal := !l.Follows() || (l.State == linkwire.Following && leaderStateOf(l).Flotilla)
+	if !mayHeal || r.replacementExamined.Load() {
 		return list
 	}
 	return slices.DeleteFunc(list, isReplacement)

@@ -184,6 +184,22 @@ func TestRestoreKeepsTheFenceAndItsWatch(t *testing.T) {
 	})
 }
 
+// The advice for a replaced source sets the copy aside, which is needless if the link heals itself.
+func TestRestoredSourceIsNotReportedAsReplaced(t *testing.T) {
+	switchable(t, func(t *testing.T, w *testCluster) {
+		old := w.id()
+		w.restore("default", w.saved("default"), false)
+		w.within(20*time.Second, "a new copy", func() bool {
+			for _, r := range w.links().Reports() {
+				if slices.ContainsFunc(r.Troubles, func(p link.Problem) bool { return p.Kind == link.Replaced }) {
+					t.Fatalf("the problems are %+v", r.Troubles)
+				}
+			}
+			return w.id() != old
+		})
+	})
+}
+
 func TestLostLinkIsAFindingUntilDismissed(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.follow(link.Options{})

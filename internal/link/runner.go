@@ -70,8 +70,8 @@ type runner struct {
 	// Each of these is safe for concurrent use.
 
 	problemSet problemSet
-	// replacementExamined says that the runner has looked at what has replaced the source of a
-	// switched link. Until then it may be this keyspace's new copy, which is no problem.
+	// replacementExamined says that the runner has looked at what has replaced the source, and
+	// that the link does not heal by itself (problemsToReport).
 	replacementExamined atomic.Bool
 	// writers finds the clients that still write to the source directly.
 	writers  writerLog

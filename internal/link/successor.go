@@ -157,7 +157,12 @@ func (w *sourceWatch) copyIfAhead(ctx context.Context, found urlAnswer) {
 		// Copy the successor. Then wait with a growing delay, in case the copy has failed. After a
 		// success the delay does not matter, because the new copy is another group, with a runner
 		// of its own.
-		w.setProblem(copyingSuccessor, w.copySuccessor(ctx, found))
+		if w.copyDelay == 0 { // no copy has failed yet, so the link is likely to heal
+			w.replacementExamined.Store(false)
+		}
+		err := w.copySuccessor(ctx, found)
+		w.succeeded = w.succeeded || err == nil
+		w.setProblem(copyingSuccessor, err)
 		w.copyDelay = min(max(2*w.copyDelay, minRecopy), maxRecopy)
 		delay = w.copyDelay
 	case found.serves() && leaderStateOf(l).Restored != successorBehind:

@@ -103,7 +103,7 @@ func (a Admin) Figures() []protocol.KeyspaceStatus {
 		if k.Link == nil && k.Measured {
 			if l, _ := a.Keyspaces.LocalLink(k.Group); l.State != linkwire.None {
 				k.Link = storedStatus(l)
-				if l.Replays() && a.hasLostName(k.Group) {
+				if l.State == linkwire.Following && a.hasLostName(k.Group) {
 					k.Link.State = stopped
 				}
 			}

@@ -259,11 +259,16 @@ func mayLinkAgain(l linkwire.Link) bool {
 // followsOriginal reports whether the link of the keyspace here leads to the keyspace of the same
 // name at the declared source, or would if the source had one.
 func (c *comparison) followsOriginal(p pair) bool {
-	return linkwire.FollowsOriginal(p.here.link.Endpoints, c.declared.Of, p.name, c.pinsAnother(p))
+	urls := p.here.link.Endpoints
+	// pinsAnother may search all keyspaces, so it is asked only if its answer counts.
+	_, named := source.CutKeyspace(urls)
+	isAnother := named == "" && c.pinsAnother(p)
+	return linkwire.FollowsOriginal(urls, c.declared.Of, p.name, isAnother)
 }
 
-// pinsAnother reports whether the ids in the link of the keyspace here stand for another tenant than
-// the one that has its name at the source. If none has that name, it must be found under another.
+// pinsAnother reports whether the ids in the link of the keyspace here stand for another tenant
+// than the one that has its name at the source. If none has that name, the pinned tenant must be
+// there under another.
 func (c *comparison) pinsAnother(p pair) bool {
 	if p.there != nil {
 		return !p.here.isLinkedToTenantOf(p.there)

@@ -66,6 +66,14 @@ func TestStandbyKnowsItsSourceAfterALostCatalog(t *testing.T) {
 	})
 }
 
+// A restored standby may be a drill, so its source stays writable whatever its operator does.
+func TestRestoredStandbyFencesNothing(t *testing.T) {
+	tell(t, []story{{"drill", oneByOne, steps(
+		"east: cluster restore --from directories", "east: switch", "west: suspend", "east: wait",
+		"east: switch --source-lost", "west: resume", "east: wait",
+	)}}, storySteps...)
+}
+
 // The first recovery cannot read the backup, which has the keyspace that had replaced prod. The
 // second can, but prod has taken writes since.
 func TestSecondRecoveryKeepsWhatTheFirstHasLetGoOn(t *testing.T) {

@@ -41,12 +41,12 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 - A restore over a keyspace that follows is refused. After the keyspace's switch, a restore keeps the link.
   Only its replicas know of that link. If none answers, the restore goes ahead without the link, and its notes say so.
 - Under a free name and in a copy, the link is dropped, and **the keyspace takes writes**.
-- After 'cluster restore', the keyspace goes on following. The restore may be a drill, so forwarding is off, and 'keyspace switch --source-lost'
-  **does not fence the source**. A keyspace that was switching counts as diverged, and one that had switched loses its link.
-- **In a drill, do not switch a keyspace that has diverged since the restore.** If a change from the source did not fit its copy,
-  'keyspace switch --source-lost' does fence the source. It also does once 'keyspace follow' has replaced a diverged copy, or was given '--anew'.
-- A declared standby adopts the links that came with its restore, so that they fence again. A link that a comparison finds diverged before it is adopted
-  stays inherited even there, and its switch **does not fence the source**.
+- After 'cluster restore', the keyspace goes on following, and its link is *inherited*. The restore may be a drill, so forwarding is off,
+  and the link **fences nothing**: a planned switch is refused, and 'keyspace switch --source-lost' leaves the source writable.
+  A keyspace that was switching counts as diverged, and one that had switched loses its link.
+- To rehearse a failover in a drill, cut the restored cluster off from the source, and switch with '--source-lost --ignore-writers'.
+- At the real standby, apply the declaration again. That adopts the inherited links, so that they fence again.
+  Without a declaration, run 'keyspace set-aside' and then 'keyspace follow'.
 
 A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or no replica
 that has the fence answers, only a fence in the saved state comes back. Only 'keyspace copy' leaves the fence behind.

@@ -114,10 +114,10 @@ func (m *Manager) Close() {
 	m.running.Wait()
 }
 
-// lead runs the link of a keyspace for one duty of this node's leadership. If lead returns before
-// the duty ends, the node calls it again.
-func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, duty keyspaces.LinkDuty) {
-	r, err := newRunner(ctx, m, id, duty)
+// lead runs the link of a keyspace for one term of this node's leadership. If lead returns before
+// the term ends, the node calls it again.
+func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.Term) {
+	r, err := newRunner(ctx, m, id, term)
 	if err != nil {
 		m.log.Warn("cannot run the link of a keyspace", "group", id, "error", err)
 		return

@@ -94,12 +94,12 @@ type task struct {
 	run  func(context.Context)
 }
 
-func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, duty keyspaces.LinkDuty) (_ *runner, err error) {
+func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotilla.Term) (_ *runner, err error) {
 	r := &runner{
 		m:       m,
 		id:      id,
-		term:    duty.Term,
-		paused:  duty.Paused,
+		term:    term,
+		paused:  keyspaces.LinkIsPaused(ctx),
 		group:   m.host.Group(id),
 		machine: m.node.Store().Lookup(id),
 		tenant:  m.node.Tenant(id),

@@ -42,7 +42,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 			}
 		}
 		runs := make(chan context.Context, 10)
-		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ keyspaces.LinkDuty) {
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) {
 			runs <- ctx
 			<-ctx.Done()
 		})
@@ -118,7 +118,7 @@ func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
 		const quota = 777 << 20
 		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
 		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
-		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ keyspaces.LinkDuty) { <-ctx.Done() })
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) { <-ctx.Done() })
 		var saved bytes.Buffer
 		_, err := admin.ExportKeyspace(ctx, "default", &saved)
 		testenv.NoError(t, err)

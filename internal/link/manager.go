@@ -160,14 +160,20 @@ func (m *Manager) remove(r *runner) {
 	r.calls.Wait()
 }
 
-// enter returns the runner of a keyspace, or nil if none is running at this node. It adds one to
-// the runner's count of calls in progress, so the caller must call r.calls.Done when it has
-// finished.
+// enter returns the runner of a keyspace, or nil if none is running at this node, or if it is
+// paused. It adds one to the runner's count of calls in progress, so the caller must call
+// r.calls.Done when it has finished.
 func (m *Manager) enter(id flotilla.GroupID) *runner {
+	const evenIfPaused = false
+	return m.enterIf(id, evenIfPaused)
+}
+
+// enterIf is enter, and can also return a paused runner.
+func (m *Manager) enterIf(id flotilla.GroupID, evenIfPaused bool) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.runners[id]
-	if r == nil || r.ctx.Err() != nil {
+	if r == nil || r.ctx.Err() != nil || (r.paused && !evenIfPaused) {
 		return nil
 	}
 	r.calls.Add(1)

@@ -38,6 +38,9 @@ type runner struct {
 	tenant  *keyspaces.Tenant
 	log     *slog.Logger
 	source  *source.Client
+	// paused says that the keyspace is suspended. The runner then copies nothing, and only sees to
+	// it that no aborted switch leaves the source fenced.
+	paused bool
 	// dialed has the link's settings as they were when the client in source was created.
 	dialed linkwire.Source
 
@@ -67,8 +70,8 @@ type runner struct {
 	// Each of these is safe for concurrent use.
 
 	problemSet problemSet
-	// replacementExamined says that the runner has looked at what has replaced the source of a
-	// switched link. Until then it may be this keyspace's new copy, which is no problem.
+	// replacementExamined says that the runner has looked at what has replaced the source, and
+	// that the link does not heal by itself (problemsToReport).
 	replacementExamined atomic.Bool
 	// writers finds the clients that still write to the source directly.
 	writers  writerLog
@@ -96,6 +99,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 		m:       m,
 		id:      id,
 		term:    term,
+		paused:  keyspaces.LinkIsPaused(ctx),
 		group:   m.host.Group(id),
 		machine: m.node.Store().Lookup(id),
 		tenant:  m.node.Tenant(id),
@@ -137,16 +141,21 @@ func (m *Manager) sourceConfig(id flotilla.GroupID, l linkwire.Link) source.Conf
 }
 
 func (r *runner) tasks() []task {
-	return []task{
-		{"following the source", r.follow},
-		{"observing the source's writers", r.observeWriters},
-		{"watching the source's identity", r.watchSource},
-		{"deleting replaced copies", r.discardReplaced},
+	forFence := []task{
 		{"watching the link's settings", r.watchSettings},
 		{"watching the fence", r.watchFence},
 		{"asking the voters about the source", r.watchVoters},
 		{"watching the leader's access to the source", r.watchAccess},
 	}
+	if r.paused {
+		return forFence
+	}
+	return append(forFence,
+		task{"following the source", r.follow},
+		task{"observing the source's writers", r.observeWriters},
+		task{"watching the source's identity", r.watchSource},
+		task{"deleting replaced copies", r.discardReplaced},
+	)
 }
 
 // run runs the tasks, and returns when the runner has ended. A panic in one task ends the runner,
@@ -213,20 +222,9 @@ func (r *runner) change(ctx context.Context, c linkwire.Change) (linkwire.Link, 
 }
 
 // diverge commits that the copy differs from its source.
-//
-// The step replaces the link's cause, which is all that keeps the promotion of an inherited link
-// from fencing the source. So an inherited link gets its own cause again.
 func (r *runner) diverge(ctx context.Context, kind Kind, detail string) error {
 	r.log.Error("a keyspace differs from its source", "cause", kind, "detail", detail)
-	cause := string(kind)
-	if r.link().Cause == linkwire.CauseInherited {
-		cause = linkwire.CauseInherited
-	}
-	_, err := r.change(ctx, linkwire.Change{
-		Step:   linkwire.Diverge,
-		Cause:  cause,
-		Reason: detail,
-	})
+	_, err := r.change(ctx, r.link().Divergence(string(kind), detail))
 	return err
 }
 

@@ -163,6 +163,9 @@ func (r *runner) checkOwnAlarms(ctx context.Context) Check {
 func (p *preflight) checkState(context.Context) Check {
 	switch l := p.link(); l.State {
 	case linkwire.Following:
+		if l.IsInherited() {
+			return failed("%s", refusedAsInherited)
+		}
 		return passed("the keyspace follows its source")
 	case linkwire.Diverged:
 		return failed("the keyspace has diverged from its source, so copy it again with `flotilla keyspace follow`: %s",
@@ -209,7 +212,11 @@ func (p *preflight) checkEqual(ctx context.Context) Check {
 	if p.rehearsed && l.Compared > 0 && time.Since(time.UnixMilli(l.ComparedAt)) < rehearsalLasts {
 		return passed("both sides were equal at revision %d", l.Compared)
 	}
-	c, err := p.compare(ctx, CompareOptions{})
+	then := stopCopy
+	if p.dryRun {
+		then = onlyReport
+	}
+	c, err := p.compare(ctx, CompareOptions{}, then)
 	switch {
 	case err != nil:
 		return failed("%v", err)

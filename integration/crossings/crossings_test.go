@@ -117,9 +117,10 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
 	disturbed, atTheBucket, judged := map[string]int{}, map[string]int{}, keyTally{}
+	atSeals := sealTally{}
 	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 3, 1)), false)
-		w.tally, w.disturbed, w.judged = advice, disturbed, judged
+		w.tally, w.disturbed, w.judged, w.atSeals = advice, disturbed, judged, atSeals
 		w.beginWithReaders(atTheBucket)
 		for range *crossingLength {
 			site, step, k := w.draw()
@@ -133,6 +134,7 @@ func TestCrossings(t *testing.T) {
 	})
 	t.Log("steps taken:", taken)
 	t.Log("commands disturbed:", disturbed)
+	atSeals.report(t, seeds)
 	checkBucketWasTried(t, seeds, atTheBucket)
 	advice.report(t, seeds)
 	judged.report(t, inKeyspace)
@@ -223,7 +225,7 @@ func (w *crossing) take(step crossingStep, k *tenant) {
 		w.addAnyClient()
 	}
 	beside := w.beginReaders(step)
-	w.drawDisturbance()
+	w.drawDisturbance(step, k)
 	step.do(w, k)
 	beside.afterStep()
 	w.deliverLateOrders()

@@ -45,11 +45,23 @@ type disturbances struct {
 	disturbed map[string]int
 	// disturbsNext says that the present step's next command is disturbed.
 	disturbsNext bool
+	// sealsNext, unless it is 0, is a group which that command seals. It then meets faultAtSeal.
+	sealsNext   flotilla.GroupID
+	faultAtSeal sealFault
+	atSeals     sealTally
+	// watching is the witness of the command that runs, or nil.
+	watching *witness
 }
 
 // drawDisturbance decides on the step that begins.
-func (w *crossing) drawDisturbance() {
-	w.disturbsNext = w.disturbed != nil && (w.partitioned() || w.dice('d').IntN(2) == 0)
+func (w *crossing) drawDisturbance(step crossingStep, k *tenant) {
+	dice := w.dice('d')
+	w.disturbsNext = w.disturbed != nil && (w.partitioned() || dice.IntN(2) == 0)
+	w.sealsNext = 0
+	if w.disturbed != nil && slices.Contains(sealingSteps, step.name) && dice.IntN(2) == 0 {
+		w.sealsNext, w.faultAtSeal = w.sealed(k.name), sealFault(dice.IntN(int(sealFaults)))
+		w.disturbsNext = w.disturbsNext || w.sealsNext != 0
+	}
 }
 
 // give gives a brief command.
@@ -88,7 +100,8 @@ func (w *crossing) makeKeyspace(
 	return group, err
 }
 
-// importKeyspace is makeKeyspace for a command that brings data.
+// importKeyspace is makeKeyspace for a command that brings data. If that replaces a keyspace with a
+// seal, a witness judges what clients see meanwhile.
 func (w *crossing) importKeyspace(
 	k *tenant,
 	c func(context.Context, *client.Client) (client.Imported, error),
@@ -97,7 +110,14 @@ func (w *crossing) importKeyspace(
 		made, err := c(ctx, at)
 		return made.Group, err
 	}
-	return w.makeKeyspace(k, w.importer, lengthy, give)
+	// A standby is not restored, and may answer as its source.
+	if !k.follows && !w.rightsOnly && w.sealed(k.name) != 0 {
+		w.watching = w.callWitness(k.name)
+	}
+	group, err := w.makeKeyspace(k, w.importer, lengthy, give)
+	w.watching.judge()
+	w.watching = nil
+	return group, err
 }
 
 // attempted is the result of a disturbed command.
@@ -117,6 +137,9 @@ func (w *crossing) attempt(s span, c command) (a attempted, tried bool) {
 	dice, before := w.dice('a'), w.footprint()
 	from := w.drawSeat(dice)
 	m := w.drawMishap(dice, s, from.node)
+	if w.sealsNext != 0 {
+		m = w.drawSealMishap(dice, w.faultAtSeal, w.sealsNext, from.node)
+	}
 	w.note("{%v, %v}", from, m)
 	operator, err := w.dialAt(from)
 	if err != nil { // a node that has long been cut off refuses all clients
@@ -133,6 +156,7 @@ func (w *crossing) attempt(s span, c command) (a attempted, tried bool) {
 	ended := inBackground(func() { a.err = c(ctx, operator) })
 	during := w.await(m.at, ended)
 	m.strike(interrupt)
+	w.watching.ask(volley...) // a node that is back may have missed the swap
 	<-ended
 	_ = operator.Close()
 

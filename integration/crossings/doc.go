@@ -13,6 +13,10 @@
 // is killed in its course. If it is then refused, it must have changed nothing. The operator
 // repeats a command that has failed, so the model sees only the end.
 //
+// A command that seals a keyspace gets half of its mishaps between the seal and the swap, and some
+// of those take group 0's quorum. During a restore, a witness reads and writes at every node, and
+// judges the answers by real time.
+//
 // Readers run beside the steps: saves, exports, verifications, restores and dry runs. Each is held
 // at a drawn request, and must give what it would have given before the step or after it. Most
 // seeds then end at the bucket, which loses an object, gets old ones back, or has a second writer.
@@ -63,6 +67,8 @@
 //   - disturbed_test.go: giving a command, disturbing it, and what a refusal must leave unchanged
 //   - seats_test.go: which nodes an operator lists, is near to, and reaches
 //   - moments_test.go: moments that are counted in events, and the kill or interruption at one
+//   - seals_test.go: mishaps between the seal of a keyspace and the swap
+//   - witness_test.go: clients that see a name pass to another group, and their judge
 //
 // The readers and the bucket:
 //   - readers_test.go: each reader, and the one form of what they give

@@ -302,13 +302,14 @@ func newRun(t *testing.T, seed uint64) *crossingRun {
 	// a bubble begins in 2000, and the clock gives revisions from 2025 on
 	time.Sleep(27 * 365 * 24 * time.Hour)
 	return &crossingRun{
-		t:           t,
-		seed:        seed,
-		random:      rand.New(rand.NewPCG(seed, 0)),
-		credentials: t.TempDir(),
-		tally:       newAdviceTally(),
-		ledger:      newLedger(),
-		scratch:     t.TempDir(),
+		t:            t,
+		seed:         seed,
+		random:       rand.New(rand.NewPCG(seed, 0)),
+		credentials:  t.TempDir(),
+		tally:        newAdviceTally(),
+		ledger:       newLedger(),
+		disturbances: disturbances{atSeals: sealTally{}},
+		scratch:      t.TempDir(),
 	}
 }
 

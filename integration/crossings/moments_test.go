@@ -32,10 +32,18 @@ const (
 // moment is a point in the course of a command.
 type moment struct {
 	events int
+	// sealOf, unless it is 0, is a group at site whose seal takes the place of the events.
+	sealOf flotilla.GroupID
+	site   *crossing
 	delay  time.Duration
 }
 
-func (m moment) String() string { return fmt.Sprintf("%v after event %d", m.delay, m.events) }
+func (m moment) String() string {
+	if m.sealOf != 0 {
+		return fmt.Sprintf("%v after the seal of group %d", m.delay, m.sealOf)
+	}
+	return fmt.Sprintf("%v after event %d", m.delay, m.events)
+}
 
 // drawMoment draws one within a command. The delay is up to a round trip.
 func drawMoment(dice *rand.Rand, within span) moment {
@@ -43,7 +51,7 @@ func drawMoment(dice *rand.Rand, within span) moment {
 	if within == brief { // many are done after two events
 		events = dice.IntN(events + 1)
 	}
-	return moment{events, time.Duration(dice.IntN(20)) * 100 * time.Microsecond}
+	return moment{events: events, delay: time.Duration(dice.IntN(20)) * 100 * time.Microsecond}
 }
 
 // dice returns random numbers for one purpose in the present step, which leave the step's alone.
@@ -78,6 +86,9 @@ func (r *crossingRun) await(m moment, ended <-chan struct{}) (during bool) {
 			seen++
 		}
 	}
+	if m.sealOf != 0 {
+		m.site.awaitSeal(m.sealOf, ended)
+	}
 	time.Sleep(m.delay)
 	return !isClosed(ended)
 }
@@ -104,13 +115,15 @@ func (r *crossingRun) awaitQuiet() {
 	}
 }
 
-// mishap is what befalls a command: the operator interrupts it, or a node is killed and comes back.
+// mishap is what befalls a command: the operator interrupts it, or nodes are killed and come back.
 type mishap struct {
 	at moment
 	// site is nil for an interruption.
 	site  *crossing
-	node  flotilla.NodeID
+	nodes []flotilla.NodeID
 	pause time.Duration
+	// cutsOff says that the nodes are not killed, but lose their peers for the pause.
+	cutsOff bool
 }
 
 // drawMishap draws one for a command that goes to a node, which is the likeliest to be killed.
@@ -119,12 +132,12 @@ func (w *crossing) drawMishap(dice *rand.Rand, within span, to flotilla.NodeID) 
 	switch n := dice.IntN(8); {
 	case n < 2:
 	case n < 4 && w.nodes[to] == up:
-		m.site, m.node = w, to
+		m.site, m.nodes = w, []flotilla.NodeID{to}
 	case n < 6 && w.other != nil && w.other.whole() && len(w.other.in(up)) > 2:
 		// The model's expectations of a link rest on the other site's staying in reach.
-		m.site, m.node = w.other, pick(dice, w.other.in(up)...)
+		m.site, m.nodes = w.other, []flotilla.NodeID{pick(dice, w.other.in(up)...)}
 	default:
-		m.site, m.node = w, pick(dice, w.in(up)...)
+		m.site, m.nodes = w, []flotilla.NodeID{pick(dice, w.in(up)...)}
 	}
 	return m
 }
@@ -133,22 +146,47 @@ func (m mishap) String() string {
 	if m.site == nil {
 		return fmt.Sprint("interrupted ", m.at)
 	}
-	return fmt.Sprintf("%snode %d is killed %v, for %v", m.site.prefix(), m.node, m.at, m.pause)
+	verb := "killed"
+	if m.cutsOff {
+		verb = "cut off"
+	}
+	return fmt.Sprintf("%snodes %v are %s %v, for %v", m.site.prefix(), m.nodes, verb, m.at, m.pause)
 }
 
-// strike lets the mishap happen now. It returns when the node has started again.
+// strike lets the mishap happen now. It returns when the nodes are back.
 func (m mishap) strike(interrupt func()) {
 	w := m.site
-	if w == nil {
-		interrupt()
-		return
+	if m.at.sealOf != 0 && len(w.awaitingSwap(m.at.sealOf)) > 0 {
+		w.atSeals[mishapAtSeal]++
 	}
-	w.kill(m.node)
+	switch {
+	case w == nil:
+		interrupt()
+	case m.cutsOff:
+		heal := w.cluster.Partition(m.nodes...)
+		time.Sleep(m.pause)
+		heal()
+	default:
+		m.killAndRestart()
+	}
+}
+
+func (m mishap) killAndRestart() {
+	w := m.site
+	for _, id := range m.nodes {
+		w.kill(id)
+	}
 	time.Sleep(m.pause)
-	err := w.cluster.TryRestart(m.node)
-	if err == nil {
-		w.started(m.node)
-	} else if !slices.Contains([]catalog.NodeState{catalog.NodeLeaving, catalog.NodeRemoved}, w.member(m.node).State) {
-		w.failf("node %d does not start: %v", m.node, err)
+	if m.at.sealOf != 0 && m.pause >= outlastsSeal && !w.administrable() {
+		w.checkSealIsReported(m.at.sealOf)
+	}
+
+	for _, id := range m.nodes {
+		err := w.cluster.TryRestart(id)
+		if err == nil {
+			w.started(id)
+		} else if !slices.Contains([]catalog.NodeState{catalog.NodeLeaving, catalog.NodeRemoved}, w.member(id).State) {
+			w.failf("node %d does not start: %v", id, err)
+		}
 	}
 }

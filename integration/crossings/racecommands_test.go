@@ -69,6 +69,8 @@ type raceCommand struct {
 	holdsName bool
 	// deletes and replaces say what the command does to a keyspace that has the name.
 	deletes, replaces bool
+	// isForced says that a deletion takes no seal.
+	isForced bool
 }
 
 // The commands of each kind of race. One that is listed twice is drawn twice as often.
@@ -220,7 +222,7 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 			}
 			options := client.RestoreOptions{Replace: true, State: isState}
 			restored, err := c.RestoreKeyspace(ctx, r.name, bytes.NewReader(file), options)
-			if strings.Contains(strings.Join(restored.Notes, "\n"), "no replica of the replaced keyspace") {
+			if strings.Contains(strings.Join(restored.Notes, "\n"), "no majority of the replaced keyspace") {
 				r.warnedOfSilence.Store(true)
 			}
 			return err
@@ -230,7 +232,7 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 
 func deleteCommand(name string, call func(*client.Client, context.Context, string) error) raceCommand {
 	return raceCommand{
-		name: name, span: brief, deletes: true,
+		name: name, span: brief, deletes: true, isForced: strings.HasSuffix(name, "--unsafe-force"),
 		apply: ifExists(func(s *raceState) {
 			s.exists, s.unfinished, s.keys = false, false, ""
 			s.suspended, s.open, s.audits, s.quota = false, false, false, false

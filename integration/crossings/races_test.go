@@ -50,9 +50,10 @@ var raceKinds = []raceKind{
 // TestRaces lets two operators give commands at once, in some races beside a mishap. Some order of
 // the commands must explain the result, and the backup must have it.
 func TestRaces(t *testing.T) {
-	tally := map[string]int{}
-	eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
+	tally, atSeals := map[string]int{}, sealTally{}
+	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		track := newRaceTrack(t, seed, raceKinds[seed%uint64(len(raceKinds))])
+		track.atSeals = atSeals
 		var races []*race
 		for range track.kind.races {
 			r := track.prepare()
@@ -64,6 +65,7 @@ func TestRaces(t *testing.T) {
 		track.checkAftermath(races)
 	})
 	t.Log("races:", tally)
+	atSeals.report(t, seeds)
 }
 
 // raceTrack is the cluster on which the races of a seed take place, one after the other. It uses
@@ -147,7 +149,7 @@ type race struct {
 	operators  [2][]*given
 	// overlapped says that the second operator has begun before the first was done.
 	overlapped, hadMishap bool
-	// warnedOfSilence is set by a restore whose notes say that no replica has answered.
+	// warnedOfSilence is set by a restore whose notes say that no majority has answered.
 	warnedOfSilence atomic.Bool
 }
 
@@ -249,6 +251,12 @@ func (r *race) run() {
 		})
 	}
 
+	var watching *witness
+	if r.isWitnessed() {
+		watching = r.callWitness(r.name)
+	}
+	old := r.sealed(r.name)
+
 	ctx, interrupt := context.WithCancel(r.t.Context())
 	defer interrupt()
 	within := r.operators[0][0].span
@@ -258,23 +266,43 @@ func (r *race) run() {
 	second := operate(r.t.Context(), 1)
 	r.note("one operator %v, another %v, %v", seats[0], seats[1], start)
 
+	both := inBackground(func() {
+		<-first
+		<-second
+	})
+
 	r.hadMishap = r.dice.IntN(3) == 0
+	seals := func(g *given) bool { return g.replaces || g.deletes && !g.isForced }
+	isAtSeal := old != 0 && slices.ContainsFunc(r.commands(), seals) && r.dice.IntN(3) == 0
+	r.hadMishap = r.hadMishap || isAtSeal
 	hadKill := false
 	if r.hadMishap {
-		m := r.drawMishap(r.dice, max(brief, within-span(start.events)), seats[0].node)
+		m, ended := r.drawMishap(r.dice, max(brief, within-span(start.events)), seats[0].node), first
+		if isAtSeal {
+			asked := seats[weightIf(!slices.ContainsFunc(r.operators[0], seals), 1)].node
+			m, ended = r.drawSealMishap(r.dice, sealFault(r.dice.IntN(int(sealFaults))), old, asked), both
+		}
 		r.note("{%v}", m)
-		r.await(m.at, first)
+		r.await(m.at, ended)
 		m.strike(interrupt)
+		watching.ask(volley...) // a node that is back may have missed the swap
 		hadKill = m.site == r.crossing
 	}
-	<-first
-	<-second
+	<-both
 	for i, commands := range r.operators {
 		for _, g := range commands {
 			g.besideKill, g.warnedOfSilence = hadKill, r.warnedOfSilence.Load()
 			r.note("\n      operator %d, from %d to %d: %s: %v", i, g.began, g.ended, g.name, g.err)
 		}
 	}
+	watching.judge()
+}
+
+// isWitnessed reports whether the race has a restore that must happen at one moment. A forced
+// deletion does not stop the keyspace first, and a standby may answer as its source.
+func (r *race) isWitnessed() bool {
+	has := func(is func(*given) bool) bool { return slices.ContainsFunc(r.commands(), is) }
+	return r.other == nil && has(func(g *given) bool { return g.replaces }) && !has(func(g *given) bool { return g.isForced })
 }
 
 // judge demands an order that explains the result.

@@ -287,10 +287,14 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 }
 
 // adoptMissingTerms accepts that a restore which was disturbed has not brought back all terms of a
-// keyspace, if the status reports each that is missing.
+// keyspace, if the status reports each that is missing. From level 8 on, only a trust may be, since
+// the rest comes with the name.
 func (w *crossing) adoptMissingTerms(k *tenant, group flotilla.GroupID) {
 	w.awaitCatalog()
 	got := w.termsOf(group)
+	if w.view().Level() >= level.Version08 && (got.open != k.open || got.suspended != k.suspended) {
+		w.failf("%s has got its name with %+v, want %+v", k.name, got, k.terms)
+	}
 	// An older catalog has no place for such records, so only the command's error tells of them.
 	canReport := w.view().Level() >= ops.NoteMissing.Level
 	for name, differs := range map[string]bool{

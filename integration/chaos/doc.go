@@ -38,6 +38,7 @@
 //	standby.go   the other site, a tenant that both sites hold, and the judge of its standby
 //	switches.go  planned and forced switches between the sites, and their judges
 //	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
+//	inplace.go   restores in place under clients, and their judge
 //	churn.go     a writer that keeps snapshots, flushes, sweeps and rewrites going
 //	bucket.go    a bucket that loses objects, and its judge
 //	bulk.go      the large keyspace, and the judge of its values

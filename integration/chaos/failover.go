@@ -42,7 +42,7 @@ var impairingKinds = []schedule.Kind{
 var harmlessKinds = []schedule.Kind{
 	schedule.Duplicate, schedule.CreateKeyspace, schedule.DeleteKeyspace, schedule.ImportKeyspace,
 	schedule.LargeWrite, schedule.BucketDown, schedule.Switch, schedule.CutSites, schedule.SourceCutOff,
-	schedule.Join, schedule.Drain, schedule.LocalDrops, schedule.MissingRoute,
+	schedule.Join, schedule.Drain, schedule.LocalDrops, schedule.MissingRoute, schedule.Restore,
 }
 
 // The patient writers rush from rushBefore before the loss of a single node until rushAfter

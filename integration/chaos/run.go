@@ -40,6 +40,7 @@ const (
 	judgeMajority  judge.Name = "a keyspace needs only its own majority"
 	judgeLogins    judge.Name = "password clients survive a cold start"
 	judgeBackup    judge.Name = "the backup brings back what was"
+	judgeInPlace   judge.Name = "a restore happens at one moment"
 	judgeBulk      judge.Name = "the large keyspace keeps every value"
 	judgeCatchUp   judge.Name = "a replica catches up on slow disks"
 	judgeRot       judge.Name = "the scrub finds rot below the cache"
@@ -106,6 +107,8 @@ type run struct {
 	loads   int
 	// loadFailed says that the run was ended by a rejection from one of the load's judges.
 	loadFailed atomic.Bool
+	// isFinalized says that the run has finalized its upgrade.
+	isFinalized bool
 
 	exits exits
 	// restartMu keeps concurrent faults from restarting the same node.
@@ -308,6 +311,7 @@ func (r *run) drive(ctx context.Context) error {
 	if err := r.finishLoad(ctx); err != nil {
 		return err
 	}
+	r.board.LoadStats(r.failovers.Stats())
 	return r.lastChecks(ctx)
 }
 
@@ -352,10 +356,9 @@ func (r *run) startLoad(ctx context.Context) error {
 		Etcd:      r.cluster.IsEtcd(),
 		Rate:      r.rate,
 		// Each load of the run gets a range of seeds of its own.
-		Seed:       r.Seed + uint64(r.loads)<<32,
-		Dir:        filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
-		Sample:     r.sample,
-		FormerRead: func() { r.second.formerReads.Add(1) },
+		Seed:   r.Seed + uint64(r.loads)<<32,
+		Dir:    filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
+		Sample: r.sample,
 	}
 	cfg.Workloads = r.supportedWorkloads()
 	if r.needsOwnClients() {
@@ -382,6 +385,9 @@ func (r *run) startLoad(ctx context.Context) error {
 		r.loadFailed.Store(ctx.Err() == nil)
 		r.fail()
 	})
+	if err := r.prepareRestores(ctx); err != nil {
+		return err
+	}
 	if err := r.startStandby(ctx); err != nil {
 		return err
 	}

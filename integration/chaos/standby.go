@@ -50,13 +50,11 @@ type secondSite struct {
 	// failed counts the tries to switch that have failed. replaced counts the old copies of the
 	// keyspace that discardCopies has deleted.
 	planned, forced, failed, replaced atomic.Int64
-	// formerReads counts the reads that the keyspace from before a switch has answered.
-	formerReads atomic.Int64
 }
 
 func (s *secondSite) summary() string {
-	return fmt.Sprintf("%d planned, %d without the source, %d tries that failed; %d replaced copies; %d reads of an old keyspace",
-		s.planned.Load(), s.forced.Load(), s.failed.Load(), s.replaced.Load(), s.formerReads.Load())
+	return fmt.Sprintf("%d planned, %d without the source, %d tries that failed; %d replaced copies",
+		s.planned.Load(), s.forced.Load(), s.failed.Load(), s.replaced.Load())
 }
 
 func (s *secondSite) close() error {
@@ -97,12 +95,8 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	if r.oldVersion() != "" || !needed {
 		return nil
 	}
-	// If the cluster began with an older release, finalize the upgrade. Links cannot be made
-	// before that.
-	if r.cluster.InitialProgram != r.cluster.Program {
-		if err := r.retryCommand(ctx, "cluster", "upgrade", "--finalize"); err != nil {
-			return err
-		}
+	if err := r.finalizeUpgrade(ctx); err != nil {
+		return err
 	}
 
 	dir := filepath.Join(r.cluster.Dir, "other-site")
@@ -138,6 +132,16 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	}
 	// The link begins without forwarding of writes.
 	return r.follow(ctx, r.second.tenant, false)
+}
+
+// finalizeUpgrade takes a cluster that began with an older release to the top level. Links need
+// that, and so does a replaced keyspace to stop before its successor serves.
+func (r *run) finalizeUpgrade(ctx context.Context) error {
+	if r.cluster.InitialProgram == r.cluster.Program || r.isFinalized {
+		return nil
+	}
+	r.isFinalized = true
+	return r.retryCommand(ctx, "cluster", "upgrade", "--finalize")
 }
 
 // newMovingTenant creates a keyspace at source, and calls start to start its clients. Nothing
@@ -377,7 +381,10 @@ func (r *run) discardCopies(ctx context.Context, moving *movingTenant, prefix st
 	for _, site := range []*cluster.Cluster{moving.standby, moving.source} {
 		what := "the keyspaces " + prefix + "* are deleted"
 		err := r.eventually(ctx, judgeHealing, what, func(ctx context.Context) error {
-			if err := r.tryDiscardCopies(ctx, site, moving, prefix); err != nil {
+			deleted, err := r.deleteByPrefix(ctx, site, prefix)
+			copies := slices.DeleteFunc(deleted, func(name string) bool { return name == moving.name })
+			r.second.replaced.Add(int64(len(copies)))
+			if err != nil {
 				return errors.Join(err, r.restartDue())
 			}
 			return nil
@@ -389,22 +396,21 @@ func (r *run) discardCopies(ctx context.Context, moving *movingTenant, prefix st
 	return nil
 }
 
-// tryDiscardCopies is one try of discardCopies at one site.
-func (r *run) tryDiscardCopies(ctx context.Context, site *cluster.Cluster, moving *movingTenant, prefix string) error {
+// deleteByPrefix tries once to delete the keyspaces of a site whose names begin with prefix. It
+// returns those that it has deleted, also with an error.
+func (r *run) deleteByPrefix(ctx context.Context, site *cluster.Cluster, prefix string) (deleted []string, _ error) {
 	status, err := r.survey(ctx, site.Members())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, k := range status.Keyspaces {
 		if !strings.HasPrefix(k.Name, prefix) {
 			continue
 		}
 		if err := site.Command(ctx, site.Members(), "keyspace", "delete", k.Name, "--yes"); err != nil {
-			return err
+			return deleted, err
 		}
-		if k.Name != moving.name {
-			r.second.replaced.Add(1)
-		}
+		deleted = append(deleted, k.Name)
 	}
-	return nil
+	return deleted, nil
 }

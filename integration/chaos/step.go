@@ -107,6 +107,7 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *activeFault) erro
 	schedule.CreateKeyspace: (*run).createTenant,
 	schedule.DeleteKeyspace: (*run).deleteTenant,
 	schedule.ImportKeyspace: (*run).importTenant,
+	schedule.Restore:        (*run).restoreInPlace,
 	schedule.BucketDown:     (*run).takeBucketAway,
 	schedule.BucketLoses:    (*run).loseObjects,
 	schedule.LargeWrite:     (*run).writeLarge,
@@ -139,6 +140,7 @@ func (r *run) runStep(ctx context.Context, s schedule.Step) error {
 	}
 
 	if r.testsSurvivors(s) {
+		r.failovers.AddTest()
 		r.load.Rush(rushBefore + rushAfter)
 		testbed.Sleep(ctx, rushBefore)
 	}

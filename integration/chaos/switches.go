@@ -154,7 +154,7 @@ func (r *run) movePlanned(ctx context.Context, tenant *movingTenant, rng *rand.R
 		return err
 	}
 
-	tenant.clients.Switched(loadNodes(tenant.source), loadNodes(tenant.standby))
+	tenant.clients.MoveTo(loadNodes(tenant.standby))
 	if err := r.checkRefusal(ctx, tenant.source, tenant.name, "the fenced source"); err != nil {
 		return err
 	}
@@ -300,7 +300,7 @@ func (r *run) loseSource(ctx context.Context, fault *activeFault) error {
 		tenant.clients.Lose(result.Final, result.Revision)
 	}
 
-	tenant.clients.Switched(loadNodes(tenant.source), loadNodes(tenant.standby))
+	tenant.clients.MoveTo(loadNodes(tenant.standby))
 	if err := errors.Join(r.holdFault(ctx, fault), bringBack()); err != nil {
 		return err
 	}

@@ -102,6 +102,8 @@ type Failovers struct {
 	readings []Reading
 	// atLeaders and atFollowers count the judged writes, by whose fault they have met.
 	atLeaders, atFollowers coverage
+	// tests counts the calls of AddTest at a level that has the promise.
+	tests int
 }
 
 // NewFailovers returns a judge without evidence. catalog is the name of group 0 in the views.
@@ -120,6 +122,26 @@ func (f *Failovers) AddView(v View) { add(f, &f.views, v) }
 
 // AddReading records a node's metrics.
 func (f *Failovers) AddReading(r Reading) { add(f, &f.readings, r) }
+
+// AddTest records that a step begins which only takes a leader away, under load.
+func (f *Failovers) AddTest() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if slices.ContainsFunc(f.readings, func(r Reading) bool { return r.Level >= level.Version06 }) {
+		f.tests++
+	}
+}
+
+// Stats returns what Board.LoadStats must demand of this judge at the end of a run.
+func (f *Failovers) Stats() LoadStats {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	stats := LoadStats{LeadersLost: f.tests, CoveredAtLeaders: f.atLeaders.covered}
+	if f.tests > 0 {
+		stats.Judges = []Name{SurvivesLeader}
+	}
+	return stats
+}
 
 func add[T any](f *Failovers, list *[]T, item T) {
 	f.mu.Lock()

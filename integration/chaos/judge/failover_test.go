@@ -209,6 +209,44 @@ func TestFailovers(t *testing.T) {
 	}
 }
 
+func TestSurvivorsThatWereTestedMustBeJudged(t *testing.T) {
+	type story = failoverStory
+	electSlowly := func(s *story) {
+		s.view = func(v *View) bool {
+			if v.At.After(second(12)) && v.At.Before(second(15)) {
+				v.Leader = 0
+			}
+			return true
+		}
+	}
+	for name, c := range map[string]struct {
+		change func(*story)
+		tests  int
+		judge  Name
+		text   string
+	}{
+		"a covered write":        {func(*story) {}, 3, "", ""},
+		"no test":                {electSlowly, 0, "", ""},
+		"a long election":        {electSlowly, 1, RealLoad, "nothing to check"},
+		"one leader missed":      {(*story).killFollower, 1, "", ""},
+		"only followers covered": {(*story).killFollower, 3, RealLoad, "took a leader away"},
+		"nothing promised":       {func(s *story) { s.setLevel(level.Version05) }, 3, "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, b := newFailoverStory(), NewBoard(t.TempDir())
+			s.write.Err = nil
+			c.change(s)
+			f := s.tell(b)
+			for range c.tests {
+				f.AddTest()
+			}
+			f.Judge(second(19))
+			b.LoadStats(f.Stats())
+			wantViolation(t, b, c.judge, c.text)
+		})
+	}
+}
+
 func TestAWriteIsJudgedOnceAndNotBeforeItsEvidence(t *testing.T) {
 	b := NewBoard(t.TempDir())
 	f := newFailoverStory().tell(b)

@@ -89,11 +89,15 @@ type LoadStats struct {
 	Due map[string]int
 	// Judges lists the judges that must have had something to check.
 	Judges []Name
+	// LeadersLost counts the steps that have aimed at a leader to test the survivors, and
+	// CoveredAtLeaders the writes that had to survive the loss of a leader.
+	LeadersLost, CoveredAtLeaders int
 }
 
 // LoadStats checks that the load did enough for the other results to mean something. A fifth of all
 // requests must have succeeded. In each workload, the successful requests must be more than a tenth
-// of stats.Due. Each judge in stats.Judges must have had something to check.
+// of stats.Due. Each judge in stats.Judges must have had something to check. So must that
+// of lost leaders, or else a build whose elections are all too long to be judged would pass.
 func (b *Board) LoadStats(stats LoadStats) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(stats.Outcomes)) {
@@ -109,6 +113,12 @@ func (b *Board) LoadStats(stats LoadStats) {
 	b.Count(RealLoad, all)
 	if 5*ok < all {
 		b.Reject(RealLoad, "%d requests succeeded, of %d that were made", ok, all)
+	}
+
+	// A single step may miss the leader, or meet a split vote.
+	const enoughLeaders = 3
+	if stats.LeadersLost >= enoughLeaders && stats.CoveredAtLeaders == 0 {
+		b.Reject(RealLoad, "%d steps took a leader away, and every write that met one was exempt", stats.LeadersLost)
 	}
 
 	results := b.Results()

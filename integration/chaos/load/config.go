@@ -109,9 +109,6 @@ type Config struct {
 	// Sample, if not nil, is called for each request that ends. It is called concurrently and must
 	// not block.
 	Sample func(Sample)
-	// FormerRead, if not nil, is called concurrently for each read of a Tenant that is not judged,
-	// because the keyspace from before a switch has answered it.
-	FormerRead func()
 
 	// Tests use these interceptors to plant faults between the clients and the nodes.
 	tamperCalls   []grpc.UnaryClientInterceptor

@@ -136,8 +136,8 @@ func (p *pool[C]) close() {
 
 // dialEtcd returns a connection to a keyspace at one node. The connection repeats no request, and
 // reconnects to a restarted node within 100 ms. Tests use its interceptors, tamperCalls and
-// tamperStreams, to plant faults. The calls also pass through filters.
-func (l *Load) dialEtcd(keyspace string, n Node, filters ...grpc.UnaryClientInterceptor) (*grpc.ClientConn, error) {
+// tamperStreams, to plant faults.
+func (l *Load) dialEtcd(keyspace string, n Node) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if config := cmp.Or(n.EtcdTLS, l.cfg.EtcdTLS).Clone(); config != nil {
 		config.ServerName = rig.ServerName(keyspace)
@@ -145,7 +145,7 @@ func (l *Load) dialEtcd(keyspace string, n Node, filters ...grpc.UnaryClientInte
 	}
 	return grpc.NewClient("passthrough:///"+n.Etcd,
 		grpc.WithTransportCredentials(security), grpc.WithAuthority(rig.ServerName(keyspace)), grpc.WithNoProxy(),
-		grpc.WithChainUnaryInterceptor(slices.Concat(filters, l.cfg.tamperCalls)...),
+		grpc.WithChainUnaryInterceptor(l.cfg.tamperCalls...),
 		grpc.WithChainStreamInterceptor(l.cfg.tamperStreams...),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{

@@ -21,6 +21,5 @@
 //	traffic.go   a round's readers and writers
 //	watch.go     a round's watches
 //	tenant.go    a steady writer or a round whose clients move between two clusters
-//	former.go    the reads that a tenant's former keyspaces answer
 //	sleeper.go, kv.go, lease.go, lock.go, login.go, epoch.go, patient.go  one workload each
 package load

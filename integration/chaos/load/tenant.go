@@ -3,8 +3,6 @@ package load
 import (
 	"context"
 	"sync/atomic"
-
-	"google.golang.org/grpc"
 )
 
 // These are the number of clients for each role, and the requests per second, in the round of a
@@ -23,8 +21,7 @@ const (
 type Tenant struct {
 	keyspace *keyspace
 	// site holds the function that lists the nodes to which the clients now connect.
-	site   atomic.Pointer[func() []Node]
-	former formerKeyspaces
+	site atomic.Pointer[func() []Node]
 
 	// StartSteadyTenant sets only writer. StartRoundTenant sets only end, which stops the round's
 	// clients, and judged, which is closed when the round has been checked.
@@ -34,12 +31,9 @@ type Tenant struct {
 }
 
 func (l *Load) newTenant(name string, site func() []Node) *Tenant {
-	t := &Tenant{former: formerKeyspaces{onRead: l.cfg.FormerRead}}
+	t := &Tenant{}
 	t.site.Store(&site)
 	t.keyspace = l.newKeyspace(name, func() []Node { return (*t.site.Load())() })
-	t.keyspace.conns.dial = func(_ context.Context, n Node) (*grpc.ClientConn, error) {
-		return l.dialEtcd(name, n, t.former.filter(n))
-	}
 	return t
 }
 
@@ -81,12 +75,6 @@ func (l *Load) StartRoundTenant(name string, site func() []Node) *Tenant {
 func (t *Tenant) MoveTo(site func() []Node) {
 	t.site.Store(&site)
 	t.keyspace.conns.prune()
-}
-
-// Switched is like MoveTo, after a switch from the site source to the site standby.
-func (t *Tenant) Switched(source, standby func() []Node) {
-	t.MoveTo(standby)
-	t.former.add(source())
 }
 
 // Lose tells the checks that a forced switch has lost some writes. final is the last revision that

@@ -97,6 +97,8 @@ const (
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
+	// Restore restores a keyspace in place a few times, while clients use it.
+	Restore Kind = "restore"
 	// BucketDown makes the backup's bucket unavailable. A run with this kind or BucketLoses keeps a
 	// continuous backup, and restores from it at the end.
 	BucketDown  Kind = "bucket-down"
@@ -299,6 +301,7 @@ var table = []traits{
 	{CreateKeyspace, "keyspaces", mild, 2, 0, 0, nil},
 	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
 	{ImportKeyspace, "keyspaces", mild, 1, 0, 0, nil},
+	{Restore, "keyspaces", mild, 2, 0, 0, nil},
 	{BucketDown, "keyspaces", mild, 2, 3, 6, nil},
 	{BucketLoses, "keyspaces", mild, 1, 0, 0, []string{OldObjects, AllObjects, SomeObjects}},
 	{LargeWrite, "keyspaces", mild, 3, 0, 0, []string{ManyKeys, LargeBatch, Overwrite}},

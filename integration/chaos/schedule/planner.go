@@ -17,6 +17,10 @@ var runAlone = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadN
 // each other, because they must break no connection and stop no write, which other faults may do.
 var badPaths = []Kind{ShrinkMTU, LocalDrops, MissingRoute}
 
+// besideRestore lists the kinds of which a step with a Restore may have one. Each leaves every group
+// its majority. Without that a restore cannot stop the old keyspace, and promises nothing of it.
+var besideRestore = []Kind{Kill, Pause, PowerCut, SlowDisk, HungDisk}
+
 // planner makes the steps of a schedule, one after the other. A step is a set of faults that strike
 // the cluster together. The driver, which is the program that runs the schedule, injects them and
 // then checks how the cluster has coped.
@@ -87,6 +91,8 @@ func (p *planner) drawFaultCount() int {
 		// Each fault gets a step of its own.
 	case p.deck[0].Switches(): // a switch is a useful test only together with other faults
 		want = maxFaults
+	case p.deck[0] == Restore:
+		want = 2
 	case p.chance(3, 4):
 		want = 3 + p.rand.IntN(maxFaults-2)
 	case p.chance(1, 2):
@@ -221,6 +227,10 @@ func kindsClash(a, b Kind) bool {
 		return true
 	case b.Switches(): // likewise, a switch must be first, so that rank 0 can lead its tenant
 		return true
+	case b == Restore: // only a step that begins with it is limited to two faults
+		return true
+	case a == Restore:
+		return !slices.Contains(besideRestore, b)
 	case a.losesSource() && classB == changesMembers:
 		// a is a switch that kills or cuts off all members of the source. The standby must know all
 		// of those members, so they must not change in the same step.

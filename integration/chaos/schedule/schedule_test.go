@@ -125,6 +125,8 @@ func TestFaultsStayWithinThePromises(t *testing.T) {
 			switch {
 			case len(s.Faults) > 1 && slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.IsOutage() }):
 				t.Errorf("seed %d: another fault may take a majority that an outage's judge counts on: %v", seed, s)
+			case slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == Restore }) && len(ended) > 1:
+				t.Errorf("seed %d: the keyspace that is restored may lack its majority: %v", seed, s)
 			case 2*len(lost) >= c.Replication:
 				t.Errorf("seed %d: half of %d replicas may lose data: %v", seed, c.Replication, s)
 			case destroys && len(ended) > max(len(lost), 2*one(len(lost) == 0)):

@@ -69,8 +69,6 @@ type raceCommand struct {
 	holdsName bool
 	// deletes and replaces say what the command does to a keyspace that has the name.
 	deletes, replaces bool
-	// isForced says that a deletion takes no seal.
-	isForced bool
 }
 
 // The commands of each kind of race. One that is listed twice is drawn twice as often.
@@ -232,7 +230,7 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 
 func deleteCommand(name string, call func(*client.Client, context.Context, string) error) raceCommand {
 	return raceCommand{
-		name: name, span: brief, deletes: true, isForced: strings.HasSuffix(name, "--unsafe-force"),
+		name: name, span: brief, deletes: true,
 		apply: ifExists(func(s *raceState) {
 			s.exists, s.unfinished, s.keys = false, false, ""
 			s.suspended, s.open, s.audits, s.quota = false, false, false, false

@@ -252,7 +252,8 @@ func (r *race) run() {
 	}
 
 	var watching *witness
-	if r.isWitnessed() {
+	// A standby may answer as its source.
+	if r.other == nil && slices.ContainsFunc(r.commands(), func(g *given) bool { return g.replaces }) {
 		watching = r.callWitness(r.name)
 	}
 	old := r.sealed(r.name)
@@ -272,10 +273,10 @@ func (r *race) run() {
 	})
 
 	r.hadMishap = r.dice.IntN(3) == 0
-	seals := func(g *given) bool { return g.replaces || g.deletes && !g.isForced }
+	seals := func(g *given) bool { return g.replaces || g.deletes }
 	isAtSeal := old != 0 && slices.ContainsFunc(r.commands(), seals) && r.dice.IntN(3) == 0
 	r.hadMishap = r.hadMishap || isAtSeal
-	hadKill := false
+	hadFault := false
 	if r.hadMishap {
 		m, ended := r.drawMishap(r.dice, max(brief, within-span(start.events)), seats[0].node), first
 		if isAtSeal {
@@ -286,23 +287,16 @@ func (r *race) run() {
 		r.await(m.at, ended)
 		m.strike(interrupt)
 		watching.ask(volley...) // a node that is back may have missed the swap
-		hadKill = m.site == r.crossing
+		hadFault = m.site == r.crossing
 	}
 	<-both
 	for i, commands := range r.operators {
 		for _, g := range commands {
-			g.besideKill, g.warnedOfSilence = hadKill, r.warnedOfSilence.Load()
+			g.besideFault, g.warnedOfSilence = hadFault, r.warnedOfSilence.Load()
 			r.note("\n      operator %d, from %d to %d: %s: %v", i, g.began, g.ended, g.name, g.err)
 		}
 	}
 	watching.judge()
-}
-
-// isWitnessed reports whether the race has a restore that must happen at one moment. A forced
-// deletion does not stop the keyspace first, and a standby may answer as its source.
-func (r *race) isWitnessed() bool {
-	has := func(is func(*given) bool) bool { return slices.ContainsFunc(r.commands(), is) }
-	return r.other == nil && has(func(g *given) bool { return g.replaces }) && !has(func(g *given) bool { return g.isForced })
 }
 
 // judge demands an order that explains the result.

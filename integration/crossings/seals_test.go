@@ -21,7 +21,10 @@ import (
 // its mishaps at the seal, which is an event of its own.
 
 // sealingSteps are the steps whose first command seals the keyspace that has the name.
-var sealingSteps = steps("restore a file", "restore from the backup", "delete", "delete --revoke", "set aside", "go back")
+var sealingSteps = steps(
+	"restore a file", "restore from the backup", "go back", "set aside",
+	"delete", "delete --revoke", "delete --unsafe-force", "delete --revoke --unsafe-force",
+)
 
 // sealFault is what a mishap at a seal does.
 type sealFault int
@@ -156,19 +159,23 @@ func (c sealTally) require(t *testing.T, all ...string) {
 
 // The seeds of the gate are too few to draw each fault at a seal.
 func TestFaultsBetweenSealAndSwap(t *testing.T) {
-	restoreBeside := func(name string, fault sealFault, demanded ...string) crossingStep {
-		return crossingStep{name, nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
-			w.disturbed, w.atSeals = map[string]int{}, sealTally{}
-			w.disturbsNext, w.sealsNext, w.faultAtSeal = true, k.group, fault
-			w.restoreFile(k)
-			w.atSeals.require(w.t, append(demanded, mishapAtSeal, answerOfSuccessor)...)
-			w.disturbed = nil
-		}}
-	}
-	tell(t, []story{{"restore", oneSite, steps("miss the swap", "kill the node", "cut it off", "kill group 0")}},
-		restoreBeside("miss the swap", cutsOffAnother),
-		restoreBeside("kill the node", killsAsked),
-		restoreBeside("cut it off", cutsOffAsked),
-		restoreBeside("kill group 0", killsCatalog, sealWithoutCatalog),
+	tell(t, []story{{"in turn", oneSite, steps("miss the swap", "kill the node", "cut it off", "kill group 0", "force")}},
+		besideSealFault("miss the swap", "restore a file", cutsOffAnother, answerOfSuccessor),
+		besideSealFault("kill the node", "restore a file", killsAsked, answerOfSuccessor),
+		besideSealFault("cut it off", "restore a file", cutsOffAsked, answerOfSuccessor),
+		besideSealFault("kill group 0", "restore a file", killsCatalog, answerOfSuccessor, sealWithoutCatalog),
+		besideSealFault("force", "delete --unsafe-force", killsAsked),
 	)
+}
+
+// besideSealFault returns a step of a story, which takes the step base with a fault at its seal.
+// demanded is what the tally must then have besides that.
+func besideSealFault(name, base string, fault sealFault, demanded ...string) crossingStep {
+	return crossingStep{name, nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
+		w.disturbed, w.atSeals = map[string]int{}, sealTally{}
+		w.disturbsNext, w.sealsNext, w.faultAtSeal = true, k.group, fault
+		w.stepCalled(base, crossingSteps()).do(w, k)
+		w.atSeals.require(w.t, append(demanded, mishapAtSeal)...)
+		w.disturbed = nil
+	}}
 }

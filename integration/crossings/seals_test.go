@@ -30,8 +30,8 @@ var sealingSteps = steps(
 type sealFault int
 
 const (
-	// killsAsked and cutsOffAsked strike the node that the operator has asked, which mostly has made
-	// the seal. Group 0 keeps its quorum, if it can spare a node.
+	// killsAsked and cutsOffAsked strike the node that the operator has asked, which mostly has
+	// made the seal. Group 0 keeps its quorum, if it can spare a node.
 	killsAsked sealFault = iota
 	cutsOffAsked
 	// killsCatalog takes group 0's quorum, so that nobody can finish or lift the seal.

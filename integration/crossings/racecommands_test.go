@@ -220,7 +220,7 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 			}
 			options := client.RestoreOptions{Replace: true, State: isState}
 			restored, err := c.RestoreKeyspace(ctx, r.name, bytes.NewReader(file), options)
-			if strings.Contains(strings.Join(restored.Notes, "\n"), "no replica of the replaced keyspace") {
+			if strings.Contains(strings.Join(restored.Notes, "\n"), "no majority of the replaced keyspace") {
 				r.warnedOfSilence.Store(true)
 			}
 			return err

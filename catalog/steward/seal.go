@@ -1,6 +1,7 @@
 package steward
 
 import (
+	"context"
 	"errors"
 
 	"flotilla/catalog"
@@ -17,21 +18,32 @@ const anyName = ""
 // sealer is the optional part of a Restorer that stops a keyspace before it loses its name.
 type sealer interface {
 	// SealForRemoval seals a keyspace for no successor, if it has a quorum. It first waits briefly
-	// for the end of another seal. lift undoes it, if the keyspace still has its name.
-	SealForRemoval(wire.GroupID) (lift func())
+	// for the end of another seal, and fails if that stays. lift undoes the seal, if the keyspace
+	// still has its name.
+	SealForRemoval(wire.GroupID) (lift func(), _ error)
 }
 
 // whileSealed calls remove, which takes the name from g for good. The seal decides between that and
 // a successor (ADR 0071). If the successor wins, the error is ErrNameMoved.
-func (a *Admin) whileSealed(g *catalog.Group, remove func() error) error {
+func (a *Admin) whileSealed(ctx context.Context, g *catalog.Group, remove func() error) error {
 	keyspaces, ok := a.s.restorer.(sealer)
 	if !ok || g.Name == "" || g.Until != 0 {
 		return remove()
 	}
-	lift := keyspaces.SealForRemoval(g.ID)
+	lift, rival := keyspaces.SealForRemoval(g.ID)
+	if rival != nil {
+		// The rival's swap may be committed already, at other nodes.
+		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+			return err
+		}
+	}
 	if err := checkStillNamed(a.s.cfg.Meta.View(), g.ID, g.Name); err != nil {
 		return err
 	}
+	if rival != nil {
+		return &wire.Error{Code: wire.CodeConflict, Group: g.ID, Cause: rival, Detail: "nothing was changed: try again"}
+	}
+
 	err := remove()
 	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
 		lift()
@@ -39,10 +51,11 @@ func (a *Admin) whileSealed(g *catalog.Group, remove func() error) error {
 	return err
 }
 
-// checkStillNamed fails if the keyspace id has got another name. One that is deleted, or still
-// being imported, passes.
+// checkStillNamed fails if the keyspace id has got another name, or another keyspace has got its
+// name. Otherwise one that is deleted, or still being imported, passes.
 func checkStillNamed(v *catalog.View, id wire.GroupID, name string) error {
-	if now := v.NameOf(id); name == anyName || now == "" || now == name {
+	_, isTaken := v.Keyspace(name)
+	if now := v.NameOf(id); name == anyName || now == name || (now == "" && !isTaken) {
 		return nil
 	}
 	return nameMoved(id)

@@ -65,7 +65,7 @@ func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name, newName str
 	}
 
 	g, _ := a.s.cfg.Meta.View().FindGroup(id)
-	err := a.whileSealed(&g, func() error {
+	err := a.whileSealed(ctx, &g, func() error {
 		r, err := a.s.propose(ctx, catalog.SetAside{ID: id, Name: name, NewName: newName, Until: until})
 		switch {
 		case err != nil || !r.Outcome.Refused():

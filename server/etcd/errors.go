@@ -24,6 +24,7 @@ func statusOf(err error) error {
 	if err == nil {
 		return nil
 	}
+	// This also finds the refusal of a seal, which is the cause of an error of the host.
 	if refusal, ok := errors.AsType[mvccwire.Refusal](err); ok {
 		return status.Error(codes.Code(refusal.Code()), refusal.Error())
 	}

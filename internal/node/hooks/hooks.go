@@ -36,7 +36,7 @@ type Keyspaces interface {
 	Unretire(context.Context, wire.GroupID) error
 	// SealForRemoval stops a keyspace that is about to be deleted or set aside. It is a part of its
 	// own. If it is missing, a successor may take the name at the same moment.
-	SealForRemoval(wire.GroupID) (lift func())
+	SealForRemoval(wire.GroupID) (lift func(), _ error)
 	// BackupLag says what the continuous backup lacks of a keyspace that is to be deleted. It is a
 	// part of its own. If it is missing, no deletion waits.
 	BackupLag(context.Context, wire.GroupID) steward.BackupLag

@@ -39,7 +39,7 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 - After 'cluster recover', the link stays. A keyspace that was switching counts as diverged, and its source stays fenced, because the lost
   replicas may have taken writes.
 - A restore over a keyspace that follows is refused. After the keyspace's switch, a restore keeps the link.
-  Only its replicas know of that link. If none answers, the restore goes ahead without the link, and its notes say so.
+  Only its replicas know of that link. Without their quorum, the restore may go ahead without the link, and warns of that.
 - Under a free name and in a copy, the link is dropped, and **the keyspace takes writes**.
 - After 'cluster restore', the keyspace goes on following, and its link is *inherited*. The restore may be a drill, so forwarding is off,
   and the link **fences nothing**: a planned switch is refused, and 'keyspace switch --source-lost' leaves the source writable.

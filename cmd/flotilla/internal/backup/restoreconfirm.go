@@ -47,18 +47,35 @@ func (x *restorer) confirmReplace(what string) error {
 		loss.Costs = append(loss.Costs, "its revision may fall: restart all its clients, or their watches stay silent")
 	}
 
+	wasLeaderless := x.isLeaderless()
+	if wasLeaderless {
+		loss.Costs = append(
+			loss.Costs,
+			"it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
+				"or they acknowledge writes that the restored keyspace lacks",
+			"without a quorum, a fence or a link that only its missing replicas had heard of is gone, "+
+				"and another site may then take writes too",
+		)
+	}
+	if err := x.sh.ConfirmLoss(x.BaseCtx, loss); err != nil {
+		return err
+	}
+	// The question may have been open for long, and the answer covers only the costs that it named.
+	if !wasLeaderless && x.isLeaderless() {
+		return fmt.Errorf("nothing was restored, because keyspace %s has lost its leader since the question: "+
+			"look at `flotilla status`, and repeat the command if you still want to", x.name)
+	}
+	return nil
+}
+
+// isLeaderless reports whether the cluster now sees no leader of the live keyspace.
+func (x *restorer) isLeaderless() bool {
 	for _, k := range runningKeyspaces(x.Connection) {
-		if k.Name == x.name && k.State == protocol.GroupLeaderless {
-			loss.Costs = append(
-				loss.Costs,
-				"it has no reachable leader: if its nodes run and are only cut off, stop them first, "+
-					"or they acknowledge writes that the restored keyspace lacks",
-				"without a quorum, a fence or a link that only its missing replicas had heard of is gone, "+
-					"and another site may then take writes too",
-			)
+		if k.Name == x.name {
+			return k.State == protocol.GroupLeaderless
 		}
 	}
-	return x.sh.ConfirmLoss(x.BaseCtx, loss)
+	return false
 }
 
 // confirmNew is used if the restore replaces no keyspace, but creates one named x.targetName. It

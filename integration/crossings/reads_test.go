@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 
 	"flotilla"
@@ -94,6 +95,10 @@ var crossingReads = []crossingRead{
 	{ops.BackupSettings, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		b, err := c.BackupSettings(w.ctx())
 		return b.Equal(w.view().Backup()), true, err
+	}},
+	{ops.ShowBackupPlaces.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		places, err := ops.ShowBackupPlaces.Call(w.ctx(), c, ops.None{})
+		return slices.Contains(places.Former, ops.FormerPlace{Place: w.view().Backup().To}), false, err
 	}},
 	{ops.ShowUpgrade.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		u, err := ops.ShowUpgrade.Call(w.ctx(), c, ops.None{})

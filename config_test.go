@@ -74,13 +74,13 @@ func TestOnlyAGivenRateLimitsTransfersAtTheFirstStart(t *testing.T) {
 	}
 }
 
-func TestErrorOfVetThatPanicsIsLeftToTheLeader(t *testing.T) {
+func TestErrorOfVetThatPanicsIsARefusal(t *testing.T) {
 	for _, noGoexit := range []bool{false, true} {
 		vet := func([]byte) error { return (*fs.PathError)(nil) }
 		h := &Host{cfg: Config{Vet: vet, NoGoexit: noGoexit}}
-		needed := h.versionNeededBy("", nil)
-		if needed != 0 {
-			t.Errorf("NoGoexit %v: the command needs version %d", noGoexit, needed)
+		needed, refusal := h.vetAtProposer("", nil)
+		if needed != 0 || refusal == nil {
+			t.Errorf("NoGoexit %v: the command needs version %d, and the refusal is %v", noGoexit, needed, refusal)
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"flotilla"
 	"flotilla/client/protocol"
@@ -136,5 +138,19 @@ func TestARestoreActsOnlyOnTheTenantThatWasConfirmed(t *testing.T) {
 		expect(false, first, false)
 		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
 		expect(true, 0, true)
+	})
+}
+
+func TestAClientCannotMarkAWriteToPassASeal(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		conn := c.Dial(1, "default")
+		wantValue(t, conn, "k", "")
+		put := &pb.PutRequest{Key: []byte("k"), Value: []byte("v")}
+		put.ProtoReflect().SetUnknown(mvccwire.DespiteRetirement(nil))
+
+		_, err := pb.NewKVClient(conn).Put(t.Context(), put)
+		wantError(t, equal(status.Code(err), codes.PermissionDenied), nil)
+		wantValue(t, conn, "k", "")
 	})
 }

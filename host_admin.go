@@ -45,7 +45,7 @@ import (
 //	AddNode(ctx context.Context, id NodeID, addr string) error
 //	MoveNode(ctx context.Context, id NodeID, addr string) error
 //	DrainNode(ctx context.Context, id NodeID) error
-//	ForceDrainNode(ctx context.Context, id NodeID) error
+//	DrainNodeIfSafe(ctx context.Context, id NodeID) error
 //	UndrainNode(ctx context.Context, id NodeID) error
 //	RemoveNode(ctx context.Context, id NodeID, how steward.Removal) error
 //

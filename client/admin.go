@@ -39,16 +39,16 @@ func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
 
-// DrainNode moves all leaderships and replicas away from a node, which stays a member. A node from
-// version 0.8 on refuses it as unsafe if too few other nodes are up to take the replicas.
+// DrainNode moves all leaderships and replicas away from a node, which stays a member. It does not
+// check that enough other nodes are up to take the replicas.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
-	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id, Text: protocol.DrainIfSafe})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 }
 
-// ForceDrainNode is like DrainNode, but accepts that groups are left with fewer replicas than they
-// want.
-func (c *Client) ForceDrainNode(ctx context.Context, id wire.NodeID) error {
-	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
+// DrainNodeIfSafe is like DrainNode, but a node from version 0.8 on refuses it as unsafe if too few
+// other nodes are up to take the replicas.
+func (c *Client) DrainNodeIfSafe(ctx context.Context, id wire.NodeID) error {
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id, Text: protocol.DrainIfSafe})
 }
 
 // UndrainNode undoes DrainNode, so that the node can get replicas again. It also cancels an

@@ -81,9 +81,9 @@ func removeNode(how steward.Removal) adminFunc {
 
 func drainNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 	if isForced := a.Text == ""; isForced {
-		return 0, "", host.Admin().ForceDrainNode(ctx, a.Node)
+		return 0, "", host.Admin().DrainNode(ctx, a.Node)
 	}
-	return 0, "", host.Admin().DrainNode(ctx, a.Node)
+	return 0, "", host.Admin().DrainNodeIfSafe(ctx, a.Node)
 }
 
 func undrainNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {

@@ -32,10 +32,10 @@ func TestAdministrationOverQUIC(t *testing.T) {
 		"remove": {func() error { return cl.RemoveNode(ctx, 2) }, protocol.Admin{Op: protocol.OpRemoveNode, Node: 2}},
 		"force":  {func() error { return cl.ForceRemoveNode(ctx, 2) }, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: 2}},
 		"safe drain": {
-			func() error { return cl.DrainNode(ctx, 2) },
+			func() error { return cl.DrainNodeIfSafe(ctx, 2) },
 			protocol.Admin{Op: protocol.OpDrainNode, Node: 2, Text: protocol.DrainIfSafe},
 		},
-		"drain":    {func() error { return cl.ForceDrainNode(ctx, 2) }, protocol.Admin{Op: protocol.OpDrainNode, Node: 2}},
+		"drain":    {func() error { return cl.DrainNode(ctx, 2) }, protocol.Admin{Op: protocol.OpDrainNode, Node: 2}},
 		"undrain":  {func() error { return cl.UndrainNode(ctx, 2) }, protocol.Admin{Op: protocol.OpUndrainNode, Node: 2}},
 		"move":     {func() error { return cl.MoveNode(ctx, 2, "b:1") }, protocol.Admin{Op: protocol.OpMoveNode, Node: 2, Text: "b:1"}},
 		"delete":   {func() error { return cl.DeleteGroup(ctx, 5) }, protocol.Admin{Op: protocol.OpDeleteGroup, Group: 5}},

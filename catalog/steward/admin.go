@@ -117,16 +117,15 @@ const (
 )
 
 // DrainNode moves leaderships and replicas away from a node, which stays a member. It refuses a
-// node that is being removed. If too few other nodes are up to take the replicas, the error is
-// CodeUnsafe.
+// node that is being removed. It accepts that groups are left with fewer replicas than they want.
 func (a *Admin) DrainNode(ctx context.Context, id wire.NodeID) error {
-	return a.setState(ctx, id, catalog.NodeDraining, Gently)
+	return a.setState(ctx, id, catalog.NodeDraining, Force)
 }
 
-// ForceDrainNode is like DrainNode, but accepts that groups are left with fewer replicas than they
-// want.
-func (a *Admin) ForceDrainNode(ctx context.Context, id wire.NodeID) error {
-	return a.setState(ctx, id, catalog.NodeDraining, Force)
+// DrainNodeIfSafe is like DrainNode, but fails with CodeUnsafe if too few other nodes are up to
+// take the replicas.
+func (a *Admin) DrainNodeIfSafe(ctx context.Context, id wire.NodeID) error {
+	return a.setState(ctx, id, catalog.NodeDraining, Gently)
 }
 
 // UndrainNode lets a node that was drained, or is leaving, take replicas again.

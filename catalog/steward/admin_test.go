@@ -120,11 +120,11 @@ func TestOnlyOneOfTwoDrainsPasses(t *testing.T) {
 		_, err := a.CreateGroup(ctx, "", []wire.NodeID{1, 2})
 		must(t, err)
 
-		s.cfg.Meta = &overtakingMeta{m, func() { must(t, a.DrainNode(ctx, order[0])) }}
-		if err := a.DrainNode(ctx, order[1]); wire.CodeOf(err) != wire.CodeUnsafe {
+		s.cfg.Meta = &overtakingMeta{m, func() { must(t, a.DrainNodeIfSafe(ctx, order[0])) }}
+		if err := a.DrainNodeIfSafe(ctx, order[1]); wire.CodeOf(err) != wire.CodeUnsafe {
 			t.Errorf("drains of %v: the second has ended with %v", order, err)
 		}
-		must(t, a.DrainNode(ctx, order[0]))
-		must(t, a.ForceDrainNode(ctx, order[1]))
+		must(t, a.DrainNodeIfSafe(ctx, order[0]))
+		must(t, a.DrainNode(ctx, order[1]))
 	}
 }

@@ -104,7 +104,7 @@ func TestDrainOutlastsMovesUnderWay(t *testing.T) {
 	_, err := s.Admin().CreateGroups(t.Context(), "", 160)
 	must(t, err)
 	s.cfg.Meta = &busyMeta{m, 160 / 8 * 4}
-	testenv.NoError(t, s.Admin().ForceDrainNode(t.Context(), 2))
+	testenv.NoError(t, s.Admin().DrainNode(t.Context(), 2))
 }
 
 func TestUnconfirmedRefusalIsNotFinal(t *testing.T) {

@@ -126,7 +126,7 @@ func (a *Admin) importStaged(
 
 	v := a.s.cfg.Meta.View()
 	switch g, _ := v.FindGroup(i.ID); {
-	case g.Deleted && hasSuccessor(v, i.Name, tenant):
+	case g.Deleted && (hasEnded || tenant != 0) && hasSuccessor(v, i.Name, tenant):
 		// The import waits for all voters, but a majority is enough to replace the keyspace, as the
 		// first copy of a follower does at once.
 		return i.ID, nil

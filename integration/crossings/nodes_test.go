@@ -106,7 +106,7 @@ var memberSteps = []crossingStep{
 		rows(ops.DrainNode),
 		onCluster(2, func(w *crossing) bool { return len(w.takingReplicas()) >= 3 }),
 		func(w *crossing, _ *tenant) {
-			w.must(w.give(callFor((*client.Client).ForceDrainNode, w.drawNode(w.in(up)))))
+			w.must(w.give(callFor((*client.Client).DrainNode, w.drawNode(w.in(up)))))
 		},
 	},
 	{

@@ -272,7 +272,7 @@ func memberCommands() []raceCommand {
 		removal.span, removal.hasOtherRefusals = lengthy, true // it counts the voters of each group
 		all = append(all,
 			removal,
-			memberCommand(fmt.Sprint("drain ", i), i, (*client.Client).ForceDrainNode, drain),
+			memberCommand(fmt.Sprint("drain ", i), i, (*client.Client).DrainNode, drain),
 			memberCommand(fmt.Sprint("undrain ", i), i, (*client.Client).UndrainNode, undrain),
 		)
 	}

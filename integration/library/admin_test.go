@@ -238,7 +238,7 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 		for name, do := range map[string]func() error{
 			"add":     func() error { return admin.AddNode(ctx, 9, "a:1") },
 			"remove":  func() error { return admin.RemoveNode(ctx, 1, flotilla.Force) },
-			"drain":   func() error { return admin.ForceDrainNode(ctx, 1) },
+			"drain":   func() error { return admin.DrainNode(ctx, 1) },
 			"undrain": func() error { return admin.UndrainNode(ctx, 1) },
 			"move":    func() error { return admin.MoveNode(ctx, 1, "a:1") },
 			"create": func() error {
@@ -256,7 +256,7 @@ func TestBehindNodeAdministersNothing(t *testing.T) {
 			}
 		}
 		full.Store(false)
-		eventually(t, "node 3 administers", func() bool { return admin.ForceDrainNode(ctx, 1) == nil })
+		eventually(t, "node 3 administers", func() bool { return admin.DrainNode(ctx, 1) == nil })
 	})
 }
 

@@ -120,7 +120,7 @@ func TestLeaderThatIsCutOffHandsOverOnce(t *testing.T) {
 		// Only a node that is being drained reaches the source, and the drain wins.
 		f.block(preferred%3+1, (preferred+1)%3+1)
 		w.within(40*time.Second, "the way back", func() bool { return w.Leader("copy") == preferred })
-		w.ok(nil, w.running().Host.Admin().ForceDrainNode(w.t.Context(), preferred))
+		w.ok(nil, w.running().Host.Admin().DrainNode(w.t.Context(), preferred))
 		w.within(15*time.Second, "the drain", func() bool { return w.Leader("copy") != preferred })
 		time.Sleep(5 * time.Second) // placement may choose once more
 		w.wantNoElectionFor(20 * time.Second)

@@ -27,7 +27,7 @@ func TestADayOfMovesAndRestoresSetsNothingAside(t *testing.T) {
 			id = c.replace(leader, "a", id).Group
 
 			drained := c.leader(id).host.NodeID()
-			check(t, leader.host.Admin().ForceDrainNode(t.Context(), drained))
+			check(t, leader.host.Admin().DrainNode(t.Context(), drained))
 			c.wait(10 * time.Second)
 			if g, _ := leader.host.View().FindGroup(id); g.Members.Contains(drained) {
 				t.Fatalf("the replica at node %d has not moved", drained)

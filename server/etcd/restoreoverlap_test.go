@@ -99,7 +99,7 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 			export := exportOf(t, admin, "original")
 
 			create := sync.OnceFunc(func() {
-				wantError(t, admin.ForceDrainNode(ctx, 1), nil) // it restores, and gets no replica
+				wantError(t, admin.DrainNode(ctx, 1), nil) // it restores, and gets no replica
 				c.Create("a")
 				wantError(t, admin.SetKeyspace(ctx, "a", "replication", "1"), nil)
 				// The answer of a replica without any command would not count.

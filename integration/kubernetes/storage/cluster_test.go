@@ -62,7 +62,7 @@ func startCluster(t *testing.T, progress string, replicated bool) *cluster {
 	})
 	must(t, err)
 	t.Cleanup(func() { _ = c.admin.Close() })
-	must(t, c.admin.ForceDrainNode(ctx, wire.NodeID(c.drained.ID)))
+	must(t, c.admin.DrainNode(ctx, wire.NodeID(c.drained.ID)))
 	must(t, rig.Eventually(ctx, c.checkDrained))
 
 	server := httptest.NewServer(c)

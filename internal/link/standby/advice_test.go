@@ -89,7 +89,7 @@ func TestTheWayBackWorksAtADrainedNode(t *testing.T) {
 		b.apply("%s", a.declaration(""))
 		b.awaitCopies("default")
 		b.switchOver(ops.SwitchRequest{IgnoreWriters: true}, "default")
-		a.ok(nil, a.admin.ForceDrainNode(a.ctx(), 2))
+		a.ok(nil, a.admin.DrainNode(a.ctx(), 2))
 		settle()
 
 		drained, err := client.Direct(a.NativeConfig(2, pki.AllRights()))

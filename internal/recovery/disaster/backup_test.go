@@ -485,7 +485,7 @@ func TestInterruptedRestoresAreRepeated(t *testing.T) {
 }
 
 func TestADrainedSurvivorTakesWhatTheBackupHas(t *testing.T) {
-	drain := func(c *lagging) { testenv.Must(c.t, c.admin.ForceDrainNode(c.t.Context(), 1)) }
+	drain := func(c *lagging) { testenv.Must(c.t, c.admin.DrainNode(c.t.Context(), 1)) }
 	simulateLagging(t, catalog.Backup{}, drain, func(t *testing.T, c *lagging) {
 		c.put(2, "shop", "late")
 		c.loseOthers()
@@ -505,7 +505,7 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 		admin, err := client.Dial(s.ctx, s.NativeConfig(1, pki.AllRights()))
 		testenv.Must(t, err)
 		defer admin.Close()
-		testenv.Must(t, admin.ForceDrainNode(s.ctx, 1))
+		testenv.Must(t, admin.DrainNode(s.ctx, 1))
 		time.Sleep(time.Second)
 		only, err := client.Direct(s.NativeConfig(1, pki.AllRights()))
 		testenv.Must(t, err)

@@ -152,6 +152,10 @@ func chainRoutes(v *catalog.View, ca *x509.Certificate, own Binding) (routes []c
 	for _, id := range append(signedBy(v, ca), IssuerOf(ca)) {
 		b, _ := Find(v, id)
 		if b.rank != noRank && b.rank < own.rank && b.home != own.home {
+			if id == IssuerOf(ca) {
+				// A record for the issuer would also move the clients of its other intermediates.
+				id = IDOf(ca)
+			}
 			winner := Binding{home: b.home, rank: min(inheritedRank, own.rank-1)}
 			routes = append(routes, nextRecord(caPrefix+string(id), winner))
 		}

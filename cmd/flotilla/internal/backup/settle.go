@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/server/backup"
@@ -50,6 +52,11 @@ func backupSettle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				Yes:      yes,
 			}
 			err = c.ConfirmAndRun(sh, loss, func(ctx context.Context) (err error) {
+				if !yes {
+					if err := checkStillListed(ctx, c, q, list); err != nil {
+						return err
+					}
+				}
 				list, err = ops.SettleLacking.Call(ctx, c, q)
 				return err
 			})
@@ -59,6 +66,16 @@ func backupSettle(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 		return printLacking(sh, c.Mode, list)
 	})
+}
+
+// checkStillListed fails if q covers other writes now than those that the question has shown.
+func checkStillListed(ctx context.Context, c connect.Connection, q ops.LackingRequest, shown ops.LackingList) error {
+	now, err := ops.ShowLacking.Call(ctx, c, q)
+	if err == nil && (now.More != shown.More || !slices.Equal(now.Keyspaces, shown.Keyspaces)) {
+		changed := errors.New("nothing was settled, because the list has changed since the question")
+		return exit.New(exit.Precondition, changed, "repeat the command")
+	}
+	return err
 }
 
 func describeSettling(list ops.LackingList) string {

@@ -124,9 +124,9 @@ func memberDrain(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 
 		message := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
-		drain := c.DrainNode
+		drain := c.DrainNodeIfSafe
 		if force {
-			drain = c.ForceDrainNode
+			drain = c.DrainNode
 		} else if err := checkDrain(ctx, c, id); err != nil {
 			return err
 		}

@@ -298,8 +298,9 @@ func (h *Host) constructDeleted(id GroupID) (StateMachine, error) {
 func (h *Host) deletedGroupConfig(id GroupID, construct constructor) multiraft.GroupConfig {
 	m, err := construct()
 	if d, durable := m.(Durable); durable && err == nil {
-		if !machinestate.OwnershipIn(h.cfg.Dir).Has(id) {
-			// The state was refused, or is from before a rejoin, so it must not be erased.
+		if h.registerMachine(id, m) || !machinestate.OwnershipIn(h.cfg.Dir).Has(id) {
+			// The state is another group's too, was refused, or is from before a rejoin. So it must
+			// not be erased.
 			return multiraft.GroupConfig{ID: id, Fault: errDeleted}
 		}
 		// Durable promises that Applied is called before any other method.

@@ -6,6 +6,8 @@ import (
 	"io"
 	"testing"
 
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/mvccwire"
@@ -25,7 +27,8 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 	must(t, w.Close())
 	for copies, refused := range map[int]bool{2: true, 5: false} {
 		m := builder{
-			cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }},
+			cfg:  &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }},
+			plan: birth.Refounding{Old: new(catalog.View)},
 		}
 		must(t, m.writeKeyspace(io.Discard, saved.Snapshot{Body: bytes.NewReader(stream.Bytes())}, wire.Membership{}))
 		if err := m.checkSpace(t.TempDir()); fileutil.IsDiskFull(err) != refused {

@@ -102,7 +102,8 @@ func (m *Manager) follow(
 	}
 	if mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
-			return followService.Call(ctx, m.host, node, followRequest{name, o})
+			seen := ops.SeenIn(ops.ForName(ctx, name))
+			return followService.Call(ctx, m.host, node, followRequest{name, o, seen.Tenant})
 		}
 	}
 	if !o.Anew {

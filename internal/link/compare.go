@@ -201,7 +201,9 @@ func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err 
 func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
 	c.result.Difference = d
 	if c.onDifference == onlyReport {
-		return nil
+		// No switch may rely on an earlier comparison any longer.
+		_, err := c.r.change(ctx, linkwire.Change{Step: linkwire.Compared})
+		return err
 	}
 	reason := d.Detail
 	// The detail of a difference in the hash names no key, and can be stored as it is.

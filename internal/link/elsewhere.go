@@ -6,6 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
@@ -30,6 +31,8 @@ var (
 type followRequest struct {
 	Name    string
 	Options Options
+	// Tenant is the tenant that the operator has seen under the name, or 0.
+	Tenant uint64 `record:",optional"`
 }
 
 // findNodeFor returns another node that should run the command for the source s, or 0. failure is
@@ -72,6 +75,7 @@ func (m *Manager) serveIdentify(ctx context.Context, _ flotilla.NodeID, s linkwi
 func (m *Manager) serveFollow(ctx context.Context, _ flotilla.NodeID, q followRequest) (flotilla.Imported, error) {
 	ctx, cancel := mergeContexts(ctx, m.ctx)
 	defer cancel()
+	ctx = ops.WithSeen(ctx, ops.Seen{Name: q.Name, Tenant: q.Tenant})
 	// false forbids passing the command on again.
 	return m.follow(ctx, q.Name, q.Options, false)
 }

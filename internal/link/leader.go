@@ -161,7 +161,7 @@ func (m *Manager) checkRunnerExpected(ctx context.Context, id flotilla.GroupID, 
 		return &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
 	}
 	// A group has a FormerName once another group has taken over its name.
-	if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
+	if g, _ := m.host.View().FindGroup(id); g.FormerName != "" && !(evenIfPaused && l.HasOnlyAbortedAttempts()) {
 		return conflictf("a newer copy has replaced the keyspace: try again")
 	}
 	pausedRunnerServes := evenIfPaused && l.MayHaveStrayFence()

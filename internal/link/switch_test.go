@@ -200,6 +200,21 @@ func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 	})
 }
 
+func TestKeyspaceThatIsSetAsideLiftsALateAlarm(t *testing.T) {
+	switchable(t, func(t *testing.T, w *testCluster) {
+		id, admin := w.id(), w.running().Host.Admin()
+		begin := linkwire.Change{Step: linkwire.Begin, Attempt: 1}
+		w.ok(w.running().Host.Group(id).Propose(t.Context(), begin.Command()))
+		w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
+		w.ok(admin.SetKeyspaceAside(t.Context(), "copy"))
+		time.Sleep(5 * time.Second) // simulated time, in which the link's runner stops
+
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 1)
+		w.awaitUnfenced()
+		w.ok(nil, w.links().Settle(t.Context(), id))
+	})
+}
+
 func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		for id := range uint64(linkwire.MaxUnlifted) {

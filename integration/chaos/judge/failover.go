@@ -136,11 +136,7 @@ func (f *Failovers) AddTest() {
 func (f *Failovers) Stats() LoadStats {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	stats := LoadStats{LeadersLost: f.tests, CoveredAtLeaders: f.atLeaders.covered}
-	if f.tests > 0 {
-		stats.Judges = []Name{SurvivesLeader}
-	}
-	return stats
+	return LoadStats{LeadersLost: f.tests, CoveredAtLeaders: f.atLeaders.covered}
 }
 
 func add[T any](f *Failovers, list *[]T, item T) {

@@ -227,7 +227,7 @@ func TestSurvivorsThatWereTestedMustBeJudged(t *testing.T) {
 	}{
 		"a covered write":        {func(*story) {}, 3, "", ""},
 		"no test":                {electSlowly, 0, "", ""},
-		"a long election":        {electSlowly, 1, RealLoad, "nothing to check"},
+		"a long election":        {electSlowly, 3, RealLoad, "took a leader away"},
 		"one leader missed":      {(*story).killFollower, 1, "", ""},
 		"only followers covered": {(*story).killFollower, 3, RealLoad, "took a leader away"},
 		"nothing promised":       {func(s *story) { s.setLevel(level.Version05) }, 3, "", ""},

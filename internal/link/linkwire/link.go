@@ -132,6 +132,11 @@ func (l Link) MayHaveStrayFence() bool {
 	return l.State == Switching || (l.Follows() && len(l.Unlifted) > 0)
 }
 
+// HasOnlyAbortedAttempts reports whether l may have a stray fence, and no attempt is under way. A
+// keyspace that has lost its name may lift only such fences, since a successor that was restored
+// from a later state may have finished the attempt.
+func (l Link) HasOnlyAbortedAttempts() bool { return l.MayHaveStrayFence() && l.State != Switching }
+
 // IsInherited reports whether the link must not fence its source, because its cluster was restored
 // and may be a drill. A restore below upgrade level 8 leaves only the cause as the mark.
 func (l Link) IsInherited() bool { return l.Inherited || l.Cause == CauseInherited }

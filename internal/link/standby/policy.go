@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
@@ -251,7 +252,20 @@ func (c *comparison) seesAllOriginals() bool {
 		return k != nil && (!k.Known || k.link.Follows())
 	}
 	return len(c.problems.names[missingThere]) == 0 &&
-		!slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy)
+		!slices.ContainsFunc(c.problems.names[unanswered], mayBeCopy) &&
+		!slices.ContainsFunc(c.problems.names[followsAnother], c.mayGetOriginalBack)
+}
+
+// mayGetOriginalBack reports whether a keyspace follows the source through URLs that name no
+// keyspace, and the source has nothing with the ids that its link has pinned. Its original may then
+// come back under the same name, in place of the tenant that has the name now.
+func (c *comparison) mayGetOriginalBack(name string) bool {
+	k := c.keyspacesHere[name]
+	_, named := source.CutKeyspace(k.link.Endpoints)
+	originals := slices.Collect(maps.Values(c.keyspacesThere))
+	return named == "" &&
+		linkwire.ShareAMember(k.link.Endpoints, c.declared.Of) &&
+		!slices.ContainsFunc(originals, k.isLinkedToTenantOf)
 }
 
 // changed returns the keyspaces that the plan changes, sorted.

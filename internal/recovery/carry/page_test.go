@@ -44,6 +44,7 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 - After 'cluster restore', the keyspace goes on following, and its link is *inherited*. The restore may be a drill, so forwarding is off,
   and the link **fences nothing**: a planned switch is refused, and 'keyspace switch --source-lost' leaves the source writable.
   A keyspace that was switching counts as diverged, and one that had switched loses its link.
+- If the backup is from below upgrade level 8, **promote no keyspace that has diverged**: it may fence the source.
 - To rehearse a failover in a drill, cut the restored cluster off from the source, and switch with '--source-lost --ignore-writers'.
 - At the real standby, apply the declaration again. That adopts the inherited links, so that they fence again.
   Without a declaration, run 'keyspace set-aside' and then 'keyspace follow'.

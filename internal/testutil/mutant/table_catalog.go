@@ -31,7 +31,7 @@ var catalogFaults = []Mutant{
 	{
 		Name: "change-stays-with-replaced", Breaks: "a closing or a setting beside a restore is acknowledged, and lost",
 		Killer: "catalog/steward TestAChangeFollowsTheNameToARestoredKeyspace",
-		Edits:  []Edit{{"catalog/steward/byname.go", "if !found || holder == id ||", "if FAULT || !found || holder == id ||"}},
+		Edits:  []Edit{{"catalog/steward/byname.go", "if !hasMoved ||", "if FAULT || !hasMoved ||"}},
 	},
 	{
 		Name: "apply-again", Breaks: "applies commands again that were applied before a restart",

@@ -3,6 +3,7 @@ package steward
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
@@ -41,7 +42,7 @@ func (a *Admin) whileSealed(ctx context.Context, g *catalog.Group, remove func()
 		return err
 	}
 	if rival != nil {
-		return &wire.Error{Code: wire.CodeConflict, Group: g.ID, Cause: rival, Detail: "nothing was changed: try again"}
+		return &wire.Error{Code: wire.CodeConflict, Group: g.ID, Cause: fmt.Errorf("nothing was changed: %w", rival)}
 	}
 
 	err := remove()
@@ -62,5 +63,5 @@ func checkStillNamed(v *catalog.View, id wire.GroupID, name string) error {
 }
 
 func nameMoved(id wire.GroupID) error {
-	return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: ErrNameMoved, Detail: "nothing was changed"}
+	return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: fmt.Errorf("nothing was changed: %w", ErrNameMoved)}
 }

@@ -118,7 +118,13 @@ var clusterRemedies = []remedy{
 		func(w *crossing, a advised) bool { return a.keyspace != "" && w.whole() && !w.lacksQuorum() },
 		func(w *crossing, a advised) {
 			w.releaseReplaced(a.keyspace)
-			w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace))
+			// The deletion of one that awaits the backup is refused until the backup has caught up.
+			w.eventually(shipRound, func() error {
+				if _, isKept := w.view().Keyspace(a.keyspace); !isKept {
+					return nil
+				}
+				return w.operator().DeleteKeyspace(w.ctx(), a.keyspace)
+			})
 		},
 	},
 	{

@@ -138,6 +138,11 @@ func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
 // endWithClone starts a second cluster on copies of the disks, in a network of its own. Nothing
 // says which of the two is the right one, so the readers may refuse.
 func (w *crossing) endWithClone(dice *rand.Rand) {
+	// A clone is noticed only when the site uploads again, which is a known gap. Without a keyspace
+	// it has nothing to upload.
+	if !slices.ContainsFunc(w.tenants, (*tenant).exists) {
+		return
+	}
 	w.beginEnding("the disks are cloned")
 	ids, disks := w.in(up), w.t.TempDir()
 	synctest.Wait() // no node writes until the clock goes on

@@ -55,7 +55,8 @@ var (
 	notFencedYet = cause{
 		findings.StandbyConflict,
 		phrase.Words("the other cluster has taken over and has not fenced this one yet, so both take writes"),
-		phrase.Next("not_fenced_yet", "keep clients away from this cluster, and see why the other does not reach it in `flotilla status` there"),
+		phrase.Next("not_fenced_yet", "keep clients away from this cluster, and see in `flotilla status` at the other why it has not fenced; "+
+			"if it never will, run `flotilla keyspace set-aside {keyspace}` here"),
 	}
 	bothFollow = cause{
 		findings.StandbyConflict,

@@ -122,6 +122,30 @@ func TestAChangeFollowsTheNameToARestoredKeyspace(t *testing.T) {
 	}
 }
 
+// forgetfulMeta loses the answer to the first proposal, and then lets another change into group 0.
+type forgetfulMeta struct{ overtakenMeta }
+
+func (m *forgetfulMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
+	reply, err := m.fakeMeta.ProposeMeta(ctx, command)
+	if rival := m.rival; rival != nil {
+		m.rival = nil
+		rival()
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome}
+	}
+	return reply, err
+}
+
+func TestASwapWhoseAnswerWasLostIsNotReportedAsRefused(t *testing.T) {
+	s, m, live, successor := stewardDuringARestore(t)
+	s.cfg.Meta = &forgetfulMeta{overtakenMeta{m, func() {
+		m.mustApply(t, catalog.SetAside{ID: successor.ID, Name: "a", NewName: "a-aside", Until: catalog.Forever})
+	}}}
+	_, err := s.swap(t.Context(), successor.ID, live.ID, "a", catalog.Policy{})
+	if wire.CodeOf(err) != wire.CodeUnknownOutcome {
+		t.Errorf("the keyspaces are %v, and the swap has ended with %v", m.View().Keyspaces(), err)
+	}
+}
+
 func TestOfTwoAddressesForANewNodeOneIsRefused(t *testing.T) {
 	for rivals, want := range map[string]wire.Code{"127.0.0.1:7": 0, "127.0.0.1:8": wire.CodeConflict} {
 		s, m := newTestSteward(t)

@@ -115,10 +115,12 @@ var clusterRemedies = []remedy{
 	{
 		steps("replaced_kept/copy_and_look"),
 		common,
-		func(w *crossing, a advised) bool { return a.keyspace != "" && w.whole() && !w.lacksQuorum() },
+		func(w *crossing, a advised) bool {
+			return a.keyspace != "" && w.whole() && !w.lacksQuorum() && !w.bucketAway
+		},
 		func(w *crossing, a advised) {
 			w.releaseReplaced(a.keyspace)
-			// The deletion of one that awaits the backup is refused until the backup has caught up.
+			// The deletion of a kept keyspace is refused until the backup has caught up.
 			w.eventually(shipRound, func() error {
 				if _, isKept := w.view().Keyspace(a.keyspace); !isKept {
 					return nil

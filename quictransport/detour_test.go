@@ -172,6 +172,26 @@ func TestRestartedNodeConnectsByADetour(t *testing.T) {
 	})
 }
 
+// Such a path is never silent, so only the detour before the restart shows that it is broken.
+func TestDetourAroundANarrowPathOutlastsARestart(t *testing.T) {
+	mesh(t, 3, nil, func(t *testing.T, w *testNetwork, nodes []*node) {
+		w.sim.Disturb(onPair(nodes[0], nodes[1], func(datagram []byte) bool { return len(datagram) > 1000 }))
+		slowestRequest(t, nodes[0], nodes[1], 3000, 7*time.Second)
+		nodes[1].Kill()
+		after(2 * time.Second)
+		nodes[1] = nodes[1].restart(nil)
+		connectAll(t, nodes...)
+		for range 10 {
+			nodes[0].expectDetours(t, Detour{Peer: 2, Via: 3})
+			after(300 * time.Millisecond)
+		}
+
+		w.sim.Heal()
+		after(3 * time.Second)
+		nodes[0].expectDetours(t)
+	})
+}
+
 func TestDetourHasOneHop(t *testing.T) {
 	mesh(t, 4, nil, func(t *testing.T, w *testNetwork, nodes []*node) {
 		for _, pair := range [][2]int{{0, 2}, {0, 3}, {1, 3}} {

@@ -83,6 +83,9 @@ type path struct {
 	viaAt, envelopesSince, envelopeAt tick
 	// reported is the third node of the detour that was last reported, or NoNode.
 	reported wire.NodeID
+	// wasBridged says that the path has not been sound since a detour was reported. It outlasts the
+	// connection, because a restart of the peer mends no path.
+	wasBridged bool
 
 	lossScore int64
 	// heardInStall counts the ticks of the present stall in which the peer was heard.

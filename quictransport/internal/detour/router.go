@@ -96,6 +96,9 @@ func (r *Router) Connected(peer wire.NodeID, addr *net.UDPAddr, hop *Hop) {
 	}
 	if p.hop != hop {
 		p.reading, p.lossScore, p.envelopesSince = Reading{}, 0, r.now
+		if p.wasBridged {
+			p.accusedAt, p.echoRun = r.now, 0
+		}
 	}
 	if !p.hasDetour(r.now) {
 		p.heardAt = r.now
@@ -218,8 +221,11 @@ func (r *Router) Tick(isOff bool) (changes []Detour) {
 			}
 		default:
 			r.resendLast(p)
-			via = p.reported // It may only have a gap.
+			if r.now-p.envelopeAt <= relapseTime {
+				via = p.reported // It may only have a gap.
+			}
 		}
+		p.wasBridged = via != wire.NoNode || (p.wasBridged && !p.isSound())
 		if via != p.reported {
 			p.reported = via
 			changes = append(changes, Detour{p.peer, via})
@@ -296,15 +302,15 @@ func (r *Router) search(p *path, isSuitable func(*path) bool) []*path {
 	return append(thirds, thirds...)[first:][:searchWidth]
 }
 
-// Detours returns the detours that have lasted, and those without which a peer would not be heard
-// now, sorted by peer. A new one counts at once, because its third node must not be stopped.
+// Detours returns the detours that have lasted, sorted by peer. A new one counts at once if its
+// path is silent or known to be broken, because its third node must not be stopped.
 func (r *Router) Detours() (all []Detour) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.paths {
 		switch {
 		case p.hop == nil:
-		case p.hasDetour(r.now) && p.isSilent(r.now):
+		case p.hasDetour(r.now) && (p.isSilent(r.now) || p.wasBridged):
 			all = append(all, Detour{p.peer, p.via.peer})
 		case p.reported != wire.NoNode:
 			all = append(all, Detour{p.peer, p.reported})

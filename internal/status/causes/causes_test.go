@@ -195,6 +195,21 @@ func TestAbandonedSuccessorIsNotCounted(t *testing.T) {
 	}
 }
 
+func TestKeyspaceThatFailsAtOneNodeIsNotAvailable(t *testing.T) {
+	st := &protocol.Status{
+		Keyspaces: []protocol.KeyspaceStatus{
+			{Name: "behind-the-cut", Group: 1, State: protocol.GroupOK, Measured: true},
+			{Name: "reached-by-all", Group: 2, State: protocol.GroupOK, Measured: true},
+		},
+		Groups:   []protocol.GroupStatus{{ID: 1, Leader: 1}, {ID: 2, Leader: 3}},
+		Findings: []protocol.Finding{{Code: findings.LinkDown.Code, From: 1, To: 2}},
+	}
+	st.KeyspaceTotals.Count = 2
+	if got := Of(st).KeyspacesAvailable; got != 1 {
+		t.Errorf("%d keyspaces are available, want 1", got)
+	}
+}
+
 func TestSharedStepNamesAllItsTargets(t *testing.T) {
 	tenants := func(n int) (found []protocol.Finding) {
 		for i := range n {

@@ -36,7 +36,7 @@ func warnForcedRemoval(c connect.Connection, sh *shell.Shell, id wire.NodeID) er
 }
 
 // forcedRemovalLosses returns a line for each group with a replica on node id, which says what the
-// group loses if the node is removed by force.
+// group loses if the node is removed by force. A last line names a detour that it carries.
 func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 	// left has the nodes that would still run, and left.Count counts a group's voters among them.
 	// HasQuorum says that those voters are a majority. SureOfQuorum says that they are a majority
@@ -69,6 +69,12 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 				id,
 			))
 		}
+	}
+	if f, found := reported.DetourThrough(&st, []wire.NodeID{id}); found {
+		lines = append(lines, fmt.Sprintf(
+			"nodes %d and %d lose their detour through node %d, and may then fail each other's keyspaces",
+			f.From, f.To, id,
+		))
 	}
 	return lines
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/status/findings"
 	"flotilla/raft/wire"
 
 	"github.com/google/go-cmp/cmp"
@@ -44,6 +46,16 @@ func TestForcedRemovalListsEachLoss(t *testing.T) {
 		if diff := cmp.Diff(want, forcedRemovalLosses(st, node)); diff != "" {
 			t.Errorf("node %d: %s", node, diff)
 		}
+	}
+}
+
+func TestForcedRemovalNamesADetour(t *testing.T) {
+	detour := protocol.Finding{Code: findings.PathDetour.Code, From: 1, To: 2}
+	detour.Facts.Subject = 3
+	st := client.Status{Findings: []protocol.Finding{detour}}
+	want := []string{"nodes 1 and 2 lose their detour through node 3, and may then fail each other's keyspaces"}
+	if diff := cmp.Diff(want, forcedRemovalLosses(st, 3)); diff != "" {
+		t.Error(diff)
 	}
 }
 

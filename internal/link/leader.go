@@ -24,11 +24,11 @@ var ErrNoLink = errors.New("the keyspace follows no source")
 // after a keyspace has been copied from its source.
 var errInterrupted = errors.New("the keyspace's leader or link has changed")
 
-// isDeposed reports whether the runner's term is over, so that its checks may have failed for that
+// isDeposed reports whether the runner no longer leads, so that its checks may have failed for that
 // alone. The replica learns of it a moment before the runner's context ends.
 func (r *runner) isDeposed() bool {
 	replica, _ := r.m.host.Replica(r.id)
-	return r.ctx.Err() != nil || replica.Term > r.term
+	return r.ctx.Err() != nil || replica.Term > r.term || replica.Leader != r.m.host.NodeID()
 }
 
 // tooFewVoters explains why a keyspace whose quorum is out of reach has no leader.

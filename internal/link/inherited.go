@@ -10,7 +10,7 @@ const refusedAsInherited = "this cluster was restored and may be a drill, so the
 
 // unfencedAsInherited is the problem of a link that was promoted, and has not been adopted.
 const unfencedAsInherited = "this cluster was restored and may be a drill, so the keyspace does not fence its source, " +
-	"which takes writes if it runs. At the real standby, apply its declaration again, or see that the source is shut down"
+	"which takes writes if it runs. At the real standby, apply its declaration again with --not-a-drill, or see that the source is shut down"
 
 const (
 	rehearse = "cut this cluster off from the source, and switch with --source-lost --ignore-writers"

@@ -125,12 +125,17 @@ func (p *Plan) removeStandby(d *ops.Description) {
 // declareStandby plans to store the declaration, comparison.Declared. If the source cannot be read
 // (comparison.Failure), it refuses a change of the source's addresses or credentials. The patterns
 // of keyspaces may change even then. NotADrill allows a declaration that adopts links, because a
-// restored standby needs it to fence a lost source that returns.
+// restored standby needs it to fence a lost source that returns. A declaration that fences at once
+// always needs it.
 func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
 	p.Standby = &comparison
 	keepsSource := slices.Equal(comparison.Declared.Of, was.Of) && comparison.Declared.Credentials == was.Credentials
 	switch {
+	case len(comparison.Fences) > 0 && !check.file.NotADrill && !comparison.Declared.Equal(was):
+		check.refuse(standbyField, "standby: this cluster was restored and has taken over, so the declaration would fence %s at the source. "+
+			"In a drill, take `standby` out of the file. At the real standby, run `flotilla apply` with --not-a-drill",
+			survey.Names("keyspace", comparison.Fences))
 	case comparison.Failure == "" || keepsSource:
 	case len(comparison.Adopts) == 0:
 		check.refuse(standbyField, "standby: %s", comparison.Failure)

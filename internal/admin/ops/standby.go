@@ -90,7 +90,7 @@ type StandbyPlan struct {
 	// Declared is the declaration as it would be stored. Its Life identifies the source's present
 	// history, as in Site. It is zero if there is no declaration.
 	Declared catalog.Standby
-	// Failure says why the source cannot be read. If it is set, only Adopts follows.
+	// Failure says why the source cannot be read. If it is set, only Adopts and Fences follow.
 	Failure string
 	// These four lists name the keyspaces that the declaration covers:
 	//   - Copy: there is no complete copy here yet.
@@ -108,6 +108,8 @@ type StandbyPlan struct {
 	// Adopts lists the keyspaces that came with a restore of the cluster, and that the declaration
 	// lets fence their originals again.
 	Adopts []string `record:",optional"`
+	// Fences lists those of them that have taken over already, and so fence their originals at once.
+	Fences []string `record:",optional"`
 }
 
 // SiteMethod is the gRPC method of the etcd port with which a standby reads its source's Site. The

@@ -45,6 +45,16 @@ func (c *comparison) adoptable() []string {
 	return adoptable(c.declared, c.keyspacesHere, slices.Concat(c.copies, c.promoted))
 }
 
+// switchedAmong returns those of the named keyspaces that have taken over from their originals.
+func switchedAmong(names []string, here map[string]*side) (switched []string) {
+	for _, name := range names {
+		if here[name].link.State == linkwire.Switched {
+			switched = append(switched, name)
+		}
+	}
+	return switched
+}
+
 // adoptLinks adopts the links of the named keyspaces.
 func (k *Keeper) adoptLinks(ctx context.Context, here map[string]*side, names []string) error {
 	// A keyspace without a quorum must not delay the next pass for long.
@@ -100,6 +110,7 @@ func (k *Keeper) planAdoption(ctx context.Context, p *ops.StandbyPlan) {
 		return // The plan has its failure already.
 	}
 	p.Adopts = adoptable(p.Declared, here, nil)
+	p.Fences = switchedAmong(p.Adopts, here)
 	for _, name := range slices.Sorted(maps.Keys(here)) {
 		l := here[name].link
 		if len(p.Adopts) == 0 && l.MayBeAdopted() && p.Declared.Covers(name) {

@@ -352,6 +352,7 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 		Warnings: c.warnings(),
 		Adopts:   c.adoptable(),
 	}
+	p.Fences = switchedAmong(p.Adopts, c.keyspacesHere)
 	// Record the number that identifies the source's present history. A different number later
 	// shows that the source was rebuilt or restored.
 	p.Declared.Life = c.there.Life

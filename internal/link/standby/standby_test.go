@@ -549,6 +549,29 @@ func TestARestoredStandbyIsDeclaredWithoutItsSource(t *testing.T) {
 	}
 }
 
+// After a rehearsed failover, the site's usual file would fence production with no further command.
+func TestAPromotedDrillIsNotDeclaredBesideItsSource(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		file := a.declaration("")
+		b.apply("%s", file)
+		b.awaitCopies("default")
+		restored := b.restored()
+		a.stop()
+		restored.switchOver(ops.SwitchRequest{SourceLost: true}, "default")
+		a.restart()
+		settle()
+		if _, err := restored.prepare("%s", file); !strings.Contains(fmt.Sprint(err), "would fence keyspace default") {
+			t.Errorf("what may be a drill gives %v", err)
+		}
+
+		restored.isNoDrill = true
+		restored.apply("%s", file)
+		restored.within(30*time.Second, "the fence", func() bool {
+			return strings.Contains(fmt.Sprint(a.put(a.certificate(pki.AllRights()), "default", "stray")), "corrupt")
+		})
+	})
+}
+
 // The rebuilt machines of a restored standby may keep the credentials in another place.
 func TestAPromotedLinkFencesWithTheDeclaredCredentials(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {

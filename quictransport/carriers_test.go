@@ -2,8 +2,10 @@ package quictransport
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -12,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/internal/testutil/testenv"
+	"flotilla/quictransport/framing"
 	"flotilla/quictransport/internal/carrier"
 	"flotilla/raft/wire"
 )
@@ -179,6 +182,56 @@ func TestForwardsOnCarriersSurviveANewEpoch(t *testing.T) {
 		}
 		r.transfer(5, 1)
 		r.expectAllArrived()
+	})
+}
+
+func TestCarriedLaneDoesNotWaitForRegularReceipts(t *testing.T) {
+	large := make([]byte, maxStreamWindow+carrier.ReceiptBytes)
+	for name, send := range map[string]func(t *testing.T, a, b *node){
+		"an append beyond the window": func(t *testing.T, a, b *node) {
+			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 1, 1, large))
+			b.rec.waitContext(t, 1, 1)
+		},
+		"many small frames of forwards": func(t *testing.T, a, _ *node) {
+			set := &a.connTo(2).forward
+			for range 10 * carrier.ReceiptFrames {
+				set.mu.Lock()
+				set.lanes[bulkLane].add(framing.Item{Kind: framing.ItemCancel, ID: 1000})
+				set.mu.Unlock()
+				after(100 * time.Microsecond)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), stallTimeout)
+			defer cancel()
+			_, err := a.Forward(ctx, 2, contentOf(1))
+			must(t, err)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulated(t, func(t *testing.T, w *testNetwork) {
+				a, b := w.connectedPair(t)
+				after(2 * a.limits.Beacon) // The first regular receipts have come.
+				// An empty write leaves a lane as it is after its first carrier.
+				for _, lane := range a.connTo(2).bulkLanes() {
+					must(t, lane.carried.Write(lane.stream, nil, 0))
+				}
+				began := time.Now()
+				send(t, a, b)
+				if took := time.Since(began); took > receiptInterval/2 {
+					t.Errorf("it has taken %v", took)
+				}
+			})
+		})
+	}
+}
+
+func TestWaitForAReceiptEndsWithTheConnection(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		a, b := w.connectedPair(t)
+		writer := a.connTo(2).carriers.sender.Writer(carrier.Appends)
+		w.sim.Cut(a.addr, b.addr)
+		if writer.Write(io.Discard, []byte{0}, maxStreamWindow) == nil {
+			t.Error("a byte beyond a stream's window was written without a receipt")
+		}
 	})
 }
 

@@ -77,6 +77,7 @@ func (c *conn) handleNotice(n framing.Notice) {
 		c.recordStart(n.Seq)
 	case framing.NoticeReceived:
 		c.handleReceipt(n)
+		c.confirmCarried(n)
 	case carrier.NoticeOffer:
 		c.carriers.isOffered.Store(true)
 	case framing.NoticeGoodbye:

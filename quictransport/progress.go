@@ -14,7 +14,8 @@ import (
 // A connection is judged by what its peer has received (ADR 0063). QUIC does not tell that, so each
 // side sends a receipt for each of the other's append and forward lanes, once in receiptInterval.
 // A connection lives while its lanes move, however slowly. It is replaced if one of them stands
-// still, whatever else passes.
+// still, whatever else passes. A busy bulk lane also gets early receipts, because its writer waits
+// for them if it uses carriers.
 //
 // A peer of release 0.6 or older sends no receipts. What QUIC has taken then stands for them.
 
@@ -135,6 +136,23 @@ func (c *conn) sendReceipts(now clock) {
 	// The receipts serve as this tick's beacon.
 	c.queueCommitCount()
 	lane.sentSinceBeacon = c.flushControl(0) == nil
+}
+
+// noteRead counts bytes that were read from a lane of the peer.
+func (c *conn) noteRead(kind framing.Lane, index uint8, bytes int) {
+	total := c.progress.read[kind][index].Add(uint64(bytes))
+	before := total - uint64(bytes)
+	if index == bulkLane && total/carrier.ReceiptBytes > before/carrier.ReceiptBytes {
+		c.sendEarlyReceipt(kind)
+	}
+}
+
+// sendEarlyReceipt sends a receipt for a bulk lane. Only that lane's reader may call it, so that no
+// receipt with a higher count can overtake this one.
+func (c *conn) sendEarlyReceipt(kind framing.Lane) {
+	receipt := receiptFor(kind, bulkLane)
+	receipt.Seq = c.progress.read[kind][bulkLane].Load()
+	_ = c.sendNotice(receipt) // if the control lane is full, the next receipt makes up for it
 }
 
 // handleReceipt records a receipt of the peer. It ignores one for a lane that does not exist.

@@ -14,6 +14,7 @@
 //  5. Carriers close for a while if they keep losing many packets, or if the path keeps a queue.
 //     They may be the cause.
 //  6. All carriers end with their connection.
+//  7. A lane is at most one window ahead of its receipts, on all carriers together.
 //
 // # Files
 //
@@ -23,6 +24,7 @@
 //	crowding.go  how many the path has room for
 //	outgoing.go  one carrier, at its sender
 //	writer.go    the sending end of a lane
+//	window.go    how far it may be ahead of the receipts
 //	receiver.go  the carriers of the peer
 //	reader.go    the receiving end of a lane
 package carrier

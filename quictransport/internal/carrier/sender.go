@@ -28,6 +28,8 @@ var ErrChunksLost = errors.New("a carrier has ended before its bytes were read")
 type Config struct {
 	// Main is the connection whose lanes are carried.
 	Main *quic.Conn
+	// Done is closed when Main has ended.
+	Done <-chan struct{}
 	// Dial connects to the peer with Protocol.
 	Dial func(context.Context) (*quic.Conn, error)
 	// Timeout bounds the time from a dial to the receiver's answer.
@@ -59,7 +61,13 @@ type Sender struct {
 func NewSender(cfg Config) *Sender {
 	s := &Sender{cfg: cfg}
 	for lane := range Lane(Lanes) {
-		s.writers[lane] = Writer{sender: s, lane: lane, idle: make(chan *stripe), retired: make(chan struct{}, 1)}
+		s.writers[lane] = Writer{
+			sender:  s,
+			lane:    lane,
+			window:  window{moved: make(chan struct{}, 1), done: cfg.Done},
+			idle:    make(chan *stripe),
+			retired: make(chan struct{}, 1),
+		}
 	}
 	return s
 }

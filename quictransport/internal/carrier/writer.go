@@ -5,10 +5,11 @@ import (
 	"slices"
 )
 
-// Writer is the sending end of a bulk lane. Only one goroutine may use it.
+// Writer is the sending end of a bulk lane. Only one goroutine may use it, except for Confirm.
 type Writer struct {
 	sender *Sender
 	lane   Lane
+	window window
 	// idle yields the stripes that wait for a chunk. retired is signalled when a carrier takes no
 	// more, since it may have been the last.
 	idle    chan *stripe
@@ -28,12 +29,21 @@ func (w *Writer) IsInUse() bool {
 	return all > 0
 }
 
+// Confirm records a receipt: the peer has read that many bytes of the lane. It does not block.
+func (w *Writer) Confirm(bytes uint64) { w.window.confirm(bytes) }
+
 // Write sends a whole frame. own is the lane's own stream, and offset counts the bytes of the
-// lane's earlier frames. An error means that the connection is ending.
+// lane's earlier frames. It waits while the lane's window is full. An error means that the
+// connection is ending.
 func (w *Writer) Write(own io.Writer, frame []byte, offset uint64) error {
 	if !w.hasMarkers {
 		w.hasMarkers = true
 		if _, err := own.Write(markersFollow[:]); err != nil {
+			return err
+		}
+	}
+	if w.lane == Forwards {
+		if err := w.window.admitFrame(offset + uint64(len(frame))); err != nil {
 			return err
 		}
 	}
@@ -47,6 +57,9 @@ func (w *Writer) Write(own io.Writer, frame []byte, offset uint64) error {
 }
 
 func (w *Writer) writeChunk(own io.Writer, chunk []byte, end uint64) error {
+	if err := w.window.admitChunk(end); err != nil {
+		return err
+	}
 	if st := w.nextStripe(end); st != nil {
 		st.chunk = append(st.chunk[:0], chunk...)
 		st.filled <- struct{}{}

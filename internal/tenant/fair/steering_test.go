@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/sys/runtimeutil"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -83,6 +84,50 @@ func TestWindowOfWritesFollowsTheirTime(t *testing.T) {
 					t.Errorf("%d writes are under way, want %d", got, c.want)
 				}
 			})
+		})
+	}
+}
+
+// The writes are far quicker than the target, but fill the window only for a moment at each burst.
+func TestBurstsDoNotWidenTheWindow(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		s := New(2, func() bool { return true })
+		lane, quiet := &s.Share().Writes, s.Share()
+		write := func() {
+			if lane.Enter(t.Context(), 1) != nil {
+				return
+			}
+			began := time.Now()
+			time.Sleep(DefaultWriteTime / 20)
+			lane.NoteWrite(began)
+			lane.Leave(1)
+		}
+		for range 40 {
+			quiet.Touch()
+			var burst sync.WaitGroup
+			for range 4 * s.minWindow {
+				burst.Go(write)
+			}
+			burst.Wait()
+			for range 100 {
+				write()
+			}
+		}
+		if got := s.steering.window.Load(); !s.Contended() || got > s.minWindow {
+			t.Errorf("the window is %d, want at most %d; contended: %v", got, s.minWindow, s.Contended())
+		}
+	})
+}
+
+func TestOnlyWritesThatAreHeldBackWantHeadroom(t *testing.T) {
+	for _, isSaturated := range []bool{false, true} {
+		testenv.Bubble(t, func(t *testing.T) {
+			runtimeutil.WasHeadroomWanted() // Forget the wishes of earlier tests.
+			load := steeredLoad{busyKeyspaces: 1, clientsEach: 20, cost: time.Millisecond}
+			load.underWay(t, New(2, func() bool { return isSaturated }))
+			if got := runtimeutil.WasHeadroomWanted(); got != isSaturated {
+				t.Errorf("saturated: %v, but headroom wanted: %v", isSaturated, got)
+			}
 		})
 	}
 }

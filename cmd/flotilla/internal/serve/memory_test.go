@@ -1,8 +1,14 @@
 package serve
 
 import (
+	"runtime/debug"
+	"runtime/metrics"
 	"slices"
 	"testing"
+	"time"
+
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestMemoryIsReturnedAfterWork(t *testing.T) {
@@ -60,5 +66,38 @@ func TestHeadroomLastsAsLongAsTheContention(t *testing.T) {
 				t.Fatalf("%s gives %d, want %d", step.name, got, step.want)
 			}
 		}
+	}
+}
+
+func readRuntimeMetric(name string) uint64 {
+	samples := []metrics.Sample{{Name: name}}
+	metrics.Read(samples)
+	return samples[0].Value.Uint64()
+}
+
+// The collector belongs to the process, so this test must not run in parallel with others.
+func TestHeapGetsHeadroomAndGivesItBack(t *testing.T) {
+	const percent, releases = "/gc/gogc:percent", "/gc/cycles/forced:gc-cycles"
+	before := debug.SetGCPercent(usualGCPercent)
+	defer debug.SetGCPercent(before)
+	for gogc, getsHeadroom := range map[string]bool{"": true, "100": false} {
+		t.Setenv("GOGC", gogc)
+		testenv.Bubble(t, func(t *testing.T) {
+			go nodeMemory{bytes: 1 << 30}.manageHeap(t.Context())
+			runtimeutil.WantHeadroom()
+			time.Sleep((headroomPolls - 1) * heapPollInterval)
+			if got := readRuntimeMetric(percent); (got > usualGCPercent) != getsHeadroom {
+				t.Errorf("with GOGC=%q, contention makes the collector's percentage %d", gogc, got)
+			}
+
+			released := readRuntimeMetric(releases)
+			time.Sleep(4 * heapPollInterval)
+			if got := readRuntimeMetric(percent); got != usualGCPercent {
+				t.Errorf("with GOGC=%q, the percentage is %d after the contention", gogc, got)
+			}
+			if getsHeadroom && readRuntimeMetric(releases) == released {
+				t.Error("the headroom was not returned to the operating system")
+			}
+		})
 	}
 }

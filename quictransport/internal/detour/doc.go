@@ -19,6 +19,7 @@
 //	envelope.go  the datagram, and the keys of a hop that authenticate it
 //	last.go      the datagrams that are sent again when a detour begins
 //	path.go      what is known of the direct path to one peer, and what follows from it
+//	proof.go     the echoes that end a detour
 //	router.go    the peers, and what happens at a tick
 //	traffic.go   what happens to each datagram
 package detour

@@ -34,11 +34,6 @@ const (
 )
 
 const (
-	// A detour ends when proofLength probes in a row are echoed. A path that loses a fifth of its
-	// packets passes that test about once in ten minutes, and one that loses half never does.
-	probesPerTick = 2
-	proofLength   = 30
-
 	// A path loses much if it keeps losing more than one packet in lossWeight. Each tick adds the
 	// excess to a score, but at most maxLossStep. So the one burst with which a sender finds the
 	// limit of a healthy path stays far below lossLimit.
@@ -91,9 +86,10 @@ type path struct {
 	// heardInStall counts the ticks of the present stall in which the peer was heard.
 	heardInStall int
 	// accusedAt is when the path was last known to need a proof. probes is the number of the last
-	// probe, lastEcho that of the last echo, and echoRun counts the echoes without a gap.
-	accusedAt, echoAt         tick
-	probes, lastEcho, echoRun uint64
+	// probe, and echoAt the time of the last echo.
+	accusedAt, echoAt tick
+	probes            uint64
+	proof             proof
 
 	// sent counts the datagrams of the present tick while the path is diverted, and searchRound
 	// says which third nodes are tried in it.
@@ -141,9 +137,12 @@ func (p *path) asks(now tick) bool {
 		return now-p.lostAt >= quiet || now-p.heardAt >= quiet
 	}
 	isDoubted := now-p.doubtedAt <= quiet && now-p.echoAt > trustTime
-	lacksProof := now-p.accusedAt <= trialTime && p.echoRun < proofLength
+	lacksProof := now-p.accusedAt <= trialTime && !p.proof.isComplete()
 	return p.isSilent(now) || lacksProof || isDoubted
 }
+
+// accuse makes the path need a new proof.
+func (p *path) accuse(now tick) { p.accusedAt, p.proof = now, proof{} }
 
 // observe takes the reading of one tick.
 func (p *path) observe(r Reading, now tick) {
@@ -161,7 +160,8 @@ func (p *path) observe(r Reading, now tick) {
 	}
 	p.lossScore = max(0, p.lossScore+min(excess, maxLossStep))
 	if p.lossScore >= lossLimit {
-		p.lossScore, p.accusedAt, p.echoRun = 0, now, 0
+		p.lossScore = 0
+		p.accuse(now)
 	}
 
 	// QUIC counts a loss only when a later packet is acknowledged, so it misses the worst. The
@@ -173,7 +173,7 @@ func (p *path) observe(r Reading, now tick) {
 		p.heardInStall++
 	}
 	if p.heardInStall == 2 {
-		p.accusedAt, p.echoRun = now, 0
+		p.accuse(now)
 	}
 }
 
@@ -193,7 +193,7 @@ func (p *path) advance(now tick) {
 		p.accusedAt = now
 	}
 	if now-p.heardAt >= quiet {
-		p.echoRun = 0
+		p.proof = proof{}
 	}
 }
 
@@ -202,7 +202,7 @@ func (p *path) advance(now tick) {
 func (p *path) noteEnvelope(third *path, now tick) (begins bool) {
 	begins = !p.hasDetour(now)
 	if pause := now - p.envelopeAt; pause > quiet {
-		p.envelopesSince, p.echoRun = now, 0
+		p.envelopesSince, p.proof = now, proof{}
 		if p.hop != nil && pause <= relapseTime {
 			p.accusedAt = now
 		}
@@ -225,11 +225,7 @@ func (p *path) prefers(third *path, now tick) bool {
 
 func (p *path) noteEcho(number uint64, now tick) {
 	p.echoAt = now
-	if number != p.lastEcho+1 {
-		p.echoRun = 0
-	}
-	p.lastEcho = number
-	p.echoRun++
+	p.proof.add(number)
 }
 
 // Reading is what QUIC knows of a connection at one tick. The counts are those of its packets.

@@ -97,7 +97,7 @@ func (r *Router) Connected(peer wire.NodeID, addr *net.UDPAddr, hop *Hop) {
 	if p.hop != hop {
 		p.reading, p.lossScore, p.envelopesSince = Reading{}, 0, r.now
 		if p.wasBridged {
-			p.accusedAt, p.echoRun = r.now, 0
+			p.accuse(r.now)
 		}
 	}
 	if !p.hasDetour(r.now) {

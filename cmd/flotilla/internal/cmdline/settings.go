@@ -304,7 +304,7 @@ func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.Find(name)
 	v, ok := textutil.ParseDuration(x.Value)
 	if !ok || v < lo || v > hi {
-		s.Invalid(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)",
+		s.Invalid(x, "%q is not a duration from %s to %s",
 			x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
 	}
 	return v

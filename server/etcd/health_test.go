@@ -48,6 +48,28 @@ func TestHealthWithoutALoginNeedsAMajority(t *testing.T) {
 	})
 }
 
+// HAProxy checks with OPTIONS, unless it is told a method.
+func TestAHealthCheckByOptionsGetsTheTrueStatus(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2})
+		wantChecks := func(code int) {
+			for _, path := range []string{"/health", "/readyz", "/readyz/linearizable_read"} {
+				wantHTTP(t, c, mustValue(httpRequest(c, "OPTIONS "+path, "")), code, "")
+			}
+		}
+		wantChecks(http.StatusOK)
+		c.Kill(2)
+		wantChecks(http.StatusServiceUnavailable)
+
+		for _, path := range []string{"/", "/livez", "/v3/kv/put"} {
+			wantHTTP(t, c, mustValue(httpRequest(c, "OPTIONS "+path, "")), http.StatusOK, "")
+		}
+		preflight := mustValue(httpRequest(c, "OPTIONS /health", ""))
+		preflight.Header.Set("Origin", c.URL(1))
+		wantHTTP(t, c, preflight, http.StatusOK, "")
+	})
+}
+
 // Any member answers a read for a node without a replica, but only the leader takes its writes.
 func TestHealthChecksFailOnlyAtANodeThatCannotWrite(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {

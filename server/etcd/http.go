@@ -58,12 +58,14 @@ func (s *Server) newHTTP() *http.Server {
 		})
 	}
 
-	mux.HandleFunc("GET /health", s.health)
+	for _, method := range []string{http.MethodGet, http.MethodOptions} {
+		mux.HandleFunc(method+" /health", s.health)
+		mux.HandleFunc(method+" /livez", s.livez)
+		mux.HandleFunc(method+" /livez/{check}", s.livez)
+		mux.HandleFunc(method+" /readyz", s.readyz)
+		mux.HandleFunc(method+" /readyz/{check}", s.readyz)
+	}
 	mux.HandleFunc("GET /metrics", s.metrics)
-	mux.HandleFunc("GET /livez", s.livez)
-	mux.HandleFunc("GET /livez/{check}", s.livez)
-	mux.HandleFunc("GET /readyz", s.readyz)
-	mux.HandleFunc("GET /readyz/{check}", s.readyz)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, struct {
 			Server  string `json:"etcdserver"`
@@ -108,9 +110,9 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 		}
 		defer s.running.Done()
 
-		// OPTIONS gets an empty response with status 200 for any path, as in etcd. It is HAProxy's
-		// default check.
-		if r.Method == http.MethodOptions {
+		// OPTIONS gets an empty response with status 200, as in etcd. But HAProxy checks with
+		// OPTIONS by default, so a health check gets its true status.
+		if r.Method == http.MethodOptions && !isHealthCheck(r) {
 			return
 		}
 		err := s.guard.Do(guard.NoGroup, panicLabelRequest, func() error {
@@ -123,6 +125,16 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 			panic(http.ErrAbortHandler)
 		}
 	}
+}
+
+// isHealthCheck reports whether the OPTIONS request r asks for /health, /livez or /readyz, or for
+// one of their checks. A request with an Origin is a CORS preflight instead.
+func isHealthCheck(r *http.Request) bool {
+	if r.Header.Get("Origin") != "" || isGRPC(r) {
+		return false
+	}
+	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	return first == "health" || first == "livez" || first == "readyz"
 }
 
 // refuseRequest answers r with the gRPC status err. The answer is in gRPC if r is a gRPC call, and

@@ -122,10 +122,11 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	// The advertised URL is the one that this node tells clients to dial. Check that the
 	// certificate which they get there is valid for its host.
 	host := hostOf(s.advertised(self).Host)
-	if host != "" && !s.serverCertificates().shownAt(host).covers(host) {
+	certs := s.serverCertificates()
+	if host != "" && !certs.shownAt(host).covers(host) {
 		warn(findings.EtcdHost,
 			phrase.Of("node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host),
-			phrase.Next("issue_certificate", "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise"))
+			certs.adviceToCover(host))
 	}
 	if s.cfg.Certificate != nil {
 		if leaf := s.cfg.Certificate.Current().Leaf; renewalOverdue(leaf) {
@@ -142,4 +143,15 @@ func (s *Server) Findings() (found []protocol.Finding) {
 			phrase.Next("correct_directory", "correct the files in --etcd-cert-dir, and send SIGHUP"))
 	}
 	return slices.Concat(found, s.clientCertificateFindings(), s.notices.findings(self))
+}
+
+// adviceToCover says how to add host to the certificate that is shown there. A new certificate for
+// the node may not help where the configured one is shown, because that can come before it.
+func (c serverCertificates) adviceToCover(host string) phrase.Step {
+	if c.shownAt(host).Certificate == c.configured {
+		return phrase.Next("issue_certificate",
+			"give --etcd-cert a certificate with that host and send SIGHUP, or change --etcd-advertise")
+	}
+	return phrase.Next("issue_certificate",
+		"issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise")
 }

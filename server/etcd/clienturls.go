@@ -312,23 +312,38 @@ func (u *urlChoice) otherNames() (names []string) {
 // leavesOneNode reports whether all peers have got the dialled host, although they are on other
 // machines and that host seems to be only this one's. It is called after assign.
 func (u *urlChoice) leavesOneNode() bool {
-	severalMachines := false
-	for _, m := range u.members {
-		severalMachines = severalMachines || advertisedHost(m) != advertisedHost(u.self)
-		if m != u.self && hostOf(m.url.Host) != u.host {
-			return false
-		}
-	}
-	if !severalMachines {
-		return false
-	}
-
 	name := u.host
 	if label, domain, _ := strings.Cut(name, "."); u.isKeyspace(label) {
 		name = domain
 	}
-	if name == advertisedHost(u.self) || name == peerHost(u.self) {
-		return true
+
+	losesPeer := false
+	for _, m := range u.members {
+		if m == u.self {
+			continue
+		}
+		// A host that a peer advertises leads to that peer too, as a load balancer's does.
+		if hostOf(m.url.Host) != u.host || advertisedHost(m) == name || advertisedHost(m) == u.host {
+			return false
+		}
+		losesPeer = losesPeer || !differOnlyInPort(m, u.self)
 	}
-	return !isAddress(name) && (isNumbered(name) || hasUnnumberedPeers(u.host, u.otherNames()))
+
+	switch {
+	case !losesPeer:
+		return false
+	case name == advertisedHost(u.self), name == peerHost(u.self):
+		return true
+	case isAddress(name):
+		return u.checked && countAddressesLike(name, u.shown.Leaf.IPAddresses) >= len(u.members)
+	}
+	others := u.otherNames()
+	return hasSerial(name) || seriesLength(u.host, others) >= len(u.members) || hasUnnumberedPeers(u.host, others)
+}
+
+// differOnlyInPort reports whether two members share a machine, where any host leads to both.
+func differOnlyInPort(a, b *member) bool {
+	return peerHost(a) == peerHost(b) &&
+		advertisedHost(a) == advertisedHost(b) &&
+		a.advertised.Port() != b.advertised.Port()
 }

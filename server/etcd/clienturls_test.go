@@ -281,6 +281,58 @@ func (n naming) syncAndStop(t *testing.T) {
 	}
 }
 
+func TestMemberListWarnsOnlyOfTheHostOfOneNode(t *testing.T) {
+	for _, x := range []struct {
+		naming
+		warns bool
+	}{
+		{naming{dial: "etcd-1.test", keyspace: "etcd-#.test", advertise: "lb.test"}, true},
+		{naming{dial: "etcd1-prod.test", keyspace: "etcd#-prod.test"}, true},
+		{naming{dial: "etcd-01-fra.x.test", keyspace: "*.x.test"}, true},
+		{naming{dial: "etcd.dc1.test", company: "etcd.dc%.test"}, true},
+		{naming{dial: "10.0.1.1", company: "10.0.1.%"}, true},
+		{naming{dial: "10.0.1.9", company: "10.0.1.9 127.0.0.1 ::1"}, false},
+		{naming{dial: "shop.lb.test", company: "lb.test *.lb.test"}, false},
+		{naming{dial: "lb1.test", company: "lb1.test", advertise: "lb1.test"}, false},
+		{naming{dial: "shop.lb1.test", company: "*.lb1.test", advertise: "lb1.test"}, false},
+		{naming{dial: "k8s-etcd.test", company: "k8s-etcd.test"}, false},
+		{naming{dial: "etcd.test", company: "etcd.test etcd%-prod.test"}, false},
+		{naming{dial: "etcd.site1.test", company: "etcd.site1.test etcd.site2.test"}, false},
+	} {
+		check := func(t *testing.T) {
+			company := etcdtest.NewAuthority(t, "company")
+			c := x.start(t, company)
+			x.companysCA = true
+			client := x.clients(t, c, company)["its certificate"]
+			conn := dialAs(c, client.tls, x.dial)
+			list := mustValue(pb.NewClusterClient(conn).MemberList(t.Context(), &pb.MemberListRequest{}))
+			found := fmt.Sprint(c.Node(1).Server.Findings())
+			if strings.Contains(found, "etcd_member_list") != x.warns {
+				t.Errorf("the findings for %v are %s", list.Members, found)
+			}
+		}
+		t.Run(x.dial, func(t *testing.T) { testenv.Bubble(t, check) })
+	}
+}
+
+func TestTheAdviceForALackingHostNamesTheShownCertificate(t *testing.T) {
+	for want, n := range map[string]naming{
+		"--etcd-cert":        {company: "lb.test 10.0.0.99"},
+		"flotilla cert node": {company: "lb.test", advertise: "10.0.1.#"},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			c := n.start(t, etcdtest.NewAuthority(t, "company"))
+			found := c.Node(1).Server.Findings()
+			advises := slices.ContainsFunc(found, func(f protocol.Finding) bool {
+				return f.Code == "etcd_host" && strings.Contains(f.Next, want)
+			})
+			if !advises {
+				t.Errorf("the findings do not name %s: %v", want, found)
+			}
+		})
+	}
+}
+
 // A command with --etcd-ca does not ask, because its --tls-dir may be that of another cluster.
 func TestOurOwnClientIsShownTheNodesCertificateOnlyIfItAsks(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {

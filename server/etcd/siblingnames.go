@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -58,12 +59,41 @@ var numbered = regexp.MustCompile(`^[^.]*([0-9]|-[a-z])(\.|$)`)
 
 func isNumbered(name string) bool { return numbered.MatchString(name) }
 
+// serialInLabel matches a name in whose first label some word ends in a serial, as in etcd1-prod
+// but not in k8s-etcd. That is enough for a warning, but not for choosing a URL.
+var serialInLabel = regexp.MustCompile(`^[^.]*([0-9]|-[a-z])\b`)
+
+func hasSerial(name string) bool { return serialInLabel.MatchString(name) }
+
+// seriesLength counts host, and those of others that differ from it only in their serials.
+func seriesLength(host string, others []string) int {
+	length := 1
+	for _, name := range others {
+		if withoutSerials(name) == withoutSerials(host) {
+			length++
+		}
+	}
+	return length
+}
+
+// countAddressesLike counts the listed addresses that may stand for nodes if address does. Most
+// certificates list loopback addresses, so those count only for another loopback address.
+func countAddressesLike(address string, listed []net.IP) (count int) {
+	isLoopback := net.ParseIP(address).IsLoopback()
+	for _, ip := range listed {
+		if ip.IsLoopback() == isLoopback {
+			count++
+		}
+	}
+	return count
+}
+
 // hasUnnumberedPeers reports whether names may have those of other nodes, although host has no
-// serial. Beside numbered names, such a host is the one for all nodes. And a name with the same
-// first label is mostly another form of host, as etcd.prod.svc is of etcd.
+// serial. Beside numbered names, such a host is the one for all nodes. A name with the same first
+// label is mostly another form of host, as etcd.prod.svc is of etcd. Nor is host's domain a peer.
 func hasUnnumberedPeers(host string, names []string) bool {
-	return !slices.ContainsFunc(names, isNumbered) && slices.ContainsFunc(names, func(name string) bool {
-		return firstLabel(name) != firstLabel(host)
+	return !slices.ContainsFunc(names, hasSerial) && slices.ContainsFunc(names, func(name string) bool {
+		return firstLabel(name) != firstLabel(host) && !strings.HasSuffix(host, "."+name)
 	})
 }
 

@@ -38,7 +38,7 @@ type comparison struct {
 	// settings (its policy). That includes those whose original was restored. outdated follow this
 	// source too, but another tenant has the name of their original there.
 	copies, outdated []pair
-	// promoted have taken over from their original while that was lost, and have not fenced it yet.
+	// promoted have taken over from their original, and have yet to fence it.
 	promoted []pair
 	// primary has the keyspaces that take their writes here.
 	primary  []string
@@ -248,7 +248,13 @@ func (c *comparison) compareLink(p pair) {
 // credentials. Those have just worked, and its own may be from before a disaster.
 func (c *comparison) comparePromoted(p pair) {
 	l := p.here.link
-	if !l.Promoted || l.Fenced || !p.here.isLinkedToTenantOf(p.there) {
+	if !p.here.isLinkedToTenantOf(p.there) {
+		return
+	}
+	// An original that is restored from before its fence needs a new one.
+	isRebuiltElsewhere := !p.here.isLinkedTo(p.there) && !c.followsOriginal(p)
+	wasNeverFenced := l.Promoted && !l.Fenced
+	if !wasNeverFenced && !isRebuiltElsewhere {
 		return
 	}
 	c.promoted = append(c.promoted, p)
@@ -309,17 +315,18 @@ func (c *comparison) compareFenced(p pair) {
 }
 
 // compareWritable handles a keyspace that takes writes here. That is a problem if the source's
-// keyspace of that name takes writes too.
+// keyspace of that name takes writes too. The side that has lost a switch is known by its tenant,
+// because it may have been restored since.
 func (c *comparison) compareWritable(p pair) {
 	c.primary = append(c.primary, p.name)
 	switch {
 	case p.there == nil, p.there.link.Follows(), p.there.Fenced:
 		// The source has no keyspace of this name that takes writes.
-	case p.here.link.State == linkwire.Switched && (p.here.isLinkedTo(p.there) || c.followsOriginal(p)):
+	case p.here.link.State == linkwire.Switched && (p.here.isLinkedToTenantOf(p.there) || c.followsOriginal(p)):
 		// The keyspace here has just taken over from the one there. Its link fences that keyspace,
 		// or reports why it cannot.
 		c.comparePromoted(p)
-	case p.there.isLinkedTo(p.here):
+	case p.there.isLinkedToTenantOf(p.here):
 		// The keyspace there has taken over from the one here.
 		c.problems.add(notFencedYet, p.name)
 	case p.there.Empty: // the source has no data that needs a copy

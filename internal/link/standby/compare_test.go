@@ -116,6 +116,38 @@ func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
 	}
 }
 
+// Both sites take writes until the fence stands, and only the old source may be told to give way.
+func TestASourceThatIsRebuiltElsewhereAfterASwitchIsFenced(t *testing.T) {
+	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
+	rebuilt := &ops.Site{
+		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 6}}},
+		Tenants:     []ops.Tenant{{Known: true, ID: tenant}},
+	}
+	for name, l := range map[string]linkwire.Link{
+		"it was lost":                        {Promoted: true},
+		"its backup is older than its fence": {Fenced: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l.State, l.ClusterID = linkwire.Switched, tenant
+			l.Endpoints = []string{"https://old:2379/keyspace/prod"}
+			primary := &ops.Site{
+				Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 9}}},
+				Tenants:     []ops.Tenant{{Known: true, Link: l.Append(nil)}},
+			}
+			d := catalog.Standby{Of: []string{"https://other:2379"}}
+
+			got := compare(d, primary, rebuilt, nil)
+			if !slices.Equal(got.needLink, []string{"prod"}) || got.problems.findings() != nil {
+				t.Errorf("at the primary, %q get new URLs, and the findings are %+v", got.needLink, got.problems.findings())
+			}
+			got = compare(d, rebuilt, primary, nil)
+			if got.problems.names[notFencedYet] == nil {
+				t.Errorf("at the rebuilt site, the findings are %+v", got.problems.findings())
+			}
+		})
+	}
+}
+
 // A rebuilt source must not be accepted before it has the original again. Its access rules would
 // then be copied unchecked.
 func TestAnOriginalIsMissedAlthoughTheURLsNameNoKeyspace(t *testing.T) {

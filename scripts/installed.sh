@@ -437,8 +437,8 @@ check_alerts() {
 	prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address "$prometheus" --log.level error &
 	at_exit "kill $!; wait $!"
 	cluster/flotilla keyspace create team "${client[@]}" >/dev/null
-	# The CA's metric exists only if the CA expires first, and no controller runs here.
-	grep -oE 'flotilla_\w+' "$rules" | grep -vE 'authority|_controller_' | sort -u | while read -r metric; do
+	# The CA's metric exists only if the CA expires first, no controller runs here, and no keyspace has a link.
+	grep -oE 'flotilla_\w+' "$rules" | grep -vE 'authority|_controller_|_link_' | sort -u | while read -r metric; do
 		eventually says '=> 3' query "count(count by (instance) ($metric))"
 	done
 	quiet '.*'

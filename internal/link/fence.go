@@ -316,7 +316,8 @@ func (r *runner) findChange(ctx context.Context, l linkwire.Link, revision int64
 		return Problem{}, err
 	case written > l.Final:
 		return Problem{Written, fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: "+
-			"`etcdctl watch --prefix '' --rev %[1]d` there lists them", l.Final+1, written)}, nil
+			"`etcdctl watch --prefix '' --rev %[1]d` there lists them; "+
+			"if a restore has compacted them, look for keys with a mod_revision from %[1]d on", l.Final+1, written)}, nil
 	case written < l.Final:
 		return Problem{
 			Restored,

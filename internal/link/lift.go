@@ -4,7 +4,10 @@ import (
 	"context"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 )
 
@@ -35,7 +38,7 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 		return nil
 	}
 
-	alarms, err := r.source.Alarms(ctx)
+	alarms, err := r.sourceAlarms(ctx)
 	if err != nil {
 		return err
 	}
@@ -49,6 +52,24 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 		}
 	}
 	return nil
+}
+
+// sourceAlarms returns the alarms at the source, which outlast its restore. An ordinary runner then
+// leaves them to its new copy. A paused one makes no copy, so it turns to the successor itself.
+func (r *runner) sourceAlarms(ctx context.Context) ([]*pb.AlarmMember, error) {
+	alarms, err := r.source.Alarms(ctx)
+	if !r.paused || source.KindOf(err) != source.Replaced {
+		return alarms, err
+	}
+	// A member that hangs must leave time for the others.
+	asking, cancel := context.WithTimeout(ctx, sourceTimeout/2)
+	defer cancel()
+	successor := soleSuccessor(r.askAllUnpinned(asking), r.source.Tenant(), r.source.ClusterID())
+	if !successor.serves() {
+		return nil, err
+	}
+	r.source.Accept(successor.ClusterID, successor.Tenant)
+	return r.source.Alarms(ctx)
 }
 
 // liftAndRecord lifts the alarm of an aborted attempt, and removes the attempt from Link.Unlifted.

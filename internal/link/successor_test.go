@@ -152,6 +152,21 @@ func (w *testCluster) bootstrapAgain() {
 }
 
 // The restores follow each other, so that a copy which has replaced another is replaced in turn.
+func TestKeyspaceThatIsSetAsideLiftsItsAlarmAtARestoredSource(t *testing.T) {
+	twoSites(t, func(t *testing.T, a, b *testCluster) {
+		id, host := b.id(), b.running().Host
+		begin := linkwire.Change{Step: linkwire.Begin, Attempt: 1}
+		b.ok(host.Group(id).Propose(t.Context(), begin.Command()))
+		b.within(time.Second, "the abort", func() bool { return b.report().Link.State == linkwire.Following })
+		b.ok(host.Admin().SetKeyspaceAside(t.Context(), "copy"))
+
+		a.restore("default", a.saved("default"), false)
+		a.sourceAlarm(pb.AlarmRequest_ACTIVATE, 1)
+		a.awaitUnfenced()
+		b.ok(nil, b.links().Settle(t.Context(), id))
+	})
+}
+
 func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
 		ctx, path := t.Context(), a.archived()

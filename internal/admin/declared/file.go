@@ -65,7 +65,8 @@ type File struct {
 	// `flotilla keyspace set`.
 	origin origin
 	// NotADrill lets a restored standby be declared while its source does not answer, or after a
-	// failover. No file can say that, because a drill that is cut off from the source may be given the same file.
+	// failover. No file can say that, because a drill that is cut off from the source may be given
+	// the same file.
 	NotADrill bool `json:"-" yaml:"-"`
 }
 

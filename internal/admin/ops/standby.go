@@ -108,7 +108,7 @@ type StandbyPlan struct {
 	// Adopts lists the keyspaces that came with a restore of the cluster, and that the declaration
 	// lets fence their originals again.
 	Adopts []string `record:",optional"`
-	// Fences lists those of them that have taken over already, and so fence their originals at once.
+	// Fences lists those of them that have taken over already, and so fence at once.
 	Fences []string `record:",optional"`
 }
 

@@ -252,9 +252,9 @@ func (c *comparison) comparePromoted(p pair) {
 		return
 	}
 	// An original that is restored from before its fence needs a new one.
-	isRebuiltElsewhere := !p.here.isLinkedTo(p.there) && !c.followsOriginal(p)
+	wasRestored := !p.here.isLinkedTo(p.there)
 	wasNeverFenced := l.Promoted && !l.Fenced
-	if !wasNeverFenced && !isRebuiltElsewhere {
+	if !wasNeverFenced && !wasRestored {
 		return
 	}
 	c.promoted = append(c.promoted, p)

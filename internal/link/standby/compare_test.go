@@ -117,19 +117,21 @@ func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
 }
 
 // Both sites take writes until the fence stands, and only the old source may be told to give way.
-func TestASourceThatIsRebuiltElsewhereAfterASwitchIsFenced(t *testing.T) {
+func TestASourceThatIsRebuiltAfterASwitchIsFenced(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
 	rebuilt := &ops.Site{
 		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 6}}},
 		Tenants:     []ops.Tenant{{Known: true, ID: tenant}},
 	}
+	elsewhere := linkwire.Source{Endpoints: []string{"https://old:2379/keyspace/prod"}}
+	inPlace := linkwire.Source{Endpoints: []string{"https://other:2379/keyspace/prod"}, Credentials: "old"}
 	for name, l := range map[string]linkwire.Link{
-		"it was lost":                        {Promoted: true},
-		"its backup is older than its fence": {Fenced: true},
+		"it was lost":                        {Promoted: true, Source: elsewhere},
+		"its backup is older than its fence": {Fenced: true, Source: elsewhere},
+		"only its credentials are new":       {Fenced: true, Source: inPlace},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l.State, l.ClusterID = linkwire.Switched, tenant
-			l.Endpoints = []string{"https://old:2379/keyspace/prod"}
 			primary := &ops.Site{
 				Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 9}}},
 				Tenants:     []ops.Tenant{{Known: true, Link: l.Append(nil)}},

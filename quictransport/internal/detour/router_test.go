@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A path that loses packets keeps its connection without the third node, and goes on asking for one.
+// A path that loses packets keeps its connection without the third node, and still asks for one.
 func TestDeadThirdNodeIsNotReportedForLong(t *testing.T) {
 	r := NewRouter()
 	r.Attach(&net.UDPConn{}) // The envelopes stay in the queue.

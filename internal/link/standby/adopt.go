@@ -45,6 +45,15 @@ func (c *comparison) adoptable() []string {
 	return adoptable(c.declared, c.keyspacesHere, slices.Concat(c.copies, c.promoted))
 }
 
+// adoptableNow leaves out the links that are about to get other addresses. Adopted now, they would
+// fence whatever runs at their old ones, which the declaration does not name.
+func (c *comparison) adoptableNow() []string {
+	return slices.DeleteFunc(c.adoptable(), func(name string) bool {
+		_, needsLink := slices.BinarySearch(c.needLink, name)
+		return needsLink && !linkwire.ShareAMember(c.keyspacesHere[name].link.Endpoints, c.declared.Of)
+	})
+}
+
 // switchedAmong returns those of the named keyspaces that have taken over from their originals.
 func switchedAmong(names []string, here map[string]*side) (switched []string) {
 	for _, name := range names {

@@ -9,7 +9,16 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
+	"flotilla/raft/wire"
 )
+
+// siteWithProd describes a cluster whose only keyspace is prod.
+func siteWithProd(group wire.GroupID, tenant ops.Tenant) *ops.Site {
+	return &ops.Site{
+		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: group}}},
+		Tenants:     []ops.Tenant{tenant},
+	}
+}
 
 // compareWith compares a source with a standby whose only keyspace, prod, follows the source's
 // group 5.
@@ -25,10 +34,7 @@ func compareThrough(url string, there *ops.Site) *comparison {
 		Source:    linkwire.Source{Endpoints: []string{url}},
 		ClusterID: catalog.EtcdClusterID(there.Cluster, 5),
 	}
-	here := &ops.Site{
-		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 9}}},
-		Tenants:     []ops.Tenant{{Known: true, Link: l.Append(nil)}},
-	}
+	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 	return compare(d, here, there, func(string) bool { return false })
 }
 
@@ -119,10 +125,7 @@ func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
 // Both sites take writes until the fence stands, and only the old source may be told to give way.
 func TestASourceThatIsRebuiltAfterASwitchIsFenced(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
-	rebuilt := &ops.Site{
-		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 6}}},
-		Tenants:     []ops.Tenant{{Known: true, ID: tenant}},
-	}
+	rebuilt := siteWithProd(6, ops.Tenant{Known: true, ID: tenant})
 	elsewhere := linkwire.Source{Endpoints: []string{"https://old:2379/keyspace/prod"}}
 	inPlace := linkwire.Source{Endpoints: []string{"https://other:2379/keyspace/prod"}, Credentials: "old"}
 	for name, l := range map[string]linkwire.Link{
@@ -132,10 +135,7 @@ func TestASourceThatIsRebuiltAfterASwitchIsFenced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l.State, l.ClusterID = linkwire.Switched, tenant
-			primary := &ops.Site{
-				Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: 9}}},
-				Tenants:     []ops.Tenant{{Known: true, Link: l.Append(nil)}},
-			}
+			primary := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 			d := catalog.Standby{Of: []string{"https://other:2379"}}
 
 			got := compare(d, primary, rebuilt, nil)
@@ -147,6 +147,21 @@ func TestASourceThatIsRebuiltAfterASwitchIsFenced(t *testing.T) {
 				t.Errorf("at the rebuilt site, the findings are %+v", got.problems.findings())
 			}
 		})
+	}
+}
+
+// In a drill of both sites, the old address is that of production.
+func TestALinkIsAdoptedOnlyWithADeclaredAddress(t *testing.T) {
+	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
+	rebuilt := siteWithProd(6, ops.Tenant{Known: true, ID: tenant})
+	for host, want := range map[string][]string{"production": nil, "drill": {"prod"}} {
+		l := linkwire.Link{State: linkwire.Switched, Promoted: true, Inherited: true, ClusterID: tenant}
+		l.Endpoints = []string{"https://" + host + ":2379/keyspace/prod"}
+		here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
+		c := compare(catalog.Standby{Of: []string{"https://drill:2379"}}, here, rebuilt, nil)
+		if got := c.adoptableNow(); !slices.Equal(got, want) || len(c.plan(nil).Fences) != 1 {
+			t.Errorf("with a link to %s, %q are adopted now, and the plan is %+v", host, got, c.plan(nil))
+		}
 	}
 }
 

@@ -133,7 +133,7 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	for _, name := range c.incomplete {
 		l.awaitingPolicy[name] = true
 	}
-	adoptErr := l.adoptLinks(ctx, c.keyspacesHere, c.adoptable())
+	adoptErr := l.adoptLinks(ctx, c.keyspacesHere, c.adoptableNow())
 	if adoptErr != nil {
 		c.problems.add(failed("a link that came with the restore of this cluster cannot fence its source yet", adoptErr))
 	}

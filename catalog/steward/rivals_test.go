@@ -2,6 +2,7 @@ package steward
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 
@@ -154,5 +155,18 @@ func TestOfTwoAddressesForANewNodeOneIsRefused(t *testing.T) {
 		if wire.CodeOf(err) != want || (err == nil) != (want == 0) {
 			t.Errorf("after a rival has added the node at %s: %v, want the code %d", rivals, err, want)
 		}
+	}
+}
+
+func TestSuccessorBringsNoSettingsToANameThatWasFreed(t *testing.T) {
+	s, m, live, successor := stewardDuringARestore(t)
+	m.mustApply(t, catalog.SetWishes{ID: live.ID, Wishes: catalog.Wishes{AuditWrites: true}})
+	m.mustApply(t, catalog.PrepareSwap{ID: successor.ID, Name: "a"})
+	_, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
+	must(t, err)
+
+	_, err = s.swap(t.Context(), successor.ID, 0, "a", catalog.Policy{})
+	if _, isTaken := m.View().Keyspace("a"); isTaken || !errors.Is(err, ErrNameMoved) {
+		t.Errorf("the swap gives %v, and the name is taken: %t", err, isTaken)
 	}
 }

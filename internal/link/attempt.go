@@ -116,7 +116,7 @@ func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
 	// The list of aborted attempts is bounded, and this attempt may need a place in it. Give up the
 	// oldest entry, whose alarm is the least likely to still arrive at the source.
 	if len(l.Unlifted) >= linkwire.MaxUnlifted {
-		if err := a.liftAndRecord(ctx, l.Unlifted[0]); err != nil {
+		if err := a.liftAndRecord(ctx, a.source, l.Unlifted[0]); err != nil {
 			return deadline, err
 		}
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
@@ -38,43 +36,47 @@ func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
 		return nil
 	}
 
-	alarms, err := r.sourceAlarms(ctx)
-	if err != nil {
+	err := r.liftAt(ctx, r.source, l.Unlifted)
+	if source.KindOf(err) != source.Replaced {
 		return err
 	}
 
-	for _, id := range l.Unlifted {
+	// Alarms outlast a restore of the source. A copy that has diverged or is paused is not made
+	// anew, so no later link would lift them at the successor.
+	asking, cancel := context.WithTimeout(ctx, sourceTimeout/2) // a member that hangs leaves time
+	defer cancel()
+	found := soleSuccessor(r.askAllUnpinned(asking), r.source.Tenant(), r.source.ClusterID())
+	if !found.serves() {
+		return err
+	}
+	successor, err := r.dialOne(found.url, found.ClusterID, found.Tenant)
+	if err != nil {
+		return err
+	}
+	defer successor.Close()
+	return r.liftAt(ctx, successor, r.link().Unlifted)
+}
+
+// liftAt lifts those alarms of the aborted attempts that stand at the source behind the client at.
+func (r *runner) liftAt(ctx context.Context, at *source.Client, aborted []uint64) error {
+	alarms, err := at.Alarms(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range aborted {
 		if !hasFence(alarms, id) {
 			continue
 		}
-		if err := r.liftAndRecord(ctx, id); err != nil {
+		if err := r.liftAndRecord(ctx, at, id); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// sourceAlarms returns the alarms at the source, which outlast its restore. An ordinary runner then
-// leaves them to its new copy. A paused one makes no copy, so it turns to the successor itself.
-func (r *runner) sourceAlarms(ctx context.Context) ([]*pb.AlarmMember, error) {
-	alarms, err := r.source.Alarms(ctx)
-	if !r.paused || source.KindOf(err) != source.Replaced {
-		return alarms, err
-	}
-	// A member that hangs must leave time for the others.
-	asking, cancel := context.WithTimeout(ctx, sourceTimeout/2)
-	defer cancel()
-	successor := soleSuccessor(r.askAllUnpinned(asking), r.source.Tenant(), r.source.ClusterID())
-	if !successor.serves() {
-		return nil, err
-	}
-	r.source.Accept(successor.ClusterID, successor.Tenant)
-	return r.source.Alarms(ctx)
-}
-
 // liftAndRecord lifts the alarm of an aborted attempt, and removes the attempt from Link.Unlifted.
-func (r *runner) liftAndRecord(ctx context.Context, aborted uint64) error {
-	if err := r.source.Lift(ctx, aborted); err != nil {
+func (r *runner) liftAndRecord(ctx context.Context, at *source.Client, aborted uint64) error {
+	if err := at.Lift(ctx, aborted); err != nil {
 		return err
 	}
 	r.log.Info("the fence of an aborted switch was lifted", "attempt", aborted)

@@ -151,22 +151,35 @@ func (w *testCluster) bootstrapAgain() {
 	w.source = w.client(1, "default")
 }
 
-// The restores follow each other, so that a copy which has replaced another is replaced in turn.
-func TestKeyspaceThatIsSetAsideLiftsItsAlarmAtARestoredSource(t *testing.T) {
-	twoSites(t, func(t *testing.T, a, b *testCluster) {
-		id, host := b.id(), b.running().Host
-		begin := linkwire.Change{Step: linkwire.Begin, Attempt: 1}
-		b.ok(host.Group(id).Propose(t.Context(), begin.Command()))
-		b.within(time.Second, "the abort", func() bool { return b.report().Link.State == linkwire.Following })
-		b.ok(host.Admin().SetKeyspaceAside(t.Context(), "copy"))
+// Neither of these copies is made anew after the restore, so no later link lifts the alarm for it.
+func TestCopyThatStaysLiftsItsAlarmAtARestoredSource(t *testing.T) {
+	for name, keep := range map[string]func(*testing.T, *testCluster){
+		"set aside": func(t *testing.T, b *testCluster) {
+			b.ok(b.running().Host.Admin().SetKeyspaceAside(t.Context(), "copy"))
+		},
+		"diverged": func(t *testing.T, b *testCluster) {
+			diverge := linkwire.Change{Step: linkwire.Diverge, Cause: "test"}
+			b.ok(b.running().Host.Group(b.id()).Propose(t.Context(), diverge.Command()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			twoSites(t, func(t *testing.T, a, b *testCluster) {
+				id := b.id()
+				begin := linkwire.Change{Step: linkwire.Begin, Attempt: 1}
+				b.ok(b.running().Host.Group(id).Propose(t.Context(), begin.Command()))
+				b.within(time.Second, "the abort", func() bool { return b.report().Link.State == linkwire.Following })
+				keep(t, b)
 
-		a.restore("default", a.saved("default"), false)
-		a.sourceAlarm(pb.AlarmRequest_ACTIVATE, 1)
-		a.awaitUnfenced()
-		b.ok(nil, b.links().Settle(t.Context(), id))
-	})
+				a.restore("default", a.saved("default"), false)
+				a.sourceAlarm(pb.AlarmRequest_ACTIVATE, 1)
+				a.awaitUnfenced()
+				b.ok(nil, b.links().Settle(t.Context(), id))
+			})
+		})
+	}
 }
 
+// The restores follow each other, so that a copy which has replaced another is replaced in turn.
 func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
 		ctx, path := t.Context(), a.archived()

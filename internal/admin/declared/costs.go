@@ -77,6 +77,7 @@ var costlySettings = map[string]struct {
 	"compaction":    {isNotOff, compactionCost},
 	"replace-after": {isOff, replaceAfterCost},
 	"audit-writes":  {isOff, auditWritesCost},
+	"detours":       {isOff, detoursCost},
 }
 
 func isAnyValue(string) bool     { return true }
@@ -130,6 +131,13 @@ func auditWritesCost(c Change) string {
 		return ""
 	}
 	return "the audit log no longer records writes"
+}
+
+func detoursCost(c Change) string {
+	if c.To != "off" {
+		return ""
+	}
+	return "a detour that is in use ends, and two nodes that lose each other fail each other's keyspaces"
 }
 
 // MayCost reports whether any setting in f can have a cost. It is for callers that cannot get the

@@ -133,7 +133,7 @@ func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops
 	keepsSource := slices.Equal(comparison.Declared.Of, was.Of) && comparison.Declared.Credentials == was.Credentials
 	switch {
 	case len(comparison.Fences) > 0 && !check.file.NotADrill && !comparison.Declared.Equal(was):
-		check.refuse(standbyField, "standby: this cluster was restored and has taken over, so the declaration would fence %s at the source. "+
+		check.refuse(standbyField, "standby: this cluster has taken over, so the declaration would fence %s at the source. "+
 			"In a drill, take `standby` out of the file. At the real standby, run `flotilla apply` with --not-a-drill",
 			survey.Names("keyspace", comparison.Fences))
 	case comparison.Failure == "" || keepsSource:

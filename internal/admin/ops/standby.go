@@ -108,7 +108,8 @@ type StandbyPlan struct {
 	// Adopts lists the keyspaces that came with a restore of the cluster, and that the declaration
 	// lets fence their originals again.
 	Adopts []string `record:",optional"`
-	// Fences lists those of them that have taken over already, and so fence at once.
+	// Fences lists the keyspaces that have taken over already, and that the declaration makes fence
+	// their originals at once: it adopts their links, or gives them other addresses.
 	Fences []string `record:",optional"`
 }
 

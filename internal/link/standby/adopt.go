@@ -42,16 +42,27 @@ func adoptable(d catalog.Standby, here map[string]*side, linked []pair) (names [
 
 // adoptable is the function of that name for a source that has been read.
 func (c *comparison) adoptable() []string {
-	return adoptable(c.declared, c.keyspacesHere, slices.Concat(c.copies, c.promoted))
+	return adoptable(c.declared, c.keyspacesHere, slices.Concat(c.copies, c.needFence))
 }
 
-// adoptableNow leaves out the links that are about to get other addresses. Adopted now, they would
-// fence whatever runs at their old ones, which the declaration does not name.
+// adoptableNow leaves out the links that have none of the declared addresses yet. Adopted now, they
+// would fence whatever runs at their own, which the declaration does not name.
 func (c *comparison) adoptableNow() []string {
-	return slices.DeleteFunc(c.adoptable(), func(name string) bool {
-		_, needsLink := slices.BinarySearch(c.needLink, name)
-		return needsLink && !linkwire.ShareAMember(c.keyspacesHere[name].link.Endpoints, c.declared.Of)
-	})
+	return adoptable(c.declared, c.keyspacesHere, nil)
+}
+
+// newFences returns the keyspaces whose originals only the declaration gets fenced, sorted. They
+// have taken over, and their links are adopted or are moved to other addresses. A drill looks the
+// same in both cases, because a restored source keeps the tenant ids of production.
+func (c *comparison) newFences() []string {
+	names := switchedAmong(c.adoptable(), c.keyspacesHere)
+	for _, p := range c.needFence {
+		if !c.hasDeclaredAddress(p.name) {
+			names = append(names, p.name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // switchedAmong returns those of the named keyspaces that have taken over from their originals.

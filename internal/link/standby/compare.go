@@ -38,8 +38,8 @@ type comparison struct {
 	// settings (its policy). That includes those whose original was restored. outdated follow this
 	// source too, but another tenant has the name of their original there.
 	copies, outdated []pair
-	// promoted have taken over from their original, and have yet to fence it.
-	promoted []pair
+	// needFence have taken over from their original, and have yet to fence it.
+	needFence []pair
 	// primary has the keyspaces that take their writes here.
 	primary  []string
 	problems problems
@@ -244,23 +244,27 @@ func (c *comparison) compareLink(p pair) {
 	}
 }
 
-// comparePromoted gives a link that has yet to fence its original the declared addresses and
-// credentials. Those have just worked, and its own may be from before a disaster.
-func (c *comparison) comparePromoted(p pair) {
-	l := p.here.link
+// compareSwitched handles a keyspace that has taken over, and whose original takes writes too. Its
+// link gets the declared addresses and credentials. Those have just worked, and its own may be from
+// before a disaster.
+func (c *comparison) compareSwitched(p pair) {
 	if !p.here.isLinkedToTenantOf(p.there) {
 		return
 	}
-	// An original that is restored from before its fence needs a new one.
-	wasRestored := !p.here.isLinkedTo(p.there)
-	wasNeverFenced := l.Promoted && !l.Fenced
-	if !wasNeverFenced && !wasRestored {
+	// The source was read first, so perhaps just before a switch fenced it. A link that has fenced
+	// this very keyspace at these addresses looks after that fence itself.
+	if p.here.link.Fenced && p.here.isLinkedTo(p.there) && c.hasDeclaredAddress(p.name) {
 		return
 	}
-	c.promoted = append(c.promoted, p)
+	c.needFence = append(c.needFence, p)
 	if !c.isLinkAsDeclared(p) {
 		c.needLink = append(c.needLink, p.name)
 	}
+}
+
+// hasDeclaredAddress reports whether the link of a keyspace here has an address of the declaration.
+func (c *comparison) hasDeclaredAddress(name string) bool {
+	return linkwire.ShareAMember(c.keyspacesHere[name].link.Endpoints, c.declared.Of)
 }
 
 func (c *comparison) isLinkAsDeclared(p pair) bool {
@@ -325,7 +329,7 @@ func (c *comparison) compareWritable(p pair) {
 	case p.here.link.State == linkwire.Switched && (p.here.isLinkedToTenantOf(p.there) || c.followsOriginal(p)):
 		// The keyspace here has just taken over from the one there. Its link fences that keyspace,
 		// or reports why it cannot.
-		c.comparePromoted(p)
+		c.compareSwitched(p)
 	case p.there.isLinkedToTenantOf(p.here):
 		// The keyspace there has taken over from the one here.
 		c.problems.add(notFencedYet, p.name)
@@ -358,8 +362,8 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 		Problems: c.problems.sentences(),
 		Warnings: c.warnings(),
 		Adopts:   c.adoptable(),
+		Fences:   c.newFences(),
 	}
-	p.Fences = switchedAmong(p.Adopts, c.keyspacesHere)
 	// Record the number that identifies the source's present history. A different number later
 	// shows that the source was rebuilt or restored.
 	p.Declared.Life = c.there.Life

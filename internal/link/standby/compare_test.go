@@ -150,6 +150,54 @@ func TestASourceThatIsRebuiltAfterASwitchIsFenced(t *testing.T) {
 	}
 }
 
+// The source's disks have come back from images that are older than the fence.
+func TestASourceThatReturnsElsewhereWithItsOldIDsIsFenced(t *testing.T) {
+	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
+	l := linkwire.Link{State: linkwire.Switched, Fenced: true, ClusterID: tenant}
+	l.Endpoints = []string{"https://old:2379/keyspace/prod"}
+	primary := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
+	returned := siteWithProd(5, ops.Tenant{Known: true, ID: tenant})
+
+	for host, want := range map[string][]string{"old": nil, "other": {"prod"}} {
+		d := catalog.Standby{Of: []string{"https://" + host + ":2379"}, Credentials: "declared"}
+		if got := compare(d, primary, returned, nil).needLink; !slices.Equal(got, want) {
+			t.Errorf("with the source at %s, %q get new URLs", host, got)
+		}
+	}
+}
+
+// A drill that has taken over from a restored source has an ordinary link. Production has the same
+// tenant, so the site's usual file would move that link there.
+func TestAPlanNamesAFenceAtOtherAddresses(t *testing.T) {
+	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
+	l := linkwire.Link{State: linkwire.Switched, Fenced: true, ClusterID: tenant}
+	l.Endpoints = []string{"https://drill:2379/keyspace/prod"}
+	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
+	there := siteWithProd(6, ops.Tenant{Known: true, ID: tenant})
+
+	for host, want := range map[string][]string{"drill": nil, "production": {"prod"}} {
+		d := catalog.Standby{Of: []string{"https://" + host + ":2379"}}
+		if got := compare(d, here, there, nil).plan(nil).Fences; !slices.Equal(got, want) {
+			t.Errorf("a declaration of %s is said to fence %q", host, got)
+		}
+	}
+}
+
+// A copy that has diverged keeps its addresses, whatever is declared. The declared source is a
+// clone of production's disks.
+func TestADivergedLinkToAnUndeclaredAddressIsNotAdopted(t *testing.T) {
+	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
+	l := linkwire.Link{State: linkwire.Diverged, Inherited: true, ClusterID: tenant}
+	l.Endpoints = []string{"https://production:2379/keyspace/prod"}
+	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
+	clone := siteWithProd(5, ops.Tenant{Known: true, ID: tenant})
+
+	c := compare(catalog.Standby{Of: []string{"https://drill:2379"}}, here, clone, nil)
+	if got := c.adoptableNow(); len(got) > 0 {
+		t.Errorf("%q are adopted, and would fence production", got)
+	}
+}
+
 // In a drill of both sites, the old address is that of production.
 func TestALinkIsAdoptedOnlyWithADeclaredAddress(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)

@@ -38,7 +38,7 @@ var (
 	ownData = cause{
 		findings.StandbyConflict,
 		phrase.Words("both this cluster and its source have data under the name, so it is not protected"),
-		phrase.Next("own_data", "both take writes, so first find out which one its clients use; a cluster that was restored from before a failover is the stale one. "+
+		phrase.Next("own_data", "both take writes, so first find out which one has its clients' latest writes. "+
 			"Run `flotilla keyspace set-aside {keyspace}` at the cluster whose data is not wanted, or list the name under `except`"),
 	}
 	emptyInTheWay = cause{

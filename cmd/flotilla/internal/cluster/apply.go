@@ -44,7 +44,7 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("filename", "", "YAML or JSON files like the output of 'cluster dump', or directories of them, `FILE[,FILE]`; - is standard input"),
 			cmdline.Toggle("dry-run", "check the file and show the difference, but change nothing"),
 			cmdline.Toggle("allow-empty", "create a keyspace even if an earlier one of its name had data that can be restored"),
-			cmdline.Toggle("not-a-drill", "declare a restored standby without its source, or after a failover; it may then fence that source"),
+			cmdline.Toggle("not-a-drill", "declare a restored standby without its source, or a source that the declaration would fence at once"),
 			shell.YesFlag()),
 		Action: sh.Action(apply),
 	}

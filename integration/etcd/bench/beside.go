@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/workload"
+	"flotilla/integration/etcd/rig/syncs"
 )
 
 // besideName is the name of the scenario that measures what a quiet tenant costs a busy one.
@@ -27,6 +27,8 @@ const (
 	crowdWarmUp = 4 * time.Second
 	// busyTenants is the number of those in the load five-busy, which share the clients.
 	busyTenants = 5
+	// The busy tenant of the load large-beside has so many clients and keys, and values of that size.
+	largeClients, largeKeys, largeBytes = 50, 20, 32 << 10
 )
 
 // besideLoads returns the busy tenant alone, and beside quiet ones. Each has its own clusters, so
@@ -50,6 +52,12 @@ func besideLoads() []tableLoad {
 			prepare: busyTenant("crowd", 20),
 		},
 		{
+			name:    "large-beside",
+			title:   "50 clients that put 32 KiB, beside a tenant with 50 puts a second",
+			data:    &dataset{tenants: 2},
+			prepare: busyTenant("large", 1),
+		},
+		{
 			name:        "five-busy",
 			title:       "five tenants share the 1,000 clients, beside a quiet one",
 			data:        &dataset{tenants: busyTenants + 1},
@@ -59,10 +67,24 @@ func besideLoads() []tableLoad {
 	}
 }
 
-// beside measures besideLoads on each system, in rounds of -duration.
+// beside measures besideLoads on each system, in rounds of -duration. With -cloud, the peers are
+// far or the disks slow, as -cloud-delay and -cloud-sync say.
 func beside(ctx context.Context) error {
 	comp := &comparison{systems: tableSystems(nil), scenario: besideName, setting: setting()}
-	return comp.run(ctx, besideLoads(), *only)
+	if !*cloud {
+		return comp.run(ctx, besideLoads(), *only)
+	}
+
+	return withSite(func(s *site) error {
+		parent, err := syncs.NewParent(s.syncDelay)
+		if err != nil {
+			return err
+		}
+		comp.systems = tableSystems(s.placesUnder(parent))
+		comp.setting = s.setting
+		err = comp.run(ctx, besideLoads(), *only)
+		return errors.Join(err, parent.Close())
+	})
 }
 
 // busyTenant prepares rounds with a kind of noise (makeNoise). A round's latencies are those of the
@@ -74,7 +96,7 @@ func busyTenant(kind string, quietTenants int) preparer {
 			var rate float64
 			go func() {
 				var err error
-				rate, err = noiseFromSubprocess(ctx, kind, c.Endpoints()...)
+				rate, err = c.noiseFromSubprocess(ctx, kind, c.Endpoints()...)
 				noise <- err
 			}()
 			awaitNoise := func(context.Context) error { return <-noise }
@@ -105,36 +127,6 @@ func (c *cluster) quietPuts(tenants int) *load {
 		_, err := atNode[len(atNode)-1-turn%tenants].Put(ctx, key(0), value)
 		return err
 	})
-}
-
-// crowd returns the load of a busy tenant with 1,000 clients, warmed up. If there are several
-// keyspaces, each is a tenant with its share of the clients.
-func crowd(ctx context.Context, endpoints []string, keyspaces ...string) (_ *load, closeAll func(), _ error) {
-	var all pool
-	closeAll = func() {
-		for _, client := range all {
-			_ = client.Close()
-		}
-	}
-	var tenants []workload.Tenant
-	for _, name := range keyspaces {
-		var own pool
-		for len(own) < max(*connections/len(keyspaces), 1) {
-			client, err := rig.Client(name, endpoints...)
-			if err != nil {
-				return nil, closeAll, err
-			}
-			own, all = append(own, client), append(all, client)
-		}
-		tenant := own.asOneTenant()[0]
-		tenant.Name = name
-		tenants = append(tenants, tenant)
-	}
-
-	mix, put := workload.Mix{Keys: scaledDown(crowdKeys)}, workload.Request{Kind: workload.Put}
-	l := newLoad(mix, put, 0, scaledDown(crowdClients), tenants)
-	_, err := l.play(ctx, sleepFor(crowdWarmUp))
-	return l, closeAll, err
 }
 
 // endBusyRound removes the round's history, so that all rounds begin alike. It waits until that is

@@ -14,7 +14,7 @@ import (
 
 var (
 	connections = flag.Int("connections", 3, "instances of etcd's client that the clients of a load share")
-	withTLS     = flag.Bool("tls", false, "table, fleets: TLS with certificates on both sides for clients, and for etcd's peers")
+	withTLS     = flag.Bool("tls", false, "table, fleets, beside: TLS with certificates on both sides for clients, and for etcd's peers")
 	withAuth    = flag.Bool("auth", false, "table: switch Auth on, and measure as a user who may read and write one prefix")
 )
 

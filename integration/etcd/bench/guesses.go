@@ -84,7 +84,7 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins *load, flood
 	what, flood := "no flood", sleepFor(*duration)
 	if flooded != nil {
 		flood = func(ctx context.Context) error {
-			rate, err := noiseFromSubprocess(ctx, "guesser", flooded.Members[0].Addr)
+			rate, err := flooded.noiseFromSubprocess(ctx, "guesser", flooded.Members[0].Addr)
 			what = fmt.Sprintf("%.0f guesses a second at %s", rate, flooded.Server.Name)
 			return err
 		}

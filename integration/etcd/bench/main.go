@@ -73,13 +73,13 @@ func main() {
 	// The scenarios "noisy", "beside" and "guesses" need a client that keeps the cluster busy. For
 	// that they start this program again, with the environment variable noiseVariable set. Such a
 	// process only runs makeNoise.
-	noiseSpec := os.Getenv(noiseVariable)
+	noise := os.Getenv(noiseVariable)
 	// Likewise, the scenario "cuts" starts a process for each cell of its table.
 	cutCell := os.Getenv(cutCellVariable)
 	// Such a cell, the scenarios "loss" and "regions" and the flag -cloud need a network of their
 	// own. isolate starts this program again in new namespaces, and returns only in that process.
 	needsNetwork := *cloud || slices.Contains(flag.Args(), "loss") || slices.Contains(flag.Args(), regionsName)
-	if noiseSpec == "" && (needsNetwork || cutCell != "") {
+	if noise == "" && (needsNetwork || cutCell != "") {
 		if err := isolate(); err != nil {
 			log.Fatal("loss, cuts, regions and -cloud: ", err)
 		}
@@ -87,8 +87,8 @@ func main() {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if noiseSpec != "" {
-		if err := makeNoise(ctx, noiseSpec); err != nil {
+	if noise != "" {
+		if err := makeNoise(ctx, noise); err != nil {
 			log.Fatal(err)
 		}
 		return
@@ -154,8 +154,8 @@ func parseArguments() (chosen []scenario) {
 	if *withAuth && slices.Contains(flag.Args(), "cuts") {
 		log.Fatal("cuts works only without -auth")
 	}
-	if (*withTLS || *withAuth) && slices.Contains(flag.Args(), besideName) {
-		log.Fatal("beside works only without -tls and -auth")
+	if *withAuth && slices.Contains(flag.Args(), besideName) {
+		log.Fatal("beside works only without -auth")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool {

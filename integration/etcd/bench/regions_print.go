@@ -59,7 +59,7 @@ func (l regionLoad) compare(ours, theirs sample) (figures, ratio string) {
 }
 
 func formatFigure(name string, ours, theirs sample) string {
-	moreIsBetter := name == rateName || name == bulkName
+	moreIsBetter := name == rateName || name == bulkName || name == tcpName
 	switch {
 	case theirs == nil:
 		return rounded(ours[name])

@@ -22,6 +22,9 @@ import (
 
 const bulkName = "MB/s of large values"
 
+// bulk is what each of five tenants sends in the loads that depend on congestion windows.
+var bulk = traffic{kind: workload.Put, bytes: 100_000, clients: 2}
+
 func (w *world) tenantLoads() []regionLoad {
 	neighbours := regionLoad{
 		tableLoad: tableLoad{
@@ -55,12 +58,21 @@ func (w *world) tenantLoads() []regionLoad {
 		},
 		figures: []string{bulkName},
 	}
+	competing := regionLoad{
+		tableLoad: tableLoad{
+			name:    "tcp-beside",
+			title:   "a TCP flow beside those five tenants, on a full path",
+			prepare: tcpBesideBulk,
+		},
+		figures: []string{tcpName, bulkName},
+	}
 	lossy := path{roundTripMs: 80, mbit: 100, lossPercent: 0.1}
 	return slices.Concat(
 		w.on(layout{path: path{roundTripMs: 80, mbit: 20}, tenants: 4, fill: pinLeaders}, neighbours),
 		w.on(layout{path: path{roundTripMs: 80, mbit: 100}, tenants: 2, fill: pinLeaders}, busy),
 		w.on(layout{path: lossy, tenants: 5, fill: pinLeaders}, shared),
 		w.on(layout{path: lossy, tenants: 5, fill: pinLeaders}, forwarded),
+		w.on(layout{path: path{roundTripMs: 80, mbit: 20}, tenants: 5, fill: pinLeaders}, competing),
 	)
 }
 
@@ -120,15 +132,14 @@ func useSpareTime(ctx context.Context) (stop func() error) {
 // its own, and flotilla needs its carriers to have as many.
 func bulkThrough(node int) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
-		large := traffic{kind: workload.Put, bytes: 100_000, clients: 2}
-		loads := large.through(c.tenantsAt[node]...)
+		loads := bulk.through(c.tenantsAt[node]...)
 		// A new connection is faster than it will be after its first few losses.
 		if _, err := playTogether(ctx, 5*time.Second, loads); err != nil {
 			return nil, err
 		}
 		prepare := underOneLeader(func(ctx context.Context, m *meter) error {
 			results, err := m.playFor(ctx, 4*time.Second, loads)
-			m.figures[bulkName] = large.megabytesPerSecond(results)
+			m.figures[bulkName] = bulk.megabytesPerSecond(results)
 			return err
 		})
 		return prepare(ctx, c)

@@ -15,12 +15,12 @@ import (
 )
 
 var (
-	cloud      = flag.Bool("cloud", false, "fleets: with -cloud-sync, -cloud-delay and TLS; it needs root and ip, and makes its own namespaces")
-	cloudSync  = flag.Duration("cloud-sync", 2*time.Millisecond, "fleets: time of a sync with -cloud")
+	cloud      = flag.Bool("cloud", false, "fleets, beside: with -cloud-sync, -cloud-delay and TLS; it needs root and ip, and makes its own namespaces")
+	cloudSync  = flag.Duration("cloud-sync", 2*time.Millisecond, "fleets, beside: time of a sync with -cloud")
 	cloudDelay = flag.Duration(
 		"cloud-delay",
 		time.Millisecond,
-		"fleets: delay between nodes with -cloud, in each direction",
+		"fleets, beside: delay between nodes with -cloud, in each direction",
 	)
 )
 
@@ -139,10 +139,16 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 func (s *site) options(system *rig.Program, parent *syncs.Parent) rig.Options {
 	o := options(system)
 	o.Secure = *withTLS || *cloud
-	for _, place := range s.places {
-		o.Places = append(o.Places, parentedPlace{place, parent})
-	}
+	o.Places = s.placesUnder(parent)
 	return o
+}
+
+// placesUnder returns the site's places, for nodes that are child processes of parent.
+func (s *site) placesUnder(parent *syncs.Parent) (places []rig.Place) {
+	for _, place := range s.places {
+		places = append(places, parentedPlace{place, parent})
+	}
+	return places
 }
 
 // parentedPlace is a Place whose processes are started by parent's thread, so that their syncs are

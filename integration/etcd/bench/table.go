@@ -18,7 +18,7 @@ import (
 var (
 	only  = flag.String("only", "", "table, beside, loss, cuts, regions: `regexp` for the names of the loads")
 	scale = flag.Float64("scale", 1, "table, loss, regions: factor for the requests of a round; below 1 it also shrinks the data")
-	older = flag.String("older", "", "table, beside, loss, cuts, regions: another `program` of flotilla, which is measured as a third system")
+	older = flag.String("older", "", "table, noisy, beside, loss, cuts, regions: another `program` of flotilla, which is measured as a third system")
 )
 
 // olderName is the name of the third system in the table, the program that the flag -older names.

@@ -64,8 +64,8 @@ type File struct {
 	// origin says whether the File is a real file, or was built by a single command such as
 	// `flotilla keyspace set`.
 	origin origin
-	// NotADrill lets a restored standby be declared while its source does not answer, or after a
-	// failover. No file can say that, because a drill that is cut off from the source may be given
+	// NotADrill lets a restored standby be declared while its source does not answer, and allows a
+	// declaration that fences a source at once. No file can say that, because a drill may be given
 	// the same file.
 	NotADrill bool `json:"-" yaml:"-"`
 }

@@ -193,16 +193,15 @@ func (c *call) probeNode(ctx context.Context, stale bool, chooseErr error) error
 	if !c.server.host.Serving() {
 		return rpctypes.ErrGRPCNoLeader
 	}
-	if anonymous && !stale && !c.server.reachesMajority(ctx) {
+	if !stale && !c.server.reachesMajority(ctx) {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return nil
 }
 
 // reachesMajority reports whether group 0 answers a linearizable read, or else another group has a
-// leader in reach. It is meant for a load balancer in front of clients that log in with passwords.
-// The load balancer has no login, and so must learn nothing about a keyspace. But it has to stop
-// using a node that is cut off.
+// leader in reach. It is meant for a load balancer, which has no login and so must learn nothing
+// about a keyspace. But it has to stop using a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
 	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)

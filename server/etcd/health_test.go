@@ -1,6 +1,7 @@
 package etcd_test
 
 import (
+	"crypto/tls"
 	"errors"
 	"net/http"
 	"slices"
@@ -12,40 +13,52 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
-// A load balancer has no login, and still must learn that a node has lost the majority.
-func TestHealthWithoutALoginNeedsAMajority(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		c := etcdtest.Simulate(t, etcdtest.Options{
-			Nodes:  2,
-			TLS:    true,
-			Server: func(c *etcd.Config) { c.Passwords = true },
+// A load balancer reaches no keyspace, and still must learn that a node has lost the majority.
+func TestHealthWithoutAKeyspaceNeedsAMajority(t *testing.T) {
+	for name, certificate := range map[string]func(*etcdtest.Cluster) *tls.Config{
+		"no certificate": (*etcdtest.Cluster).AnonymousTLS,
+		"the role metrics": func(c *etcdtest.Cluster) *tls.Config {
+			return c.ClientTLS(pki.Rights{Scope: pki.ScopeMetrics})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) { checkHealthNeedsAMajority(t, certificate) })
 		})
-		balancer := c.HTTPClient(c.AnonymousTLS())
-		code := func(path string) int {
-			answer := mustValue(balancer.Get(c.URL(1) + path))
-			defer answer.Body.Close()
-			return answer.StatusCode
-		}
-		eventuallyEquals(t, nil, func() error {
-			if code("/health") != http.StatusOK {
-				return errors.New("not healthy")
-			}
-			return nil
-		})
-		c.Kill(2)
-		for path, want := range map[string]int{
-			"/health":                   http.StatusServiceUnavailable,
-			"/health?serializable=true": http.StatusOK,
-		} {
-			if got := code(path); got != want {
-				t.Errorf("%s without a majority: %d, want %d", path, got, want)
-			}
-		}
+	}
+}
+
+func checkHealthNeedsAMajority(t *testing.T, certificate func(*etcdtest.Cluster) *tls.Config) {
+	c := etcdtest.Simulate(t, etcdtest.Options{
+		Nodes:  2,
+		TLS:    true,
+		Server: func(c *etcd.Config) { c.Passwords = true },
 	})
+	balancer := c.HTTPClient(certificate(c))
+	code := func(path string) int {
+		answer := mustValue(balancer.Get(c.URL(1) + path))
+		defer answer.Body.Close()
+		return answer.StatusCode
+	}
+	eventuallyEquals(t, nil, func() error {
+		if code("/health") != http.StatusOK {
+			return errors.New("not healthy")
+		}
+		return nil
+	})
+	c.Kill(2)
+	for path, want := range map[string]int{
+		"/health":                   http.StatusServiceUnavailable,
+		"/health?serializable=true": http.StatusOK,
+	} {
+		if got := code(path); got != want {
+			t.Errorf("%s without a majority: %d, want %d", path, got, want)
+		}
+	}
 }
 
 // HAProxy checks with OPTIONS, unless it is told a method.

@@ -51,13 +51,16 @@ func (c *comparison) adoptableNow() []string {
 	return adoptable(c.declared, c.keyspacesHere, nil)
 }
 
-// newFences returns the keyspaces whose originals only the declaration gets fenced, sorted. They
-// have taken over, and their links are adopted or are moved to other addresses. A drill looks the
-// same in both cases, because a restored source keeps the tenant ids of production.
+// newFences returns the keyspaces that the declaration makes fence their originals at once, sorted.
+// They have taken over, and their links are adopted or get a new address. In both cases this may be
+// a drill and the original be production's, because a restored source keeps its tenant ids.
 func (c *comparison) newFences() []string {
 	names := switchedAmong(c.adoptable(), c.keyspacesHere)
 	for _, p := range c.needFence {
-		if !c.hasDeclaredAddress(p.name) {
+		isNew := func(address string) bool {
+			return !linkwire.ShareAMember(p.here.link.Endpoints, []string{address})
+		}
+		if slices.ContainsFunc(c.declared.Of, isNew) {
 			names = append(names, p.name)
 		}
 	}

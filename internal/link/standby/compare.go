@@ -251,20 +251,10 @@ func (c *comparison) compareSwitched(p pair) {
 	if !p.here.isLinkedToTenantOf(p.there) {
 		return
 	}
-	// The source was read first, so perhaps just before a switch fenced it. A link that has fenced
-	// this very keyspace at these addresses looks after that fence itself.
-	if p.here.link.Fenced && p.here.isLinkedTo(p.there) && c.hasDeclaredAddress(p.name) {
-		return
-	}
 	c.needFence = append(c.needFence, p)
 	if !c.isLinkAsDeclared(p) {
 		c.needLink = append(c.needLink, p.name)
 	}
-}
-
-// hasDeclaredAddress reports whether the link of a keyspace here has an address of the declaration.
-func (c *comparison) hasDeclaredAddress(name string) bool {
-	return linkwire.ShareAMember(c.keyspacesHere[name].link.Endpoints, c.declared.Of)
 }
 
 func (c *comparison) isLinkAsDeclared(p pair) bool {

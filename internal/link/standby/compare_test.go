@@ -4,6 +4,7 @@ package standby
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"flotilla/catalog"
@@ -18,6 +19,14 @@ func siteWithProd(group wire.GroupID, tenant ops.Tenant) *ops.Site {
 		Description: ops.Description{Keyspaces: []ops.DescribedKeyspace{{Name: "prod", Group: group}}},
 		Tenants:     []ops.Tenant{tenant},
 	}
+}
+
+// declarationOf declares a source at the hosts, which spaces separate.
+func declarationOf(hosts string) (d catalog.Standby) {
+	for host := range strings.FieldsSeq(hosts) {
+		d.Of = append(d.Of, "https://"+host+":2379")
+	}
+	return d
 }
 
 // compareWith compares a source with a standby whose only keyspace, prod, follows the source's
@@ -158,10 +167,9 @@ func TestASourceThatReturnsElsewhereWithItsOldIDsIsFenced(t *testing.T) {
 	primary := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 	returned := siteWithProd(5, ops.Tenant{Known: true, ID: tenant})
 
-	for host, want := range map[string][]string{"old": nil, "other": {"prod"}} {
-		d := catalog.Standby{Of: []string{"https://" + host + ":2379"}, Credentials: "declared"}
-		if got := compare(d, primary, returned, nil).needLink; !slices.Equal(got, want) {
-			t.Errorf("with the source at %s, %q get new URLs", host, got)
+	for hosts, want := range map[string][]string{"old": nil, "other": {"prod"}, "old other": {"prod"}} {
+		if got := compare(declarationOf(hosts), primary, returned, nil).needLink; !slices.Equal(got, want) {
+			t.Errorf("with the source at %s, %q get new URLs", hosts, got)
 		}
 	}
 }
@@ -175,10 +183,9 @@ func TestAPlanNamesAFenceAtOtherAddresses(t *testing.T) {
 	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 	there := siteWithProd(6, ops.Tenant{Known: true, ID: tenant})
 
-	for host, want := range map[string][]string{"drill": nil, "production": {"prod"}} {
-		d := catalog.Standby{Of: []string{"https://" + host + ":2379"}}
-		if got := compare(d, here, there, nil).plan(nil).Fences; !slices.Equal(got, want) {
-			t.Errorf("a declaration of %s is said to fence %q", host, got)
+	for hosts, want := range map[string][]string{"drill": nil, "production": {"prod"}, "production drill": {"prod"}} {
+		if got := compare(declarationOf(hosts), here, there, nil).plan(nil).Fences; !slices.Equal(got, want) {
+			t.Errorf("a declaration of %s is said to fence %q", hosts, got)
 		}
 	}
 }
@@ -192,7 +199,7 @@ func TestADivergedLinkToAnUndeclaredAddressIsNotAdopted(t *testing.T) {
 	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 	clone := siteWithProd(5, ops.Tenant{Known: true, ID: tenant})
 
-	c := compare(catalog.Standby{Of: []string{"https://drill:2379"}}, here, clone, nil)
+	c := compare(declarationOf("drill"), here, clone, nil)
 	if got := c.adoptableNow(); len(got) > 0 {
 		t.Errorf("%q are adopted, and would fence production", got)
 	}

@@ -43,6 +43,7 @@ var (
 	failOver = phrase.Next("fail_over", "check that cluster and the network to it; `flotilla keyspace list` shows each lag; "+
 		"if it is lost, see `flotilla keyspace switch --all --source-lost`")
 	finishAll = phrase.Next("finish_all", "this cluster has taken over, so keep clients away from the source; "+
+		"if it has moved, declare its addresses with `flotilla apply --not-a-drill`; "+
 		"if it is gone for good, run `flotilla keyspace finish --all --force`")
 	// CheckSite is the step if no keyspace waits for a failover or for the end of its link.
 	CheckSite = phrase.Next("check_site", "check that cluster and the network to it; "+

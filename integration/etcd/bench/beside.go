@@ -28,6 +28,7 @@ const (
 	// busyTenants is the number of those in the load five-busy, which share the clients.
 	busyTenants = 5
 	// The busy tenant of the load large-beside has so many clients and keys, and values of that size.
+	// A round's values must fit the default quota, so a fast machine needs a short -duration.
 	largeClients, largeKeys, largeBytes = 50, 20, 32 << 10
 )
 

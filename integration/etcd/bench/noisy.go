@@ -42,6 +42,7 @@ func noisy(ctx context.Context, c *cluster) (err error) {
 
 	targets := []noiseTarget{{name: c.Server.Name, noisy: c, home: c, quiet: quiet}}
 	for _, s := range tableSystems(nil)[1:] {
+		s.Secure = c.Secure // -tls does not apply to c
 		other, startErr := startCluster(ctx, s.Options)
 		if startErr != nil {
 			return startErr

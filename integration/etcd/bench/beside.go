@@ -22,6 +22,9 @@ const (
 	// The quiet tenants together make quietRate puts a second, from quietClients clients. A round
 	// of 10 s then has 500 samples.
 	quietRate, quietClients = 50, 5
+	// farQuietClients make them with -cloud. Each has one put under way, so five would fall behind
+	// if a put took two long round trips.
+	farQuietClients = 25
 	// crowdWarmUp is how long the busy tenant runs before a round is measured. A node's heap grows
 	// for about three seconds, and the faults of those fresh pages take up to half of its rate.
 	crowdWarmUp = 4 * time.Second
@@ -122,7 +125,11 @@ func busyTenant(kind string, quietTenants int) preparer {
 func (c *cluster) quietPuts(tenants int) *load {
 	value := randomValue(*valueBytes)
 	var turns atomic.Int64
-	return c.pool.customLoad(quietClients, quietRate/quietClients, func(ctx context.Context, _ int) error {
+	clients := quietClients
+	if *cloud {
+		clients = farQuietClients
+	}
+	return c.pool.customLoad(clients, quietRate/float64(clients), func(ctx context.Context, _ int) error {
 		turn := int(turns.Add(1))
 		atNode := c.tenantsAt[turn%c.Nodes]
 		_, err := atNode[len(atNode)-1-turn%tenants].Put(ctx, key(0), value)

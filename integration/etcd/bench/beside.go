@@ -96,6 +96,7 @@ func beside(ctx context.Context) error {
 func busyTenant(kind string, quietTenants int) preparer {
 	return func(ctx context.Context, c *cluster) (round, error) {
 		return func(ctx context.Context, m *meter) error {
+			endProfiles := m.profile(m.name)
 			noise := make(chan error, 1)
 			var rate float64
 			go func() {
@@ -115,7 +116,7 @@ func busyTenant(kind string, quietTenants int) preparer {
 				err = errors.Join(warmUpErr, quietErr)
 			}
 			m.figures[rateName] = rate
-			return errors.Join(err, c.endBusyRound(ctx))
+			return errors.Join(err, endProfiles(), c.endBusyRound(ctx))
 		}, fill(ctx, c.root, scaledDown(crowdKeys), *valueBytes)
 	}
 }

@@ -95,3 +95,45 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 	}
 	must(t, Verify(opts.Dir, func(f Finding) { t.Errorf("found %v", f) }))
 }
+
+// A file that cannot be opened is no segment, so no drain ever removes it. It must stay while it
+// may have the last copy of a group's entries, and no longer: each check would report it.
+func TestUnreadableFileGoesWithTheLastQuarantine(t *testing.T) {
+	opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
+	for id := wire.GroupID(1); id <= 3; id++ {
+		s, err := Open(opts) // each start writes to a new file
+		must(t, err)
+		commit(t, s, create(id))
+		// This is too large to be moved to the next file.
+		large := wire.Entry{Index: 1, Term: 1, Kind: wire.EntryData, Data: make([]byte, 100<<10)}
+		commit(t, s, wire.LogUpdate{
+			Group: id, SetHardState: true, HardState: wire.HardState{Term: 1}, Entries: []wire.Entry{large},
+		})
+		must(t, s.Close())
+	}
+	path := filepath.Join(opts.Dir, segmentName(2))
+	must(t, os.Truncate(path, 10_000))
+
+	var s *Store
+	for range 2 {
+		if s != nil {
+			must(t, s.Close())
+		}
+		s = open(t, opts)
+		for _, name := range []string{path, path + badSuffix} {
+			if _, err := os.Stat(name); err != nil {
+				t.Errorf("while group 2 is quarantined: %v", err)
+			}
+		}
+	}
+	commit(t, s, wire.LogUpdate{Group: 2, Drop: true})
+	must(t, s.Close())
+
+	must(t, Verify(opts.Dir, func(f Finding) { t.Errorf("found %v", f) }))
+	s = open(t, opts)
+	for _, id := range []wire.GroupID{1, 3} {
+		if entries, err := s.Entries(id, nil, 1, 2, 1<<20); err != nil || len(entries) != 1 {
+			t.Errorf("group %d has %d entries: %v", id, len(entries), err)
+		}
+	}
+}

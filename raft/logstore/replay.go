@@ -61,6 +61,8 @@ type replay struct {
 	lastFileDamage   *CorruptionError
 	newlyQuarantined bool // this replay has quarantined a group
 	report           func(Corrupted)
+	// unreadable lists the bbolt files that are too damaged to become segments.
+	unreadable []string
 	// pace, if set, is called with the size of each blob and may sleep. Its error ends the replay.
 	pace func(n int) error
 }
@@ -79,6 +81,7 @@ func (r *replay) replayFile(num uint32, path string) error {
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
 		r.lastFileDamage = damage
 		r.suspectAll(damage)
+		r.unreadable = append(r.unreadable, path)
 		return nil
 	}
 	if err != nil {
@@ -231,6 +234,7 @@ func (r *replay) beginSegment(seg *segment, records stateValues) (*marker, error
 			Detail: bad.what,
 		})
 		r.lastFileDamage = r.allSuspect
+		r.unreadable = append(r.unreadable, seg.path)
 		return nil, nil
 	case !m.known():
 		return nil, &FormatError{

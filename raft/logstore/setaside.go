@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // A group whose log is damaged is quarantined, which takes it out of service. The store then
@@ -13,14 +14,18 @@ import (
 // removed once the logs of all quarantined groups have been dropped. The log of a last replica is
 // never dropped, so its files stay.
 
-// linkDamagedFiles sets aside the file of each of segments, and its journal if it has one. A file
-// that could not be read is not among segments, and stays where it is.
+// linkDamagedFiles sets aside the file of each of segments and each unreadable file, with their
+// journals.
 func (s *Store) linkDamagedFiles(segments []*segment) {
 	s.writer.hasDamagedLinks = true
-	var errs []error
+	paths := slices.Clone(s.writer.unreadable)
 	for _, seg := range segments {
-		errs = append(errs, s.opts.files.link(seg.path, seg.path+badSuffix))
-		err := s.opts.files.link(journalPath(seg.path), journalPath(seg.path)+badSuffix)
+		paths = append(paths, seg.path)
+	}
+	var errs []error
+	for _, path := range paths {
+		errs = append(errs, s.opts.files.link(path, path+badSuffix))
+		err := s.opts.files.link(journalPath(path), journalPath(path)+badSuffix)
 		if !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)
 		}
@@ -30,7 +35,8 @@ func (s *Store) linkDamagedFiles(segments []*segment) {
 	}
 }
 
-// removeDamagedLinks removes the links if no group is quarantined.
+// removeDamagedLinks removes the links and the unreadable files, if no group is quarantined. Every
+// group then has its whole log in the segments.
 func (s *Store) removeDamagedLinks() {
 	if !s.writer.hasDamagedLinks {
 		return
@@ -45,10 +51,15 @@ func (s *Store) removeDamagedLinks() {
 	names, err := s.opts.files.list(s.opts.Dir)
 	var paths []string
 	for _, name := range names {
-		if filepath.Ext(name) == badSuffix {
-			paths = append(paths, filepath.Join(s.opts.Dir, name))
+		path := filepath.Join(s.opts.Dir, name)
+		isUnreadable := slices.ContainsFunc(s.writer.unreadable, func(file string) bool {
+			return path == file || path == journalPath(file)
+		})
+		if isUnreadable || filepath.Ext(name) == badSuffix {
+			paths = append(paths, path)
 		}
 	}
+	s.writer.unreadable = nil
 
 	err = errors.Join(err, s.removeAll(paths))
 	if err != nil { // the next start tries again

@@ -145,7 +145,9 @@ type writer struct {
 	// so that the oldest can be removed.
 	drain           *drainState
 	hasDamagedLinks bool // hard links may still preserve damaged files
-	lowSpace        bool // entries are being refused for lack of space
+	// unreadable lists the bbolt files that are no segments. They are removed with those links.
+	unreadable []string
+	lowSpace   bool // entries are being refused for lack of space
 	// reclaiming says that Reclaim wants the oldest file removed, however many of its entries
 	// are live.
 	reclaiming bool
@@ -231,6 +233,7 @@ func (s *Store) load() error {
 		counts:         r.counts,
 		oldestFirst:    r.segments,
 		shapes:         map[wire.GroupID]Shape{},
+		unreadable:     r.unreadable,
 	}
 	s.commits.Store(s.writer.nextSeq - 1)
 	// When damage quarantines a group, hard links preserve the log's files until no group is
@@ -239,6 +242,8 @@ func (s *Store) load() error {
 	s.writer.hasDamagedLinks = true
 	if r.newlyQuarantined {
 		s.linkDamagedFiles(r.segments)
+	} else if len(r.unreadable) > 0 {
+		s.linkDamagedFiles(nil)
 	}
 
 	s.removeDamagedLinks()

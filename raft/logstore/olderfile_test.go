@@ -1,6 +1,7 @@
 package logstore
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -96,24 +97,50 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 	must(t, Verify(opts.Dir, func(f Finding) { t.Errorf("found %v", f) }))
 }
 
-// A file that cannot be opened is no segment, so no drain ever removes it. It must stay while it
-// may have the last copy of a group's entries, and no longer: each check would report it.
-func TestUnreadableFileGoesWithTheLastQuarantine(t *testing.T) {
-	opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
+// cutSecondOfThreeFiles writes a log in which each file has one group's only entry, and the second
+// also a later term of group 1. It then cuts the second file short, and returns its path.
+func cutSecondOfThreeFiles(t *testing.T) (opts Options, path string) {
+	opts = Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
 	for id := wire.GroupID(1); id <= 3; id++ {
 		s, err := Open(opts) // each start writes to a new file
 		must(t, err)
 		commit(t, s, create(id))
 		// This is too large to be moved to the next file.
 		large := wire.Entry{Index: 1, Term: 1, Kind: wire.EntryData, Data: make([]byte, 100<<10)}
-		commit(t, s, wire.LogUpdate{
-			Group: id, SetHardState: true, HardState: wire.HardState{Term: 1}, Entries: []wire.Entry{large},
-		})
+		commit(t, s, appendUpdate(id, 1, []wire.Entry{large}))
+		if id == 2 {
+			commit(t, s, appendUpdate(1, 5, nil))
+		}
 		must(t, s.Close())
 	}
-	path := filepath.Join(opts.Dir, segmentName(2))
+	path = filepath.Join(opts.Dir, segmentName(2))
 	must(t, os.Truncate(path, 10_000))
+	return opts, path
+}
 
+// The first file alone would give group 1 an older term, in which it could vote again.
+func TestDamagedStateAfterAnUnreadableFileQuarantines(t *testing.T) {
+	opts, _ := cutSecondOfThreeFiles(t)
+	newest := filepath.Join(opts.Dir, segmentName(3))
+	content, err := os.ReadFile(newest)
+	must(t, err)
+	// In bbolt a value follows its key, and a state record begins with its checksum.
+	key := groupKey(1)
+	for rest := content; bytes.Contains(rest, key); {
+		rest = rest[bytes.Index(rest, key)+len(key):]
+		rest[0] ^= 1
+	}
+	must(t, os.WriteFile(newest, content, 0o600))
+
+	if state, _ := open(t, opts).State(1); state.Err == nil {
+		t.Errorf("the store finds the group intact: %+v", state)
+	}
+}
+
+// A file that cannot be opened is no segment, so no drain ever removes it. It must stay while it
+// may have the last copy of a group's entries, and no longer: each check would report it.
+func TestUnreadableFileGoesWithTheLastQuarantine(t *testing.T) {
+	opts, path := cutSecondOfThreeFiles(t)
 	var s *Store
 	for range 2 {
 		if s != nil {

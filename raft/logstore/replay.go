@@ -312,9 +312,13 @@ func (r *replay) handleDamagedState(seg *segment, id wire.GroupID, bad *blobDama
 		return
 	}
 	// The earlier segments have given this group's state, so the record is not needed if they were
-	// intact.
+	// intact. Otherwise the suspicion must outlast align, which clears that on all groups.
+	if !r.trusted(id) {
+		r.suspect(id, damage)
+		return
+	}
 	damage.Groups = []wire.GroupID{id}
-	r.report(Corrupted{Err: damage, Harmless: r.trusted(id)})
+	r.report(Corrupted{Err: damage, Harmless: true})
 }
 
 // addPlaceholder adds a group whose creation the replay has not seen, with an empty log and no

@@ -51,17 +51,19 @@ func (c *comparison) adoptableNow() []string {
 	return adoptable(c.declared, c.keyspacesHere, nil)
 }
 
-// newFences returns the keyspaces that the declaration makes fence their originals at once, sorted.
+// newFences returns the keyspaces that the declaration lets fence with no further command, sorted.
 // They have taken over, and their links are adopted or get a new address. In both cases this may be
 // a drill and the original be production's, because a restored source keeps its tenant ids.
 func (c *comparison) newFences() []string {
 	names := switchedAmong(c.adoptable(), c.keyspacesHere)
-	for _, p := range c.needFence {
+	// An original that is fenced counts too, because only one of the addresses has been asked.
+	for name, k := range c.keyspacesHere {
+		hasTakenOver := k.link.State == linkwire.Switched && k.isLinkedToTenantOf(c.keyspacesThere[name])
 		isNew := func(address string) bool {
-			return !linkwire.ShareAMember(p.here.link.Endpoints, []string{address})
+			return !linkwire.ShareAMember(k.link.Endpoints, []string{address})
 		}
-		if slices.ContainsFunc(c.declared.Of, isNew) {
-			names = append(names, p.name)
+		if hasTakenOver && c.declared.Covers(name) && slices.ContainsFunc(c.declared.Of, isNew) {
+			names = append(names, name)
 		}
 	}
 	slices.Sort(names)

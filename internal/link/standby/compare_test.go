@@ -181,9 +181,12 @@ func TestAPlanNamesAFenceAtOtherAddresses(t *testing.T) {
 	l := linkwire.Link{State: linkwire.Switched, Fenced: true, ClusterID: tenant}
 	l.Endpoints = []string{"https://drill:2379/keyspace/prod"}
 	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
-	there := siteWithProd(6, ops.Tenant{Known: true, ID: tenant})
 
-	for hosts, want := range map[string][]string{"drill": nil, "production": {"prod"}, "production drill": {"prod"}} {
+	for hosts, want := range map[string][]string{
+		"drill": nil, "production": {"prod"}, "production drill": {"prod"}, "drill production": {"prod"},
+	} {
+		// The first address answers, and the drill's source is fenced.
+		there := siteWithProd(6, ops.Tenant{Known: true, ID: tenant, Fenced: strings.HasPrefix(hosts, "drill")})
 		if got := compare(declarationOf(hosts), here, there, nil).plan(nil).Fences; !slices.Equal(got, want) {
 			t.Errorf("a declaration of %s is said to fence %q", hosts, got)
 		}

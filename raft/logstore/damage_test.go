@@ -336,7 +336,7 @@ func TestQuarantineStays(t *testing.T) {
 	s.Close()
 	// The file stays damaged until it is removed, but that affects no group any more.
 	err = logstore.Verify(dir, func(f logstore.Finding) {
-		if f.Group != logstore.NoGroup {
+		if f.Group != logstore.NoGroup || !f.Harmless {
 			t.Errorf("verify: %v", f)
 		}
 	})

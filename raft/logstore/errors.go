@@ -37,6 +37,9 @@ type CorruptionError struct {
 	Detail string
 }
 
+// rebuildAdvice ends the text of a CorruptionError.
+const rebuildAdvice = "; rebuild the affected groups from their peers"
+
 // Error returns a text that says where the damage is, what is wrong, which groups are affected, and
 // what the operator should do.
 func (e *CorruptionError) Error() string {
@@ -54,7 +57,7 @@ func (e *CorruptionError) Error() string {
 	default:
 		fmt.Fprintf(&b, "; groups %v", e.Groups)
 	}
-	b.WriteString("; rebuild the affected groups from their peers")
+	b.WriteString(rebuildAdvice)
 	return b.String()
 }
 

@@ -17,6 +17,7 @@ import (
 type Reader struct {
 	store   Store
 	written time.Time
+	isWhole bool // Open would accept the log, and quarantine no group
 }
 
 // OpenReader reads the log in dir, and rebuilds the state of its groups in memory. A damaged log
@@ -48,6 +49,7 @@ func (r *Reader) load(found func(Corrupted)) error {
 	}
 
 	replayed.quarantineUntrusted()
+	r.isWhole = replayed.isWhole()
 	// Commits are numbered from 1. replayed.next is the number of the next one, or 0 for an empty
 	// log. So the number of commits is one less, but not below 0.
 	s.commits.Store(max(replayed.next, 1) - 1)

@@ -524,6 +524,17 @@ func (r *replay) quarantineUntrusted() {
 	}
 }
 
+// isWhole reports whether the damage, if there was any, has cost no group anything. It is for use
+// after quarantineUntrusted.
+func (r *replay) isWhole() bool {
+	for _, g := range r.groups {
+		if g.openErr != nil {
+			return false
+		}
+	}
+	return r.allSuspect == nil && r.lastFileDamage == nil
+}
+
 // whyUntrusted returns the reason why g must be quarantined, or nil.
 func (r *replay) whyUntrusted(g *group) error {
 	if damage := cmp.Or(r.suspects[g.id], r.allSuspect); damage != nil {

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"fmt"
+	"strings"
 
 	"flotilla/raft/wire"
 )
@@ -13,7 +14,7 @@ type Finding struct {
 	Group wire.GroupID
 	// Err is a *CorruptionError, *QuarantineError or *FormatError.
 	Err error
-	// Harmless says that everything could be read nevertheless.
+	// Harmless says that all that the groups still need could be read nevertheless.
 	Harmless bool
 }
 
@@ -27,7 +28,7 @@ func (f Finding) String() string {
 		s = fmt.Sprintf("group %d: %s", f.Group, s)
 	}
 	if f.Harmless {
-		s += " (harmless)"
+		s = strings.TrimSuffix(s, rebuildAdvice) + " (harmless)"
 	}
 	return s
 }
@@ -36,12 +37,19 @@ func (f Finding) String() string {
 // so it works on a read-only mount. It takes as long as opening the log at a node's start. The node
 // must be stopped. Damage is not returned as an error; the errors are those of OpenReader.
 func Verify(dir string, report func(Finding)) error {
-	r, err := OpenReader(dir, func(c Corrupted) {
-		report(Finding{Group: NoGroup, Err: c.Err, Harmless: c.Harmless})
-	})
+	var damage []Corrupted
+	r, err := OpenReader(dir, func(c Corrupted) { damage = append(damage, c) })
+
+	// Only the end of the log shows whether a damaged record is still needed: its entries may have
+	// been compacted since, or its group dropped.
+	nothingIsLost := err == nil && r.isWhole
+	for _, c := range damage {
+		report(Finding{Group: NoGroup, Err: c.Err, Harmless: c.Harmless || nothingIsLost})
+	}
 	if err != nil {
 		return err
 	}
+
 	for _, g := range r.store.Groups() {
 		if g.Err != nil {
 			report(Finding{Group: g.Group, Err: g.Err})

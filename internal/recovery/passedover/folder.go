@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,6 +31,9 @@ const (
 	// reserveBytes is the disk space that a copy leaves free, so that the node's own log can go on.
 	reserveBytes = 64 << 20
 )
+
+// logFileSuffixes are those of the log's bbolt files and of their journals.
+var logFileSuffixes = []string{".db", ".journal"}
 
 // makeFolder makes the folder for replicas, whole or not at all.
 func (k *Keeper) makeFolder(view *catalog.View, replicas []holding) (aside.Folder, error) {
@@ -74,16 +78,31 @@ func (k *Keeper) makeFolder(view *catalog.View, replicas []holding) (aside.Folde
 	})
 }
 
-// damagedLogFiles returns the files that the log store has kept because of damage. The store
-// refuses to read a damaged group's entries, so they cannot be copied.
-func (k *Keeper) damagedLogFiles() (files []aside.File, _ error) {
+// damagedLogFiles returns the raw files of the log. The store refuses to read a damaged group's
+// entries, so they cannot be copied.
+//
+// The store has linked its files with badSuffix when it found the damage, and may have removed some
+// since. But such a link can have failed, so a file that has none is taken by its own name.
+func (k *Keeper) damagedLogFiles() ([]aside.File, error) {
 	entries, err := os.ReadDir(filepath.Join(k.dir, logDir))
+	if err != nil {
+		return nil, err
+	}
+
+	names := map[string]string{} // for each of the log's files, the name by which it is taken
 	for _, e := range entries {
-		if stem, isBad := strings.CutSuffix(e.Name(), badSuffix); isBad {
-			files = append(files, aside.File{Path: filepath.Join(logDir, e.Name()), As: stem + keptSuffix})
+		file, isLink := strings.CutSuffix(e.Name(), badSuffix)
+		hasRecords := slices.Contains(logFileSuffixes, filepath.Ext(file))
+		if isLink || (hasRecords && names[file] == "") {
+			names[file] = e.Name()
 		}
 	}
-	return files, err
+
+	var files []aside.File
+	for _, file := range slices.Sorted(maps.Keys(names)) {
+		files = append(files, aside.File{Path: filepath.Join(logDir, names[file]), As: file + keptSuffix})
+	}
+	return files, nil
 }
 
 // copyLogs writes the intact logs of replicas into a new log in dir. The node's own log cannot be

@@ -2,7 +2,10 @@ package passedover_test
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
+	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -181,5 +184,48 @@ func TestWhatIsNotKeptIsReported(t *testing.T) {
 	}
 	if out := n.keep(passedover.Replica{Group: 1, Fate: passedover.Overwritten}); out.Err != nil || out.Folder == "" {
 		t.Errorf("with a machine that stays, and loses only the end of its log: %+v", out)
+	}
+}
+
+// The log store links its files when it finds damage, but that can fail, as on a full disk. It
+// removes the files themselves once the recovery has dropped the damaged log.
+func TestADamagedLogIsKeptAlthoughItsLinksAreMissing(t *testing.T) {
+	n := newNode(t)
+	n.append(2, 3, 1000)
+	n.damageEntry(2)
+	links, err := filepath.Glob(filepath.Join(n.dir, "log", "*.bad"))
+	check(t, err)
+	for _, link := range links {
+		check(t, os.Remove(link))
+	}
+
+	out := n.keep(passedover.Replica{Group: 2, Fate: passedover.Ends})
+	check(t, out.Err)
+	kept, err := os.ReadFile(filepath.Join(out.Folder, "log", "g-000001.db.kept"))
+	check(t, err)
+	if !bytes.Contains(kept, bytes.Repeat([]byte{3}, 1000)) {
+		t.Error("the folder lacks the entry after the damaged one")
+	}
+}
+
+// damageEntry flips a bit in an entry that append has written with 1,000 bytes, and has the store
+// find that.
+func (n *node) damageEntry(index byte) {
+	scrub := func() logstore.Scrubbed {
+		scrubbed, err := n.log.Scrub(n.t.Context(), func(context.Context, int) error { return nil })
+		check(n.t, err)
+		return scrubbed
+	}
+	scrub() // this moves the entries from the journal to the file
+
+	file, err := os.OpenFile(filepath.Join(n.dir, "log", "g-000001.db"), os.O_RDWR, 0)
+	check(n.t, err)
+	content, err := io.ReadAll(file)
+	check(n.t, err)
+	at := bytes.Index(content, bytes.Repeat([]byte{index}, 1000))
+	_, err = file.WriteAt([]byte{index ^ 1}, int64(at))
+	check(n.t, errors.Join(err, file.Close()))
+	if len(scrub().Damaged) != 1 {
+		n.t.Fatal("the scrub finds no damaged group")
 	}
 }

@@ -37,12 +37,14 @@ type CorruptionError struct {
 	Detail string
 }
 
-// rebuildAdvice ends the text of a CorruptionError.
-const rebuildAdvice = "; rebuild the affected groups from their peers"
-
 // Error returns a text that says where the damage is, what is wrong, which groups are affected, and
 // what the operator should do.
 func (e *CorruptionError) Error() string {
+	return e.describe() + "; rebuild the affected groups from their peers"
+}
+
+// describe returns the text of Error without its advice.
+func (e *CorruptionError) describe() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "corrupt log file %s at %s", e.File, e.Key)
 	if e.Detail != "" {
@@ -57,7 +59,6 @@ func (e *CorruptionError) Error() string {
 	default:
 		fmt.Fprintf(&b, "; groups %v", e.Groups)
 	}
-	b.WriteString(rebuildAdvice)
 	return b.String()
 }
 

@@ -1,8 +1,8 @@
 package logstore
 
 import (
+	"errors"
 	"fmt"
-	"strings"
 
 	"flotilla/raft/wire"
 )
@@ -24,11 +24,14 @@ const NoGroup wire.GroupID = 1<<64 - 1
 // String names group and fault.
 func (f Finding) String() string {
 	s := f.Err.Error()
+	if damage, ok := errors.AsType[*CorruptionError](f.Err); ok && f.Harmless {
+		s = damage.describe() // nothing has to be rebuilt
+	}
 	if f.Group != NoGroup {
 		s = fmt.Sprintf("group %d: %s", f.Group, s)
 	}
 	if f.Harmless {
-		s = strings.TrimSuffix(s, rebuildAdvice) + " (harmless)"
+		s += " (harmless)"
 	}
 	return s
 }

@@ -118,19 +118,23 @@ func cutSecondOfThreeFiles(t *testing.T) (opts Options, path string) {
 	return opts, path
 }
 
-// The first file alone would give group 1 an older term, in which it could vote again.
-func TestDamagedStateAfterAnUnreadableFileQuarantines(t *testing.T) {
-	opts, _ := cutSecondOfThreeFiles(t)
-	newest := filepath.Join(opts.Dir, segmentName(3))
-	content, err := os.ReadFile(newest)
+// damageStateRecord flips a bit in the state record of a group, in the file at path.
+func damageStateRecord(t *testing.T, path string, id wire.GroupID) {
+	content, err := os.ReadFile(path)
 	must(t, err)
 	// In bbolt a value follows its key, and a state record begins with its checksum.
-	key := groupKey(1)
+	key := groupKey(id)
 	for rest := content; bytes.Contains(rest, key); {
 		rest = rest[bytes.Index(rest, key)+len(key):]
 		rest[0] ^= 1
 	}
-	must(t, os.WriteFile(newest, content, 0o600))
+	must(t, os.WriteFile(path, content, 0o600))
+}
+
+// The first file alone would give group 1 an older term, in which it could vote again.
+func TestDamagedStateAfterAnUnreadableFileQuarantines(t *testing.T) {
+	opts, _ := cutSecondOfThreeFiles(t)
+	damageStateRecord(t, filepath.Join(opts.Dir, segmentName(3)), 1)
 
 	if state, _ := open(t, opts).State(1); state.Err == nil {
 		t.Errorf("the store finds the group intact: %+v", state)

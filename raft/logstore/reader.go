@@ -17,7 +17,7 @@ import (
 type Reader struct {
 	store   Store
 	written time.Time
-	isWhole bool // Open would accept the log, and quarantine no group
+	isWhole bool // see replay.isWhole
 }
 
 // OpenReader reads the log in dir, and rebuilds the state of its groups in memory. A damaged log

@@ -63,8 +63,16 @@ type replay struct {
 	report           func(Corrupted)
 	// unreadable lists the bbolt files that are too damaged to become segments.
 	unreadable []string
+	// borrowedStates lists the damaged state records for which the earlier segments have stood in.
+	borrowedStates []statePlace
 	// pace, if set, is called with the size of each blob and may sleep. Its error ends the replay.
 	pace func(n int) error
+}
+
+// statePlace names the state record of a group in a segment.
+type statePlace struct {
+	segment uint32
+	group   wire.GroupID
 }
 
 func newReplay(fs fileSystem, report func(Corrupted)) *replay {
@@ -318,6 +326,7 @@ func (r *replay) handleDamagedState(seg *segment, id wire.GroupID, bad *blobDama
 		return
 	}
 	damage.Groups = []wire.GroupID{id}
+	r.borrowedStates = append(r.borrowedStates, statePlace{seg.num, id})
 	r.report(Corrupted{Err: damage, Harmless: true})
 }
 
@@ -524,11 +533,18 @@ func (r *replay) quarantineUntrusted() {
 	}
 }
 
-// isWhole reports whether the damage, if there was any, has cost no group anything. It is for use
-// after quarantineUntrusted.
+// isWhole reports whether the damage, if there was any, has cost no group anything, and will not
+// when old segments are removed. It is for use after quarantineUntrusted.
 func (r *replay) isWhole() bool {
 	for _, g := range r.groups {
 		if g.openErr != nil {
+			return false
+		}
+	}
+	// Without the earlier segments, a group's entries after a damaged state cannot be replayed.
+	for _, place := range r.borrowedStates {
+		followsState := func(s span) bool { return s.segment == place.segment }
+		if g := r.groups[place.group]; g != nil && slices.ContainsFunc(g.spans, followsState) {
 			return false
 		}
 	}

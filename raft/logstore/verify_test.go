@@ -79,3 +79,37 @@ func TestVerifyCallsNoDamageHarmlessThatStopsAStart(t *testing.T) {
 		t.Error("no finding is harmful")
 	}
 }
+
+// While the first file exists, it gives the state of group 2, whose record in the second is
+// damaged. But it is removed first, and the group's entries in the second file are then lost.
+func TestLogIsNotWholeWhileItDependsOnAnEarlierFile(t *testing.T) {
+	for name, hasEntry := range map[string]bool{"an entry follows": true, "none follows": false} {
+		t.Run(name, func(t *testing.T) {
+			opts := Options{Dir: t.TempDir(), RotateBytes: 1 << 20}
+			large := []wire.Entry{{Index: 1, Term: 1, Kind: wire.EntryData, Data: make([]byte, 100<<10)}}
+			s, err := Open(opts)
+			must(t, err)
+			commit(t, s, create(1))
+			commit(t, s, create(2))
+			commit(t, s, appendUpdate(1, 1, large)) // this keeps the first file
+			must(t, s.Close())
+
+			s, err = Open(opts)
+			must(t, err)
+			commit(t, s, create(3))
+			if hasEntry {
+				commit(t, s, appendUpdate(2, 1, large))
+			}
+			must(t, s.Close())
+			damageStateRecord(t, filepath.Join(opts.Dir, segmentName(2)), 2)
+
+			isDamaged := false
+			r, err := OpenReader(opts.Dir, func(Corrupted) { isDamaged = true })
+			must(t, err)
+			must(t, r.Close())
+			if !isDamaged || r.isWhole == hasEntry {
+				t.Errorf("damaged: %v, whole: %v", isDamaged, r.isWhole)
+			}
+		})
+	}
+}

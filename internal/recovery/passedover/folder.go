@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -82,25 +81,32 @@ func (k *Keeper) makeFolder(view *catalog.View, replicas []holding) (aside.Folde
 // entries, so they cannot be copied.
 //
 // The store has linked its files with badSuffix when it found the damage, and may have removed some
-// since. But such a link can have failed, so a file that has none is taken by its own name.
+// since. But such a link can have failed, so a file that has none is taken by its own name. A file
+// that is newer than all links is not taken: it was begun later, and gets all tenants' writes.
 func (k *Keeper) damagedLogFiles() ([]aside.File, error) {
 	entries, err := os.ReadDir(filepath.Join(k.dir, logDir))
 	if err != nil {
 		return nil, err
 	}
 
-	names := map[string]string{} // for each of the log's files, the name by which it is taken
+	var files []aside.File
+	take := func(name, file string) {
+		files = append(files, aside.File{Path: filepath.Join(logDir, name), As: file + keptSuffix})
+	}
+	var linked []string // The names sort by age, and so does ReadDir.
 	for _, e := range entries {
-		file, isLink := strings.CutSuffix(e.Name(), badSuffix)
-		hasRecords := slices.Contains(logFileSuffixes, filepath.Ext(file))
-		if isLink || (hasRecords && names[file] == "") {
-			names[file] = e.Name()
+		if file, isLink := strings.CutSuffix(e.Name(), badSuffix); isLink {
+			linked = append(linked, file)
+			take(e.Name(), file)
 		}
 	}
-
-	var files []aside.File
-	for _, file := range slices.Sorted(maps.Keys(names)) {
-		files = append(files, aside.File{Path: filepath.Join(logDir, names[file]), As: file + keptSuffix})
+	for _, e := range entries {
+		file := e.Name()
+		hasRecords := slices.Contains(logFileSuffixes, filepath.Ext(file))
+		isLater := len(linked) > 0 && file > linked[len(linked)-1]
+		if hasRecords && !isLater && !slices.Contains(linked, file) {
+			take(file, file)
+		}
 	}
 	return files, nil
 }

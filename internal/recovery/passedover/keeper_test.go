@@ -208,6 +208,23 @@ func TestADamagedLogIsKeptAlthoughItsLinksAreMissing(t *testing.T) {
 	}
 }
 
+// A file that the log has begun after the damage has nothing of the damaged group. A link to it
+// would collect the later writes of all tenants.
+func TestALaterFileOfADamagedLogIsNotKept(t *testing.T) {
+	n := newNode(t)
+	n.append(2, 3, 1000)
+	n.damageEntry(2)
+	n.write("log/g-000100.db", "later")
+
+	out := n.keep(passedover.Replica{Group: 2, Fate: passedover.Ends})
+	check(t, out.Err)
+	kept, err := filepath.Glob(filepath.Join(out.Folder, "log", "*.db.kept"))
+	check(t, err)
+	if len(kept) != 1 || filepath.Base(kept[0]) != "g-000001.db.kept" {
+		t.Errorf("the folder has %v", kept)
+	}
+}
+
 // damageEntry flips a bit in an entry that append has written with 1,000 bytes, and has the store
 // find that.
 func (n *node) damageEntry(index byte) {

@@ -6,11 +6,14 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/crashpoint"
 )
 
-// The survivor has missed writes and a keyspace, and a recovery that could not read the backup has
-// begun a new life there. The commands for one keyspace must then keep those writes, or say where
-// they are.
+// The survivor has missed writes and a keyspace, and a recovery that was killed after group 0 has
+// begun a new life in the backup. The commands for one keyspace must then keep those writes, or say
+// where they are.
 func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	d := startDisasters(t)
 	d.admin("backup", "configure", "--to", d.bucket)
@@ -29,10 +32,9 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	must(t, d.Start(1))
 
 	atSurvivor := func(args ...string) []string { return d.ClientArgs(d.Peers()[:1], waitTimeout, args...) }
-	out, err := run(d.bin, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes", "--from", d.Path("elsewhere"))...)
-	if err == nil {
-		t.Fatalf("a recovery that cannot read the backup succeeds: %s", out)
-	}
+	crashing, err := testbed.Crashpoints.Path()
+	must(t, err)
+	runUntilKilled(t, crashpoint.RecoverCatalog, crashing, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes"))
 
 	d.eventually(t, "a new life", func() error {
 		lives := d.offline("backup", "lives", "--from", d.bucket, "-o", "json")

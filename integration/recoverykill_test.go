@@ -36,7 +36,7 @@ func TestKilledWhileRecovering(t *testing.T) {
 	for _, point := range crashpoint.RecoveryAtCommand() {
 		t.Run("command/"+string(point), func(t *testing.T) {
 			l := loseThreeOfFive(t)
-			l.killCommandAt(point)
+			runUntilKilled(t, point, l.bin, l.recoverArgs())
 			l.finishRecovery()
 		})
 	}
@@ -55,14 +55,14 @@ func loseThreeOfFive(t *testing.T) *loss {
 	return l
 }
 
-// killCommandAt runs the command until it dies at the point.
-func (l *loss) killCommandAt(point crashpoint.Point) {
-	command := testbed.Command(l.t.Context(), l.bin, l.recoverArgs()...)
+// runUntilKilled runs a command of a program with crash points until it dies at the point.
+func runUntilKilled(t *testing.T, point crashpoint.Point, bin string, args []string) {
+	command := testbed.Command(t.Context(), bin, args...)
 	command.Env = append(command.Env, crashpoint.Variable+"="+string(point))
 	_, err := testbed.Output(command)
 	exit, ok := errors.AsType[*exec.ExitError](err)
 	if !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
-		l.t.Fatalf("the command has not passed the point: %v", err)
+		t.Fatalf("the command has not passed the point: %v", err)
 	}
 }
 

@@ -81,12 +81,17 @@ func (s *site) conn(m *rig.Member) *grpc.ClientConn {
 	return conn
 }
 
-// retry repeats a call at the running nodes until it succeeds.
+// retry repeats a call at the running nodes until it succeeds. Each attempt has its own login and
+// limit, because an etcd with Auth and mixed versions can leave a request unanswered.
 func (s *site) retry(what string, call func(context.Context, *clientv3.Client) error) {
 	s.t.Helper()
-	client := s.client(s.running()...)
-	defer client.Close()
-	s.w.within(rig.Timeout, what, func(ctx context.Context) error { return call(ctx, client) })
+	s.w.within(rig.Timeout, what, func(ctx context.Context) error {
+		client := s.client(s.running()...)
+		defer client.Close()
+		ctx, cancel := context.WithTimeout(ctx, rig.Timeout/4)
+		defer cancel()
+		return call(ctx, client)
+	})
 }
 
 // put writes a key, perhaps more than once, and returns the revision.

@@ -283,17 +283,23 @@ func TestOverQUIC(t *testing.T) {
 			}
 
 			rng := rand.New(rand.NewPCG(11, uint64(len(name))))
+			// An attempt can fail before its cut, as a late result of the cut before it. The loop
+			// would try again, and so does this test.
 			cuts := 0
-			for range 20 {
-				sender := c.members[0]
+			for attempt := 0; cuts < 20 && attempt < 30; attempt++ {
+				sender, cutsBefore := c.members[0], cuts
 				sender.wrap = func(s Stream) Stream {
 					return &countingStream{Stream: s, left: 200 + rng.IntN(size/22), then: func() {
 						cuts++
 						cut(c, sender, receiver)
 					}}
 				}
-				if err := sender.deliverWhenFree(receiver.id, 10); err == nil {
+				err := sender.deliverWhenFree(receiver.id, 10)
+				if err == nil {
 					t.Fatal("it got there although it was cut")
+				}
+				if cuts == cutsBefore {
+					t.Logf("attempt %d has failed before its cut: %v", attempt, err)
 				}
 				sender.wrap = nil
 			}

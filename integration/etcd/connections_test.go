@@ -72,7 +72,10 @@ func (p *pair) compareExchanges() {
 	anyBody := func(a *httpResponse) { a.Body = nil }
 	// etcd calls its JSON plain text
 	anyType := func(a *httpResponse) { a.Header.Del("Content-Type") }
-	alsoHead := func(a *httpResponse) { a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD")) }
+	// a keyspace also answers the methods with which load balancers check
+	moreMethods := func(a *httpResponse) {
+		a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD, OPTIONS"))
+	}
 	for _, c := range []struct {
 		name, text string
 		answers    int
@@ -102,7 +105,7 @@ func (p *pair) compareExchanges() {
 		{"/version", "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, anyBody},
 		{"/health", "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, anyType},
 		{"/health as HAProxy asks", "GET /health HTTP/1.0\r\n\r\n", 1, anyType},
-		{"POST of /health", rawPost("/health", ""), 1, alsoHead},
+		{"POST of /health", rawPost("/health", ""), 1, moreMethods},
 		{"/livez", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 		{"/readyz", "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 	} {

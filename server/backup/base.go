@@ -71,6 +71,16 @@ func (j *jobs) setLastCatalog(view *catalog.View, series uint64) {
 	j.lastCatalog, j.lastCatalogSeries = view, series
 }
 
+// lastCatalogOf returns the catalog that this node knows to be saved in a series, or nil.
+func (j *jobs) lastCatalogOf(series uint64) *catalog.View {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.lastCatalogSeries != series {
+		return nil
+	}
+	return j.lastCatalog
+}
+
 // areIdle reports whether no job runs, and none is about to be retried. A failed job is retried
 // after jobBackoff. If twice that time has passed without a retry, the job is not needed any more.
 func (j *jobs) areIdle() bool {

@@ -74,8 +74,12 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	var furthest replicaLag
 	for a := range lagService.Each(ctx, o.host, o.reachedMembers(&g), id) {
 		if a.Reply.Confirmed {
+			lacks := a.Reply.describe()
+			if lacks == "" && o.lacksOrder(ctx, id) {
+				lacks = lacksCatalog
+			}
 			return steward.BackupLag{
-				Lacks:     a.Reply.describe(),
+				Lacks:     lacks,
 				Confirmed: true,
 				Failing:   a.Reply.Failing,
 				Omitted:   a.Reply.Omitted,

@@ -332,15 +332,8 @@ func TestWaitingDeletionsKeepTheirOrderWhateverTheClockSays(t *testing.T) {
 		later := c.create("a")
 		last := c.apply(later, put("k", "later", 0))
 		c.delete("a")
-
-		// Only a catalog in which the deletions still wait has their order. Left to itself, the
-		// node may finish both before it saves one, which is a known gap.
-		c.setBucketUp(true)
-		s := c.nodes[1]
-		place, err := s.open(s.host.View().Backup())
-		check(t, err)
-		check(t, s.uploadCatalog(ctx, place, s.host.View()))
-		c.wait(12 * shipInterval)
+		c.moveBackup()
+		c.wait(6 * shipInterval)
 		c.expectKept(earlier, false)
 		c.expectKept(later, false)
 

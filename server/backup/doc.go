@@ -78,6 +78,7 @@
 //	lifecycle.go       the bucket's lifecycle rules, and archived objects
 //	refill.go          shipping again what is missing
 //	deletions.go       keeping a deleted keyspace until it is shipped
+//	deletionorder.go   keeping it until a saved catalog has its deletion
 //	lastlook.go        checking that the place has a keyspace, before that is deleted
 //	finalflush.go      the commands that arrive during a deletion
 //	rekey.go           continuing with new encryption keys

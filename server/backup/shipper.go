@@ -190,6 +190,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	takeOverService.Serve(s.host, s.serveTakeOver)
 	finalFlushService.Serve(s.host, s.serveFinalFlush)
 	lagService.Serve(s.host, s.serveLag)
+	deletionService.Serve(s.host, s.serveDeletion)
 	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
 	entriesService.Serve(s.host, s.serveEntries)

@@ -1,0 +1,78 @@
+package backup
+
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/raft/wire"
+)
+
+// During an outage of the backup, several keyspaces of one name may be deleted. Only a catalog in
+// which they still wait has their order (see holders.go). Without one, a restore would go by the
+// clocks, and might give the wrong keyspace. So until such a catalog is saved, the backup counts as
+// lagging for a waiting deletion, and for the keyspace that has got its name since.
+
+// lacksCatalog describes what the backup lacks meanwhile, for steward.BackupLag.
+const lacksCatalog = "the last changes of the catalog"
+
+// deletionService asks a node whether it has saved a catalog in which a keyspace awaits the backup.
+var deletionService = peerrpc.NewService("backup.deletion", peerrpc.GroupID, peerrpc.Record[savedDeletion](&codec))
+
+// savedDeletion is the reply of deletionService.
+type savedDeletion struct{ IsSaved bool }
+
+// lacksOrder reports whether the backup may lack a catalog that it needs before keyspace id goes.
+func (s *Shipper) lacksOrder(ctx context.Context, id flotilla.GroupID) bool {
+	waiting, found := deletionToSave(s.host.View(), id)
+	if !found {
+		return false
+	}
+	// All nodes are asked, because one without a replica of group 0 may not know the coordinator.
+	for a := range deletionService.Each(ctx, s.host, s.host.Reached(), waiting) {
+		if a.Reply.IsSaved {
+			return false
+		}
+	}
+	return true
+}
+
+// deletionToSave returns the waiting deletion that a saved catalog must have before keyspace id
+// goes. That is its own, or else the last one of its name.
+func deletionToSave(view *catalog.View, id flotilla.GroupID) (_ flotilla.GroupID, found bool) {
+	g, _ := view.FindGroup(id)
+	if g.AwaitsBackup() {
+		return id, true
+	}
+	var last *catalog.Group
+	for other := range view.Live() {
+		if other.FormerName == g.Name && other.AwaitsBackup() && (last == nil || other.Until > last.Until) {
+			last = other
+		}
+	}
+	if last == nil {
+		return 0, false
+	}
+	return last.ID, true
+}
+
+// serveDeletion answers deletionService. A coordinator that has yet to save the deletion begins to
+// do so at once, so that the caller's next attempt can succeed.
+func (s *Shipper) serveDeletion(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (savedDeletion, error) {
+	if s.isCoordinator() && !s.hasSavedDeletion(id) {
+		s.shipNow(ctx)
+	}
+	return savedDeletion{IsSaved: s.hasSavedDeletion(id)}, nil
+}
+
+// hasSavedDeletion reports whether this node has saved a catalog in which keyspace id awaits the
+// backup. That must be at the present location, and no audit may have found it missing.
+func (s *Shipper) hasSavedDeletion(id flotilla.GroupID) bool {
+	saved := s.jobs.lastCatalogOf(s.syncSeries())
+	if saved == nil || s.audits.of(wire.MetadataGroup).Baseless {
+		return false
+	}
+	g, _ := saved.FindGroup(id)
+	return g.AwaitsBackup()
+}

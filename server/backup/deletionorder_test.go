@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/server/backup/internal/s3test"
+)
+
+// refusals says which uploads a bucket refuses.
+type refusals struct{ ofAll, ofCatalogs atomic.Bool }
+
+func (o *refusals) refuses(r *http.Request) bool {
+	isOfCatalog := o.ofCatalogs.Load() && strings.Contains(r.URL.Path, "/groups/0/")
+	return r.Method == http.MethodPut && (o.ofAll.Load() || isOfCatalog)
+}
+
+// deleteUnsaved deletes a keyspace "a" during an outage. It returns when the bucket has the
+// keyspace's writes. The bucket still refuses catalogs then, so it has none with the deletion.
+func (c *cluster) deleteUnsaved() (flotilla.GroupID, *refusals) {
+	c.t.Helper()
+	o := &refusals{}
+	c.startWithS3(s3test.Fault(s3test.Unavailable).If(o.refuses))
+	g := c.create("a")
+	c.configureS3(time.Hour)
+	o.ofAll.Store(true)
+	o.ofCatalogs.Store(true)
+	last := c.apply(g, put("k", "earlier", 0))
+	c.delete("a")
+
+	o.ofAll.Store(false)
+	c.wait(8 * shipInterval)
+	c.expectRevision("a", Moment{}, last.revision)
+	return g, o
+}
+
+func TestWaitingDeletionEndsOnlyAfterACatalogWithItIsSaved(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			simulate(t, nodes, func(t *testing.T, c *cluster) {
+				g, o := c.deleteUnsaved()
+				c.expectKept(g, true)
+
+				// The next coordinator knows nothing of what was tried.
+				c.killAll()
+				o.ofCatalogs.Store(false)
+				c.startAll()
+				c.wait(6 * shipInterval)
+				c.expectKept(g, false)
+			})
+		})
+	}
+}
+
+func TestDeletionWaitsBehindAnUnsavedOneOfItsName(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		earlier, o := c.deleteUnsaved()
+		later, other := c.create("a"), c.create("b")
+		c.wait(2 * shipInterval)
+
+		remove := c.nodes[1].host.Admin().DeleteKeyspace
+		if said := c.saidBy(remove, "a"); !strings.Contains(said, lacksCatalog) {
+			t.Errorf("the deletion says %q", said)
+		}
+		c.expectKept(later, true)
+		if said := c.saidBy(remove, "b"); said != "" {
+			t.Errorf("the deletion of another name says %q", said)
+		}
+		c.expectKept(other, false)
+
+		o.ofCatalogs.Store(false)
+		c.wait(8 * shipInterval)
+		c.expectKept(earlier, false)
+		c.expectKept(later, false)
+	})
+}

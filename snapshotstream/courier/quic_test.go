@@ -283,8 +283,8 @@ func TestOverQUIC(t *testing.T) {
 			}
 
 			rng := rand.New(rand.NewPCG(11, uint64(len(name))))
-			// An attempt can fail before its cut, as a late result of the cut before it. The loop
-			// would try again, and so does this test.
+			// An attempt that fails before its cut is logged. The loop would try again after any
+			// error, and so does this test.
 			cuts := 0
 			for attempt := 0; cuts < 20 && attempt < 30; attempt++ {
 				sender, cutsBefore := c.members[0], cuts

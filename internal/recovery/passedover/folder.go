@@ -103,13 +103,16 @@ func (k *Keeper) damagedLogFiles() ([]aside.File, error) {
 	for _, e := range entries {
 		file := e.Name()
 		hasRecords := slices.Contains(logFileSuffixes, filepath.Ext(file))
-		isLater := len(linked) > 0 && file > linked[len(linked)-1]
+		isLater := len(linked) > 0 && segmentOf(file) > segmentOf(linked[len(linked)-1])
 		if hasRecords && !isLater && !slices.Contains(linked, file) {
 			take(file, file)
 		}
 	}
 	return files, nil
 }
+
+// segmentOf returns the part of a name that a file of the log shares with its journal.
+func segmentOf(file string) string { return strings.TrimSuffix(file, filepath.Ext(file)) }
 
 // copyLogs writes the intact logs of replicas into a new log in dir. The node's own log cannot be
 // linked: it goes on, it would record that these logs are dropped, and it has all other tenants.

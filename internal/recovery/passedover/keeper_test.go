@@ -208,6 +208,19 @@ func TestADamagedLogIsKeptAlthoughItsLinksAreMissing(t *testing.T) {
 	}
 }
 
+// The store links a file before its journal, so a full disk can leave only the journal without one.
+func TestTheJournalOfTheLastLinkedFileIsKept(t *testing.T) {
+	n := newNode(t)
+	n.append(2, 3, 1000)
+	n.damageEntry(2)
+	check(t, os.Remove(filepath.Join(n.dir, "log", "g-000001.journal.bad")))
+
+	out := n.keep(passedover.Replica{Group: 2, Fate: passedover.Ends})
+	check(t, out.Err)
+	_, err := os.Stat(filepath.Join(out.Folder, "log", "g-000001.journal.kept"))
+	check(t, err)
+}
+
 // A file that the log has begun after the damage has nothing of the damaged group. A link to it
 // would collect the later writes of all tenants.
 func TestALaterFileOfADamagedLogIsNotKept(t *testing.T) {

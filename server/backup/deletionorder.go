@@ -21,21 +21,30 @@ const lacksCatalog = "the last changes of the catalog"
 var deletionService = peerrpc.NewService("backup.deletion", peerrpc.GroupID, peerrpc.Record[savedDeletion](&codec))
 
 // savedDeletion is the reply of deletionService.
-type savedDeletion struct{ IsSaved bool }
+type savedDeletion struct {
+	IsSaved bool
+	// Failing says that the node's last attempt to save the catalog has failed.
+	Failing bool
+}
 
-// lacksOrder reports whether the backup may lack a catalog that it needs before keyspace id goes.
-func (s *Shipper) lacksOrder(ctx context.Context, id flotilla.GroupID) bool {
+// lacksOrder reports whether the backup may lack a catalog that it needs before keyspace id goes,
+// and whether the uploads of that catalog fail.
+func (s *Shipper) lacksOrder(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
 	waiting, found := deletionToSave(s.host.View(), id)
 	if !found {
-		return false
+		return false, false
 	}
+	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
+	defer cancel()
+
 	// All nodes are asked, because one without a replica of group 0 may not know the coordinator.
 	for a := range deletionService.Each(ctx, s.host, s.host.Reached(), waiting) {
 		if a.Reply.IsSaved {
-			return false
+			return false, false
 		}
+		failing = failing || a.Reply.Failing
 	}
-	return true
+	return true, failing
 }
 
 // deletionToSave returns the waiting deletion that a saved catalog must have before keyspace id
@@ -58,12 +67,14 @@ func deletionToSave(view *catalog.View, id flotilla.GroupID) (_ flotilla.GroupID
 }
 
 // serveDeletion answers deletionService. A coordinator that has yet to save the deletion begins to
-// do so at once, so that the caller's next attempt can succeed.
+// do so at once, so that the caller's next attempt can succeed. After a failure it leaves that to
+// its rounds, or else each waiting deletion would cause an upload.
 func (s *Shipper) serveDeletion(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (savedDeletion, error) {
-	if s.isCoordinator() && !s.hasSavedDeletion(id) {
+	failing := s.workErrors.first(workCatalog) != ""
+	if s.isCoordinator() && !failing && !s.hasSavedDeletion(id) {
 		s.shipNow(ctx)
 	}
-	return savedDeletion{IsSaved: s.hasSavedDeletion(id)}, nil
+	return savedDeletion{IsSaved: s.hasSavedDeletion(id), Failing: failing}, nil
 }
 
 // hasSavedDeletion reports whether this node has saved a catalog in which keyspace id awaits the

@@ -13,9 +13,16 @@ import (
 )
 
 // refusals says which uploads a bucket refuses.
-type refusals struct{ ofAll, ofCatalogs atomic.Bool }
+type refusals struct {
+	ofAll, ofCatalogs atomic.Bool
+	// looks counts the listings of the keyspace "a".
+	looks atomic.Int64
+}
 
 func (o *refusals) refuses(r *http.Request) bool {
+	if strings.Contains(r.URL.Query().Get("prefix"), "/keyspaces/a/") {
+		o.looks.Add(1)
+	}
 	isOfCatalog := o.ofCatalogs.Load() && strings.Contains(r.URL.Path, "/groups/0/")
 	return r.Method == http.MethodPut && (o.ofAll.Load() || isOfCatalog)
 }
@@ -55,6 +62,17 @@ func TestWaitingDeletionEndsOnlyAfterACatalogWithItIsSaved(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeletionThatLacksOnlyItsCatalogTakesNoLooks(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		_, o := c.deleteUnsaved()
+		o.looks.Store(0)
+		c.wait(10 * shipInterval)
+		if n := o.looks.Load(); n > 1 { // An audit may take one.
+			t.Errorf("the keyspace was listed %d times", n)
+		}
+	})
 }
 
 func TestDeletionWaitsBehindAnUnsavedOneOfItsName(t *testing.T) {

@@ -74,16 +74,7 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	var furthest replicaLag
 	for a := range lagService.Each(ctx, o.host, o.reachedMembers(&g), id) {
 		if a.Reply.Confirmed {
-			lacks := a.Reply.describe()
-			if lacks == "" && o.lacksOrder(ctx, id) {
-				lacks = lacksCatalog
-			}
-			return steward.BackupLag{
-				Lacks:     lacks,
-				Confirmed: true,
-				Failing:   a.Reply.Failing,
-				Omitted:   a.Reply.Omitted,
-			}
+			return o.confirmedLag(ctx, id, a.Reply)
 		}
 		if a.Reply.InService {
 			inService = append(inService, a.Node)
@@ -102,6 +93,25 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 		Unseen:   len(inService) == 0,
 		Failing:  furthest.Failing,
 	}
+}
+
+// confirmedLag returns the lag of a keyspace whose leader has answered. If the backup has all its
+// commands, it may still lack the order of its name's keyspaces.
+func (s *Shipper) confirmedLag(ctx context.Context, id flotilla.GroupID, atLeader replicaLag) steward.BackupLag {
+	lag := steward.BackupLag{
+		Lacks:     atLeader.describe(),
+		Confirmed: true,
+		Failing:   atLeader.Failing,
+		Omitted:   atLeader.Omitted,
+	}
+	if lag.Lacks != "" {
+		return lag
+	}
+	if lacks, failing := s.lacksOrder(ctx, id); lacks {
+		lag.Lacks = lacksCatalog
+		lag.Failing = lag.Failing || failing
+	}
+	return lag
 }
 
 // serveLag answers lagService. Only the commands from before the call count, or else a keyspace
@@ -201,6 +211,9 @@ func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
 		return false
 	}
 	if index, _ := m.Latest(); !s.hasShipped(g.ID, index) {
+		return false
+	}
+	if lacks, _ := s.lacksOrder(s.ctx, g.ID); lacks {
 		return false
 	}
 

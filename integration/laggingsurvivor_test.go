@@ -32,6 +32,11 @@ func TestCommandsForOneKeyspaceFindTheEarlierLife(t *testing.T) {
 	must(t, d.Start(1))
 
 	atSurvivor := func(args ...string) []string { return d.ClientArgs(d.Peers()[:1], waitTimeout, args...) }
+	said, err := run(d.bin, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes", "--from", d.Path("elsewhere"))...)
+	if err == nil {
+		t.Fatalf("a recovery that cannot read the backup succeeds: %s", said)
+	}
+
 	crashing, err := testbed.Crashpoints.Path()
 	must(t, err)
 	runUntilKilled(t, crashpoint.RecoverCatalog, crashing, atSurvivor("cluster", "recover", "--gone", "2,3", "--yes"))

@@ -14,6 +14,7 @@ package expiry
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tidwall/btree"
@@ -31,7 +32,7 @@ const (
 	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the
 	// keyspace's other commands.
 	MaxBatch = 128
-	// retryBackoff is the wait after a Batch that failed.
+	// retryBackoff is the wait after a Batch that has failed without ending any lease.
 	retryBackoff = 500 * time.Millisecond
 )
 
@@ -355,6 +356,10 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	g.hasBatch, g.notBefore = false, now+retryBackoff
 	if b.isSearch {
 		q.endSearch(b, appliedIn, now)
+	} else if slices.ContainsFunc(b.Leases, func(l Lease) bool { return !g.has(l.ID) }) {
+		// Some leases have ended, so the group takes commands, if only a few at a time. With a wait
+		// after each such Batch, the others would expire far too late.
+		g.notBefore = now
 	}
 	if appliedIn == b.Term {
 		g.notBefore = now

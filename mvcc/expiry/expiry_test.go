@@ -76,6 +76,23 @@ func TestAFailedExpiryIsRepeated(t *testing.T) {
 	}
 }
 
+// A group that is nearly overloaded takes only some expiries of each batch.
+func TestABatchThatHasPartlySucceededIsFollowedAtOnce(t *testing.T) {
+	q, now := New(), time.Second
+	admitted, refused := Lease{ID: 1, TTL: 1, Stamp: 1}, Lease{ID: 2, TTL: 1, Stamp: 2}
+	q.Lead(1, 3, 0)
+	q.Renew(1, admitted, 0)
+	q.Renew(1, refused, 0)
+
+	b := dueAt(t, q, now, admitted, refused)
+	q.End(1, admitted.ID)
+	q.Done(b, 0, now)
+	b = dueAt(t, q, now, refused)
+
+	q.Done(b, 0, now)
+	dueAt(t, q, now+retryBackoff, refused)
+}
+
 func TestManyExpiriesStarveNoOtherGroup(t *testing.T) {
 	q := New()
 	q.Lead(1, 1, 0)

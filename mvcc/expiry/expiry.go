@@ -32,7 +32,7 @@ const (
 	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the
 	// keyspace's other commands.
 	MaxBatch = 128
-	// retryBackoff is the wait after a Batch that has failed without ending any lease.
+	// retryBackoff is the wait after a Batch that has failed and ended no lease of the queue.
 	retryBackoff = 500 * time.Millisecond
 )
 

@@ -97,8 +97,8 @@ func recoverGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPla
 	return t.groupRecovery().Recover(ops.WithBackupPlace(ctx, q.From), q)
 }
 
-// discardLost deletes a replaced keyspace that is still in the planned state. It succeeds if the
-// keyspace is deleted already, so that it can be repeated.
+// discardLost deletes a keyspace that has lost its name, and is still in the planned state. It
+// succeeds if the keyspace is deleted already, so that it can be repeated.
 func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None, error) {
 	if err := t.catchUp(ctx); err != nil {
 		return ops.None{}, err
@@ -111,6 +111,12 @@ func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None,
 	}
 	if err := recovery.KeepReplaced(ctx, t.host(), planned.Group); err != nil {
 		return ops.None{}, err
+	}
+
+	// A waiting deletion ends when its leader confirms the upload, but this group has no quorum.
+	// The plan has found instead that the backup has all that the survivors have.
+	if g, _ := t.host().View().FindGroup(planned.Group); g.AwaitsBackup() {
+		return ops.None{}, t.host().Admin().ForceDeleteKeyspace(ctx, g.Name)
 	}
 	return ops.None{}, t.host().Admin().DiscardKeyspace(ctx, planned.Group)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -326,11 +327,15 @@ func (b *Bucket) restoreKeyspace(
 	saved keyspacerestore.Backup,
 ) ([]string, error) {
 	// The cluster's name for the group differs from the backup's if a restore, perhaps an
-	// interrupted one, has already given the name to a new group. Only the deletion of the old
-	// group is left.
+	// interrupted one, has already given the name to a new group, or if the keyspace's deletion has
+	// waited for the backup. Only the deletion of the old group is left.
 	if g.Keyspace != g.Backup.Name {
-		note := fmt.Sprintf("it had been replaced, and is removed; life %s of the backup has it as %s, up to revision %d",
-			g.Backup.Life, g.Backup.Name, replayed.Revision)
+		fate := "replaced"
+		if strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)) {
+			fate = "deleted"
+		}
+		note := fmt.Sprintf("it had been %s, and is removed; life %s of the backup has it as %s, up to revision %d",
+			fate, g.Backup.Life, g.Backup.Name, replayed.Revision)
 		err := b.call(ctx, func(ctx context.Context) error {
 			return b.discardReplaced(ctx, g)
 		})
@@ -389,9 +394,9 @@ func (b *Bucket) restoreKeyspace(
 	return slices.Concat(notesOnUnusableObjects, result.Imported.Notes, result.Notes), err
 }
 
-// discardReplaced deletes the group g, whose name has passed to a successor. Since g was planned,
-// it may have come back and taken writes that the backup lacks. The node then refuses, but version
-// 0.5 has no such check.
+// discardReplaced deletes the group g, which has lost its name. Since g was planned, it may have
+// come back and taken writes that the backup lacks. The node then refuses, but version 0.5 has no
+// such check.
 func (b *Bucket) discardReplaced(ctx context.Context, g *ops.GroupRecovery) error {
 	if !b.nodesCheckPlans {
 		return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace)

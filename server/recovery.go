@@ -112,13 +112,7 @@ func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None,
 	if err := recovery.KeepReplaced(ctx, t.host(), planned.Group); err != nil {
 		return ops.None{}, err
 	}
-
-	// A waiting deletion ends when its leader confirms the upload, but this group has no quorum.
-	// The plan has found instead that the backup has all that the survivors have.
-	if g, _ := t.host().View().FindGroup(planned.Group); g.AwaitsBackup() {
-		return ops.None{}, t.host().Admin().ForceDeleteKeyspace(ctx, g.Name)
-	}
-	return ops.None{}, t.host().Admin().DiscardKeyspace(ctx, planned.Group)
+	return ops.None{}, t.host().Admin().DiscardKeyspace(ops.WithUploaded(ctx, planned.Group), planned.Group)
 }
 
 // raiseRevision takes a keyspace past the revisions of its lost successor. It does nothing if the

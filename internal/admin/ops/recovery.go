@@ -221,7 +221,8 @@ func (g *GroupRecovery) LostState() LostState {
 }
 
 // DiscardLost completes a restore that was interrupted after the successor had got the keyspace's
-// name. It deletes the old group, unless that has left the planned state.
+// name, or a deletion that has waited for the backup. It deletes the old group, unless that has
+// left the planned state.
 var DiscardLost = NewCommand[LostState, None](Op{
 	Name:   "cluster recover discard",
 	Action: "remove the replaced keyspace",

@@ -334,8 +334,8 @@ func (b *Bucket) restoreKeyspace(
 		if strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)) {
 			fate = "deleted"
 		}
-		note := fmt.Sprintf("it had been %s, and is removed; life %s of the backup has it as %s, up to revision %d",
-			fate, g.Backup.Life, g.Backup.Name, replayed.Revision)
+		note := fmt.Sprintf("it had been %s, and is removed; life %s of the backup has it as %s, up to revision %d: %s gets it",
+			fate, g.Backup.Life, g.Backup.Name, replayed.Revision, g.Backup.CopyCommand())
 		err := b.call(ctx, func(ctx context.Context) error {
 			return b.discardReplaced(ctx, g)
 		})

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
@@ -262,6 +263,8 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		return "all: " + g.Problem
 	case g.From == ops.FromEmpty:
 		return "all its keys"
+	case g.From == ops.FromBackup && strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)):
+		return "the keyspace itself: its deletion has waited for the backup, and ends now, so it stays only there"
 	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
 		// The keyspace has another name now than in the backup. That means that a restore has
 		// replaced it since, and has given it a temporary name.

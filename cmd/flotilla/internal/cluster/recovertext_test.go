@@ -80,3 +80,13 @@ func TestPlanSaysHowToGetTheLaterWritesOfAKeptKeyspace(t *testing.T) {
 		t.Errorf("want %s in: %s", want, got)
 	}
 }
+
+func TestPlanTellsAWaitingDeletionFromAReplacedKeyspace(t *testing.T) {
+	for name, want := range map[string]string{"a-deleted-2": "its deletion has waited", "a-replaced-2": "a restore has"} {
+		g := ops.GroupRecovery{Group: 2, Keyspace: name, From: ops.FromBackup}
+		g.Backup = ops.BackupCopy{Ahead: true, Name: "a", Group: 2}
+		if got := missingInGroup(&g); !strings.Contains(got, want) {
+			t.Errorf("want %q in: %s", want, got)
+		}
+	}
+}

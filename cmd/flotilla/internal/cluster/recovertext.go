@@ -257,15 +257,17 @@ func missingInGroup(g *ops.GroupRecovery) string {
 	notBackedUp := fmt.Sprintf("writes after %s, which were not backed up yet",
 		time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	isOtherKeyspace := g.Keyspace != "" && g.Backup.Group != g.Group
+	hasLostName := g.Backup.Name != "" && g.Keyspace != g.Backup.Name
 
 	switch {
 	case g.Problem != "":
 		return "all: " + g.Problem
 	case g.From == ops.FromEmpty:
 		return "all its keys"
-	case g.From == ops.FromBackup && strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)):
-		return "the keyspace itself: its deletion has waited for the backup, and ends now, so it stays only there"
-	case g.From == ops.FromBackup && g.Keyspace != g.Backup.Name && g.Backup.Name != "":
+	case g.From == ops.FromBackup && hasLostName && strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)):
+		return notBackedUp + ", and the keyspace itself: its deletion has waited for the backup, and ends now; " +
+			g.Backup.CopyCommand() + " gets it back, with any --from of this command"
+	case g.From == ops.FromBackup && hasLostName:
 		// The keyspace has another name now than in the backup. That means that a restore has
 		// replaced it since, and has given it a temporary name.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
@@ -278,7 +280,7 @@ func missingInGroup(g *ops.GroupRecovery) string {
 			"first run 'keyspace export --stale'"
 	case g.From == ops.FromBackup:
 		return notBackedUp
-	case g.Backup.Ahead && g.Backup.Name != "" && g.Keyspace != g.Backup.Name:
+	case g.Backup.Ahead && hasLostName:
 		// The keyspace is set aside, and goes on from a survivor although the backup has more.
 		return after + "; " + g.Backup.Describe() + ": get them with " + g.Backup.CopyCommand()
 	case g.Switching:

@@ -88,5 +88,10 @@ func TestPlanTellsAWaitingDeletionFromAReplacedKeyspace(t *testing.T) {
 		if got := missingInGroup(&g); !strings.Contains(got, want) {
 			t.Errorf("want %q in: %s", want, got)
 		}
+		// An ordinary keyspace may have such a name too.
+		g.Backup.Name = name
+		if got := missingInGroup(&g); strings.Contains(got, "the keyspace itself") {
+			t.Errorf("a keyspace that is restored lacks: %s", got)
+		}
 	}
 }

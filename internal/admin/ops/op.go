@@ -26,7 +26,7 @@
 //	recovery.go        bringing groups back after the loss of their quorum
 //	recoverybackup.go  what the backup has of those groups
 //	backupplace.go     the place that a recovery compares them with
-//	uploaded.go        a recovery's proof that the backup has a deleted keyspace
+//	uploaded.go        a recovery's word that the backup has a deleted keyspace
 //	lacking.go         the writes that only an earlier life of the backup has
 //	missing.go         recording what a restore has not brought back
 //	revokednames.go    listing the revocations of past tenants

@@ -7,7 +7,7 @@ import (
 )
 
 // A deletion that waits for the backup ends when the keyspace's leader confirms the upload. A
-// keyspace without a quorum has no leader, so DiscardLost brings the plan's proof instead.
+// keyspace without a quorum has no leader, so a node trusts the admin who calls DiscardLost.
 
 type uploadedKey struct{}
 

@@ -197,7 +197,9 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		}
 	}
 
-	plan, err := b.planRestrictions(ctx)
+	changes, err := b.findLostChanges(ctx)
+	spareKept(groups, changes)
+	plan := planRestrictions(changes)
 	if err != nil && ctx.Err() == nil {
 		plan.Failure = err.Error()
 	}
@@ -336,6 +338,9 @@ func (b *Bucket) restoreKeyspace(
 		}
 		note := fmt.Sprintf("it had been %s, and is removed; life %s of the backup has it as %s, up to revision %d: %s gets it",
 			fate, g.Backup.Life, g.Backup.Name, replayed.Revision, g.Backup.CopyCommand())
+		if b.options.Source.URL != "" {
+			note += ", with the --from of this command"
+		}
 		err := b.call(ctx, func(ctx context.Context) error {
 			return b.discardReplaced(ctx, g)
 		})

@@ -39,6 +39,9 @@ import (
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
+	// kept is the keyspace that expires in the cluster's catalog and stays for good in the backup's,
+	// if that is the change.
+	kept wire.GroupID
 }
 
 // review asks a node what the backup has that recoveries of group 0 have lost, or would lose. The
@@ -144,7 +147,7 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 			continue
 		}
 		what := "the revocation " + c.Revocation.String()
-		changes = append(changes, lostChange{what, func(ctx context.Context) error {
+		changes = append(changes, lostChange{what: what, repeat: func(ctx context.Context) error {
 			// The first result of RepeatRevocation has warnings about nodes that are too old for
 			// the revocation. Nodes that can review a backup are never that old, so the warnings
 			// are dropped.
@@ -172,7 +175,8 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		case g.ID == wire.MetadataGroup:
 			changes = append(changes, lostClusterSettings(g, sameID)...)
 		case g.Expires() && sameID.IsKept():
-			report("the end of the expiry of keyspace %s; `flotilla keyspace set-aside %[1]s` keeps it", g.Name)
+			what := fmt.Sprintf("the end of the expiry of keyspace %s; `flotilla keyspace set-aside %[1]s` keeps it", g.Name)
+			changes = append(changes, lostChange{what: what, kept: g.ID})
 		case g.Name == "" || g.Until != 0:
 			// There is nothing to compare. The group is not a keyspace, or it has a temporary name
 			// because of a restore, and is deleted at the time Until.
@@ -277,17 +281,27 @@ func (c lostChange) note() string {
 	return "repeated from the backup's later catalog: " + c.what
 }
 
-// planRestrictions returns what Restrict would do.
-func (b *Bucket) planRestrictions(ctx context.Context) (BackupPlan, error) {
-	var plan BackupPlan
-	changes, err := b.findLostChanges(ctx)
+// planRestrictions returns what Restrict would do about the changes.
+func planRestrictions(changes []lostChange) (plan BackupPlan) {
 	for _, c := range changes {
 		plan.Notes = append(plan.Notes, c.note())
 		if c.repeat != nil {
 			plan.Restricts = true
 		}
 	}
-	return plan, err
+	return plan
+}
+
+// spareKept gives a Problem to each of the groups that an operator has kept through a lost change.
+// Restore would delete it, since it has lost its name, and the backup's copy would then expire.
+func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
+	for _, g := range groups {
+		isKept := slices.ContainsFunc(changes, func(c lostChange) bool { return c.kept == g.Group })
+		if isKept && g.Keyspace != g.Backup.Name {
+			g.Problem = fmt.Sprintf("only the gone nodes knew that it is kept: once this command has ended, run "+
+				"`flotilla keyspace set-aside %s`, and repeat the command", g.Keyspace)
+		}
+	}
 }
 
 // Restrict implements Backup. It repeats the lost changes that keep clients out, and returns a note

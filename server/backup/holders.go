@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sort"
@@ -235,4 +236,32 @@ func (a *account) lostSuccessor(histories []*keyspaceHistory) (successor wire.Gr
 		break
 	}
 	return successor, nil
+}
+
+// checkNoLaterHolderInEarlierLife fails if history is that of a deleted keyspace which has waited
+// for the backup into this life, and an earlier life has a later holder of its name. The deletion of
+// that holder may have ended first, and then this life has nothing of it.
+func (a *account) checkNoLaterHolderInEarlierLife(ctx context.Context, history *keyspaceHistory, revision int64) error {
+	// Only the base of a waiting deletion is dated back to before its life.
+	if history.began() >= a.life.began || standingOf(a.newest.View, history.id()) != formerHolder {
+		return nil
+	}
+	name := history.id().Name
+	orTakeThisOne := fmt.Sprintf("--revision %d gives the one before", revision)
+
+	lives, err := a.lineage(ctx)
+	if err != nil {
+		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", name, err, orTakeThisOne)
+	}
+	for _, life := range lives[1:] {
+		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, name)
+		if err != nil {
+			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, name, err, orTakeThisOne)
+		}
+		if found && last.Group != history.id().Group && last.holder.began >= history.began() {
+			return fmt.Errorf("%w: the keyspace that was last called %s is only in an earlier life; --life %s gives it, and %s",
+				ErrNoMoment, name, last.Life, orTakeThisOne)
+		}
+	}
+	return nil
 }

@@ -380,14 +380,25 @@ func (r *Reader) LastWritten(ctx context.Context, name string) (_ Written, found
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return Written{}, false, err
 	}
+	lives, err := r.lineage(ctx)
+	if err != nil {
+		return Written{}, false, err
+	}
+	return r.lastWrittenIn(ctx, lives, name)
+}
+
+// lineage returns the life that r reads and all its predecessors, newest first.
+func (r *Reader) lineage(ctx context.Context) ([]wire.ClusterID, error) {
 	all, err := findLives(ctx, r.bucket)
 	if err != nil {
-		return Written{}, false, err
+		return nil, err
 	}
-	lives, err := lineage(ctx, r.bucket, all, r.life, r.life.name(ctx, r.bucket), 0)
-	if err != nil {
-		return Written{}, false, err
-	}
+	return lineage(ctx, r.bucket, all, r.life, r.life.name(ctx, r.bucket), 0)
+}
+
+// lastWrittenIn returns the last keyspace of a name that was written to, from the first of the
+// lives that has one.
+func (r *Reader) lastWrittenIn(ctx context.Context, lives []wire.ClusterID, name string) (_ Written, found bool, _ error) {
 	written, err := newPastSearch().find(ctx, r.bucket, lives, []string{name}, func(string) bool {
 		return true
 	})

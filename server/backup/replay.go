@@ -157,6 +157,9 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
 			ErrNoMoment, name, s.Revision)
 	}
+	if err == nil && a.group == 0 && m == (Moment{}) {
+		err = a.checkNoLaterHolderInEarlierLife(ctx, source.history, s.Revision)
+	}
 	if err == nil {
 		s.Absence, err = a.absenceAtEnd(ctx, s.Group)
 	}

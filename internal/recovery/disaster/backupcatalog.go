@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/tenant/certauth"
@@ -22,7 +23,7 @@ import (
 // while the backup has a catalog with those changes. This file compares the two. The code calls the
 // cluster's catalog live, and the backup's later.
 //   - A change that keeps clients out, such as a revocation, is repeated before any keyspace serves
-//     again (Restrict).
+//     again (Restrict). So is one that keeps a keyspace from expiring.
 //   - All other changes are only reported. We delete nothing and admit nobody on the basis of a
 //     catalog that the cluster has not committed.
 //
@@ -35,7 +36,7 @@ import (
 // the cluster under a timeout.
 
 // lostChange is a change that the backup's catalog has and the cluster's lacks. repeat makes the
-// change again. It is nil unless the change keeps clients out.
+// change again. It is nil unless the change keeps clients out, or keeps a keyspace.
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
@@ -175,8 +176,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		case g.ID == wire.MetadataGroup:
 			changes = append(changes, lostClusterSettings(g, sameID)...)
 		case g.Expires() && sameID.IsKept():
-			what := fmt.Sprintf("the end of the expiry of keyspace %s; `flotilla keyspace set-aside %[1]s` keeps it", g.Name)
-			changes = append(changes, lostChange{what: what, kept: g.ID})
+			changes = append(changes, b.lostKeeping(live, g))
 		case g.Name == "" || g.Until != 0:
 			// There is nothing to compare. The group is not a keyspace, or it has a temporary name
 			// because of a restore, and is deleted at the time Until.
@@ -205,6 +205,22 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		report("a change of the routes of kv")
 	}
 	return changes
+}
+
+// lostKeeping returns the change by which an operator has ended the expiry of g. It is repeated,
+// because g may be removed within seconds of its recovery, before the operator could do that.
+func (b *Bucket) lostKeeping(live *catalog.View, g *catalog.Group) lostChange {
+	name := g.Name
+	lost := lostChange{what: "the end of the expiry of keyspace " + name, kept: g.ID}
+	if live.Level() < level.Version08 {
+		lost.what += fmt.Sprintf("; `flotilla keyspace resume %s` keeps it", name)
+		return lost
+	}
+	lost.repeat = func(ctx context.Context) error {
+		_, err := ops.SetAside.Call(ctx, b.cluster, ops.KeyspaceRequest{Keyspace: name})
+		return err
+	}
+	return lost
 }
 
 // lostClusterSettings returns the differences in the settings of the whole cluster. live and saved
@@ -298,15 +314,15 @@ func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 	for _, g := range groups {
 		isKept := slices.ContainsFunc(changes, func(c lostChange) bool { return c.kept == g.Group })
 		if isKept && g.Keyspace != g.Backup.Name {
-			g.Problem = fmt.Sprintf("only the gone nodes knew that it is kept: once this command has ended, run "+
-				"`flotilla keyspace set-aside %s`, and repeat the command", g.Keyspace)
+			g.Problem = "only the gone nodes knew that it is kept: repeat the command once it is set aside again, " +
+				"or go on with --without-backup, which leaves the backup as it is"
 		}
 	}
 }
 
-// Restrict implements Backup. It repeats the lost changes that keep clients out, and returns a note
-// for each lost change. If one cannot be repeated, it goes on with the others and returns
-// the error.
+// Restrict implements Backup. It repeats the lost changes that keep clients out or keep a keyspace,
+// and returns a note for each lost change. If one cannot be repeated, it goes on with the others
+// and returns the error.
 func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	changes, failures := b.findLostChanges(ctx)
 	for _, c := range changes {

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"sort"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/recovery"
@@ -239,28 +240,32 @@ func (a *account) lostSuccessor(histories []*keyspaceHistory) (successor wire.Gr
 }
 
 // checkNoLaterHolderInEarlierLife fails if history is that of a deleted keyspace which has waited
-// for the backup into this life, and an earlier life has a later holder of its name. The deletion of
-// that holder may have ended first, and then this life has nothing of it.
+// for the backup into this life, and an earlier life seems to have a later holder of its name. The
+// deletion of that holder may have ended first, and then this life has nothing of it.
 func (a *account) checkNoLaterHolderInEarlierLife(ctx context.Context, history *keyspaceHistory, revision int64) error {
-	// Only the base of a waiting deletion is dated back to before its life.
-	if history.began() >= a.life.began || standingOf(a.newest.View, history.id()) != formerHolder {
+	// The base of a waiting deletion ends at that deletion (baseOf), and so before its life began.
+	bases := history.ofKind(records.KindBase)
+	if len(bases) == 0 || bases[0].Last >= a.life.began || standingOf(a.newest.View, history.id()) != formerHolder {
 		return nil
 	}
-	name := history.id().Name
-	orTakeThisOne := fmt.Sprintf("--revision %d gives the one before", revision)
+	// The catalog rounds the time of a deletion up to a second.
+	deletedAfter := timeAt(bases[0].Last).Add(-time.Second)
+	id := history.id()
+	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this life", revision, id.Group)
 
 	lives, err := a.lineage(ctx)
 	if err != nil {
-		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", name, err, orTakeThisOne)
+		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
 	}
 	for _, life := range lives[1:] {
-		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, name)
+		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, id.Name)
 		if err != nil {
-			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, name, err, orTakeThisOne)
+			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, id.Name, err, orTakeThisOne)
 		}
-		if found && last.Group != history.id().Group && last.holder.began >= history.began() {
-			return fmt.Errorf("%w: the keyspace that was last called %s is only in an earlier life; --life %s gives it, and %s",
-				ErrNoMoment, name, last.Life, orTakeThisOne)
+		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
+			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier life at %s; "+
+				"--life %s gives it, and %s",
+				ErrNoMoment, id.Name, last.Group, formatTime(last.Time.UnixMilli()), last.Life, orTakeThisOne)
 		}
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )
@@ -68,16 +69,16 @@ func (s *site) deleteShopInOutage(
 	admin := s.Client()
 	s.exportShop()
 	leader := s.Leader("shop")
-	survivor = s.runningExcept(leader)[0]
+	metadata, _ := s.Node(leader).Host.Replica(wire.MetadataGroup)
+	survivor = s.runningExcept(leader, metadata.Leader)[0]
 	settings, err := admin.BackupSettings(s.ctx)
 	testenv.Must(s.t, err)
 
 	testenv.Must(s.t, os.Rename(settings.To, settings.To+".away"))
 	s.put(survivor, "shop", "late")
 	testenv.Must(s.t, admin.DeleteKeyspace(s.ctx, "shop"))
-	time.Sleep(time.Second)
+	time.Sleep(100 * time.Millisecond)
 	s.Isolate(survivor)
-	time.Sleep(10 * time.Second) // the others elect leaders
 
 	operator, err := client.Direct(s.NativeConfig(leader, pki.AllRights()))
 	testenv.Must(s.t, err)

@@ -40,8 +40,8 @@ import (
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
-	// kept is the keyspace that expires in the cluster's catalog and stays for good in the backup's,
-	// if that is the change.
+	// kept is the keyspace that expires in the cluster's catalog and stays for good in the
+	// backup's, if that is the change.
 	kept wire.GroupID
 }
 
@@ -312,11 +312,16 @@ func planRestrictions(changes []lostChange) (plan BackupPlan) {
 // Restore would delete it, since it has lost its name, and the backup's copy would then expire.
 func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 	for _, g := range groups {
-		isKept := slices.ContainsFunc(changes, func(c lostChange) bool { return c.kept == g.Group })
-		if isKept && g.Keyspace != g.Backup.Name {
-			g.Problem = "only the gone nodes knew that it is kept: repeat the command once it is set aside again, " +
-				"or go on with --without-backup, which leaves the backup as it is"
+		i := slices.IndexFunc(changes, func(c lostChange) bool { return c.kept == g.Group })
+		if i < 0 || g.Keyspace == g.Backup.Name {
+			continue
 		}
+		advice := "this command sets it aside again, and recovers it when you repeat the command"
+		if changes[i].repeat == nil {
+			advice = g.Backup.CopyCommand() + " gets what the backup has of it; " +
+				"once all other groups are back, repeat the command with --without-backup"
+		}
+		g.Problem = "only the gone nodes knew that it is kept: " + advice
 	}
 }
 

@@ -83,8 +83,8 @@ type Backup interface {
 type BackupPlan struct {
 	// Notes are for the operator.
 	Notes []string
-	// Restricts says that Backup.Restrict would repeat a revocation, another restriction, or the end
-	// of a keyspace's expiry.
+	// Restricts says that Backup.Restrict would repeat a revocation, another restriction, or the
+	// end of a keyspace's expiry.
 	Restricts bool
 	// Failure says why Restricts could not be determined, or is empty. The next plan and
 	// Backup.Restrict try again, so the failure may pass.

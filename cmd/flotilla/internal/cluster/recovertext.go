@@ -282,7 +282,8 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		return notBackedUp
 	case g.Backup.Ahead && hasLostName:
 		// The keyspace is set aside, and goes on from a survivor although the backup has more.
-		return after + "; " + g.Backup.Describe() + ": get them with " + g.Backup.CopyCommand()
+		return after + "; " + g.Backup.Describe() + ": get them with " + g.Backup.CopyCommand() +
+			", and any --from of this command"
 	case g.Switching:
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:

@@ -317,9 +317,9 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		tied = s.tiesOfSnapshot(e)
 	} else {
 		tied.Parent = s.parentOfCatalog()
-		// A catalog has no revision, so the field carries its count of deleted groups. The removal
-		// of expired objects from the backup needs that count.
-		e.Revision = deletionCount(s.host.View())
+		// A catalog has no revision, so the field carries its deletionMark. The removal of expired
+		// objects from the backup needs that.
+		e.Revision = deletionMark(s.host.View())
 		e.To = s.catalogIndex(r.Applied)
 	}
 

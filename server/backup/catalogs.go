@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 	"flotilla/snapshotstream"
@@ -36,12 +37,29 @@ type savedCatalog struct {
 	previous wire.Index
 }
 
-// deletionCount returns how many groups were ever deleted in the catalog v. If two catalogs give
-// the same count, no group was deleted between them.
+// deletionMark returns a number that rises whenever a group is deleted, or a keyspace is set aside
+// without a successor. For the backup both are deletions: no later catalog has the keyspace under
+// its name, or its policy. If two catalogs give the same mark, neither has happened between them.
 //
-// The count is also stored in the name of the catalog's snapshot, in the field Revision. The
-// retention cannot decrypt snapshots, and uses the count to find the last catalog that still has a
+// The mark is also stored in the name of the catalog's snapshot, in the field Revision. The
+// retention cannot decrypt snapshots, and uses the mark to find the last catalog that still has a
 // deleted keyspace.
+func deletionMark(v *catalog.View) int64 {
+	// Older versions store the plain count, and may take turns with this one below level 8.
+	if v.Level() < level.Version08 {
+		return deletionCount(v)
+	}
+	// A deleted group counts twice, so that the mark rises again when one that is set aside goes.
+	mark := 2 * deletionCount(v)
+	for g := range v.Live() {
+		if g.Until == catalog.Forever || g.AwaitsBackup() {
+			mark++
+		}
+	}
+	return mark
+}
+
+// deletionCount returns how many groups were ever deleted in the catalog v.
 func deletionCount(v *catalog.View) int64 {
 	// The catalog forgets deleted groups whose ids are below the bound v.Spent, so those cannot be
 	// counted one by one. Begin by counting every id below v.Spent as deleted. Then add the deleted
@@ -86,7 +104,7 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 // bucket, and another was saved between them. Only that one had the last trust and settings of the
 // deleted keyspace. Without a deletion a gap proves nothing, because the retention makes such gaps.
 func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
-	if after.previous <= before.state.Index || deletionCount(before.View) == deletionCount(after.View) {
+	if after.previous <= before.state.Index || deletionMark(before.View) == deletionMark(after.View) {
 		return nil
 	}
 	cause := fmt.Errorf("%w, so what was deleted comes back without its trust and settings; "+
@@ -138,7 +156,7 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	} else if err != nil {
 		return before, faults, err
 	}
-	if deletionCount(before.View) == deletionCount(after.View) {
+	if deletionMark(before.View) == deletionMark(after.View) {
 		return after, nil, nil
 	}
 	// A catalog that was skipped already explains a gap.

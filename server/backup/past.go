@@ -426,7 +426,7 @@ func (s *Shipper) Past(ctx context.Context, q ops.PastRequest) (ops.Pasts, error
 	}
 
 	// A name that was taken and freed since the job began may have a new past.
-	question := fmt.Sprint(view.Backup(), view.Recovery().Index, deletionCount(view), names)
+	question := fmt.Sprint(view.Backup(), view.Recovery().Index, deletionMark(view), names)
 	work := func(ctx context.Context) (ops.Pasts, error) { return s.readPast(ctx, view, names) }
 	pasts, err := s.past.jobs.await(ctx, s, view.Backup(), question, work)
 	if err == nil {

@@ -45,6 +45,47 @@ func TestPolicyOfADeletedKeyspaceIsExactOrRefused(t *testing.T) {
 	}
 }
 
+// Neither deletes a group. The catalogs around the deletion of "b" stay, and have "a" open.
+func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
+	for name, freeName := range map[string]func(*cluster, wire.GroupID){
+		"for good": func(c *cluster, _ wire.GroupID) {
+			_, err := c.nodes[1].host.Admin().SetKeyspaceAside(c.t.Context(), "a")
+			check(c.t, err)
+		},
+		"until the backup has it": func(c *cluster, g wire.GroupID) {
+			c.setBucketUp(false)
+			c.apply(g, put("k", "late", 0))
+			admin := c.nodes[1].host.Admin()
+			c.saidBy(admin.DeleteKeyspace, "a")
+			check(c.t, admin.KeepKeyspace(c.t.Context(), g))
+			c.setBucketUp(true)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g, node := c.createBackedUp("a"), c.nodes[1]
+				setOpen := func(open bool) {
+					check(t, node.host.Admin().SetKeyspaceOpen(t.Context(), "a", open))
+					c.wait(2 * shipInterval)
+				}
+				c.create("b")
+				setOpen(true)
+				c.delete("b")
+				setOpen(false)
+				freeName(c, g)
+				c.wait(4 * shipInterval)
+
+				now := retentionTime{wall: time.Now(), slowest: time.Now()}
+				_, err := applyRetention(t.Context(), c.openTarget(), node.host.View, now)
+				check(t, err)
+				if policy, err := c.reader().Terms(t.Context(), "a", g); err != nil || policy.Access.Open {
+					t.Errorf("the policy is %+v: %v", policy.Access, err)
+				}
+			})
+		})
+	}
+}
+
 // expectPolicyLost checks that the restores and the verifications agree about the policy of "a".
 func (c *cluster) expectPolicyLost(g wire.GroupID, at time.Time, lost bool) {
 	c.t.Helper()

@@ -237,11 +237,11 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		// For a snapshot of the catalog, Revision counts the deletions of groups so far, so a
-		// deletion lies between two snapshots whose Revisions differ. But Revision is part of the
-		// object's name, which is chosen before the snapshot is made, and so may be too low. With
-		// the Revisions 4, 4, 5, the second snapshot may already reflect the fifth deletion. Only
-		// the first then has the deleted keyspace. So compare p with the snapshot two ahead.
+		// For a snapshot of the catalog, Revision is its deletionMark, so a deletion lies between
+		// two snapshots whose Revisions differ. But Revision is part of the object's name, which is
+		// chosen before the snapshot is made, and so may be too low. With the Revisions 4, 4, 6,
+		// the second snapshot may already reflect the deletion. Only the first then has the deleted
+		// keyspace. So compare p with the snapshot two ahead.
 		later := snapshots[min(i+2, len(snapshots)-1)]
 		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision

@@ -318,7 +318,7 @@ func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 		}
 		advice := "this command sets it aside again, and recovers it when you repeat the command"
 		if changes[i].repeat == nil {
-			advice = g.Backup.CopyCommand() + " gets what the backup has of it; " +
+			advice = g.Backup.CopyCommand() + " gets what the backup has of it, with any --from of this command; " +
 				"once all other groups are back, repeat the command with --without-backup"
 		}
 		g.Problem = "only the gone nodes knew that it is kept: " + advice

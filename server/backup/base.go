@@ -319,7 +319,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		tied.Parent = s.parentOfCatalog()
 		// A catalog has no revision, so the field carries its deletionMark. The removal of expired
 		// objects from the backup needs that.
-		e.Revision = deletionMark(s.host.View())
+		e.Revision = storedDeletionMark(s.host.View())
 		e.To = s.catalogIndex(r.Applied)
 	}
 

@@ -40,15 +40,8 @@ type savedCatalog struct {
 // deletionMark returns a number that rises whenever a group is deleted, or a keyspace is set aside
 // without a successor. For the backup both are deletions: no later catalog has the keyspace under
 // its name, or its policy. If two catalogs give the same mark, neither has happened between them.
-//
-// The mark is also stored in the name of the catalog's snapshot, in the field Revision. The
-// retention cannot decrypt snapshots, and uses the mark to find the last catalog that still has a
-// deleted keyspace.
+// It also rises when a replaced keyspace is kept for good, which only keeps more catalogs.
 func deletionMark(v *catalog.View) int64 {
-	// Older versions store the plain count, and may take turns with this one below level 8.
-	if v.Level() < level.Version08 {
-		return deletionCount(v)
-	}
 	// A deleted group counts twice, so that the mark rises again when one that is set aside goes.
 	mark := 2 * deletionCount(v)
 	for g := range v.Live() {
@@ -57,6 +50,17 @@ func deletionMark(v *catalog.View) int64 {
 		}
 	}
 	return mark
+}
+
+// storedDeletionMark returns what the name of the catalog's snapshot has in the field Revision. The
+// retention cannot decrypt snapshots, and uses this to find the last catalog that still has a
+// deleted keyspace.
+func storedDeletionMark(v *catalog.View) int64 {
+	// Older versions store the plain count, and may take turns with this one below level 8.
+	if v.Level() < level.Version08 {
+		return deletionCount(v)
+	}
+	return deletionMark(v)
 }
 
 // deletionCount returns how many groups were ever deleted in the catalog v.

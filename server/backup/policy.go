@@ -97,11 +97,12 @@ func (r *Reader) lastPolicy(
 	id wire.GroupID,
 ) (_ Terms, err error) {
 	// The keyspace is gone if it is deleted, or if the group was replaced and the name has become
-	// free since.
+	// free since. So is one that is kept for good, while another tenant has its name.
 	isGone := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
-		_, exists := c.Keyspace(name)
-		return isDeleted(c.View, id) || g.AwaitsBackup() || (g.FormerName == name && !exists)
+		owner, exists := c.Keyspace(name)
+		hasNoSuccessor := !exists || (g.Until == catalog.Forever && c.TenantOf(owner) != c.TenantOf(id))
+		return isDeleted(c.View, id) || g.AwaitsBackup() || (g.FormerName == name && hasNoSuccessor)
 	}
 	if isGone(c) {
 		c, err = r.lastCatalogBefore(ctx, catalogs, c, isGone)
@@ -113,7 +114,7 @@ func (r *Reader) lastPolicy(
 	// owner is the group that has the name in c: either id, or a group that has replaced id. The
 	// policy is the owner's, provided that id has the name too, or had it before it was replaced.
 	owner, exists := c.Keyspace(name)
-	if g, _ := c.FindGroup(id); !exists || g.AwaitsBackup() || cmp.Or(g.FormerName, g.Name) != name {
+	if g, _ := c.FindGroup(id); !exists || isGone(c) || cmp.Or(g.FormerName, g.Name) != name {
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
 	}
 

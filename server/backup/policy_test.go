@@ -86,6 +86,21 @@ func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 	}
 }
 
+func TestKeyspaceThatIsSetAsideTakesNoPolicyFromTheNextTenant(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+		_, err := admin.SetKeyspaceAside(t.Context(), "a")
+		check(t, err)
+		c.create("a")
+		check(t, admin.SetKeyspaceOpen(t.Context(), "a", true))
+		c.wait(2 * shipInterval)
+
+		if policy, err := c.reader().Terms(t.Context(), "a", g); err != nil || policy.Access.Open {
+			t.Errorf("the policy is %+v: %v", policy.Access, err)
+		}
+	})
+}
+
 // expectPolicyLost checks that the restores and the verifications agree about the policy of "a".
 func (c *cluster) expectPolicyLost(g wire.GroupID, at time.Time, lost bool) {
 	c.t.Helper()

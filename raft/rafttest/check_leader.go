@@ -121,15 +121,27 @@ func checkHasCommitted(m *Model, n wire.NodeID, after, upTo wire.Index) error {
 }
 
 // onlyVotersCampaign checks that a node never asks for a vote while it knows that it is not
-// a voter, except in a rescue.
-func onlyVotersCampaign(m *Model, e *Event) error {
+// a voter, except in a rescue. The map has the campaigns that a voter has begun.
+type onlyVotersCampaign map[ballot]bool
+
+// observe notes a campaign, or judges a request for a vote.
+func (begunAsVoter onlyVotersCampaign) observe(m *Model, e *Event) error {
+	if e.Kind == EventState && e.Role == raft.Candidate && e.Membership.IsVoter(e.Node) {
+		begunAsVoter[ballot{e.Node, e.Term}] = true
+	}
 	if e.Kind != EventSend || (e.Message.Type != wire.MsgVote && e.Message.Type != wire.MsgPreVote) {
 		return nil
 	}
 	if _, isRescue := m.rescues[ballot{e.Node, e.Message.Term}]; isRescue {
 		return nil
 	}
-	if r := m.Replica(e.Node); !r.Membership.IsVoter(e.Node) {
+	// A candidate's requests wait for its disk. If it has given up meanwhile, they are like any
+	// that the network has delayed, and it counts no reply.
+	r := m.Replica(e.Node)
+	if e.Message.Type == wire.MsgVote && begunAsVoter[ballot{e.Node, e.Message.Term}] && r.Now.Role == raft.Follower {
+		return nil
+	}
+	if !r.Membership.IsVoter(e.Node) {
 		return fmt.Errorf("%s asks for a vote in term %d and knows %s",
 			e.Node, e.Message.Term, FormatMembership(&r.Membership))
 	}

@@ -13,6 +13,8 @@ import (
 // it that does not. Only the last event of a bad history is wrong.
 func TestCheckersFindViolations(t *testing.T) {
 	all := history(start(1), start(2), start(3), start(4))
+	without1 := wire.Membership{Voters: []wire.NodeID{2, 3}}
+	demotedAsks := history(hasMembers(1, without1), sends(wire.Message{Type: wire.MsgVote, From: 1, To: 2, Term: 1}))
 	cases := []struct {
 		name      string
 		checker   string
@@ -416,6 +418,17 @@ func TestCheckersFindViolations(t *testing.T) {
 			"learner campaigns", "I13 only voters campaign",
 			history(all, sends(wire.Message{Type: wire.MsgPreVote, From: 1, To: 2, Term: 1})),
 			history(all, sends(wire.Message{Type: wire.MsgPreVote, From: 4, To: 2, Term: 1})), "4 asks for a vote",
+		},
+		{
+			"candidate is demoted while its requests wait for the disk", "I13 only voters campaign",
+			history(all, state(1, raft.Candidate, 1, 0), state(1, raft.Follower, 1, 0), demotedAsks),
+			history(all, state(1, raft.Candidate, 1, 0), demotedAsks), "1 asks for a vote",
+		},
+		{
+			"learner campaigns and gives up", "I13 only voters campaign",
+			history(all, state(1, raft.Candidate, 1, 0), state(1, raft.Follower, 1, 0), demotedAsks),
+			history(all, withMembers(without1, state(1, raft.Candidate, 1, 0)), state(1, raft.Follower, 1, 0), demotedAsks),
+			"1 asks for a vote",
 		},
 		{
 			"two changes at once",

@@ -38,7 +38,7 @@ func Checkers() []Checker {
 		{"I16 single vote", singleVote{}.observe},
 		{"I8 acknowledgement durability", ackDurability},
 		{"I14 linearizable read", (&linearizableRead{open: map[readRequest]readFloor{}}).observe},
-		{"I13 only voters campaign", onlyVotersCampaign},
+		{"I13 only voters campaign", onlyVotersCampaign{}.observe},
 		{"I13 changes applied before a campaign", changesAppliedBeforeCampaign},
 		{"I21 rebuilt replica", rebuiltReplica},
 		{"I22 rescue keeps what survivors know", rescueKeepsKnown},

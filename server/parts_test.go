@@ -1,6 +1,7 @@
 package server
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -44,8 +45,14 @@ func TestANodeWhosePartsHaveYetToStartSaysSo(t *testing.T) {
 		testenv.Must(t, err)
 		wantText(t, review.Error, "the node is starting")
 
-		// The client tries again until its context ends.
-		_, err = ops.Finish.Call(testenv.Context(t, time.Second), admin, ops.FinishRequest{Keyspace: "a"})
+		// The client tries again until its context ends. Its pauses are random, so that end can cut
+		// a try short, and the client then rightly reports that instead of the node's answer.
+		for range 5 {
+			_, err = ops.Finish.Call(testenv.Context(t, time.Second), admin, ops.FinishRequest{Keyspace: "a"})
+			if err == nil || !strings.Contains(err.Error(), "may have been made") {
+				break
+			}
+		}
 		wantText(t, err, "the node is starting")
 
 		guarded := afterLinkCheck(ops.Links.BeforeDelete, deleteKeyspace)

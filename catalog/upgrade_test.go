@@ -42,7 +42,7 @@ func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 }
 
 // Each version refuses the formats above its own: 4 for version 0.2, 5 for 0.3, 6 for 0.4, 7 for
-// 0.5, 8 for 0.6, and 9 for 0.7.
+// 0.5, 8 for 0.6, 9 for 0.7, and 10 for 0.8.
 func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
 	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)
@@ -50,6 +50,7 @@ func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, RaiseLevel{To: level.Version06, Founders: nodes(1, 2, 3)}, level.Version06, 8)
 	wantFormatAfter(t, RaiseLevel{To: level.Version07, Founders: nodes(1, 2, 3)}, level.Version07, 9)
 	wantFormatAfter(t, RaiseLevel{To: level.Version08, Founders: nodes(1, 2, 3)}, level.Version08, 10)
+	wantFormatAfter(t, RaiseLevel{To: level.Version09, Founders: nodes(1, 2, 3)}, level.Version09, 11)
 }
 
 func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
@@ -90,6 +91,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 		{"0.5", level.Version05, 7},
 		{"0.6", level.Version06, 8},
 		{"0.7", level.Version07, 9},
+		{"0.8", level.Version08, 10},
 	} {
 		t.Run(release.version, func(t *testing.T) {
 			path := unpackCatalog(t, "testdata/catalog-"+release.version+".db.gz")
@@ -99,7 +101,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 				ID:         node.ID,
 				Generation: node.Generation,
 				Addr:       node.Addr,
-				Version:    MarkVersion("0.8"),
+				Version:    MarkVersion("0.9"),
 			}
 
 			for _, step := range []struct {
@@ -109,7 +111,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 			}{
 				{RaiseLevel{To: level.Top}, release.level, release.format},
 				{upgraded, release.level, release.format},
-				{RaiseLevel{To: level.Top}, level.Version08, 10},
+				{RaiseLevel{To: level.Top}, level.Version09, 11},
 			} {
 				apply(t, c, 1, step.change)
 				v := c.View()
@@ -139,7 +141,7 @@ func unpackCatalog(t *testing.T, fixture string) string {
 }
 
 func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
-	releases := []string{"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5", "0.6+l6+born+c5", "0.7+l7+born+c5"}
+	releases := []string{"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5", "0.6+l6+born+c5", "0.7+l7+born+c5", "0.8+l8+born+c5"}
 	for _, older := range releases {
 		t.Run(older, func(t *testing.T) { wantRaiseLevelToReject(t, older) })
 	}
@@ -147,7 +149,7 @@ func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 
 func wantRaiseLevelToReject(t *testing.T, older string) {
 	c, _ := bootstrapped(t)
-	this, raise := MarkVersion("0.8"), RaiseLevel{To: level.Top}
+	this, raise := MarkVersion("0.9"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}

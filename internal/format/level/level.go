@@ -46,9 +46,11 @@ const (
 	Version07 Level = 7
 	// Version08 is the level of version 0.8.
 	Version08 Level = 8
+	// Version09 is the level of version 0.9.
+	Version09 Level = 9
 
 	// Top is the highest level that this program knows.
-	Top = Version08
+	Top = Version09
 	// LastAutomatic is the highest level to which a cluster rises automatically, when one of the
 	// level's features is first used. Released versions have promised that behavior.
 	LastAutomatic = Tenants

@@ -59,6 +59,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Keyspaces:     h.keyspaceHost(),
 		EtcdFiles:     h.cfg.EtcdFiles,
 		Close:         h.afterBackup(closer.Close),
+		CheckClosable: closer.Check,
 		KeepReplaced:  h.keepReplaced,
 		AdmitKeyspace: h.keyspaces.AdmitKeyspace,
 		Full:          h.keyspaces.FullNodes,

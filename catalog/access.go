@@ -160,7 +160,7 @@ func (a Access) bytes() (n int) {
 // trustBytes returns how much of MaxTrustBytes all keyspaces use together.
 func (s *View) trustBytes() (n int) {
 	for i := range s.Groups {
-		n += s.Groups[i].Access.bytes()
+		n += s.Groups[i].Access.bytes() + s.Groups[i].Last.Access.bytes()
 	}
 	return n
 }

@@ -65,6 +65,7 @@ func (s *View) validateShared() error {
 		validAccess(s),
 		validZonesAndSettings(s),
 		validSwaps(s),
+		validTenures(s),
 		validBackup(s),
 		validMissing(s),
 		validTenants(s),

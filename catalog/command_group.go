@@ -143,6 +143,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	g.Tenant = s.newTenant(&g)
 	s.putGroup(g)
+	s.beginTenure(g.Name, g.ID)
 	return Result{Done, uint64(id)}
 }
 
@@ -164,9 +165,9 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
 	// Record that a tenant had this name. Also drop the list of the keyspace's properties that a
-	// restore has reported as missing. A keyspace with Until set is skipped: it has a temporary
-	// name from a restore, which was never a tenant's.
-	if s.Groups[i].Until == 0 {
+	// restore has reported as missing. A keyspace that is set aside is skipped: it has a
+	// temporary name, which was never a tenant's.
+	if !s.Groups[i].Stage().IsSetAside() {
 		s.rememberDeletedName(s.Groups[i].Name)
 		s.forgetMissing(s.Groups[i].Name)
 	}

@@ -109,6 +109,8 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	if c.Made && c.Until != 0 {
 		g, _ := s.FindGroup(c.ID)
 		s.putGroup(g.setAside(g.Name, c.Until))
+	} else if c.Made {
+		s.beginTenure(i.Name, i.ID)
 	}
 	return Result{Done, s.Topology.Version}
 }

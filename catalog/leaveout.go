@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
 
@@ -20,7 +21,7 @@ func (s *View) LeaveOut(id wire.GroupID) {
 	s.Groups[i] = Group{ID: id, Deleted: true}
 
 	// A temporary name of a restore was never a tenant's.
-	if meta, found := s.searchGroup(wire.MetadataGroup); found && s.Upgraded && g.Name != "" && g.Until == 0 {
+	if meta, found := s.searchGroup(wire.MetadataGroup); found && s.Upgraded && g.Stage() == stage.Live {
 		s.Groups[meta].Access.Former = withFormerName(s.Groups[meta].Access.Former, g.Name)
 	}
 }

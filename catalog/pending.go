@@ -129,7 +129,8 @@ func (g *Group) equal(o *Group) bool {
 		g.Standby.Equal(o.Standby) &&
 		g.Founding == o.Founding &&
 		equalLists(g.FormerBackups, o.FormerBackups) &&
-		g.Machine == o.Machine
+		g.Machine == o.Machine &&
+		g.Last.equal(&o.Last)
 }
 
 // equalMembers compares two memberships. It ignores the outgoing voters, so neither may be a joint

@@ -22,7 +22,7 @@ func TestPolicyComesWithTheName(t *testing.T) {
 	policy := Policy{7, Access{Suspended: true, Authorities: []Authority{"x"}}, Wishes{AuditWrites: true}}
 	parsed, err := ParsePolicy(policy.Text())
 	must(t, err)
-	free := SwapWithPolicy{Swap{4, 0, "b", "was", 200}, parsed}
+	free := SwapWithPolicy{Swap{ID: 4, Old: 0, Name: "b", OldName: "was", Until: 200}, parsed}
 
 	c, path := withSuccessor(t)
 	wantOutcomes(t, apply(t, c, 1, free), RefusedInvalid)
@@ -53,7 +53,7 @@ func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 	c, _ := withSuccessor(t)
 	reachLevel8(t, c)
 	apply(t, c, 1, SetTenant{3, 5})
-	apply(t, c, 1, SwapWithPolicy{Swap{4, 3, "a", "was", 200}, Policy{Tenant: 7, Access: Access{Open: true}}})
+	apply(t, c, 1, SwapWithPolicy{Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}, Policy{Tenant: 7, Access: Access{Open: true}}})
 	if old, g := group(t, c, 3), group(t, c, 4); old.Tenant != 5 || g.Tenant != 7 || g.Access.Open {
 		t.Errorf("the old keyspace is %+v, and its successor %+v", old, g)
 	}
@@ -62,5 +62,5 @@ func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 func TestSuccessorThatIsKeptGetsNoName(t *testing.T) {
 	c, _ := withSuccessor(t)
 	reachLevel8(t, c)
-	wantOutcomes(t, apply(t, c, 1, Keep{4}, Swap{4, 3, "a", "was", 200}), Done, RefusedInvalid)
+	wantOutcomes(t, apply(t, c, 1, Keep{4}, Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}), Done, RefusedInvalid)
 }

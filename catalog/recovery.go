@@ -131,6 +131,9 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	fork := Fork{Epoch: recovery.Epoch, Shared: c.Applied, FirstSkipped: nextID, FirstFree: recovery.FirstFree}
 	recovery.Forks = append(slices.Clip(recovery.Forks), fork)
 	s.putGroup(meta)
+	if !repeated {
+		s.keepFrozen(term)
+	}
 	crashpoint.Here(crashpoint.RecoveryRemoved)
 	return Result{Done, uint64(s.Epoch)}
 }

@@ -149,8 +149,9 @@ type Unrevoke struct {
 	Name string `max:"revoked"`
 }
 
-// SetSuspended sets Access.Suspended of a keyspace. From upgrade level 8 on, it also ends the
-// expiry of a keyspace that is set aside, if that is resumed before or after the command.
+// SetSuspended sets Access.Suspended of a keyspace. At upgrade level 8, it also ends the expiry of
+// a keyspace that is set aside, if that is resumed before or after the command. From level 9 on,
+// such a keyspace is frozen, and the outcome of its resumption is RefusedVersion.
 type SetSuspended struct {
 	ID        wire.GroupID
 	Suspended bool
@@ -243,8 +244,12 @@ func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
 }
 
 func (c SetSuspended) apply(s *pendingView, term wire.Term) Result {
+	isSetAside := s.StageOf(c.ID).IsSetAside()
+	if isSetAside && !c.Suspended && s.recordsTenures() {
+		return Result{RefusedVersion, s.Topology.Version}
+	}
 	r := s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
-	if g, _ := s.FindGroup(c.ID); r.Outcome == Done && g.Until != 0 && s.Level() >= level.Version08 {
+	if r.Outcome == Done && isSetAside && s.Level() >= level.Version08 {
 		Keep{ID: c.ID}.apply(s, term)
 	}
 	return r

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
 
@@ -11,21 +12,26 @@ import (
 // (swap.go). This file has the commands that set one aside without a successor, and that end its
 // expiry (ADR 0068). Both need upgrade level 8.
 
-// Forever is the Group.Until of a keyspace that is set aside, and that only an operator deletes. No
-// command takes it back. It is the last second of the year 9999, so that it is a valid time too.
-const Forever = 253402300799
-
 // SetAside is a Swap without a successor. It frees Name as a deletion does, but keeps the keyspace
 // ID, suspended, as NewName. Until is when that is deleted, or Forever. If ID does not have Name,
 // the outcome is RefusedVersion.
+//
+// If NewName has the DeletedSuffix, the command begins a deletion, and Until is the time of that.
+// From upgrade level 9 on, it does so also for a keyspace that is set aside already.
 type SetAside struct {
 	ID      wire.GroupID
 	Name    string `max:"name"`
 	NewName string `max:"name"`
 	Until   int64
+	// At becomes Tenure.Ended, from upgrade level 9 on.
+	At int64 `record:",optional"`
+	// SparesKept says that no operator has asked for the deletion. If the keyspace is kept, the
+	// outcome is then RefusedVersion.
+	SparesKept bool `record:",optional"`
 }
 
-// Keep ends the expiry of the keyspace ID, which must be set aside.
+// Keep ends the expiry of the keyspace ID, which must be set aside. It also takes back a deletion
+// that waits for the backup.
 type Keep struct{ ID wire.GroupID }
 
 // Append implements Change.
@@ -38,22 +44,31 @@ func (c SetAside) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
 	holder, newNameTaken := s.NameHolder(c.NewName)
 	wellFormed := c.Until > 0 && CheckKeyspaceName(c.NewName) == nil
+	isLive := g.Stage() == stage.Live
+	isDeletion := s.recordsTenures() && strings.HasSuffix(c.NewName, stage.DeletedSuffix(c.ID)) && c.Until != Forever
+	keepsItsName := isDeletion && !isLive && holder == c.ID
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case g.Name != c.Name:
+	case g.Name != c.Name || (c.SparesKept && g.IsKept()):
 		return Result{RefusedVersion, s.Topology.Version}
-	case g.Until != 0 || !wellFormed || s.Level() < level.Version08:
+	case (!isLive && !isDeletion) || !wellFormed || s.Level() < level.Version08:
 		return Result{RefusedInvalid, uint64(c.ID)}
-	case newNameTaken:
+	case newNameTaken && !keepsItsName:
 		return Result{RefusedName, uint64(holder)}
 	}
 
-	// The tenant's certificates would open a later keyspace of this name, as after a deletion.
-	s.rememberDeletedName(c.Name)
-	s.forgetMissing(c.Name)
-	g.FormerName = c.Name
-	s.putGroup(g.setAside(c.NewName, c.Until))
+	if isLive {
+		// The tenant's certificates would open a later keyspace of this name, as after a deletion.
+		s.rememberDeletedName(c.Name)
+		s.forgetMissing(c.Name)
+	}
+	g = s.endTenure(g, c.At)
+	if isDeletion {
+		s.putGroup(s.deleting(g, c.NewName, c.Until))
+	} else {
+		s.putGroup(g.setAside(c.NewName, c.Until))
+	}
 	return Result{Done, s.Topology.Version}
 }
 
@@ -62,7 +77,7 @@ func (c Keep) apply(s *pendingView, _ wire.Term) Result {
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case g.Until == 0 || s.Level() < level.Version08:
+	case !g.Stage().IsSetAside() || g.Last.NeedsNoBackup || s.Level() < level.Version08:
 		return Result{RefusedInvalid, uint64(c.ID)}
 	case g.Until == Forever:
 		return Result{Unchanged, s.Topology.Version}
@@ -70,17 +85,4 @@ func (c Keep) apply(s *pendingView, _ wire.Term) Result {
 	g.Until = Forever
 	s.putGroup(g)
 	return Result{Done, s.Topology.Version}
-}
-
-// Expires reports whether g is set aside, and may be deleted without an operator's command. A
-// keyspace that is resumed may be in use, so it does not expire.
-func (g *Group) Expires() bool { return g.Until != 0 && g.Until != Forever && g.Access.Suspended }
-
-// IsKept reports whether g is set aside, and stays until an operator deletes it.
-func (g *Group) IsKept() bool { return g.Until != 0 && !g.Expires() }
-
-// AwaitsBackup reports whether g was deleted, and is set aside until the backup has its last
-// changes. Until is then the time of the deletion. Resuming g ends the wait, and keeps g for good.
-func (g *Group) AwaitsBackup() bool {
-	return g.Expires() && g.FormerName != "" && strings.HasSuffix(g.Name, DeletedSuffix(g.ID))
 }

@@ -23,14 +23,14 @@ func atLevel(t *testing.T, l Level) (*Catalog, string) {
 
 func TestSetAsideFreesTheNameAndKeepsTheGroup(t *testing.T) {
 	c, path := atLevel(t, level.Version08)
-	aside := SetAside{3, "a", "was", Forever}
+	aside := SetAside{ID: 3, Name: "a", NewName: "was", Until: Forever}
 	wantOutcomes(t, apply(t, c, 1,
-		SetAside{9, "a", "was", Forever}, SetAside{3, "b", "was", Forever}, SetAside{3, "a", "next", Forever},
-		SetAside{3, "a", "-", Forever}, SetAside{3, "a", "was", 0}, SetAside{4, "next", "was", Forever}, Keep{3},
+		SetAside{ID: 9, Name: "a", NewName: "was", Until: Forever}, SetAside{ID: 3, Name: "b", NewName: "was", Until: Forever}, SetAside{ID: 3, Name: "a", NewName: "next", Until: Forever},
+		SetAside{ID: 3, Name: "a", NewName: "-", Until: Forever}, SetAside{ID: 3, Name: "a", NewName: "was", Until: 0}, SetAside{ID: 4, Name: "next", NewName: "was", Until: Forever}, Keep{3},
 	), RefusedUnknown, RefusedVersion, RefusedName, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedInvalid)
 
 	// A restore that was planned before must not take the free name, nor a Discard the group.
-	wantOutcomes(t, apply(t, c, 1, SetOpen{3, true}, aside, aside, Swap{4, 3, "a", "old", 200}, Discard{3, "was"}),
+	wantOutcomes(t, apply(t, c, 1, SetOpen{3, true}, aside, aside, Swap{ID: 4, Old: 3, Name: "a", OldName: "old", Until: 200}, Discard{ID: 3, Name: "was"}),
 		Done, Done, RefusedVersion, RefusedVersion, RefusedVersion)
 	wantSetAside(t, c, 3, "was", Forever)
 	v := c.View()
@@ -39,7 +39,7 @@ func TestSetAsideFreesTheNameAndKeepsTheGroup(t *testing.T) {
 	}
 
 	// A restore over what is kept does not give it an expiry.
-	wantOutcomes(t, apply(t, c, 1, Swap{4, 3, "was", "older", 200}), Done)
+	wantOutcomes(t, apply(t, c, 1, Swap{ID: 4, Old: 3, Name: "was", OldName: "older", Until: 200}), Done)
 	wantSetAside(t, c, 3, "older", Forever)
 	wantRoundTrips(t, c, path)
 }
@@ -59,11 +59,11 @@ func TestALateDiscardSparesWhatWasResumedOrKept(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, _ := atLevel(t, x.level)
-			wantOutcomes(t, apply(t, c, 1, Swap{4, 3, "a", "was", 200}), Done)
+			wantOutcomes(t, apply(t, c, 1, Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}), Done)
 			for _, change := range x.changes {
 				apply(t, c, 1, change)
 			}
-			wantOutcomes(t, apply(t, c, 1, Discard{3, "was"}), x.want)
+			wantOutcomes(t, apply(t, c, 1, Discard{ID: 3, Name: "was"}), x.want)
 		})
 	}
 }

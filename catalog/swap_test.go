@@ -35,7 +35,7 @@ func TestAccessAndSettingsFollowTheNameAtASwap(t *testing.T) {
 	c, path := withSuccessor(t)
 	wantSetAside(t, c, 4, "next", 100) // from its first moment, since its node may die at any time
 	wishes := Wishes{ReadReplicas: 1, AuditWrites: true}
-	swap := Swap{4, 3, "a", "was", 200}
+	swap := Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}
 	wantOutcomes(
 		t,
 		apply(t, c, 1, SetWishes{ID: 3, Wishes: Wishes{ReadReplicas: 1}}, PrepareSwap{4, "a"}, PrepareSwap{4, "a"}),
@@ -78,15 +78,15 @@ func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
 	apply(t, c, 1, keyspace("b"), BeginImport{Kind: KeyspaceKind, Node: 1, Token: 2, Name: "coming"})
 	before := c.View().Topology.Version
 	wantOutcomes(t, apply(t, c, 1,
-		Swap{4, 0, "a", "was", 1}, Swap{4, 5, "a", "was", 1}, Swap{4, 3, "a", "b", 1}, Swap{4, 6, "coming", "was", 1},
-		Swap{5, 3, "a", "was", 1}, PrepareSwap{5, "a"}, Swap{4, 3, "a", "was", 0}, Swap{4, 3, "a", "-", 1},
-		Swap{1, 3, "a", "was", 1},
+		Swap{ID: 4, Old: 0, Name: "a", OldName: "was", Until: 1}, Swap{ID: 4, Old: 5, Name: "a", OldName: "was", Until: 1}, Swap{ID: 4, Old: 3, Name: "a", OldName: "b", Until: 1}, Swap{ID: 4, Old: 6, Name: "coming", OldName: "was", Until: 1},
+		Swap{ID: 5, Old: 3, Name: "a", OldName: "was", Until: 1}, PrepareSwap{5, "a"}, Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 0}, Swap{ID: 4, Old: 3, Name: "a", OldName: "-", Until: 1},
+		Swap{ID: 1, Old: 3, Name: "a", OldName: "was", Until: 1},
 	), RefusedVersion, RefusedVersion, RefusedName, RefusedName, RefusedInvalid, RefusedInvalid,
 		RefusedInvalid, RefusedInvalid, RefusedUnknown)
 	if c.View().Topology.Version != before {
 		t.Error("a refusal has changed the catalog")
 	}
-	wantOutcomes(t, apply(t, c, 1, Swap{4, 0, "free", "was", 1}), Done)
+	wantOutcomes(t, apply(t, c, 1, Swap{ID: 4, Old: 0, Name: "free", OldName: "was", Until: 1}), Done)
 	if g := group(t, c, 4); g.Name != "free" || g.Until != 0 || !g.Access.IsZero() {
 		t.Errorf("under a free name: %+v", g)
 	}
@@ -100,12 +100,12 @@ func TestDiscardKeepsWhatHasTheRealName(t *testing.T) {
 			t,
 			c,
 			1,
-			Discard{3, "a"},
-			Swap{4, 3, "a", "was", 200},
-			Discard{4, "next"},
-			Discard{4, "a"},
-			Discard{3, "a"},
-			Discard{3, "was"},
+			Discard{ID: 3, Name: "a"},
+			Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200},
+			Discard{ID: 4, Name: "next"},
+			Discard{ID: 4, Name: "a"},
+			Discard{ID: 3, Name: "a"},
+			Discard{ID: 3, Name: "was"},
 		),
 		RefusedVersion,
 		Done,
@@ -145,8 +145,8 @@ func TestGoldenSwapsAndBackup(t *testing.T) {
 		"commands-swap",
 		EndImport{ID: 4, Token: 1, Made: true, Until: 100},
 		PrepareSwap{4, "a"},
-		Swap{4, 3, "a", "was", 200},
-		Discard{3, "was"},
+		Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200},
+		Discard{ID: 3, Name: "was"},
 		SetBackup{someBackup()},
 		SetBackup{},
 	)

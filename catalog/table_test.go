@@ -55,6 +55,7 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		level.Machine{Required: 1},
 		2,
 		[]FormerBackup{{To: "/a"}},
+		Tenure{Next: 1},
 	})
 	for i := range full.NumField() {
 		var g Group

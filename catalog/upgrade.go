@@ -184,6 +184,9 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 		// Level 5 stores the revocations of keyspaces in a compact table, so move them there.
 		s.putClusterAccess(s.ClusterAccess().Packed())
 	}
+	if was < level.Version09 && c.To >= level.Version09 {
+		s.migrateToTenures()
+	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -32,6 +33,13 @@ const labelledKeyspaces = 100
 // may be shared, so each slice is cloned before it is changed. The blocks go from newer versions to
 // older ones, and an old client passes through all of them.
 func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
+	if v < protocol.VersionStages {
+		st.Keyspaces = slices.Clone(st.Keyspaces)
+		for i := range st.Keyspaces {
+			k := &st.Keyspaces[i]
+			k.Stage, k.FormerName, k.Expires = "", "", time.Time{}
+		}
+	}
 	if v < protocol.VersionSeen {
 		st.Findings = withDetoursAsBrokenPaths(st.Findings)
 	}

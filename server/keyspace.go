@@ -11,6 +11,7 @@ import (
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/remarks"
+	"flotilla/internal/status/serving"
 	"flotilla/raft/wire"
 )
 
@@ -125,6 +126,7 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		row := figures[k.Group]
 		row.Name, row.Group = k.Name, k.Group
 		g, _ := host.View().FindGroup(k.Group)
+		serving.NoteStage(&row, &g)
 		if v >= protocol.VersionAccess {
 			row.Open = g.Access.Open
 			row.Authorities = int64(len(g.Access.Authorities))

@@ -20,8 +20,28 @@ function gauge(k) {
   return bar;
 }
 
+// stages has, for each stage of a keyspace that is set aside, what ends it and what to do. The words are those of `keyspace show`.
+const lookAt = k => `\`flotilla keyspace copy ${k.name} NEW\` makes a keyspace that serves its keys`;
+const expiry = k => "deleted after " + new Date(k.expires).toLocaleString([], { dateStyle: "medium", timeStyle: "short" });
+const forGood = () => "stays until you delete it";
+const stages = {
+  building: [expiry, () => "Let the restore end. If it has failed, repeat it."],
+  abandoned: [forGood, k => `It may have acknowledged writes: ${lookAt(k)}.`],
+  replaced: [expiry, k => `It takes no writes: ${lookAt(k)}, and \`flotilla keyspace set-aside ${k.name}\` ends its expiry.`],
+  kept: [forGood, k => `It takes no writes: ${lookAt(k)}.`],
+  resumed: [forGood, () => "It becomes an ordinary keyspace when you finalize the upgrade."],
+  deleting: [() => "gone once the backup has it", k => `If the deletion was a mistake, ${lookAt(k)}.`],
+};
+
+function stageFacts(k) {
+  if (!stages[k.stage]) return [];
+  const [end, advice] = stages[k.stage];
+  return prose(`${k.former_name ? `It was ${k.former_name}. ` : ""}Its stage is ${k.stage}: ${end(k)}. ${advice(k)}`);
+}
+
 function badges(k) {
-  const marks = [k.state !== "ok" && badge(k.state), k.alarm && badge(k.alarm, "bad"),
+  const stage = stages[k.stage] && Object.assign(badge(k.stage, ""), { title: stages[k.stage][0](k) });
+  const marks = [stage, k.state !== "ok" && !(stage && k.state === "suspended") && badge(k.state), k.alarm && badge(k.alarm, "bad"),
     !k.alarm && k.size_bytes / k.quota_bytes >= nearlyFull && badge(percent(k.size_bytes, k.quota_bytes) + " full"),
     loadOf(k).refusals > 0 && badge("at a limit"), k.backup?.error && badge("backup fails"), k.link && linkBadge(k.link)].filter(Boolean);
   return marks.length ? marks.flatMap(mark => [mark, " "]) : [badge("ok")];
@@ -116,6 +136,7 @@ const limitHints = {
 
 function backupFacts(k, g) {
   const b = k.backup;
+  if (!b && stages[k.stage]) return [el("p", "soft", "Not reported while the keyspace is set aside.")];
   if (!b) return [el("p", "soft", g.leader ? "No backup is configured." : "Not known while the keyspace has no leader.")];
   return [el("dl", "", fact("State", b.error ? "failing, " + backupLag(b) : backupLag(b), b.error ? "bad" : ""),
     fact("Has revision", `${count(b.revision)} of ${count(Math.max(k.revision, b.revision))}`),
@@ -161,7 +182,7 @@ async function showSnippets() {
 function offerSnippets(k) {
   if (connecting.dataset.keyspace === k.name) return;
   connecting.dataset.keyspace = k.name;
-  const unused = Boolean(k.measured) && !k.keys && !k.usage?.connections;
+  const unused = Boolean(k.measured) && !stages[k.stage] && !k.keys && !k.usage?.connections;
   if (connecting.open === unused) showSnippets();
   else connecting.open = unused;
 }
@@ -175,6 +196,7 @@ function tenant(s, name) {
   $("tenant").hidden = false;
   $("tenant-body").hidden = !k;
   fill("tenant-state", ...k ? badges(k) : []);
+  fill("tenant-stage", ...k ? stageFacts(k) : []);
   if (!k) {
     fill("tenant-counts");
     return fill("tenant-about", "There is no keyspace of this name.");

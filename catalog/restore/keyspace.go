@@ -97,8 +97,8 @@ func (b *builder) noteKeyspace(g *catalog.Group, from io.Reader) (io.Reader, err
 	if carried.Follows {
 		b.plan.Standbys++
 	}
-	// A keyspace with Until set has a temporary name and no clients, so it needs no notes.
-	if err != nil || g.Until != 0 {
+	// A keyspace that is set aside has a temporary name and no clients, so it needs no notes.
+	if err != nil || g.Stage().IsSetAside() {
 		return from, err
 	}
 	if carried.LostSource != "" {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -78,12 +79,12 @@ func (s *Steward) discardExpired(ctx context.Context) {
 	}
 }
 
-// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. A keyspace that
-// the backup will never get is kept for good, so that status reports it. After an error, the next
-// round tries again.
+// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. Below upgrade level 9,
+// a keyspace that the backup will never get is kept for good, so that status reports it. After an
+// error, the next round tries again.
 func (s *Steward) discardIfBackedUp(ctx context.Context, c catalog.Discard) {
 	// The successor of an unfinished restore has no writes of its own.
-	if catalog.IsReplaced(c.Name, c.ID) {
+	if s.cfg.Meta.View().StageOf(c.ID) != stage.Building {
 		if lag := s.backupLag(ctx, c.ID); lag.Omitted {
 			_ = s.Admin().KeepKeyspace(ctx, c.ID)
 			return
@@ -99,7 +100,7 @@ func (s *Steward) discardIfBackedUp(ctx context.Context, c catalog.Discard) {
 // the restore, and have acknowledged writes that exist nowhere else. Only an operator deletes such
 // a keyspace.
 func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) bool {
-	return catalog.IsReplaced(c.Name, c.ID) && !s.isRetired(ctx, c.ID)
+	return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID)
 }
 
 // isRetired reports whether the keyspace id confirms that it takes no more writes.
@@ -115,7 +116,7 @@ func (s *Steward) isRetired(ctx context.Context, id wire.GroupID) bool {
 // A deleted keyspace that awaits the backup is not among them, because no time ends that wait.
 func dueDiscards(v *catalog.View, now time.Time) (due []catalog.Discard) {
 	for g := range v.Live() {
-		if g.Expires() && !g.AwaitsBackup() && g.Until < now.Unix() {
+		if at := g.Stage(); (at == stage.Building || at == stage.Replaced) && g.Until < now.Unix() {
 			due = append(due, catalog.Discard{ID: g.ID, Name: g.Name})
 		}
 	}

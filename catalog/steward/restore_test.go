@@ -2,12 +2,10 @@ package steward
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
@@ -22,13 +20,5 @@ func TestOnlyKeyspacesPastTheirEndExpire(t *testing.T) {
 	}
 	if got := dueDiscards(v, time.Unix(100, 0)); !slices.Equal(got, []catalog.Discard{{ID: 2, Name: "past"}}) {
 		t.Errorf("%v", got)
-	}
-}
-
-func TestTemporaryNamesOfLongNamesAreValid(t *testing.T) {
-	for _, name := range []string{"a", strings.Repeat("x", 63), "a" + strings.Repeat("-", 61) + "z"} {
-		for _, derived := range []string{successorName(name), derivedName(name, "-replaced-9223372036854775807")} {
-			testenv.NoError(t, catalog.CheckKeyspaceName(derived))
-		}
 	}
 }

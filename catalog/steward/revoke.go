@@ -12,7 +12,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/format/property"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -272,26 +271,6 @@ func revocationsForClient(list []catalog.Revocation) []catalog.Revocation {
 	return list
 }
 
-// SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
-// all its clients, and its leases do not expire. Each lease gets its full TTL again when the
-// keyspace is resumed. Suspending is refused with CodeConflict while a node may run version 0.2
-// or older.
-//
-// A keyspace that was replaced no longer expires once it has been resumed, even if it is suspended
-// again.
-func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
-	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		if g.Access.Suspended == suspended {
-			return nil, nil
-		}
-		// A suspension must work without the keyspace's quorum, so only a resumption fails here.
-		if err := a.keepBelowLevel8(ctx, g); err != nil && !suspended {
-			return nil, err
-		}
-		return catalog.SetSuspended{ID: g.ID, Suspended: suspended}, nil
-	}, property.Suspension, property.Terms)
-}
-
 // DeleteKeyspaceAndRevoke deletes a keyspace as DeleteKeyspace or ForceDeleteKeyspace does,
 // depending on how. It then revokes all certificates that have been issued for its name so far. If
 // only the deletion succeeds, the error has CodeUnknownOutcome, and says so. If there is too little
@@ -307,7 +286,7 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 			return err
 		}
 		return a.Revoke(ctx, revocation)
-	} else if err != nil {
+	} else if _, isRepeated := a.beingDeleted(name, err); err != nil && !isRepeated {
 		return err
 	}
 	if v := a.s.cfg.Meta.View(); !v.Upgraded {

@@ -141,7 +141,7 @@ func TestASwapWhoseAnswerWasLostIsNotReportedAsRefused(t *testing.T) {
 	s.cfg.Meta = &forgetfulMeta{overtakenMeta{m, func() {
 		m.mustApply(t, catalog.SetAside{ID: successor.ID, Name: "a", NewName: "a-aside", Until: catalog.Forever})
 	}}}
-	_, err := s.swap(t.Context(), successor.ID, live.ID, "a", catalog.Policy{})
+	_, err := s.swap(t.Context(), s.newSwap(successor.ID, live.ID, Replacement{Name: "a"}), catalog.Policy{})
 	if wire.CodeOf(err) != wire.CodeUnknownOutcome {
 		t.Errorf("the keyspaces are %v, and the swap has ended with %v", m.View().Keyspaces(), err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
 
@@ -28,7 +29,7 @@ type sealer interface {
 // a successor (ADR 0071). If the successor wins, the error is ErrNameMoved.
 func (a *Admin) whileSealed(ctx context.Context, g *catalog.Group, remove func() error) error {
 	keyspaces, ok := a.s.restorer.(sealer)
-	if !ok || g.Name == "" || g.Until != 0 {
+	if !ok || g.Stage() != stage.Live {
 		return remove()
 	}
 	lift, rival := keyspaces.SealForRemoval(g.ID)

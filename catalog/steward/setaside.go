@@ -2,9 +2,12 @@ package steward
 
 import (
 	"context"
+	"fmt"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
 
@@ -50,42 +53,75 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 
 // setAsideForGood sets the keyspace id aside without an expiry, and returns its name afterwards.
 func (a *Admin) setAsideForGood(ctx context.Context, id wire.GroupID, name string) (string, error) {
-	if g, _ := a.s.cfg.Meta.View().FindGroup(id); g.Name == name && g.Until != 0 {
+	v := a.s.cfg.Meta.View()
+	g, _ := v.FindGroup(id)
+	if g.Name != name {
+		return "", nameMoved(id)
+	}
+	if g.Stage().IsSetAside() {
 		return name, a.KeepKeyspace(ctx, id)
 	}
-	newName := derivedName(name, catalog.ReplacedSuffix(id))
-	return newName, a.setAside(ctx, id, name, newName, catalog.Forever)
+	newName := freeNameFor(v, id, name, stage.ReplacedSuffix(id))
+	return newName, a.setAside(ctx, &g, newName, catalog.Forever)
 }
 
-// setAside takes name from the keyspace id, which is then kept as newName up to the time until.
-func (a *Admin) setAside(ctx context.Context, id wire.GroupID, name, newName string, until int64) error {
-	// The keyspace loses its CAs and its name, so its clients must not land in another keyspace.
-	if err := a.beforeDelete(ctx, id); err != nil {
+// freeNameFor returns the name that the keyspace id gets when it is set aside, which is name with a
+// suffix. A tenant may have chosen just that name, and must not keep id from leaving.
+func freeNameFor(v *catalog.View, id wire.GroupID, name, suffix string) string {
+	candidate := stage.WithSuffix(name, suffix)
+	for n := 2; ; n++ {
+		if holder, isTaken := v.NameHolder(candidate); !isTaken || holder == id {
+			return candidate
+		}
+		candidate = stage.WithSuffix(name, fmt.Sprint("-", n, suffix))
+	}
+}
+
+// setAside is takeName for a keyspace that stays for a while, and so is retired.
+func (a *Admin) setAside(ctx context.Context, g *catalog.Group, newName string, until int64) error {
+	if err := a.takeName(ctx, g, newName, until); err != nil {
 		return err
 	}
+	// If the keyspace could not be sealed, a node that is cut off from group 0 would go on taking
+	// writes under the old name. If retiring fails too, the keyspace does not expire, so such
+	// writes are kept.
+	a.s.retire(ctx, g.ID)
+	return nil
+}
 
-	g, _ := a.s.cfg.Meta.View().FindGroup(id)
-	err := a.whileSealed(ctx, &g, func() error {
-		r, err := a.s.propose(ctx, catalog.SetAside{ID: id, Name: name, NewName: newName, Until: until})
+// takeName takes the name from the keyspace g, which is then called newName, and has the given
+// catalog.Group.Until.
+func (a *Admin) takeName(ctx context.Context, g *catalog.Group, newName string, until int64) error {
+	// The keyspace loses its CAs and its name, so its clients must not land in another keyspace.
+	if err := a.beforeDelete(ctx, g.ID); err != nil {
+		return err
+	}
+	return a.whileSealed(ctx, g, func() error {
+		change := catalog.SetAside{ID: g.ID, Name: g.Name, NewName: newName, Until: until, At: a.s.tenureTime()}
+		r, err := a.s.propose(ctx, change)
 		switch {
 		case err != nil || !r.Outcome.Refused():
 			return err
 		case r.Outcome == catalog.RefusedName:
-			return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "another keyspace has the name " + newName}
+			return &wire.Error{Code: wire.CodeConflict, Group: g.ID, Detail: "another keyspace has the name " + newName}
 		}
-		return nameMoved(id)
+		return nameMoved(g.ID)
 	})
-	if err != nil {
-		return err
-	}
+}
 
-	// If the keyspace could not be sealed, a node that is cut off from group 0 would go on taking
-	// writes under the old name. If retiring fails too, the keyspace does not expire, so such
-	// writes are kept.
-	if keyspaces, ok := a.s.restorer.(retirer); ok {
-		keyspaces.Retire(ctx, id)
+// tenureTime returns the catalog.Tenure.Ended of a keyspace that loses its name now. A command must
+// not have it below upgrade level 9.
+func (s *Steward) tenureTime() int64 {
+	if s.cfg.Meta.View().Level() < level.Version09 {
+		return 0
 	}
-	return nil
+	return time.Now().UnixMilli()
+}
+
+// retire ends the writes of the keyspace id, which is set aside, and reports whether it has.
+func (s *Steward) retire(ctx context.Context, id wire.GroupID) bool {
+	keyspaces, ok := s.restorer.(retirer)
+	return ok && keyspaces.Retire(ctx, id)
 }
 
 // KeepKeyspace ends the expiry of a keyspace that is set aside, so that only an operator deletes
@@ -98,17 +134,4 @@ func (a *Admin) KeepKeyspace(ctx context.Context, id wire.GroupID) error {
 	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
 		return catalog.Keep{ID: id}, nil
 	})
-}
-
-// keepBelowLevel8 ends the expiry of g, if it is a replaced keyspace, before its suspension
-// changes. From upgrade level 8 on, the command SetSuspended does that itself.
-//
-// Below that level the catalog cannot record it, and an older version may lead group 0. But no
-// version lets a keyspace expire that is not retired, so the retirement is undone.
-func (a *Admin) keepBelowLevel8(ctx context.Context, g *catalog.Group) error {
-	keyspaces, ok := a.s.restorer.(retirer)
-	if !ok || g.FormerName == "" || a.s.cfg.Meta.View().Level() >= level.Version08 {
-		return nil
-	}
-	return keyspaces.Unretire(ctx, g.ID)
 }

@@ -82,6 +82,9 @@ type Config struct {
 	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May
 	// be nil.
 	Close func(context.Context, wire.GroupID) error
+	// CheckClosable returns the error with which Close would refuse for want of a quorum, and
+	// changes nothing. May be nil.
+	CheckClosable func(context.Context, wire.GroupID) error
 	// KeepReplaced has the nodes set aside their replicas of a group that is being replaced. An
 	// error stops the replacement. May be nil.
 	KeepReplaced func(context.Context, wire.GroupID) error
@@ -207,6 +210,7 @@ func (s *Steward) Run(ctx context.Context) {
 	}
 	if s.cfg.Keyspaces != nil {
 		s.tasks.Go(func() { s.expireLoop(ctx) })
+		s.tasks.Go(func() { s.finishDeletionsLoop(ctx) })
 	}
 
 	interval := ticks.NewTicker(LookEvery)

@@ -142,6 +142,9 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 		if why := u.Obstacle(); why != "" {
 			return nil, conflictError("%s", why)
 		}
+		if err := a.checkResumedAreKnown(ctx); err != nil {
+			return nil, err
+		}
 		// There is no obstacle, so no node knows a higher level than this program.
 		return catalog.RaiseLevel{To: level.Top, Machine: level.Machine{Required: u.topMachine}}, nil
 	}

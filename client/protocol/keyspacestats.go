@@ -3,6 +3,7 @@ package protocol
 import (
 	"math"
 	"slices"
+	"time"
 
 	"flotilla/raft/wire"
 )
@@ -55,6 +56,14 @@ type KeyspaceStatus struct {
 	// Link describes how the keyspace follows a source, and is nil if it has no source. It is sent
 	// from VersionCommands on.
 	Link *KeyspaceLink `json:"link,omitzero"`
+	// Stage says where the keyspace is in its life. It is "live" for a tenant's keyspace, and
+	// "building", "abandoned", "replaced", "kept", "resumed" or "deleting" for one that is set
+	// aside. It is empty if it is not known, as from a node before VersionStages.
+	Stage string `json:"stage,omitzero"`
+	// FormerName is the name that a keyspace has lost, under which the backup has it.
+	FormerName string `json:"former_name,omitzero"`
+	// Expires is the time after which a keyspace that is replaced or still building is deleted.
+	Expires time.Time `json:"expires,omitzero"`
 }
 
 // HasAccess reports whether k admits anyone besides the holders of the cluster's certificates.
@@ -74,6 +83,7 @@ const (
 	statsFieldsPlain      = 6
 	statsFieldsWithAccess = 7
 	statsFieldsWithUsage  = 8
+	statsFieldsWithStages = 9
 )
 
 // The lengths that a keyspace's row can have. The two further columns are Open and Authorities.
@@ -84,13 +94,14 @@ const (
 
 // appendKeyspaceStats appends the totals of s, and a row for each of its first limit keyspaces.
 // Then it appends usage records, which carry the fields Leases, Usage, Backup, History and Link, as
-// long as dst stays within end bytes. The encoding is written by hand, because it is an array of 6,
-// 7 or 8 fields:
+// long as dst stays within end bytes. The encoding is written by hand, because it is an array of 6
+// to 9 fields:
 //
 //	count, size, writes, watches, alarms  the totals
-//	hasAccess                             only in an array of 7 or 8 fields
+//	hasAccess                             only in an array of 7 fields or more
 //	rows                                  11 columns each, or 13 if hasAccess is true
-//	usage records                         only in an array of 8 fields
+//	stage records                         only in an array of 9 fields
+//	usage records                         only in an array of 8 fields or more
 func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := statsFieldsPlain, keyspaceColumnsPlain
@@ -99,9 +110,13 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		fields, columns = statsFieldsWithAccess, keyspaceColumnsWithAccess
 	}
 
-	usage := usageRecords(s.Keyspaces[:min(len(s.Keyspaces), limit)])
+	listed := s.Keyspaces[:min(len(s.Keyspaces), limit)]
+	usage := usageRecords(listed)
 	if len(usage) > 0 {
 		fields = statsFieldsWithUsage
+	}
+	if slices.ContainsFunc(listed, KeyspaceStatus.hasStage) {
+		fields = statsFieldsWithStages
 	}
 
 	dst = appendCounts(
@@ -129,7 +144,10 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 		}
 		return dst
 	})
-	if fields == statsFieldsWithUsage {
+	if fields == statsFieldsWithStages {
+		dst = appendStages(dst, listed)
+	}
+	if fields >= statsFieldsWithUsage {
 		dst = appendUsage(dst, usage, end)
 	}
 	return dst
@@ -139,7 +157,7 @@ func appendKeyspaceStats(dst []byte, s *Status, limit, end int) []byte {
 func readKeyspaceStats(r *wire.Reader, s *Status) {
 	count := func() int64 { return int64(r.UintMax(math.MaxInt64)) }
 	rate := func() float64 { return float64(r.UintMax(math.MaxUint32)) / 10 }
-	fields, columns := r.ArrayLen(statsFieldsWithUsage), keyspaceColumnsPlain
+	fields, columns := r.ArrayLen(statsFieldsWithStages), keyspaceColumnsPlain
 	s.KeyspaceTotals = KeyspaceTotals{
 		Count:           count(),
 		SizeBytes:       count(),
@@ -175,7 +193,10 @@ func readKeyspaceStats(r *wire.Reader, s *Status) {
 		}
 		return k
 	})
-	if fields == statsFieldsWithUsage {
+	if fields == statsFieldsWithStages {
+		readStages(r, s.Keyspaces)
+	}
+	if fields >= statsFieldsWithUsage {
 		readUsage(r, s.Keyspaces)
 	}
 }

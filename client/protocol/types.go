@@ -10,7 +10,7 @@ const ALPN = "flotilla-client/1"
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
-	VersionMax Version = 8
+	VersionMax Version = 9
 	// VersionTransfers is the first version in which a status may list the snapshots that a node is
 	// sending or receiving.
 	VersionTransfers Version = 2
@@ -35,6 +35,8 @@ const (
 	VersionFacts Version = 7
 	// VersionSeen is the first version with Request.Seen.
 	VersionSeen Version = 8
+	// VersionStages is the first version in which a status says the stage of each keyspace.
+	VersionStages Version = 9
 )
 
 // Version is a version of the protocol. Client and server agree on one in the first frames of a

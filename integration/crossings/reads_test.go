@@ -3,6 +3,7 @@
 package crossings
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"reflect"
@@ -99,6 +100,12 @@ var crossingReads = []crossingRead{
 	{ops.ShowBackupPlaces.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		places, err := ops.ShowBackupPlaces.Call(w.ctx(), c, ops.None{})
 		return slices.Contains(places.Former, ops.FormerPlace{Place: w.view().Backup().To}), false, err
+	}},
+	{ops.ShowLeftLives.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		left, err := ops.ShowLeftLives.Call(w.ctx(), c, ops.None{})
+		present := cmp.Or(w.view().Backup().Life, w.view().Identity.ClusterID.String())
+		isPresent := func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == present }
+		return slices.ContainsFunc(left.Lives, isPresent), false, err
 	}},
 	{ops.ShowUpgrade.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		u, err := ops.ShowUpgrade.Call(w.ctx(), c, ops.None{})

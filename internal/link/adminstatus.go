@@ -117,7 +117,7 @@ const stopped = "stopped"
 // hasLostName reports whether a keyspace was replaced or set aside.
 func (a Admin) hasLostName(id flotilla.GroupID) bool {
 	g, _ := a.Keyspaces.Host().View().FindGroup(id)
-	return g.FormerName != "" && g.Until != 0
+	return g.Stage().HasLostName() || g.WasResumed()
 }
 
 // storedStatus describes the replicated part of a link.

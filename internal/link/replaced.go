@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/recovery/revisions"
@@ -67,7 +68,7 @@ func (r *runner) discardReplaced(ctx context.Context) {
 func (r *runner) predecessors(ctx context.Context) (list []replacedCopy, failed error) {
 	name := r.name()
 	for g := range r.m.host.View().Live() {
-		if name == "" || g.FormerName != name || !g.Expires() || g.AwaitsBackup() {
+		if g.FormerName != name || g.Stage() != stage.Replaced {
 			continue
 		}
 		reading, cancel := context.WithTimeout(ctx, tryTimeout)

@@ -47,7 +47,7 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	// A keyspace is retired once a restore has replaced it. The catalog then gives it an Until, the
 	// time at which it is deleted. Retired is set only if this node's catalog does not show
 	// that yet.
-	i := linkwire.Identity{Tenant: view.TenantOf(id), Retired: g.Until == 0 && n.Retired(ctx, id)}
+	i := linkwire.Identity{Tenant: view.TenantOf(id), Retired: !g.Stage().IsSetAside() && n.Retired(ctx, id)}
 	if l.Follows() {
 		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)
 	} else {

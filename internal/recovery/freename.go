@@ -3,12 +3,12 @@ package recovery
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peek"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
 
@@ -93,16 +93,8 @@ func countPending(v *catalog.View, name string, firstNew wire.GroupID) (n uint32
 }
 
 // isMeantFor reports whether a group that is called held has the name, or may be a successor that
-// is to get it. A successor's temporary name begins with the real one, which is cut if it is long.
-func isMeantFor(held, name string) bool {
-	suffixAt := strings.LastIndex(held, "-restoring-")
-	if held == name || suffixAt < 0 {
-		return held == name
-	}
-	stem, suffix := held[:suffixAt], held[suffixAt:]
-	isCut := catalog.CheckKeyspaceName(name+suffix) != nil
-	return stem == name || (isCut && strings.HasPrefix(name, stem))
-}
+// is to get it.
+func isMeantFor(held, name string) bool { return held == name || stage.MayBeSuccessorOf(held, name) }
 
 // maxDeletedNames bounds DeletedNames, to about half a megabyte.
 const maxDeletedNames = 4096

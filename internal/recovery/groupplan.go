@@ -77,6 +77,9 @@ type groupPlan struct {
 	// stalled is set if a majority of the group's voters survives, but too few of their
 	// replicas work.
 	stalled error
+	// willBeKept says that the keyspace has lost its name, and that the recovery of group 0, which
+	// comes first, ends its expiry.
+	willBeKept bool
 }
 
 // result returns the plan in the form that is sent to the client.
@@ -179,6 +182,7 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 		commonLevel := reachableLevel(answers)
 		anticipateRemoval(answers, gone, commonLevel)
 		p := planGroup(v, q.Groups[i], nodes, answers)
+		p.willBeKept = willBeKept(v, q.Groups[i], nodes)
 		plans = append(plans, p)
 		// The recovery of a keyspace needs keyspaceLevel. If the cluster is below that level and
 		// can reach it, tell the operator that the recovery will finalize the upgrade.
@@ -206,6 +210,18 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 		p.describePassedOver(v)
 	}
 	return plans, reply, nil
+}
+
+// willBeKept reports whether group 0 is about to be recovered from the remaining nodes, and will
+// then keep the keyspace id because that has lost its name (catalog.Recover).
+func willBeKept(v *catalog.View, id wire.GroupID, remaining []wire.NodeID) bool {
+	g, _ := v.FindGroup(id)
+	if !g.Stage().HasLostName() || g.Last.NeedsNoBackup || v.Level() < level.Version09 {
+		return false
+	}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	survives := func(n wire.NodeID) bool { return slices.Contains(remaining, n) && g.Hosted(n) }
+	return !isMajority(remaining, &meta.Members) && slices.ContainsFunc(g.Members.Voters, survives)
 }
 
 // nodesWithoutAnswer returns those of nodes that have no entry in answers.
@@ -435,7 +451,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	// A keyspace that has lost its name is not restored, but deleted in favor of the backup's copy.
 	// Only an operator may do that to one that is kept, so it goes on from its survivors too.
 	g, _ := v.FindGroup(p.Group)
-	staysBesideCopy := g.IsKept() && p.Backup.Name != "" && p.Backup.Name != p.Keyspace
+	staysBesideCopy := (g.IsKept() || p.willBeKept) && p.Backup.Name != "" && p.Backup.Name != p.Keyspace
 	withoutBackup = withoutBackup || staysBesideCopy
 	switch {
 	case canBeRestored && p.prefersBackup() && !withoutBackup:
@@ -447,14 +463,14 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		p.From = ops.FromNothing
 	case p.Source != wire.NoNode:
 		p.From = ops.FromSurvivor
-	case !canBeRestored && p.hasUnusableFiles(v), isUnfinishedRestore(v, p.Group) && p.hasUnusableFiles(v):
+	case !canBeRestored && p.hasUnusableFiles(v), g.Stage().AwaitsName() && p.hasUnusableFiles(v):
 		p.From = ops.FromNothing
 		p.err = refusal(
 			"no replica is left that can go on, but its files may be the last copy: this command sets aside all " +
 				"but those of a program's own state machine; copy these, and save the rest with " +
 				"`flotilla aside save --files`, before you give it up",
 		)
-	case isUnfinishedRestore(v, p.Group):
+	case g.Stage().AwaitsName():
 		// The restore may have ended in changes that the catalog has lost, so the operator must
 		// hear of it.
 		p.From = ops.FromNothing
@@ -463,6 +479,9 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 				"`flotilla keyspace delete %s --unsafe-force`, and repeat that restore if it is still wanted",
 			p.Keyspace,
 		)
+	case g.Stage().HasLostName():
+		p.From = ops.FromNothing
+		p.err = p.giveUpFrozen(&g, p.hasUnusableFiles(v))
 	case p.Keyspace != "" && p.hasUnusableFiles(v):
 		p.From = ops.FromNothing
 		p.err = refusal(
@@ -494,6 +513,20 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	}
 }
 
+// giveUpFrozen returns the refusal for a keyspace that has lost its name, and has no replica left.
+// Nothing can be restored in its place, and the backup knows it by its former name.
+func (p *groupPlan) giveUpFrozen(g *catalog.Group, hasFiles bool) error {
+	first := lookAside
+	if hasFiles {
+		first = "its files are set aside when this command runs, so first save them with `flotilla aside save`"
+	}
+	return refusal(
+		"no replica is left that can go on: %s; `flotilla backup list %s` shows what the backup has of group %d; "+
+			"then give it up with `flotilla keyspace delete %s --unsafe-force`",
+		first, g.FormerName, g.ID, g.Name,
+	)
+}
+
 // lookAside precedes the advice to give up a group, whose only replica may be in a folder.
 const lookAside = "first see whether `flotilla aside list` shows a folder that has one"
 
@@ -510,11 +543,4 @@ func (p *groupPlan) leaveChoiceToOperator() error {
 			"`flotilla keyspace restore %s --life %s --as NAME` gives the new one; %s",
 		p.Source, p.Keyspace, p.Backup.Life, getOld,
 	)
-}
-
-// isUnfinishedRestore reports whether the keyspace id was built by a restore, and has not got its
-// name.
-func isUnfinishedRestore(v *catalog.View, id wire.GroupID) bool {
-	g, _ := v.FindGroup(id)
-	return g.Until != 0 && !catalog.IsReplaced(g.Name, id)
 }

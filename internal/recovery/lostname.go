@@ -1,8 +1,6 @@
 package recovery
 
 import (
-	"slices"
-
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
@@ -10,9 +8,8 @@ import (
 // AwaitsName reports whether view has the group id as the successor of a restore in place that has
 // not got its real name yet, or as an import that has not ended.
 func AwaitsName(view *catalog.View, id wire.GroupID) bool {
-	g, _ := view.FindGroup(id)
-	isImport := slices.ContainsFunc(view.Imports, func(i catalog.Import) bool { return i.ID == id })
-	return isImport || (g.Until != 0 && g.FormerName == "")
+	_, isImport := view.FindImport(id)
+	return isImport || view.StageOf(id).AwaitsName()
 }
 
 // GotNameAfter reports whether the group named has got a name later than the group holder, which

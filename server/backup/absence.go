@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
@@ -44,7 +45,9 @@ func (a *Absence) Describe(name string) string {
 func (a *account) absenceAtEnd(ctx context.Context, id wire.GroupID) (*Absence, error) {
 	hasEnded := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
-		return isDeleted(c.View, id) || (g.FormerName != "" && !g.AwaitsBackup())
+		// Without a tenure, only a keyspace whose deletion waits gets a base in a new series.
+		isOmitted := g.Stage().HasLostName() && g.Stage() != stage.Deleting && g.Last.Order == 0
+		return isDeleted(c.View, id) || isOmitted
 	}
 	if a.newest.View == nil || len(a.newest.FormerBackups()) == 0 || !hasEnded(a.newest) {
 		return nil, nil
@@ -52,7 +55,7 @@ func (a *account) absenceAtEnd(ctx context.Context, id wire.GroupID) (*Absence, 
 	if err := a.listOlderSnapshots(ctx); err != nil {
 		return nil, err
 	}
-	last, next, err := a.catalogsAround(ctx, a.catalogs[:len(a.catalogs)-len(a.skipped)], a.newest, hasEnded)
+	last, next, err := a.catalogsAround(ctx, a.usableCatalogs(), a.newest, hasEnded)
 	if isPieceError(err) {
 		return nil, nil
 	} else if err != nil {

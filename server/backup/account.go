@@ -94,6 +94,8 @@ type account struct {
 	histories     []*keyspaceHistory
 	fromInventory bool
 	vanished      map[records.HistoryID]bool
+	// parsed has some of the older catalogs, because the searches for rows meet the same ones.
+	parsed map[pieceID]savedCatalog
 	// packsSeen has the keys of the packs that the histories were read from.
 	packsSeen []string
 }
@@ -203,7 +205,7 @@ func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 		}
 	}
 	for g := range a.newest.Live() {
-		if g.Until == 0 && a.selects(g.Name) && !uploaded[g.ID] && a.marks[g.ID].To == 0 {
+		if mustBeStored(a.newest.View, g) && a.selects(g.OwnName()) && !uploaded[g.ID] && a.marks[g.ID].To == 0 {
 			groups = append(groups, g.ID)
 		}
 	}

@@ -265,7 +265,7 @@ func (a *assembly) replayListed(ctx context.Context, source *keyspaceSource, fai
 	}
 	s, err := a.replayWithFallback(ctx, source.history, c, a.moment)
 	if err == nil && (a.moment.Time.IsZero() || s.Latest) {
-		_, err = a.marks.completeUntil(c)
+		_, err = a.completeUntil(c)
 	}
 	return s, err
 }

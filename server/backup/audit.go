@@ -219,9 +219,10 @@ func (s *Shipper) beginAudit(ctx context.Context, t *target) *auditRun {
 	run.latest = s.latestIndexes(ctx)
 	s.fetchAllPositions(ctx, t)
 	for g := range run.view.Live() {
-		// Audit the groups that have a position. Skip a keyspace that has only a temporary name
-		// during a restore, which is the case if g.Until is set.
-		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
+		// Audit the groups that have a position. Skip a successor that has yet to get its name.
+		// One that has lost its name can be shipped again only from upgrade level 9 on.
+		isAudited := !g.Stage().IsSetAside() || (g.Stage().HasLostName() && s.recordsTenures())
+		if at, known, _ := s.tracker.position(g.ID); known && isAudited {
 			run.shipped[g.ID] = at
 			// This result stands if the listing has nothing of the group.
 			run.results[g.ID] = auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
@@ -257,7 +258,8 @@ func (run *auditRun) advanceWatermarks(marks watermarks, mixed []string) (result
 	for g, result := range run.results {
 		mark := records.Watermark{Group: g, To: run.shipped[g].Index}
 		// The group's last command is shipped, so it had no later one when the audit began.
-		if index, known := run.latest[g]; known && index <= mark.To {
+		// That says nothing of a name which it has lost.
+		if index, known := run.latest[g]; known && index <= mark.To && !run.view.StageOf(g).HasLostName() {
 			mark.Until = run.began
 		}
 		name := run.shipped[g].Name

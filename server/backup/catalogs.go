@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 	"flotilla/snapshotstream"
@@ -45,7 +46,7 @@ func deletionMark(v *catalog.View) int64 {
 	// A deleted group counts twice, so that the mark rises again when one that is set aside goes.
 	mark := 2 * deletionCount(v)
 	for g := range v.Live() {
-		if g.Until == catalog.Forever || g.AwaitsBackup() {
+		if g.Until == catalog.Forever || g.Stage() == stage.Deleting {
 			mark++
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -399,8 +398,10 @@ var endRank = map[records.Kind]int{records.KindSnapshot: 1, records.KindBase: 1,
 // shippedName returns the name under which the backup has the group. A group that a restore has
 // replaced keeps the folder of its former name.
 func (s survivors) shippedName(view *catalog.View) string {
-	g, _ := view.FindGroup(s.group)
-	return cmp.Or(g.FormerName, s.name)
+	if g, _ := view.FindGroup(s.group); g.Stage().HasLostName() {
+		return g.FormerName
+	}
+	return s.name
 }
 
 // endOf returns the end of a group's history in this life. If a lost catalog change gave the
@@ -429,9 +430,12 @@ func (l *lifeEnds) ownEnd(name string, group wire.GroupID) (groupEnd, bool) {
 // whether that keyspace got the name through a change that the catalog has lost. That requires that
 // the keyspace is not deleted, and is newer than any that has the name in the catalog view.
 func (l *lifeEnds) lostKeyspace(view *catalog.View, name string) (groupEnd, bool) {
-	ends := l.byName[name]
-	// A name with "-restoring-" is the temporary name of a keyspace during a restore in place.
-	if name == "" || len(ends) == 0 || strings.Contains(name, "-restoring-") {
+	// A keyspace that has lost the name in view has had it before any lost one, whatever the time
+	// of its base.
+	ends := slices.DeleteFunc(slices.Clone(l.byName[name]), func(end groupEnd) bool {
+		return view.StageOf(end.last.Group).HasLostName()
+	})
+	if name == "" || len(ends) == 0 || isTemporaryName(l.byName, name) {
 		return groupEnd{}, false
 	}
 	end := ends[len(ends)-1]

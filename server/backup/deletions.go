@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
@@ -20,11 +22,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A deletion waits for the backup (ADR 0067). The steward asks BackupLag before it deletes a
-// keyspace. If the backup lacks changes, the keyspace only loses its name, and then "awaits the
-// backup" (catalog.Group.AwaitsBackup). The rounds ship it like any other, under its former name,
-// and finishDeletions has it discarded afterwards. All of that follows from the catalog, so it goes
-// on after a restart, at another leader, and at another location.
+// A deletion waits for the backup (ADR 0067). The keyspace first only loses its name, and is then
+// at the stage Deleting. The rounds ship it like any other, under its former name. The steward
+// discards it once BackupLag finds nothing lacking. If that takes long, finishDeletions asks the
+// steward again. All of that follows from the catalog, so it goes on after a restart, at another
+// leader, and at another location.
 
 // finishTimeout bounds one attempt to discard a deleted keyspace.
 const finishTimeout = 10 * time.Second
@@ -41,6 +43,7 @@ type replicaLag struct {
 	// uploads fail.
 	Lags, Failing bool
 	// Omitted says that the keyspace was set aside before the series began, and so gets no base.
+	// It is set only below upgrade level 9.
 	Omitted bool
 	// Shipped is the revision that the backup has, or 0 if it has nothing. Latest is the replica's.
 	Shipped, Latest int64
@@ -69,12 +72,36 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
 	defer cancel()
 
+	// The coordinator saves the catalog while the leader ships the commands.
+	var lacksRow, failsRow bool
+	var saving sync.WaitGroup
+	saving.Go(func() {
+		defer o.guard.Recover(id, panicLabel, nil)
+		lacksRow = true // the result after a panic
+		lacksRow, failsRow = o.lacksRow(ctx, id)
+	})
+	lag = o.lagOfCommands(ctx, &g)
+	saving.Wait()
+	if lacksRow && lag.Lacks == "" && (lag.Confirmed || o.recordsTenures()) {
+		lag.Lacks = lacksCatalog
+		lag.Failing = lag.Failing || failsRow
+	}
+	return lag
+}
+
+// lagOfCommands is BackupLag without regard to the catalog.
+func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) steward.BackupLag {
 	var inService []flotilla.NodeID
 	mayServe := slices.Clone(g.Members.Voters)
 	var furthest replicaLag
-	for a := range lagService.Each(ctx, o.host, o.reachedMembers(&g), id) {
+	for a := range lagService.Each(ctx, s.host, s.reachedMembers(g), g.ID) {
 		if a.Reply.Confirmed {
-			return o.confirmedLag(ctx, id, a.Reply)
+			return steward.BackupLag{
+				Lacks:     a.Reply.describe(),
+				Confirmed: true,
+				Failing:   a.Reply.Failing,
+				Omitted:   a.Reply.Omitted,
+			}
 		}
 		if a.Reply.InService {
 			inService = append(inService, a.Node)
@@ -95,27 +122,8 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	}
 }
 
-// confirmedLag returns the lag of a keyspace whose leader has answered. If the backup has all its
-// commands, it may still lack the order of its name's keyspaces.
-func (s *Shipper) confirmedLag(ctx context.Context, id flotilla.GroupID, atLeader replicaLag) steward.BackupLag {
-	lag := steward.BackupLag{
-		Lacks:     atLeader.describe(),
-		Confirmed: true,
-		Failing:   atLeader.Failing,
-		Omitted:   atLeader.Omitted,
-	}
-	if lag.Lacks != "" {
-		return lag
-	}
-	if lacks, failing := s.lacksOrder(ctx, id); lacks {
-		lag.Lacks = lacksCatalog
-		lag.Failing = lag.Failing || failing
-	}
-	return lag
-}
-
 // serveLag answers lagService. Only the commands from before the call count, or else a keyspace
-// under load would always lag. Those that follow are left to its final flush.
+// under load would always lag.
 func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaLag, error) {
 	m := s.node.Store().Lookup(id)
 	r, here := s.host.Replica(id)
@@ -131,7 +139,7 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 
 	g, _ := s.host.View().FindGroup(id)
 	at, known, since := s.tracker.position(id)
-	lag.Omitted = !known && g.FormerName != "" && !s.hadRealName(&g)
+	lag.Omitted = !known && s.isOmitted(&g)
 	// A follower nearly always has commands that its leader is just about to ship.
 	isLeadersTurn := r.Leader != wire.NoNode && !s.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
 	lag.Lags = !s.hasShipped(id, index) && !isLeadersTurn
@@ -162,7 +170,7 @@ func (s *Shipper) hasShipped(id flotilla.GroupID, index flotilla.Index) bool {
 	at, known, _ := s.tracker.position(id)
 	if !known {
 		// Only the successor of an unfinished restore has nothing that the backup should have.
-		return g.Until != 0 && g.FormerName == ""
+		return g.Stage().AwaitsName()
 	}
 	return !s.isUnverified(id) && s.isFullyShipped(id, &g, at, index)
 }
@@ -182,7 +190,7 @@ func (s *Shipper) finishDeletions() {
 		waiting := map[flotilla.GroupID]time.Time{}
 		var late []string
 		for g := range s.host.View().Live() {
-			if !g.AwaitsBackup() || s.discardIfShipped(g) {
+			if g.Stage() != stage.Deleting || g.Last.NeedsNoBackup || s.discardIfShipped(g) {
 				continue
 			}
 			since, seen := firstSeen[g.ID]
@@ -213,7 +221,7 @@ func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
 	if index, _ := m.Latest(); !s.hasShipped(g.ID, index) {
 		return false
 	}
-	if lacks, _ := s.lacksOrder(s.ctx, g.ID); lacks {
+	if lacks, _ := s.lacksRow(s.ctx, g.ID); lacks {
 		return false
 	}
 
@@ -233,7 +241,7 @@ func (d *waitingDeletions) findings(view *catalog.View) []protocol.Finding {
 	var names []string
 	for _, name := range *late {
 		id, _ := view.Keyspace(name)
-		if g, _ := view.FindGroup(id); g.AwaitsBackup() {
+		if view.StageOf(id) == stage.Deleting {
 			names = append(names, name)
 		}
 	}
@@ -248,4 +256,11 @@ func (d *waitingDeletions) findings(view *catalog.View) []protocol.Finding {
 	return []protocol.Finding{emit.Finding(findings.DeletionWaits,
 		phrase.Of("the backup lacks the last changes of the deleted %s", phrase.Keyspaces(names)),
 		phrase.Next("let_backup_catch_up", next+"; the nodes keep the data until it is uploaded"))}
+}
+
+// reachedMembers returns the members of g that this node can reach.
+func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
+	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
+		return !g.Hosted(node)
+	})
 }

@@ -78,9 +78,9 @@
 //	lifecycle.go       the bucket's lifecycle rules, and archived objects
 //	refill.go          shipping again what is missing
 //	deletions.go       keeping a deleted keyspace until it is shipped
-//	deletionorder.go   keeping it until a saved catalog has its deletion
+//	savedrow.go        keeping it until a saved catalog has its row
+//	shipnow.go         a round that comes early for it
 //	lastlook.go        checking that the place has a keyspace, before that is deleted
-//	finalflush.go      the commands that arrive during a deletion
 //	rekey.go           continuing with new encryption keys
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders
@@ -93,6 +93,7 @@
 //	reader.go          Reader: finding a cluster and the pieces of a keyspace
 //	account.go         the one view of records, catalog and listing that every reader uses
 //	list.go            List
+//	tenures.go         the last saved row of a keyspace
 //	holders.go         the order in which groups have had a name
 //	keyspacehistory.go which pieces lead to a moment
 //	recent.go          which moments the inventory serves, and listing folders for the others
@@ -124,4 +125,13 @@
 //	plansnapshots.go   reading the snapshots that a plan has chosen
 //	assemble.go        an archive of the whole cluster
 //	saved.go           the same groups one by one, for a restore of the whole cluster
+//
+// For keyspaces that lose their name below upgrade level 9, and so have no tenure:
+//
+//	finalflush_level8.go     the commands that arrive during a deletion
+//	deletionorder_level8.go  saving the order of deletions that wait
+//	omitted_level8.go        which of them get no base in a new series
+//	holders_level8.go        the order in which they have had a name
+//	policy_level8.go         their saved access rules and settings
+//	resumed_level8.go        those that were resumed, and have two histories
 package backup

@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/cluster/voters"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -390,11 +391,10 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 // deleted, and one of these holds:
 //   - The catalog does not know the group.
 //   - The piece marks the group as deleted.
-//   - The names differ, and neither is the temporary name that a restore gives. In the catalog, a
-//     keyspace with such a name has a time of deletion, Until.
+//   - The names differ, and neither is the temporary name of a keyspace that is set aside.
 func isForeign(view *catalog.View, e records.Extent) bool {
 	g, found := view.FindGroup(e.Group)
-	temporary := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
+	temporary := g.Stage().IsSetAside() || g.WasResumed() || stage.IsSuccessorName(e.Name)
 	otherName := g.Name != e.Name && !temporary
 	return !isDeleted(view, e.Group) && (!found || e.Kind == records.KindEnded || otherName)
 }
@@ -403,7 +403,7 @@ func isForeign(view *catalog.View, e records.Extent) bool {
 // has never had a keyspace of that name. A revert makes the catalog give ids out again, so that
 // tombstone is another keyspace's. Taken for e's, it would let the only copy expire.
 func hasReusedID(view *catalog.View, e records.Extent) bool {
-	if e.Name == "" || strings.Contains(e.Name, "-restoring-") || !isDeleted(view, e.Group) {
+	if e.Name == "" || stage.IsSuccessorName(e.Name) || !isDeleted(view, e.Group) {
 		return false
 	}
 	_, isTaken := view.NameHolder(e.Name)

@@ -1,7 +1,9 @@
 package backup
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -132,7 +134,63 @@ func handleShowBackupPlaces(s *Shipper, _ context.Context, _ ops.None) (list ops
 			list.Former = append(list.Former, place)
 		}
 	}
-	// Only a cluster that was founded at level 8 has a mark, and has always remembered its places.
-	list.Complete = view.Founded() > wire.FoundingUnmarked && len(view.FormerBackups()) < catalog.MaxFormerBackups
+	list.Complete = knowsAllPlaces(view)
 	return list, nil
+}
+
+// knowsAllPlaces reports whether view has all places that the backup has left. Only a cluster that
+// was founded at level 8 or later has a mark, and has always remembered them.
+func knowsAllPlaces(view *catalog.View) bool {
+	return view.Founded() > wire.FoundingUnmarked && len(view.FormerBackups()) < catalog.MaxFormerBackups
+}
+
+func handleShowLeftLives(s *Shipper, ctx context.Context, _ ops.None) (left ops.LeftLives, _ error) {
+	view := s.host.View()
+	present := view.Backup()
+	for _, f := range view.FormerBackups() {
+		life := ops.LeftLife{
+			Place: ops.FormerPlace{Place: f.To, Endpoint: f.Endpoint},
+			Life:  cmp.Or(f.Life, s.cluster().String()),
+		}
+		if !isAt(present, f.To, f.Endpoint) && !slices.Contains(left.Lives, life) {
+			left.Lives = append(left.Lives, life)
+		}
+	}
+
+	earlier, err := s.earlierLives(ctx, present)
+	for _, id := range earlier {
+		place := ops.FormerPlace{Place: present.To, Endpoint: present.Endpoint}
+		left.Lives = append(left.Lives, ops.LeftLife{Place: place, Life: id.String(), AtPresentPlace: true})
+	}
+	left.KnowsAllPlaces, left.HasListed = knowsAllPlaces(view), err == nil
+	return left, nil
+}
+
+// earlierLives returns the predecessors of the present life at its place. A deletion waits for it,
+// so it gives up soon.
+func (s *Shipper) earlierLives(ctx context.Context, present catalog.Backup) ([]wire.ClusterID, error) {
+	if present.IsZero() {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
+	defer cancel()
+	t, err := s.open(present)
+	if err != nil {
+		return nil, err
+	}
+	defer t.close()
+
+	all, err := findLives(ctx, t.bucket)
+	if err != nil || len(all) < 2 {
+		return nil, err
+	}
+	own, isRegistered := all[t.lifeID]
+	if !isRegistered {
+		return nil, errors.New("the present life is not registered yet")
+	}
+	lives, err := lineage(ctx, t.bucket, all, own, own.name(ctx, t.bucket), 0)
+	if err != nil {
+		return nil, err
+	}
+	return lives[1:], nil
 }

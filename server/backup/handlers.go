@@ -18,6 +18,7 @@ func init() {
 	ops.Register(ops.ShowLacking, handleShowLacking)
 	ops.Register(ops.SettleLacking, handleSettleLacking)
 	ops.Register(ops.ShowBackupPlaces, handleShowBackupPlaces)
+	ops.Register(ops.ShowLeftLives, handleShowLeftLives)
 }
 
 // handleReview reports what the backup has that the cluster lacks. If the backup cannot be read, it

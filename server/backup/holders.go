@@ -8,7 +8,6 @@ import (
 	"math"
 	"slices"
 	"sort"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/recovery"
@@ -22,11 +21,8 @@ import (
 // it may replace a keyspace that was created meanwhile. The order comes from, by precedence:
 //  1. The newest saved catalog, which says who has the name, who has lost it, and who has yet to
 //     get it.
-//  2. The older catalogs, which show in which order the former holders have lost it. The retention
-//     keeps those around each deletion.
-//  3. The times at which the histories begin. They decide between two saved catalogs, and for a
-//     reader without the private key. But deletions that have waited for the backup together go by
-//     the times in the catalog, which rise even if the clock was set back.
+//  2. The last saved row of each former holder, which has its catalog.Tenure (see tenures.go).
+//  3. The times at which the histories begin, for a reader without the private key.
 
 // maxTraced is how many of the last former holders of a name are looked up in the older catalogs.
 // It bounds the downloads for a name that is deleted and created all day.
@@ -72,8 +68,11 @@ func (history *keyspaceHistory) began() int64 {
 type holder struct {
 	records.HistoryID
 	standing standing
-	// lostName counts the saved catalogs before the first in which the group has lost the name. It
-	// is 0 unless the holder was traced.
+	// rank is that of its last row. It is 0 unless the holder was traced, and has lost the name at
+	// upgrade level 9 or later.
+	rank uint64
+	// lostName stands in for a missing rank. It counts the saved catalogs before the first in which
+	// the group has lost the name.
 	lostName int
 	began    int64
 }
@@ -87,6 +86,7 @@ func compareHolders(a, b holder) int {
 	return cmp.Or(
 		cmp.Compare(a.Name, b.Name),
 		cmp.Compare(a.standing, b.standing),
+		cmp.Compare(a.rank, b.rank),
 		cmp.Compare(a.lostName, b.lostName),
 		cmp.Compare(a.began, b.began),
 		cmp.Compare(a.Group, b.Group),
@@ -136,84 +136,72 @@ func (a *account) needsFormerHolders(holders []holder) bool {
 	return last.standing == formerHolder || !(isLatest || isOfLast)
 }
 
-// traceFormerHolders sets lostName in the last former ones among the sorted holders of a name. If
-// a catalog that it needs is unusable, it sets none, and so leaves the order to the times.
+// traceFormerHolders sets the rank of the last former ones among the sorted holders of a name. If a
+// catalog that it needs is unusable, it sets none, and so leaves the order to the times.
 func (a *account) traceFormerHolders(ctx context.Context, holders []holder) error {
-	if err := a.listOlderSnapshots(ctx); err != nil {
-		return err
-	}
 	end := sort.Search(len(holders), func(i int) bool { return holders[i].standing != formerHolder })
 	former := holders[max(end-maxTraced, 0):end]
+	if !a.hasTenures() {
+		return a.traceWithoutTenures(ctx, former)
+	}
 
-	// The searches meet the same catalogs, so note what each says of all the holders.
-	catalogs := a.catalogs[:len(a.catalogs)-len(a.skipped)]
-	rows := map[int][]holderRow{}
-	var failure error
-	rowsIn := func(i int) []holderRow {
-		if rows[i] == nil {
-			c, err := a.readCatalog(ctx, catalogs[i])
-			failure = cmp.Or(failure, err)
-			for _, h := range former {
-				rows[i] = append(rows[i], holderRowOf(c.View, h.HistoryID))
-			}
+	ranks := map[wire.GroupID]uint64{}
+	for _, h := range former {
+		row, err := a.lastRow(ctx, h.HistoryID)
+		if isPieceError(err) {
+			return nil
+		} else if err != nil {
+			return err
 		}
-		return rows[i]
+		ranks[h.Group] = max(ranks[h.Group], row.rank())
+		// No catalog need have the next holder, if that was deleted by force.
+		ranks[row.Last.Next] = max(ranks[row.Last.Next], row.rank()+min(row.Last.Order, 1))
 	}
-	lostName, deletedAt := make([]int, len(former)), make([]int64, len(former))
-	for h := range former {
-		hasLostName := func(i int) bool { return rowsIn(i)[h].standing == formerHolder }
-		lostName[h] = sort.Search(len(catalogs)-1, hasLostName)
-		deletedAt[h] = rowsIn(lostName[h])[h].deletedAt
+	for i := range former {
+		former[i].rank = ranks[former[i].Group]
 	}
 
-	if isPieceError(failure) {
+	slices.SortFunc(former, compareHolders)
+	if unranked := sort.Search(len(former), func(i int) bool { return former[i].rank != 0 }); unranked > 1 {
+		return a.traceWithoutTenures(ctx, former[:unranked])
+	}
+	return nil
+}
+
+// checkNoLaterHolder fails if a restore to m has chosen a keyspace that had lost its name by then,
+// and a later one may have had it, of which this life of the backup has nothing for m. revision is
+// the last one of source.
+func (a *account) checkNoLaterHolder(ctx context.Context, source keyspaceSource, m Moment, revision int64) error {
+	id := source.history.id()
+	if a.newest.View == nil || standingOf(a.newest.View, id) != formerHolder {
 		return nil
 	}
-	for h := range former {
-		former[h].lostName = lostName[h]
-	}
-	orderWaitingDeletions(former, deletedAt)
-	return failure
-}
-
-// holderRow is what one catalog says of a holder. deletedAt is 0 unless it awaits the backup there.
-type holderRow struct {
-	standing  standing
-	deletedAt int64
-}
-
-func holderRowOf(view *catalog.View, id records.HistoryID) holderRow {
-	row := holderRow{standing: standingOf(view, id)}
-	if view == nil {
-		return row
-	}
-	if g, _ := view.FindGroup(id.Group); g.AwaitsBackup() {
-		row.deletedAt = g.Until
-	}
-	return row
-}
-
-// orderWaitingDeletions lets the holders that have waited for the backup in the same catalog
-// exchange their beginnings, so that those are in the order of deletedAt. That has an element for
-// each holder.
-func orderWaitingDeletions(holders []holder, deletedAt []int64) {
-	byCatalog := map[int][]int{}
-	for h := range holders {
-		if deletedAt[h] != 0 {
-			byCatalog[holders[h].lostName] = append(byCatalog[holders[h].lostName], h)
+	var row savedRow
+	if a.hasTenures() {
+		var err error
+		// A single keyspace can be restored without a catalog.
+		if row, err = a.lastRow(ctx, id); err != nil && !isPieceError(err) {
+			return err
 		}
 	}
-	for _, waiting := range byCatalog {
-		var beginnings []int64
-		for _, h := range waiting {
-			beginnings = append(beginnings, holders[h].began)
-		}
-		slices.Sort(beginnings)
-		slices.SortStableFunc(waiting, func(a, b int) int { return cmp.Compare(deletedAt[a], deletedAt[b]) })
-		for i, h := range waiting {
-			holders[h].began = beginnings[i] + int64(i) // The addition breaks ties.
-		}
+	next := row.Last.Next
+	if next == 0 && row.Last.Order == 0 && m.Time.IsZero() {
+		return a.checkNoLaterHolderInEarlierLife(ctx, source.history, revision)
 	}
+	if next == 0 || (!m.Time.IsZero() && m.Time.UnixMilli() <= max(row.Last.Ended, source.chain.end.Last)) {
+		return nil
+	}
+
+	// If the backup has followed both, the name was free at m. It has not if it got this keyspace
+	// only after the end of its tenure.
+	hasNext := slices.ContainsFunc(source.namesakes, func(h *keyspaceHistory) bool { return h.id().Group == next })
+	isDatedBack := source.history.ofKind(records.KindBase)[0].Last == row.Last.Ended
+	if hasNext && !m.Time.IsZero() && !isDatedBack {
+		return nil
+	}
+	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+
+		"look at the other lives and places of the backup, or take group %[4]d with --group %[4]d --as NEW",
+		ErrNoMoment, next, id.Name, id.Group)
 }
 
 // lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base
@@ -237,36 +225,4 @@ func (a *account) lostSuccessor(histories []*keyspaceHistory) (successor wire.Gr
 		break
 	}
 	return successor, nil
-}
-
-// checkNoLaterHolderInEarlierLife fails if history is that of a deleted keyspace which has waited
-// for the backup into this life, and an earlier life seems to have a later holder of its name. The
-// deletion of that holder may have ended first, and then this life has nothing of it.
-func (a *account) checkNoLaterHolderInEarlierLife(ctx context.Context, history *keyspaceHistory, revision int64) error {
-	// The base of a waiting deletion ends at that deletion (baseOf), and so before its life began.
-	bases := history.ofKind(records.KindBase)
-	if len(bases) == 0 || bases[0].Last >= a.life.began || standingOf(a.newest.View, history.id()) != formerHolder {
-		return nil
-	}
-	// The catalog rounds the time of a deletion up to a second.
-	deletedAfter := timeAt(bases[0].Last).Add(-time.Second)
-	id := history.id()
-	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this life", revision, id.Group)
-
-	lives, err := a.lineage(ctx)
-	if err != nil {
-		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
-	}
-	for _, life := range lives[1:] {
-		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, id.Name)
-		if err != nil {
-			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, id.Name, err, orTakeThisOne)
-		}
-		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
-			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier life at %s; "+
-				"--life %s gives it, and %s",
-				ErrNoMoment, id.Name, last.Group, formatTime(last.Time.UnixMilli()), last.Life, orTakeThisOne)
-		}
-	}
-	return nil
 }

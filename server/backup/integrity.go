@@ -62,7 +62,7 @@ func (p *plan) checkEnds() {
 		}
 		// until is the time up to which the chain is known to have every write. err says that the
 		// keyspace is truncated.
-		until, err := p.marks.completeUntil(c)
+		until, err := p.completeUntil(c)
 		switch {
 		case !at.IsZero() && !at.After(until):
 			// The chain has every write up to the requested time.
@@ -89,7 +89,7 @@ func (a *account) lostEnd(history *keyspaceHistory) error {
 	if !found || c.afterGap != nil {
 		return nil
 	}
-	_, err := a.marks.completeUntil(c)
+	_, err := a.completeUntil(c)
 	return err
 }
 

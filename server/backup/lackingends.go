@@ -4,9 +4,9 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -28,6 +28,22 @@ func (s *Shipper) keyspaceEnds(ctx context.Context, r *Reader) (ends map[string]
 		slices.SortFunc(namesakes, func(a, b groupEnd) int { return compareHolders(a.holder, b.holder) })
 	}
 	return ends, len(r.unreadable) == 0, err
+}
+
+// isTemporaryName reports whether ends has name only as that of a successor, which an old version
+// has shipped before it got its real one. A tenant may have chosen such a name too, but then no
+// other name has its group.
+func isTemporaryName(ends map[string][]groupEnd, name string) bool {
+	if !stage.IsSuccessorName(name) {
+		return false
+	}
+	isOfSameGroup := func(end groupEnd) bool { return end.last.Group == ends[name][0].last.Group }
+	for other, namesakes := range ends {
+		if stage.MayBeSuccessorOf(name, other) && slices.ContainsFunc(namesakes, isOfSameGroup) {
+			return true
+		}
+	}
+	return false
 }
 
 // endOfEntry returns the end among ends that e describes, or zero.
@@ -61,7 +77,7 @@ func (s *Shipper) listEnds(ctx context.Context, t *target, life foundLife) (entr
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(ends)) {
-		if !strings.Contains(name, "-restoring-") {
+		if !isTemporaryName(ends, name) {
 			entries = append(entries, wantedEnds(common, ends[name], record.Kept)...)
 		}
 	}
@@ -113,7 +129,7 @@ func (s *Shipper) keptAfter(was []wire.GroupID) []wire.GroupID {
 		return isDeleted(view, id) && s.isReconciled(view) && s.knownHistory().Fork == ""
 	})
 	for g := range view.Live() {
-		if g.IsKept() && g.FormerName != "" && !slices.Contains(kept, g.ID) {
+		if g.IsKept() && g.Stage().HasLostName() && !slices.Contains(kept, g.ID) {
 			kept = append(kept, g.ID)
 		}
 	}

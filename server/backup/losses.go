@@ -7,6 +7,9 @@ import (
 	"maps"
 	"slices"
 
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -71,7 +74,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 	if x.name != "" {
 		for _, history := range x.historiesToVerify(a, x.name) {
 			// Another verdict tells of a keyspace that no catalog has.
-			_, err := a.lastPolicy(ctx, a.catalogs, a.newest, x.name, history.id().Group)
+			_, err := a.lastPolicy(ctx, history.id())
 			if !errors.Is(err, ErrNoMoment) && note(lastPiece(a.catalogs), err) != nil {
 				return nil, err
 			}
@@ -113,13 +116,19 @@ func (a *account) baselessKeyspaces() (ids []records.HistoryID) {
 	}
 	known := a.byID()
 	for g := range a.newest.Live() {
-		id := records.HistoryID{Name: g.Name, Group: g.ID}
+		id := records.HistoryID{Name: g.OwnName(), Group: g.ID}
 		hasData := known[id] != nil && known[id].hasData()
-		if isPermanentKeyspace(g) && a.selects(g.Name) && !hasData {
+		if id.Name != "" && mustBeStored(a.newest.View, g) && a.selects(id.Name) && !hasData {
 			ids = append(ids, id)
 		}
 	}
 	return ids
+}
+
+// mustBeStored reports whether the backup is incomplete without the group g of the catalog view.
+// Other keyspaces that are set aside get uploaded too, but they go soon, or may have no replica.
+func mustBeStored(view *catalog.View, g *catalog.Group) bool {
+	return !g.Stage().IsSetAside() || (g.Stage() == stage.Kept && view.Level() >= level.Version09)
 }
 
 // inventoryEnds returns where the histories end for a restore that relies on the inventory, or nil

@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
@@ -178,7 +179,7 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 	}
 	// Only a keyspace, which is a group with a name, is shipped, and only from a replica of it.
 	hasKeyspace := machine != nil && g.Name != ""
-	if !hasKeyspace || (!known && s.isUnfinishedRestore(&g)) {
+	if !hasKeyspace || (!known && (g.Stage().AwaitsName() || s.isOmitted(&g))) {
 		s.tracker.markIdle(id, wire.MaxNumber)
 		return
 	}
@@ -223,12 +224,6 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 	}
 }
 
-// isUnfinishedRestore reports whether g was made by a restore that has not finished. Such a
-// keyspace has only ever had a temporary name, and has Until set, the time of its deletion.
-func (s *Shipper) isUnfinishedRestore(g *catalog.Group) bool {
-	return g.Until != 0 && !s.hadRealName(g)
-}
-
 // isFullyShipped reports whether the position at covers all commands up to index, and nothing else
 // is due. A new name or a change of the encryption keys (lacksBase) calls for a base, and an audit
 // may call for a refill.
@@ -244,9 +239,9 @@ const (
 )
 
 // renamed reports whether g got its real name after it was first shipped under a temporary one. A
-// keyspace that a restore has replaced (Until is set) has a new name too, but does not count: it
+// keyspace that a restore has replaced has a new name too, but does not count: it
 // stays in the backup under its former name.
-func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name != p.Name }
+func renamed(g *catalog.Group, p position) bool { return g.Stage() == stage.Live && g.Name != p.Name }
 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large
 // for that.
@@ -255,9 +250,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 	// Read the tracker after Latest, so that all commands up to index have their applied points.
 	at, known, appliedPoints := s.tracker.positionAndPoints(due.group.ID)
 	if !known || renamed(&due.group, at) {
-		// Begin the keyspace's backup with a base, and restart its position there. FormerName is
-		// set if a restore has taken the keyspace's name away.
-		start := position{Group: due.group.ID, Name: cmp.Or(due.group.FormerName, due.group.Name)}
+		// Begin the keyspace's backup with a base, and restart its position there.
+		start := position{Group: due.group.ID, Name: due.group.OwnName()}
 		return s.addBase(p, t, due, start, restartAtBase)
 	}
 	// There is no new command. A base may still be due, after a change of the encryption keys. The
@@ -391,10 +385,10 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (records.Ext
 	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
-	// A deleted keyspace has had this state since its deletion. Dated so, the base comes before
-	// those of a later keyspace of the name.
-	if g, _ := s.host.View().FindGroup(at.Group); g.AwaitsBackup() && at.Shipped == 0 {
-		last = min(time.Unix(g.Until, 0).UnixMilli(), now)
+	// A keyspace has had this state since it has lost its name. Dated so, its first base comes
+	// before those of a later keyspace of the name.
+	if g, _ := s.host.View().FindGroup(at.Group); frozenSince(&g) != 0 && at.Shipped == 0 {
+		last = min(frozenSince(&g), now)
 		first = min(first, last)
 	}
 
@@ -423,4 +417,12 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (records.Ext
 		First:    first,
 		Last:     last,
 	}, at
+}
+
+// frozenSince returns a time from which g has not changed any more, in Unix milliseconds, or 0.
+func frozenSince(g *catalog.Group) int64 {
+	if g.Last.Ended == 0 && g.Stage() == stage.Deleting {
+		return time.Unix(g.Until, 0).UnixMilli() // It has lost its name below upgrade level 9.
+	}
+	return g.Last.Ended
 }

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -29,7 +30,7 @@ import (
 // newPlan makes a plan in three steps:
 //  1. It finds the saved catalog of the moment, which says which groups existed.
 //  2. It finds a chain for each keyspace, and a snapshot for each other group. It skips keyspaces
-//     with a temporary name (Group.Until is not 0). The restore of a single keyspace gives such
+//     with a temporary name. The restore of a single keyspace gives such
 //     names to the new group before the swap, and to the old group after it.
 //  3. It adds remarks on what may be missing.
 //
@@ -122,7 +123,7 @@ func (a *account) newPlan(ctx context.Context) (*plan, error) {
 	for g := range p.catalog.Live() {
 		if isPermanentKeyspace(g) && mixed[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name])
-		} else if g.IsKept() && g.FormerName != "" {
+		} else if g.IsKept() && g.Stage().HasLostName() {
 			p.addWarning(wholeCluster, "the backup leaves out keyspace %s, which was set aside: %s",
 				g.Name, p.adviceForKept(ctx, g))
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
@@ -148,7 +149,6 @@ func (a *account) newPlan(ctx context.Context) (*plan, error) {
 // adviceForKept says how to restore the last state of g, a keyspace that is set aside for good. The
 // backup has it under its former name, which may be that of later keyspaces too.
 func (p *plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
-	const longestName = 63
 	a, err := p.readAccount(ctx, question{names: []string{g.FormerName}, group: g.ID, need: newestState})
 	if err != nil {
 		return fmt.Sprintf("look for group %d in `flotilla backup list %s`", g.ID, g.FormerName)
@@ -159,8 +159,7 @@ func (p *plan) adviceForKept(ctx context.Context, g *catalog.Group) string {
 
 	command := textutil.Command{"flotilla", "keyspace", "restore", g.FormerName, "--from", p.url, "--life", p.Life()}
 	command = append(command, "--group", fmt.Sprint(g.ID))
-	suffix := fmt.Sprint("-kept-", g.ID)
-	name := g.FormerName[:min(len(g.FormerName), longestName-len(suffix))] + suffix
+	name := stage.WithSuffix(g.FormerName, fmt.Sprint("-kept-", g.ID))
 	return fmt.Sprintf("`%s` brings it back", append(command, "--as", name))
 }
 
@@ -189,7 +188,7 @@ func (p *plan) checkUnreadablePacks() {
 		// a keyspace that is left out, whose base may be in any pack.
 		var complete time.Time
 		if k := p.keyspaces[g.ID]; k != nil {
-			complete, _ = p.marks.completeUntil(k.chain) // checkEnds reports the error.
+			complete, _ = p.completeUntil(k.chain) // checkEnds reports the error.
 		}
 		if err := p.unreadableSince(complete.UnixMilli()); err != nil && (at.IsZero() || at.After(complete)) {
 			p.addFault(wholeCluster, fmt.Errorf("keyspace %s, and any other, may lack writes that were in a pack: %w",
@@ -232,7 +231,7 @@ func (p *plan) findCatalog(ctx context.Context) error {
 	}
 
 	for i := range p.catalog.Groups {
-		p.updateAccess(ctx, catalogs, &p.catalog.Groups[i])
+		p.updateAccess(ctx, &p.catalog.Groups[i])
 	}
 	fitAccessToLevel(p.catalog.View, newest.View)
 	return nil
@@ -242,7 +241,7 @@ func (p *plan) findCatalog(ctx context.Context) error {
 // that still has its name gets its newest rules. A keyspace that was deleted or replaced since gets
 // the intersection of three sets of rules: its rules at the moment, its last saved rules, and those
 // of the keyspace that has its name now.
-func (p *plan) updateAccess(ctx context.Context, catalogs []piece, g *catalog.Group) {
+func (p *plan) updateAccess(ctx context.Context, g *catalog.Group) {
 	now, _ := p.newest.FindGroup(g.ID)
 	keepsName := now.Name == g.Name && !g.Deleted
 	if g.ID == wire.MetadataGroup || keepsName {
@@ -253,7 +252,7 @@ func (p *plan) updateAccess(ctx context.Context, catalogs []piece, g *catalog.Gr
 		return
 	}
 
-	last, err := p.lastPolicy(ctx, catalogs, p.newest, g.Name, g.ID)
+	last, err := p.lastPolicy(ctx, records.HistoryID{Name: g.Name, Group: g.ID})
 	if err != nil {
 		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 	}
@@ -265,7 +264,7 @@ func (p *plan) updateAccess(ctx context.Context, catalogs []piece, g *catalog.Gr
 }
 
 // isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
-func isPermanentKeyspace(g *catalog.Group) bool { return g.Name != "" && g.Until == 0 }
+func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
 
 // fitAccessToLevel makes the catalog v valid again after it has received the access rules of
 // newest, which may date from after an upgrade. A catalog's upgrade level says which release's
@@ -307,8 +306,9 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 		// The history is used if it has the group's permanent name. For an earlier moment, it may
 		// also have the name that the group had before a restore replaced it. This excludes a
 		// history that was shipped under a temporary name.
-		hasPermanentName := g.Name == e.Name && g.Until == 0
-		hasFormerName := toPastTime && g.FormerName == e.Name
+		hasPermanentName := g.Name == e.Name && isPermanentKeyspace(&g)
+		hadLostName := g.Last.Ended != 0 && p.moment.Time.UnixMilli() > g.Last.Ended
+		hasFormerName := toPastTime && g.Stage().HasLostName() && g.FormerName == e.Name && !hadLostName
 		switch {
 		case hasPermanentName || hasFormerName:
 			byName[e.Name] = append(byName[e.Name], history)

@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sort"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
 )
 
 // Terms is a keyspace's policy as the backup has saved it: its access rules (Access), and its
@@ -18,14 +19,14 @@ import (
 //
 // The policy is not part of a keyspace's data, but of the cluster's catalog, which the backup saves
 // whenever it changes. For a keyspace that still exists, the policy comes from the newest saved
-// catalog. For a deleted one, it comes from the last catalog that has the keyspace.
+// catalog. For a deleted one, it comes from the last catalog that has the keyspace's row.
 //
-// A name can pass from one group to another. When a restore replaces a keyspace, the old group gets
-// a temporary name, and keeps the real one in its FormerName.
+// A policy is a tenant's. A restore gives a tenant another group, and the policy then passes to
+// that. It never passes to another tenant that gets the name.
 type Terms struct {
 	Access catalog.Access
 	Wishes catalog.Wishes
-	// Saved is when the catalog with this policy was saved.
+	// Saved is the last time at which the keyspace is known to have had this policy.
 	Saved time.Time
 	// Revoked are the revocations of the whole cluster, from the newest saved catalog.
 	Revoked []catalog.Revocation
@@ -50,11 +51,10 @@ type Terms struct {
 // The policy must never admit a client whose access was withdrawn later. So:
 //   - Terms returns the last policy, even if the data is restored to an earlier moment.
 //   - It fails if that catalog is damaged or lost, instead of using an older one.
-//   - If the name has passed to another group, the result admits only the clients that both
-//     groups admit.
+//   - If a later group of the same tenant has had the name, the result is the policy of that.
+//   - If the keyspace has lost its name below upgrade level 9, and another group has had that
+//     since, the result admits only the clients that both groups admit.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
-	// The inventory has only the newest catalog. If that lacks the keyspace, findPolicy fails, and
-	// gets all catalogs in the next try.
 	err = r.consult(ctx, question{names: []string{name}, need: newestState, waits: true}, func(a *account) (err error) {
 		policy, err = a.findPolicy(ctx, name, id)
 		return err
@@ -63,106 +63,122 @@ func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (polic
 }
 
 // findPolicy does the work of Terms.
-func (a *account) findPolicy(ctx context.Context, name string, id wire.GroupID) (policy Terms, err error) {
+func (a *account) findPolicy(ctx context.Context, name string, group wire.GroupID) (policy Terms, err error) {
 	if errors.Is(a.noCatalog, errNoCatalog) {
 		return policy, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
 	} else if err := a.catalogFault(); err != nil {
 		return policy, err
 	}
 
-	policy, err = a.lastPolicy(ctx, a.catalogs, a.newest, name, id)
-	if err != nil {
-		return policy, err
+	id := records.HistoryID{Name: name, Group: group}
+	policy, isRecorded, err := a.recordedPolicy(ctx, id)
+	if err == nil && !isRecorded {
+		policy, err = a.restrictedPolicyWithoutTenure(ctx, id)
 	}
-	// If a later group has had the name, admit only the clients that its policy admits too.
-	if n := len(a.histories); n > 0 && a.histories[n-1].id().Group != id {
-		later, err := a.lastPolicy(ctx, a.catalogs, a.newest, name, a.histories[n-1].id().Group)
-		if err != nil {
-			return Terms{}, err
-		}
-		policy.Access = certauth.Restricted(policy.Access, later.Access)
+	if err != nil {
+		return Terms{}, err
 	}
 	policy.Revoked = a.newest.Revocations()
 	return policy, nil
 }
 
-// lastPolicy returns the policy from the last catalog in which the group id, or the group that has
-// replaced it, has the name. The caller passes the newest catalog as c. If the keyspace is gone in
-// c, a binary search finds the last catalog that has it.
-func (r *Reader) lastPolicy(
-	ctx context.Context,
-	catalogs []piece,
-	c savedCatalog,
-	name string,
-	id wire.GroupID,
-) (_ Terms, err error) {
-	// The keyspace is gone if it is deleted, or if the group was replaced and the name has become
-	// free since. So is one that is kept for good, while another tenant has its name.
-	isGone := func(c savedCatalog) bool {
-		g, _ := c.FindGroup(id)
-		owner, exists := c.Keyspace(name)
-		hasNoSuccessor := !exists || (g.Until == catalog.Forever && c.TenantOf(owner) != c.TenantOf(id))
-		return isDeleted(c.View, id) || g.AwaitsBackup() || (g.FormerName == name && hasNoSuccessor)
+// lastPolicy returns the last policy of a holder's tenant, without the revocations.
+func (a *account) lastPolicy(ctx context.Context, id records.HistoryID) (Terms, error) {
+	policy, isRecorded, err := a.recordedPolicy(ctx, id)
+	if err != nil || isRecorded {
+		return policy, err
 	}
-	if isGone(c) {
-		c, err = r.lastCatalogBefore(ctx, catalogs, c, isGone)
-		if err != nil {
-			return Terms{}, err
-		}
-	}
-
-	// owner is the group that has the name in c: either id, or a group that has replaced id. The
-	// policy is the owner's, provided that id has the name too, or had it before it was replaced.
-	owner, exists := c.Keyspace(name)
-	if g, _ := c.FindGroup(id); !exists || isGone(c) || cmp.Or(g.FormerName, g.Name) != name {
-		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
-	}
-
-	g, _ := c.FindGroup(owner)
-	return Terms{
-		Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.savedAt), Tenant: g.TenantID(r.Cluster()),
-		Shared: certauth.Shared(c.View, &g), Routes: certauth.Routes(c.View, &g),
-	}, nil
+	return a.policyWithoutTenure(ctx, id)
 }
 
-// lastCatalogBefore returns the last of the catalogs for which isGone is false, or newest if there
-// is none. It fails if the true last one is lost. The arguments are those of catalogsAround.
-func (r *Reader) lastCatalogBefore(
-	ctx context.Context,
-	catalogs []piece,
-	newest savedCatalog,
-	isGone func(savedCatalog) bool,
-) (savedCatalog, error) {
-	last, next, err := r.catalogsAround(ctx, catalogs, newest, isGone)
+// recordedPolicy is lastPolicy for a holder that has had its name at upgrade level 9. isRecorded is
+// false for any other.
+func (a *account) recordedPolicy(ctx context.Context, id records.HistoryID) (_ Terms, isRecorded bool, _ error) {
+	if !a.hasTenures() {
+		return Terms{}, false, nil
+	}
+	row, err := a.lastRow(ctx, id)
+	if err != nil || !row.hasAccess() {
+		return Terms{}, false, err
+	}
+	row, err = a.lastRowOfTenant(ctx, id.Name, row)
 	if err != nil {
-		return last, err
+		return Terms{}, false, err
 	}
-	return last, r.checkNoneLostBetween(last, next)
+	// Unlike a tenure, the row of a live keyspace may have changed in a catalog that is lost.
+	if row.Last.Order == 0 && row.next.View != nil {
+		if err := a.checkNoneLostBetween(row.in, row.next); err != nil {
+			return Terms{}, false, err
+		}
+	}
+
+	view, g := row.asItWas()
+	return a.termsOf(view, &g, cmp.Or(row.Last.Ended, row.in.savedAt)), true, nil
 }
 
-// catalogsAround returns the last of the catalogs for which isGone is false, or newest if there is
-// none, and the first for which it is true. newest is the content of the last catalog, and isGone
-// is true for it.
-//
-// The search is binary. It treats an unreadable catalog as one that still has the keyspace, and
-// fails only if no later catalog turns out to have it.
-func (r *Reader) catalogsAround(
-	ctx context.Context,
-	catalogs []piece,
-	newest savedCatalog,
-	isGone func(savedCatalog) bool,
-) (last, next savedCatalog, lastErr error) {
-	last, next = newest, newest
-	// The search goes on among the later catalogs after each false, and among the earlier ones
-	// after each true. So the two that are kept here end up as neighbours.
-	sort.Search(len(catalogs)-1, func(i int) bool {
-		c, err := r.readCatalog(ctx, catalogs[i])
-		if err == nil && isGone(c) {
-			next = c
-			return true
+// lastRowOfTenant returns the row of the last keyspace that has had name as the tenant of first.
+// That may be first itself.
+func (a *account) lastRowOfTenant(ctx context.Context, name string, first savedRow) (savedRow, error) {
+	if first.hasNameStill() {
+		return first, nil
+	}
+	last, tenant := first, first.TenantID(a.Cluster())
+	later := a.possibleLaterHolders(records.HistoryID{Name: name, Group: first.ID})
+	// A catalog must have each keyspace that is known to have followed one of the tenant's.
+	isNeeded := map[wire.GroupID]bool{}
+	need := func(id wire.GroupID) {
+		if id != 0 && !isNeeded[id] {
+			isNeeded[id] = true
+			later = append(later, id)
 		}
-		last, lastErr = c, err
-		return false
-	})
-	return last, next, lastErr
+	}
+	need(first.Last.Next)
+	for ; len(later) > 0; later = later[1:] {
+		id := records.HistoryID{Name: name, Group: later[0]}
+		row, err := a.lastRow(ctx, id)
+		switch {
+		case err != nil:
+			return savedRow{}, err
+		case row.Name == "" && (isNeeded[id.Group] || standingOf(a.newest.View, id) == laterHolder):
+			return savedRow{}, noSavedRow(id)
+		case row.hasAccess() && row.TenantID(a.Cluster()) == tenant && row.rank() > last.rank():
+			last = row
+			need(row.Last.Next)
+		}
+	}
+	return last, nil
+}
+
+// possibleLaterHolders returns the groups that may have had the name after the holder id. Either
+// their place among the histories or their ids may say so, since a clock can be wrong.
+func (a *account) possibleLaterHolders(id records.HistoryID) (later []wire.GroupID) {
+	isPast := false
+	for _, history := range a.historiesOf(id.Name) {
+		if other := history.id().Group; isPast || other > id.Group {
+			later = append(later, other)
+		}
+		isPast = isPast || history.id() == id
+	}
+	for g := range a.newest.Live() {
+		if g.OwnName() == id.Name && g.ID != id.Group && !slices.Contains(later, g.ID) {
+			later = append(later, g.ID)
+		}
+	}
+	return later
+}
+
+// termsOf returns the policy that the keyspace g has had in view, up to the time saved.
+func (a *account) termsOf(view *catalog.View, g *catalog.Group, saved int64) Terms {
+	return Terms{
+		Access: g.Access,
+		Wishes: g.Wishes,
+		Saved:  timeAt(saved),
+		Tenant: g.TenantID(a.Cluster()),
+		Shared: certauth.Shared(view, g),
+		Routes: certauth.Routes(view, g),
+	}
+}
+
+func noSavedRow(id records.HistoryID) error {
+	return fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, id.Name, id.Group)
 }

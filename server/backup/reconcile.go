@@ -183,10 +183,8 @@ func (t *target) findLostChanges(
 func lostAt(f catalog.Fork, view *catalog.View, e records.Extent) string {
 	g, _ := view.FindGroup(e.Group)
 	// A restore creates a keyspace under a temporary name, and then swaps it for the real name. If
-	// that swap was lost, e has the real name and the catalog still has the temporary one. In the
-	// catalog, Until is not 0 for a keyspace with a temporary name. FormerName is empty for the
-	// restored keyspace, and set for the one that it has replaced.
-	lostSwap := g.Until != 0 && g.FormerName == "" && !g.Deleted && g.Name != e.Name
+	// that swap was lost, e has the real name and the catalog still has the temporary one.
+	lostSwap := g.Stage().AwaitsName() && g.Name != e.Name
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
 		// e is a catalog from after f.Shared, the last index that both histories are sure to have.

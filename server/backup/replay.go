@@ -122,6 +122,9 @@ func (r *Reader) RestoreNamesake(ctx context.Context, name string, group wire.Gr
 		s, err = a.restore(ctx, name, m)
 		return err
 	})
+	if resumed, ok := errors.AsType[*resumedError](err); ok && group != 0 {
+		return r.RestoreNamesake(ctx, resumed.as, group, m)
+	}
 	return s, err
 }
 
@@ -157,8 +160,11 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 		err = fmt.Errorf("%w: it has no base snapshot of the keyspace that was last called %s; --revision %d gives the one before",
 			ErrNoMoment, name, s.Revision)
 	}
-	if err == nil && a.group == 0 && m == (Moment{}) {
-		err = a.checkNoLaterHolderInEarlierLife(ctx, source.history, s.Revision)
+	if err == nil && a.group == 0 {
+		err = a.checkNoLaterHolder(ctx, source, m, s.Revision)
+	}
+	if err == nil {
+		err = a.checkNotResumed(source.chain, m)
 	}
 	if err == nil {
 		s.Absence, err = a.absenceAtEnd(ctx, s.Group)
@@ -274,7 +280,7 @@ func (r *Reader) replayExactly(ctx context.Context, source keyspaceSource, m Mom
 // the chain c. They could be in a pack whose index cannot be read, or in objects that the watermark
 // shows as lost. It also sets s.Complete.
 func (a *account) checkNoLostChanges(s *State, c chain, m Moment) error {
-	complete, lostErr := a.marks.completeUntil(c)
+	complete, lostErr := a.completeUntil(c)
 	if err := a.unreadableSince(complete.UnixMilli()); err != nil {
 		return fmt.Errorf("%w; it may have later changes, so restore what it has with --revision %d, or move it away",
 			err, s.Revision)

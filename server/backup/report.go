@@ -45,9 +45,8 @@ func (s *Shipper) keyspaceStatus(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
 	reports := r.Leader == s.host.NodeID() || (here && known && r.Leader == wire.NoNode)
-	// Until is set for a keyspace that has been replaced and awaits deletion. Such a keyspace is
-	// not reported.
-	if !reports || group.Until != 0 {
+	// The other keyspaces that are set aside go soon, and a finding says so if they cannot.
+	if !reports || !mustBeStored(s.host.View(), &group) {
 		return nil
 	}
 

@@ -89,7 +89,7 @@ func (a *account) planCopy(ctx context.Context, k ops.BackupCopy) (keyspaceSourc
 	// Ignore later keyspaces of the same name.
 	source, err := a.planKeyspace(ctx, histories[:own+1], Moment{})
 	if err == nil {
-		_, err = a.marks.completeUntil(source.chain)
+		_, err = a.completeUntil(source.chain)
 	}
 	return source, err
 }

@@ -192,7 +192,7 @@ func (p *plan) distributeRemarks(c *saved.Cluster) {
 func (p *plan) describeKeyspace(g *saved.Group, id wire.GroupID) {
 	c := p.keyspaces[id].chain
 	// The chain has all writes up to the time until, and ends at the log index c.end.To.
-	until, _ := p.marks.completeUntil(c) // The plan already has a remark about this error.
+	until, _ := p.completeUntil(c) // The plan already has a remark about this error.
 	g.Index = c.end.To
 	// The log has gone beyond the chain if the watermark (the record of how far the backup once
 	// reached) says so, or if a piece follows after a gap. For example, if the chain ends at 100

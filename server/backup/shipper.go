@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -44,11 +45,11 @@ const (
 // A keyspace's backup begins with a base, which is a full copy, and goes on with the commands from
 // its Raft log. Its position says how far it has been shipped, and its backlog is what has been
 // applied beyond that. The tracker holds both, and the log is kept from the position on. A deletion
-// waits until the backlog is shipped. Commands that arrive during it go into a final flush.
+// waits until the backlog is shipped.
 //
 // A restore in place gives the new keyspace a temporary name, and then swaps the names. The
-// replaced keyspace is set aside under a temporary name, and its FormerName is the real one. In the
-// catalog, Until is set for every keyspace with a temporary name.
+// replaced keyspace is set aside under a temporary name, and is shipped under the real one, its
+// FormerName.
 //
 // A Shipper only reads what is committed, so a bucket that is slow or down delays no write. Its
 // methods are safe for concurrent use.
@@ -190,6 +191,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	takeOverService.Serve(s.host, s.serveTakeOver)
 	finalFlushService.Serve(s.host, s.serveFinalFlush)
 	lagService.Serve(s.host, s.serveLag)
+	savedRowService.Serve(s.host, s.serveSavedRow)
 	deletionService.Serve(s.host, s.serveDeletion)
 	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
@@ -246,12 +248,7 @@ func (s *Shipper) syncSeries() uint64 {
 			s.tracker.rekey(now.Series)
 		} else {
 			s.tracker.reset(now.Series)
-			s.replacedEarlier = map[flotilla.GroupID]bool{}
-			for g := range view.Live() {
-				if g.FormerName != "" {
-					s.replacedEarlier[g.ID] = true
-				}
-			}
+			s.replacedEarlier = replacedIn(view)
 		}
 		s.series.Store(now.Series)
 		s.joinedSeries.Store(now.Series, nil)
@@ -259,25 +256,6 @@ func (s *Shipper) syncSeries() uint64 {
 	}
 	s.seriesSettings = now
 	return now.Series
-}
-
-// correctReplacedEarlier takes those keyspaces off replacedEarlier that were in fact replaced
-// during the series. It is needed after a restart, which syncSeries mistakes for the beginning of
-// the series, so that it lists every replaced keyspace.
-//
-// The stored positions tell the truth. For example, group 7 was called "shop" until it was
-// replaced. If there is a position with the name "shop" for group 7, or for an older group, then
-// group 7 still had that name during the series. The present holder of the name proves nothing,
-// even with a lower id: a restore may have begun before group 7 was created.
-func (s *Shipper) correctReplacedEarlier() {
-	_, positions := s.tracker.all()
-	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
-		g, _ := s.host.View().FindGroup(id)
-		holder, _ := s.host.View().Keyspace(g.FormerName)
-		return slices.ContainsFunc(positions, func(p position) bool {
-			return p.Name == g.FormerName && p.Group <= id && p.Group != holder
-		})
-	})
 }
 
 // watchCatalog reacts to the changes that the next round would see too late. It records when a
@@ -291,7 +269,7 @@ func (s *Shipper) watchCatalog() {
 			s.seriesMu.Lock()
 			if g.Deleted {
 				delete(s.namingTimes, g.ID)
-			} else if old.Until != 0 && g.Until == 0 && s.host.Serving() {
+			} else if old.Stage().IsSetAside() && g.Stage() == stage.Live && s.host.Serving() {
 				// The keyspace has exchanged its temporary name for the real one.
 				s.namingTimes[g.ID] = time.Now().UnixMilli()
 			}
@@ -322,16 +300,6 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 	s.seriesMu.Lock()
 	defer s.seriesMu.Unlock()
 	return s.namingTimes[g]
-}
-
-// hadRealName reports whether a keyspace with a temporary name has had a real name during the
-// series, and was then replaced. Any other keyspace with a temporary name must get no base, because
-// that base would pass for the state of the keyspace that has the real name. The exception is
-// a deleted keyspace that awaits the backup, whose base is dated back to its deletion (baseOf).
-func (s *Shipper) hadRealName(g *catalog.Group) bool {
-	s.seriesMu.Lock()
-	defer s.seriesMu.Unlock()
-	return g.AwaitsBackup() || (g.FormerName != "" && !s.replacedEarlier[g.ID])
 }
 
 // Close ships the last changes if that is quick, and stops. Call it once, before the host closes.
@@ -472,6 +440,9 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 // also forgets what is recorded about deleted keyspaces.
 func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
+	if view.Level() != s.seen.Level() {
+		s.seen = &catalog.View{} // A higher level may ship more keyspaces.
+	}
 	for g := range view.ChangedSince(s.seen) {
 		deleted = deleted || g.Deleted
 		if g.Name != "" && g.Hosted(s.host.NodeID()) {

@@ -18,7 +18,7 @@ func TestRestartGivesNoBaseToAKeyspaceThatAnOlderGroupHadReplaced(t *testing.T) 
 		c.nodes[1].Close() // This stores the positions.
 		c.killAll()
 		c.startAll()
-		if g, _ := c.nodes[1].host.View().FindGroup(replaced); c.nodes[1].hadRealName(&g) {
+		if g, _ := c.nodes[1].host.View().FindGroup(replaced); !c.nodes[1].isOmitted(&g) {
 			t.Errorf("group %d counts as having had the name during this series", replaced)
 		}
 	})

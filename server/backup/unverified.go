@@ -283,10 +283,10 @@ func (s *Shipper) judgeLastEntry(pending unverifiedPiece, stored *storedEnds) pi
 	}
 
 	// A release before 0.8 has encrypted the piece, so only the times are left. The clock of a
-	// command's proposer may have been a little ahead, and the base of a deleted keyspace is dated
-	// back (baseOf).
+	// command's proposer may have been a little ahead, and the base of a keyspace that has lost
+	// its name is dated back (baseOf).
 	g, _ := s.host.View().FindGroup(end.Group)
-	mayBeDatedBack := end.Kind == records.KindBase && g.Until != 0
+	mayBeDatedBack := end.Kind == records.KindBase && g.Stage().IsSetAside()
 	if !mayBeDatedBack && end.Last < pending.StartedAt && proposedAt > end.Last+ordinarySkew {
 		return pieceDiffersFromLog
 	}

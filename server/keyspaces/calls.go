@@ -95,6 +95,8 @@ var (
 	// retireService retires a keyspace that a restore has replaced, after which it refuses clients'
 	// commands. It answers when that is done.
 	retireService = peerrpc.NewService("keyspace.retire", peerrpc.GroupID, peerrpc.Empty)
+	// resumeService has the leader of a keyspace that is set aside put a live copy in its place.
+	resumeService = peerrpc.NewService("keyspace.resume", recordOf[resumeRequest](), peerrpc.Empty)
 )
 
 var (

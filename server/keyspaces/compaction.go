@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
@@ -249,10 +250,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 //     not begin before that, or it could be compacted under the wrong policy.
 //   - A keyspace that a restore has replaced is kept for the sake of its contents.
 func hasOrdinaryName(v *catalog.View, id flotilla.GroupID) bool {
-	g, _ := v.FindGroup(id)
-	// Until is the time at which a replaced keyspace will be deleted. It is 0 for all other
-	// keyspaces.
-	return g.Name != "" && g.Until == 0
+	return v.StageOf(id) == stage.Live
 }
 
 // compactAll proposes the compactions in due. It starts no further proposal once it has run for

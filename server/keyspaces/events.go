@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
@@ -185,14 +186,14 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	// First look at the name that the group had. If no keyspace has that name any more, the group
 	// was deleted or renamed.
 	if _, taken := now.Keyspace(old.Name); old.Name != "" && !taken {
-		if g.Name == "" {
+		if g.Name == "" || g.Stage() == stage.Deleting {
 			e.record(old.Name, "deleted", "deleted, with its group %d", g.ID)
 		} else {
 			e.record(old.Name, "renamed", "its group %d is now keyspace %s", g.ID, g.Name)
 		}
 		e.recordNameFreed(old.Name, now)
 		// The group was a replaced keyspace, which had been kept under old.Name.
-		if catalog.IsReplaced(old.Name, g.ID) {
+		if old.Stage().HasLostName() {
 			e.noLongerKept(old.Name)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/steward"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/node/hooks"
 )
 
@@ -60,7 +61,7 @@ func (n *Node) BackupLag(ctx context.Context, g flotilla.GroupID) steward.Backup
 // changes the backup lacks.
 func (n *Node) awaitingBackupNotes(name string) (notes []string) {
 	for g := range n.host.View().Live() {
-		if g.FormerName == name && g.AwaitsBackup() {
+		if g.FormerName == name && g.Stage() == stage.Deleting {
 			notes = append(notes, "the backup may lack the last writes of the deleted "+name+
 				", which the nodes keep as "+g.Name+" until they are uploaded")
 		}

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
@@ -397,11 +398,11 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		}
 		// A group will repair itself if it has a quorum once the replicas that are fetching a
 		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case.
-		name := nameOf(g.ID)
-		if !catalog.IsReplaced(name, g.ID) && quorumWithout(&g, notFetching) {
+		hasLostName := m.catalog.StageOf(g.ID).HasLostName()
+		if !hasLostName && quorumWithout(&g, notFetching) {
 			repairing = append(repairing, g.ID)
 		} else {
-			lost.add(&g, name)
+			lost.add(&g, nameOf(g.ID), m.catalog.StageOf(g.ID))
 		}
 	}
 
@@ -432,10 +433,10 @@ type lostGroups struct {
 	hasNodeDown bool
 }
 
-func (l *lostGroups) add(g *protocol.GroupStatus, name string) {
+func (l *lostGroups) add(g *protocol.GroupStatus, name string, at stage.Stage) {
 	l.ids = append(l.ids, g.ID)
 	l.names = append(l.names, name)
-	if catalog.IsReplaced(name, g.ID) {
+	if at.HasLostName() {
 		l.replaced = append(l.replaced, name)
 	}
 	if g.Kind != catalog.KeyspaceKind {

@@ -87,6 +87,8 @@ func (m *merger) mergeKeyspaces() {
 			reported[i] = protocol.GroupDisksFull
 		}
 		m.noteRefusal(&list[i], reported[i])
+		g, _ := m.catalog.FindGroup(list[i].Group)
+		serving.NoteStage(&list[i], &g)
 	}
 	m.view.Keyspaces, m.view.KeyspaceTotals = list, Totals(list)
 	// A report lists only as many keyspaces as fit into it, but its Count includes all. Add those

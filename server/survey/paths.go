@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/voters/reported"
 	"flotilla/internal/status/findings"
@@ -50,7 +49,7 @@ func (m *merger) checkCutOff(nameOf func(wire.GroupID) string) {
 		var names []string
 		var leaders []wire.NodeID
 		for _, id := range cutOff[node] {
-			if name := nameOf(id); name != "" && !catalog.IsSetAside(name, id) {
+			if name := nameOf(id); name != "" && !m.catalog.StageOf(id).IsSetAside() {
 				names = append(names, name)
 				leaders = append(leaders, groupIn(m.view, id).Leader)
 			}

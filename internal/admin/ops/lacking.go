@@ -41,6 +41,16 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 	}).inPart(partRow[None, BackupPlaces]{part: backupPart})
+	// ShowLeftLives lists the lives that the backup has left, at its present place and at others.
+	// Nothing expires in those.
+	ShowLeftLives = NewCommand[None, LeftLives](Op{
+		Name:   "backup left-lives",
+		Action: "list the lives that the backup has left",
+		Level:  level.Base,
+		Rights: DataReaders,
+		Retry:  Read,
+		Audit:  Quiet,
+	}).inPart(partRow[None, LeftLives]{part: backupPart})
 )
 
 // LackingRequest selects by a prefix of the life's id, and by name. An empty field selects all.
@@ -157,3 +167,19 @@ type BackupPlaces struct {
 
 // FormerPlace is a directory or a bucket, and the latter's endpoint.
 type FormerPlace struct{ Place, Endpoint string }
+
+// LeftLives is the result of ShowLeftLives.
+type LeftLives struct {
+	Lives []LeftLife
+	// KnowsAllPlaces is BackupPlaces.Complete. HasListed says that the present place has answered,
+	// or that there is none.
+	KnowsAllPlaces, HasListed bool
+}
+
+// LeftLife is a life of the backup, and its place. AtPresentPlace says that the backup is still
+// there, in a later life.
+type LeftLife struct {
+	Place          FormerPlace
+	Life           string
+	AtPresentPlace bool
+}

@@ -26,12 +26,13 @@ const closeElections = 4
 var service = peerrpc.NewService("flotilla.close", peerrpc.GroupID, peerrpc.Empty)
 
 // Engine is the part of multiraft.Engine that a Closer uses. CloseGroup closes a group that this
-// node leads. The other two methods ask the node whose id is in the parameter at: LeadsAt returns
+// node leads. The next two methods ask the node whose id is in the parameter at: LeadsAt returns
 // nil if that node leads the group, and TransferLeaderAt has it hand its leadership over.
 type Engine interface {
 	CloseGroup(context.Context, wire.GroupID) error
 	LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error
 	TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error
+	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 }
 
 // Closer closes groups from any node. All fields are required, and the methods are safe for
@@ -43,8 +44,11 @@ type Closer struct {
 	View                       func() *catalog.View
 }
 
-// Serve registers the handler with which this node answers the Closers of all nodes.
-func (c *Closer) Serve(at peerrpc.Server) { service.Serve(at, c.closeHere) }
+// Serve registers the handlers with which this node answers the Closers of all nodes.
+func (c *Closer) Serve(at peerrpc.Server) {
+	service.Serve(at, c.closeHere)
+	checkService.Serve(at, c.checkHere)
+}
 
 // closeHere closes group id if this node leads it. It gives its errors the codes that askToClose
 // tells apart.
@@ -52,10 +56,14 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 	if id == wire.MetadataGroup {
 		return none, &wire.Error{Code: wire.CodeBadRequest, Group: id}
 	}
-	err := c.Engine.CloseGroup(ctx, id)
+	return none, recode(id, c.Engine.CloseGroup(ctx, id))
+}
+
+// recode returns the error of the replica of group id with the code that a Closer expects for it.
+func recode(id wire.GroupID, err error) error {
 	// The replica has lost its state. askToClose recognizes that by CodeConflict.
 	if errors.Is(err, multiraft.ErrNoState) {
-		return none, &wire.Error{
+		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  id,
 			Detail: "the replica waits for the state of a peer",
@@ -64,13 +72,13 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 	// The replica is out of service, but only for a while (multiraft.Passing). askToClose would
 	// take CodeQuarantined for a permanent fault, so use another code.
 	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined {
-		return none, &wire.Error{
+		return &wire.Error{
 			Code:   wire.CodeStorage,
 			Group:  id,
 			Detail: "the replica is being reopened",
 		}
 	}
-	return none, err
+	return err
 }
 
 // Close closes group id, and returns nil once the catalog may delete it. It implements
@@ -88,14 +96,7 @@ func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) 
 //     group's state. No write is possible if the voters that are out of service leave no majority,
 //     or if every member is out of service or stateless.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
-	timeout := closeElections * c.ElectionTimeout
-	if deadline, ok := ctx.Deadline(); ok {
-		// Use four fifths of the caller's time, which leaves time to return the reason for a
-		// failure.
-		timeout = min(timeout, time.Until(deadline)*4/5)
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var failure closeFailure
 	// noOldLeaderAt is the last time at which a round has found no old leader.
@@ -127,6 +128,17 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 			return failure.asError(id)
 		}
 	}
+}
+
+// withTimeout bounds the rounds of one call.
+func (c *Closer) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	timeout := closeElections * c.ElectionTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		// Use four fifths of the caller's time, which leaves time to return the reason for a
+		// failure.
+		timeout = min(timeout, time.Until(deadline)*4/5)
+	}
+	return context.WithTimeout(ctx, timeout)
 }
 
 // pauseBeforeRound sleeps for delay, and reports whether there is time for another round. It gives
@@ -192,12 +204,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
 	defer cancel()
 	entry, _ := c.View().FindGroup(id)
-	// entry.Members is the membership that the group has reported to the catalog, and entry.Voters
-	// are the voters that the catalog wants it to have. Ask both, because the report may lag behind
-	// a move.
-	members := slices.Concat(entry.Members.Members(), entry.Voters)
-	slices.Sort(members)
-	members = slices.Compact(members)
+	members := membersToAsk(&entry)
 	voting := entry.Members.Voters
 	outOfService := map[wire.NodeID]bool{}
 	stateless := 0
@@ -234,6 +241,14 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)
 	round.neverWritable = noneServes || hasLostMajority(&entry, outOfService)
 	return round
+}
+
+// membersToAsk returns the members that the group has reported to the catalog, and the voters that
+// the catalog wants it to have. Both are needed, because the report may lag behind a move.
+func membersToAsk(entry *catalog.Group) []wire.NodeID {
+	members := slices.Concat(entry.Members.Members(), entry.Voters)
+	slices.Sort(members)
+	return slices.Compact(members)
 }
 
 // hasLostMajority reports whether the voters that are out of service leave the group no majority.

@@ -34,6 +34,9 @@ type Keyspaces interface {
 	// two are one part. If it is missing, a keyspace that is set aside is not retired.
 	Retire(context.Context, wire.GroupID) bool
 	Unretire(context.Context, wire.GroupID) error
+	// ResumeFrozen puts a live copy in the place of a keyspace that is set aside. It is a part of
+	// its own. If it is missing, no such keyspace can be resumed.
+	ResumeFrozen(ctx context.Context, id wire.GroupID, name string) error
 	// SealForRemoval stops a keyspace that is about to be deleted or set aside. It is a part of its
 	// own. If it is missing, a successor may take the name at the same moment.
 	SealForRemoval(wire.GroupID) (lift func(), _ error)

@@ -30,7 +30,7 @@ func (g pastSeal) Propose(ctx context.Context, command []byte) (multiraft.Result
 		if _, refusal := mvccwire.ReadAnswer(result.Value); err != nil || refusal != mvccwire.ErrSealed {
 			return result, err
 		}
-		if entry, _ := g.view().FindGroup(g.ID()); entry.Until != 0 {
+		if g.view().StageOf(g.ID()).IsSetAside() {
 			return g.Group.Propose(ctx, mvccwire.DespiteRetirement(command))
 		}
 		if syncutil.Sleep(ctx, sealPoll) != nil {

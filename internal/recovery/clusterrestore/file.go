@@ -79,7 +79,7 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		// only a temporary name, because it is replacing another one or has been replaced. Such
 		// keyspaces are skipped.
 		for g := range c.Catalog.Live() {
-			if g.Until == 0 {
+			if !g.Stage().IsSetAside() {
 				// A restore can combine several sources, and takes its catalog from a partial
 				// archive only if no other source has one. That other catalog may be older and lack
 				// this keyspace. NewName tells the restore the keyspace's name for that case.

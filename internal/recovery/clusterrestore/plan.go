@@ -138,7 +138,7 @@ func (p *plan) adoptIfNew(source *saved.Cluster, id wire.GroupID, groupByName ma
 		return nil
 	}
 	// The catalog has deleted the group, or a restore has given its name to another group.
-	if g, _ := p.newCatalog.FindGroup(id); g.Deleted || g.FormerName != "" {
+	if g, _ := p.newCatalog.FindGroup(id); g.Deleted || g.Stage().HasLostName() {
 		return nil
 	}
 	// The catalog has the name for this group already, or for one that has got it later.

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/byteio"
@@ -333,7 +333,7 @@ func (b *Bucket) restoreKeyspace(
 	// waited for the backup. Only the deletion of the old group is left.
 	if g.Keyspace != g.Backup.Name {
 		fate := "replaced"
-		if strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)) {
+		if guessed, _ := stage.Guess(g.Keyspace, g.Group); guessed == stage.Deleting {
 			fate = "deleted"
 		}
 		note := fmt.Sprintf("it had been %s, and is removed; life %s of the backup has it as %s, up to revision %d: %s gets it",

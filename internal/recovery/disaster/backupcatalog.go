@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/tenant/certauth"
@@ -177,15 +178,14 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 			changes = append(changes, lostClusterSettings(g, sameID)...)
 		case g.Expires() && sameID.IsKept():
 			changes = append(changes, b.lostKeeping(live, g))
-		case g.Name == "" || g.Until != 0:
-			// There is nothing to compare. The group is not a keyspace, or it has a temporary name
-			// because of a restore, and is deleted at the time Until.
+		case g.Stage() != stage.Live:
+			// There is nothing to compare. The group is not a keyspace, or it is set aside.
 		case exists:
 			changes = append(changes, b.lostAccessChanges(g.Name, g.Access, saved.Access)...)
 			if !saved.Wishes.Equal(g.Wishes) {
 				report("a change of the settings of keyspace %s", g.Name)
 			}
-		case sameID.Deleted || sameID.AwaitsBackup() || later.Swept(g.ID):
+		case later.StageOf(g.ID) == stage.Deleted || sameID.Stage() == stage.Deleting:
 			// The later catalog lists the group as deleted, or has already dropped (swept) that
 			// record of the deletion.
 			report("the deletion of keyspace %s", g.Name)

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/quorum"
 	"flotilla/raft/wire"
 )
@@ -30,8 +31,10 @@ func CompareStandings(a, b ops.Standing) int {
 // TenantName returns the name of the keyspace g without the suffix that a replacement or a pending
 // deletion has added.
 func TenantName(g ops.AsideGroup) string {
-	name := strings.TrimSuffix(g.Keyspace, catalog.ReplacedSuffix(g.ID))
-	return strings.TrimSuffix(name, catalog.DeletedSuffix(g.ID))
+	if guessed, stem := stage.Guess(g.Keyspace, g.ID); guessed.HasLostName() {
+		return stem
+	}
+	return g.Keyspace
 }
 
 // cluster judges kept groups by the node's present catalog. It asks no peer, so it also works
@@ -146,7 +149,7 @@ func (c *cluster) standingSince(then *catalog.View, was *catalog.Group) ops.Stan
 		return ops.StandingUnknown
 	case !c.hasReplica(&is):
 		return ops.StandingNoReplica
-	case is.Until != 0 || c.lostMajority(then, was, &is):
+	case is.Stage().IsSetAside() || c.lostMajority(then, was, &is):
 		return ops.StandingReplaced
 	}
 	return ops.StandingContinued

@@ -235,9 +235,8 @@ func Suspensions(view *catalog.View, known []protocol.KeyspaceStatus) (list []pr
 	}
 	var suspended, paused []Keyspace
 	for g := range view.Live() {
-		// A restore suspends the keyspace that it replaces, and keeps it until the time g.Until.
-		// That needs no warning, so only keyspaces without such a time are listed.
-		if !g.Access.Suspended || g.Until != 0 {
+		// A keyspace that is set aside is suspended too, which needs no warning.
+		if !g.Access.Suspended || g.Stage().IsSetAside() {
 			continue
 		}
 		k := Keyspace{Name: g.Name, Link: links[g.Name]}

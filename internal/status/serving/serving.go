@@ -14,7 +14,6 @@ package serving
 import (
 	"slices"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/status/findings"
@@ -206,14 +205,6 @@ func checkLink(l *protocol.KeyspaceLink) Obstacle {
 // lowered, the alarm is raised only by the next put.
 func IsFull(k protocol.KeyspaceStatus) bool {
 	return k.Alarm != "" || (k.QuotaBytes > 0 && k.SizeBytes >= k.QuotaBytes)
-}
-
-// IsSetAside reports whether k is no tenant's, because a restore or a new copy has replaced it, or
-// is still building it, or has abandoned it. A tenant's name may look like that of an abandoned
-// successor, as "db-restoring-backup" does, but a successor is also suspended.
-func IsSetAside(k protocol.KeyspaceStatus) bool {
-	isSuccessor := catalog.IsSetAside(k.Name, k.Group) && k.State == protocol.GroupSuspended
-	return isSuccessor || catalog.IsReplaced(k.Name, k.Group)
 }
 
 // HasLeader reports whether a keyspace in this state has a leader that commits.

@@ -38,7 +38,7 @@ func BeforeDelete(v *catalog.View, g *catalog.Group) []catalog.Change {
 		return err == nil && MadeByController(ca)
 	})
 	// A keyspace with a deadline (Until) was set aside by a restore, and is not in use.
-	if !inUse || g.Until != 0 {
+	if !inUse || g.Stage().IsSetAside() {
 		return nil
 	}
 	inUseRecords := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool {

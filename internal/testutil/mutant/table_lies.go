@@ -96,8 +96,8 @@ var lies = []Mutant{
 	}`,
 		}, {
 			"catalog/steward/expiry.go",
-			"return catalog.IsReplaced(c.Name, c.ID) && !s.isRetired(ctx, c.ID)",
-			"return catalog.IsReplaced(c.Name, c.ID) && !s.isRetired(ctx, c.ID) && !FAULT",
+			"return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID)",
+			"return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID) && !FAULT",
 		}},
 	},
 }

@@ -101,14 +101,13 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 // keyspacesAfter returns the keyspaces whose names sort after name. It returns one more than fit on
 // a page, so that the caller can tell whether more follow.
 //
-// It leaves out the keyspaces that a restore has set aside under a temporary name. Only those have
-// an Until, the time at which they are deleted automatically.
+// It leaves out the keyspaces that are set aside.
 func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
 	all := v.Keyspaces()
 	first := sort.Search(len(all), func(i int) bool { return all[i].Name > name })
 	for i := first; i < len(all) && len(page) <= pageKeyspaces; i++ {
-		if g, _ := v.FindGroup(all[i].Group); g.Until == 0 {
-			page = append(page, ops.DeclaredKeyspace{Name: g.Name})
+		if !v.StageOf(all[i].Group).IsSetAside() {
+			page = append(page, ops.DeclaredKeyspace{Name: all[i].Name})
 		}
 	}
 	return page

@@ -85,10 +85,12 @@ func Past(
 //     keyspace's data.
 func recordedPasts(v *catalog.View) map[string]ops.PastKeyspace {
 	pasts := map[string]ops.PastKeyspace{}
-	// Live yields the existing groups in the order of their ids. So if a keyspace has several
-	// copies, the one with the highest id is reported.
+	// Of several keyspaces that have had a name, the last is reported. Live yields them in the
+	// order of their ids, which decides among those without a tenure.
+	order := map[string]uint64{}
 	for g := range v.Live() {
-		if _, exists := v.Keyspace(g.FormerName); g.FormerName != "" && !exists {
+		if _, exists := v.Keyspace(g.FormerName); g.Stage().HasLostName() && !exists && g.Last.Order >= order[g.FormerName] {
+			order[g.FormerName] = g.Last.Order
 			pasts[g.FormerName] = ops.PastKeyspace{
 				Name:    g.FormerName,
 				Deleted: true,

@@ -49,7 +49,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	// Until, the time at which they are deleted.
 	var all []ops.DescribedKeyspace
 	for _, k := range v.Keyspaces() {
-		if g, _ := v.FindGroup(k.Group); g.Until == 0 {
+		if !v.StageOf(k.Group).IsSetAside() {
 			all = append(all, ops.DescribedKeyspace{Name: k.Name, Group: k.Group})
 		}
 	}

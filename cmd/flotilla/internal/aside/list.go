@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -61,6 +62,11 @@ func list(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return err
 		}
 
+		if slices.ContainsFunc(found.Items, hasNodesLog) {
+			sh.PrintNotes([]string{"a folder with a node's log may also have writes of any keyspace that was deleted " +
+				"or had left the node before, which this list cannot show"})
+		}
+
 		var gaps []error
 		for _, u := range found.Unasked {
 			gaps = append(gaps, fmt.Errorf("node %d could not be asked: %s", u.Node, reasonOf(u.Err)))
@@ -71,6 +77,10 @@ func list(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		return nil
 	})
 }
+
+// hasNodesLog reports whether item has the log that all groups of its node have shared. A recovery
+// sets aside only single replicas.
+func hasNodesLog(item ops.Aside) bool { return item.Kind == "folder" && item.Reason != "recovery" }
 
 // reasonOf returns the words of a node's refusal, without those that the client puts around it.
 func reasonOf(err error) string {

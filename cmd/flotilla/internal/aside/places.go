@@ -1,13 +1,17 @@
 package aside
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
+	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/replica/kept"
+	"flotilla/internal/status/serving"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
@@ -48,6 +52,28 @@ func (p *Places) OfDeleted() (all []string) {
 	return append(all, p.gaps...)
 }
 
+// Subject is a keyspace whose data is looked for.
+type Subject struct {
+	// Name is the name by which the operator has called it, and OwnName the one under which the
+	// backup has it.
+	Name, OwnName string
+	// Group and Tenant say which of the keyspaces of that name is meant. Tenant stands for all
+	// groups of a tenant, and wins unless it is 0. Both are 0 if that is not known.
+	Group  wire.GroupID
+	Tenant uint64
+}
+
+// Purge returns the command that removes the data of s from the backup, with further flags.
+func (s Subject) Purge(flags ...string) textutil.Command {
+	command := textutil.Command{"flotilla", "backup", "purge", s.OwnName}
+	if s.Tenant != 0 {
+		command = append(command, "--tenant", fmt.Sprintf("%016x", s.Tenant))
+	} else if s.Group != 0 {
+		command = append(command, "--group", fmt.Sprint(s.Group))
+	}
+	return append(command, flags...)
+}
+
 // BeforeDeletion finds the places of keyspaces that are about to be deleted. It must be called
 // before that, while the nodes can still tell the names of their groups. It never fails, since a
 // node that is down must not keep a tenant from being deleted.
@@ -56,50 +82,120 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	backup, err := c.BackupSettings(ctx)
-	switch {
-	case err != nil:
-		p.gaps = append(p.gaps, "the cluster has not said whether it has a backup, which would still have the data")
-	case !backup.IsZero():
-		for _, name := range names {
-			p.add(name, "the backup keeps the data of %s until its retention ends, or until `flotilla backup purge %[1]s`", name)
+	if err != nil {
+		p.addGap("the cluster has not said whether it has a backup, which would still have the data")
+	}
+	left := askForLeftLives(c)
+	if backup.IsZero() && len(left.Lives) == 0 {
+		return p
+	}
+
+	// Only the private key tells the tenants of an encrypted backup apart.
+	subjects := describe(c, names, len(backup.Recipients) == 0)
+	for _, s := range subjects {
+		if !backup.IsZero() {
+			p.add(s.Name, "the backup keeps the data of %s until its retention ends, or until `%s`", s.Name, s.Purge())
 		}
 	}
-	p.gaps = append(p.gaps, formerPlaces(c, !backup.IsZero())...)
+	p.addLeftLives(left, subjects, !backup.IsZero())
 	return p
+}
+
+// describe says which keyspaces have the names now. One that is set aside stands only for its
+// group, because its tenant may live on.
+func describe(c connect.Connection, names []string, byTenant bool) (subjects []Subject) {
+	var present map[string]declared.Actual
+	if state, err := declared.Read(c.BaseCtx, connect.PerRequest{Connection: c}, names...); err == nil {
+		present = state.Keyspaces
+	}
+	setAside := c.SetAsideAmong(names)
+	for _, name := range names {
+		s := Subject{Name: name, OwnName: name, Group: present[name].Group}
+		if k, found := setAside[name]; found {
+			_, s.OwnName = serving.StageOf(k)
+		} else if byTenant {
+			s.Tenant = present[name].Tenant
+		}
+		// A plain purge might be run when the name is another tenant's. So none is advised for a
+		// name that is free, as when a deletion is repeated.
+		if s.Group != 0 || present == nil {
+			subjects = append(subjects, s)
+		}
+	}
+	return subjects
+}
+
+// AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
+// Client if the backup was read without its cluster. otherLives are those at the purged place.
+func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLives []string) (sentences []string) {
+	var left ops.LeftLives
+	if c.Client == nil {
+		unasked := "no node was asked, and one may have set data of " + s.Name + " aside: see `flotilla aside list`"
+		sentences = []string{unasked, unknownPlaces}
+	} else {
+		left = askForLeftLives(c)
+		p := find(c, ops.AsideQuery{Keyspaces: []string{s.Name}, Groups: groups})
+		p.addLeftLives(left, []Subject{s}, true)
+		sentences = p.of(s.Name)
+	}
+
+	// Any other life may be that of an unrelated cluster, so no purge is advised for it.
+	for _, life := range otherLives {
+		if !slices.ContainsFunc(left.Lives, func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == life }) {
+			sentences = append(sentences, fmt.Sprintf("the backup has another history, life %s, which is not purged: "+
+				"see 'flotilla backup list %s --life %.8s'", life, s.Name, life))
+		}
+	}
+	return sentences
 }
 
 // unknownPlaces is said of a backup whose former places are not all known.
 const unknownPlaces = "if the backup has had other places before, those may still have the data"
 
-// formerPlaces returns a sentence for each place that the backup has left. Nothing expires there.
-func formerPlaces(c connect.Connection, hasBackup bool) (sentences []string) {
+// askForLeftLives returns the lives that the backup has left. After an error, as from a node before
+// version 0.8, the list is empty and not complete.
+func askForLeftLives(c connect.Connection) ops.LeftLives {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	// After an error, as from a node before 0.8, the list is empty and not complete.
+	left, err := ops.ShowLeftLives.Call(ctx, c, ops.None{})
+	if !errors.Is(err, client.ErrUsage) {
+		return left
+	}
+	// A node of version 0.8 knows only the places.
 	places, _ := ops.ShowBackupPlaces.Call(ctx, c, ops.None{})
-	for _, former := range places.Former {
-		purge := textutil.Command{"flotilla", "backup", "purge", "NAME", "--from", former.Place}
-		if former.Endpoint != "" {
-			purge = append(purge, "--s3-endpoint", former.Endpoint)
-		}
-		sentences = append(sentences,
-			fmt.Sprintf("the backup's former place %s may still have the data: `%s`", former.Place, purge))
+	for _, place := range places.Former {
+		left.Lives = append(left.Lives, ops.LeftLife{Place: place})
 	}
-	if hasBackup && !places.Complete {
-		sentences = append(sentences, unknownPlaces)
-	}
-	return sentences
+	left.KnowsAllPlaces = places.Complete
+	return left
 }
 
-// AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
-// Client if the backup was read without its cluster.
-func AfterPurge(c connect.Connection, name string, groups []wire.GroupID) []string {
-	if c.Client == nil {
-		unasked := "no node was asked, and one may have set data of " + name + " aside: see `flotilla aside list`"
-		return []string{unasked, unknownPlaces}
+// addLeftLives adds a sentence for each life that the backup has left. Nothing expires there, and
+// no catalog there has the deletion, so the purge needs --force.
+func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup bool) {
+	for _, l := range left.Lives {
+		where := "former place " + l.Place.Place
+		if l.AtPresentPlace {
+			where = "earlier life " + l.Life
+		}
+		flags := []string{"--from", l.Place.Place}
+		if l.Place.Endpoint != "" {
+			flags = append(flags, "--s3-endpoint", l.Place.Endpoint)
+		}
+		if l.Life != "" {
+			flags = append(flags, "--life", l.Life)
+		}
+		for _, s := range subjects {
+			p.add(s.Name, "the backup's %s may still have the data, and nothing expires there: `%s`",
+				where, s.Purge(append(flags, "--force")...))
+		}
 	}
-	p := find(c, ops.AsideQuery{Keyspaces: []string{name}, Groups: groups})
-	return append(p.of(name), formerPlaces(c, true)...)
+	if hasBackup && !left.HasListed {
+		p.addGap("if the backup has earlier lives, those may still have the data: see `flotilla backup lives`")
+	}
+	if hasBackup && !left.KnowsAllPlaces {
+		p.addGap(unknownPlaces)
+	}
 }
 
 // find asks all nodes for the folders, files and replaced keyspaces that q selects.

@@ -45,6 +45,7 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("quota", "", "the new quota, a `SIZE` like 8GiB"),
 			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
 			cmdline.Toggle("data-only", "restore a deleted keyspace without its saved trust, settings and revocations"),
+			cmdline.Toggle("other-tenant", "restore in place although the state is another tenant's, whose keys the present clients then read"),
 			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; required without a terminal")),
 		Action: sh.Action(keyspaceRestore),
 	}
@@ -113,6 +114,7 @@ type restorer struct {
 	name, targetName string
 	options          client.RestoreOptions
 	yes, dataOnly    bool
+	otherTenant      bool
 	source           keyspacerestore.Source
 	// result collects what is known about the restored state, to be printed at the end.
 	result restoreResult
@@ -137,10 +139,11 @@ type restorer struct {
 
 func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	x := restorer{
-		sh:       sh,
-		name:     shell.ReadKeyspaceNames(s, 1)[0],
-		yes:      s.On("yes"),
-		dataOnly: s.On("data-only"),
+		sh:          sh,
+		name:        shell.ReadKeyspaceNames(s, 1)[0],
+		yes:         s.On("yes"),
+		dataOnly:    s.On("data-only"),
+		otherTenant: s.On("other-tenant"),
 	}
 	x.targetName = cmp.Or(s.Text("as"), x.name)
 	x.options = client.RestoreOptions{
@@ -557,6 +560,7 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		Options:       x.options,
 		Source:        x.source,
 		DataOnly:      x.dataOnly,
+		OtherTenant:   x.otherTenant,
 		Timeout:       x.Timeout,
 		ConfirmAccess: x.confirmAccess,
 		Confirm: func(replaces bool) error {
@@ -567,6 +571,10 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		},
 		Data: func() io.Reader { return io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent) },
 	})
+	if exit.HasCause[*keyspacerestore.OtherTenantError](err) {
+		err = exit.New(exit.Refused, err,
+			"nothing was changed; restore it beside the present keyspace with --as NEW, or add --other-tenant if its clients are to have those keys")
+	}
 	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")
 	}

@@ -4,12 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
@@ -63,7 +62,7 @@ func (t *verifyTally) checkLags(name string) {
 	}
 	var ids []wire.GroupID
 	for id, k := range t.running {
-		if isDeletionOf(k, name) || ((name == "" || k.Name == name) && !serving.IsSetAside(k)) {
+		if isDeletionOf(k, name) || isStoredAs(k, name) {
 			ids = append(ids, id)
 		}
 	}
@@ -96,12 +95,21 @@ func (t *verifyTally) checkLags(name string) {
 }
 
 // isDeletionOf reports whether k is a deleted keyspace that waits for the backup, and was called
-// name. An empty name means any. The suffix displaces the end of a long name.
+// name. An empty name means any.
 func isDeletionOf(k protocol.KeyspaceStatus, name string) bool {
-	const shortestCutName = 60
-	former, isDeleted := strings.CutSuffix(k.Name, catalog.DeletedSuffix(k.Group))
-	mayBeCut := len(k.Name) >= shortestCutName && strings.HasPrefix(name, former)
-	return isDeleted && k.State == protocol.GroupSuspended && (name == "" || name == former || mayBeCut)
+	at, _ := serving.StageOf(k)
+	// A node before version 0.9 does not say the former name, whose end the suffix may displace.
+	hadName := k.FormerName == name || (k.Stage == "" && k.Name == stage.WithSuffix(name, stage.DeletedSuffix(k.Group)))
+	return at == stage.Deleting && k.State == protocol.GroupSuspended && (name == "" || hadName)
+}
+
+// isStoredAs reports whether the backup must have k under name, for as long as k exists. An empty
+// name means any.
+func isStoredAs(k protocol.KeyspaceStatus, name string) bool {
+	at, ownName := serving.StageOf(k)
+	// A kept keyspace reports its backup only from upgrade level 9 on.
+	isStored := at == stage.Live || (at == stage.Kept && k.Backup != nil)
+	return isStored && (name == "" || name == ownName)
 }
 
 // overdueError returns the error with which the command ends if all that is stored is sound.

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/raft/wire"
 )
@@ -258,13 +258,14 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		time.UnixMilli(g.Backup.Time).UTC().Format(time.RFC3339))
 	isOtherKeyspace := g.Keyspace != "" && g.Backup.Group != g.Group
 	hasLostName := g.Backup.Name != "" && g.Keyspace != g.Backup.Name
+	guessed, _ := stage.Guess(g.Keyspace, g.Group) // The plan has only the name.
 
 	switch {
 	case g.Problem != "":
 		return "all: " + g.Problem
 	case g.From == ops.FromEmpty:
 		return "all its keys"
-	case g.From == ops.FromBackup && hasLostName && strings.HasSuffix(g.Keyspace, catalog.DeletedSuffix(g.Group)):
+	case g.From == ops.FromBackup && hasLostName && guessed == stage.Deleting:
 		return notBackedUp + ", and the keyspace itself: its deletion has waited for the backup, and ends now; " +
 			g.Backup.CopyCommand() + " gets it back, with any --from of this command"
 	case g.From == ops.FromBackup && hasLostName:

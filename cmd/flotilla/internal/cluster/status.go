@@ -193,7 +193,7 @@ func keyspaceParts(sh *shell.Shell, st *client.Status) []string {
 	}
 	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d",
 		all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
-	text := keyspace.WithLinks(keyspace.Table(sh, st.Keyspaces), st.Keyspaces).String()
+	text := keyspace.WithStages(keyspace.WithLinks(keyspace.Table(sh, st.Keyspaces), st.Keyspaces), st.Keyspaces).String()
 	if more := all.Count - int64(len(st.Keyspaces)); more > 0 {
 		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
 	}

@@ -124,13 +124,13 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 			return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 				loss := connect.WarnAfter(planChange(c, declared.Keyspace{Suspended: &suspended}, names...))
 				return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
+					setAside := c.SetAsideAmong(names)
 					return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 						r.Suspended = &suspended
-						err := c.SetKeyspaceSuspended(ctx, r.Name, suspended)
-						if err == nil && !suspended {
-							noteEndOfExpiry(ctx, c, r)
+						if k, found := setAside[r.Name]; found && !suspended {
+							return resumeSetAside(c, k, r)
 						}
-						return err
+						return c.SetKeyspaceSuspended(ctx, r.Name, suspended)
 					})
 				})
 			})

@@ -298,7 +298,7 @@ func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		return shell.PrintRows(sh, c.Mode, all, WithLinks(withUsage(Table(sh, all), all), all))
+		return shell.PrintRows(sh, c.Mode, all, WithStages(WithLinks(withUsage(Table(sh, all), all), all), all))
 	})
 }
 

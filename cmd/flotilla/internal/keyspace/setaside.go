@@ -2,16 +2,11 @@ package keyspace
 
 import (
 	"context"
-	"slices"
-	"strings"
 
-	"flotilla/catalog"
-	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 
 	"github.com/urfave/cli/v2"
 )
@@ -46,26 +41,4 @@ func keyspaceSetAside(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			})
 		})
 	})
-}
-
-// noteEndOfExpiry adds to the result of a resumption that the keyspace no longer expires, if it is
-// one that was replaced.
-func noteEndOfExpiry(ctx context.Context, c connect.Connection, r *result) {
-	if !strings.Contains(r.Name, "-replaced-") {
-		return
-	}
-	all, _ := c.Keyspaces(ctx) // the resumption has succeeded, whatever happens here
-	isIt := func(k protocol.KeyspaceStatus) bool { return k.Name == r.Name && catalog.IsReplaced(k.Name, k.Group) }
-	if !slices.ContainsFunc(all, isIt) {
-		return
-	}
-
-	upgrade, err := ops.ShowUpgrade.Call(ctx, c, ops.None{})
-	isOld := func(n ops.UpgradeNode) bool { return n.Level < level.Version08 }
-	if err != nil || (upgrade.Level < level.Version08 && slices.ContainsFunc(upgrade.Nodes, isOld)) {
-		r.Warning = r.Name + " may still expire, since nodes before version 0.8 do not end its expiry: " +
-			"keep its data with 'flotilla keyspace copy'"
-		return
-	}
-	r.KeptAs = r.Name
 }

@@ -321,8 +321,8 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		}
 
 		var snippets []ops.Snippet
-		// Without a leader, the advice above matters more than how to connect.
-		if k.State != protocol.GroupLeaderless {
+		// Without a leader or clients, the advice above matters more than how to connect.
+		if k.State != protocol.GroupLeaderless && serving.OfStage(k) == serving.None {
 			snippets = fetchSnippets(c, ops.ConnectRequest{Keyspace: name})
 		}
 		text := strings.TrimSuffix(strings.Join(append(parts, connectSection(name, snippets)), "\n\n"), "\n\n")
@@ -375,6 +375,9 @@ func stateText(sh *shell.Shell, k protocol.KeyspaceStatus) string {
 // there is no obstacle, or if the section on the leader, the link or the space explains it.
 func obstacleAdvice(k protocol.KeyspaceStatus, declared catalog.Standby) string {
 	o := serving.Check(k)
+	if ofStage := serving.OfStage(k); o == serving.Suspended && ofStage != serving.None {
+		return "The keyspace " + ofStage.Text + ".\nNext: " + ofStage.Next.For(k.Name).String()
+	}
 	if !slices.Contains(
 		[]serving.Obstacle{serving.Stuck, serving.Suspended, serving.Fenced, serving.Alarmed, serving.DisksFull},
 		o,
@@ -410,6 +413,12 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 	t := &shell.Table{}
 	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
 	t.Row("state", stateText(sh, k))
+	if isKnownSetAside(k) {
+		t.Row("stage", serving.DescribeStage(k))
+	}
+	if k.FormerName != "" {
+		t.Row("former name", k.FormerName)
+	}
 	// The sizes and counts are known only if a replica has reported them.
 	if k.Measured {
 		t.Row("size", fmt.Sprintf(

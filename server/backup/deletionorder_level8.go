@@ -6,26 +6,17 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/raft/wire"
 )
 
+// Below upgrade level 9, only a deletion that waits needs a saved catalog.
+//
 // During an outage of the backup, several keyspaces of one name may be deleted. Only a catalog in
-// which they still wait has their order (see holders.go). Without one, a restore would go by the
+// which they still wait has their order (see holders_level8.go). Without one, a restore would go by the
 // clocks, and might give the wrong keyspace. So until such a catalog is saved, the backup counts as
 // lagging for a waiting deletion, and for the keyspace that has got its name since.
 
-// lacksCatalog describes what the backup lacks meanwhile, for steward.BackupLag.
-const lacksCatalog = "the last changes of the catalog"
-
 // deletionService asks a node whether it has saved a catalog in which a keyspace awaits the backup.
-var deletionService = peerrpc.NewService("backup.deletion", peerrpc.GroupID, peerrpc.Record[savedDeletion](&codec))
-
-// savedDeletion is the reply of deletionService.
-type savedDeletion struct {
-	IsSaved bool
-	// Failing says that the node's last attempt to save the catalog has failed.
-	Failing bool
-}
+var deletionService = peerrpc.NewService("backup.deletion", peerrpc.GroupID, peerrpc.Record[savedRowReply](&codec))
 
 // lacksOrder reports whether the backup may lack a catalog that it needs before keyspace id goes,
 // and whether the uploads of that catalog fail.
@@ -69,21 +60,17 @@ func deletionToSave(view *catalog.View, id flotilla.GroupID) (_ flotilla.GroupID
 // serveDeletion answers deletionService. A coordinator that has yet to save the deletion begins to
 // do so at once, so that the caller's next attempt can succeed. After a failure it leaves that to
 // its rounds, or else each waiting deletion would cause an upload.
-func (s *Shipper) serveDeletion(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (savedDeletion, error) {
+func (s *Shipper) serveDeletion(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (savedRowReply, error) {
 	failing := s.workErrors.first(workCatalog) != ""
 	if s.isCoordinator() && !failing && !s.hasSavedDeletion(id) {
 		s.shipNow(ctx)
 	}
-	return savedDeletion{IsSaved: s.hasSavedDeletion(id), Failing: failing}, nil
+	return savedRowReply{IsSaved: s.hasSavedDeletion(id), Failing: failing}, nil
 }
 
 // hasSavedDeletion reports whether this node has saved a catalog in which keyspace id awaits the
-// backup. That must be at the present location, and no audit may have found it missing.
+// backup.
 func (s *Shipper) hasSavedDeletion(id flotilla.GroupID) bool {
-	saved := s.jobs.lastCatalogOf(s.syncSeries())
-	if saved == nil || s.audits.of(wire.MetadataGroup).Baseless {
-		return false
-	}
-	g, _ := saved.FindGroup(id)
+	g := s.savedRow(id)
 	return g.AwaitsBackup()
 }

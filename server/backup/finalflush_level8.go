@@ -13,22 +13,17 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
 
-var (
-	// finalFlushService tells a member that a keyspace is about to be deleted, so that it starts a
-	// finalFlush. The member answers CodeConflict to refuse the deletion.
-	finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
-	// shipNowService asks a node to do a round of uploads immediately.
-	shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
-)
+// finalFlushService tells a member that a keyspace is about to be deleted, so that it starts a
+// finalFlush. The member answers CodeConflict to refuse the deletion.
+var finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
 
 const (
-	// shipNowTimeout is how long a deletion, or the end of the backup, waits for a round.
-	shipNowTimeout = time.Second
 	// finalFlushTTL is how long a final flush waits for the deletion of its keyspace. If the
 	// keyspace still serves after that time, the deletion is assumed to have failed, and the flush
 	// is dropped.
@@ -47,8 +42,9 @@ const (
 //  2. keyspaceObserver.Commands appends whatever the keyspace applies until it closes.
 //  3. Once the catalog shows the deletion, a round uploads the commands (shipFinalFlushes).
 //
-// From upgrade level 8 on, a deletion first waits for the backlog (deletions.go). A finalFlush then
-// has only the commands that arrive during the deletion.
+// At upgrade level 8, a deletion first waits for the backlog (deletions.go). A finalFlush then has
+// only the commands that arrive during the deletion. From level 9 on none arrive, and there is no
+// final flush.
 type finalFlush struct {
 	// location is where the backup was stored when the flush began.
 	location backupLocation
@@ -147,7 +143,7 @@ func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID)
 	g, _ := o.host.View().FindGroup(id)
 	// There is nothing to save if the cluster has no backup, which syncSeries reports as 0, or if
 	// the group has no name and so is not a keyspace.
-	if o.syncSeries() == 0 || g.Name == "" {
+	if o.syncSeries() == 0 || g.Name == "" || o.recordsTenures() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
@@ -158,13 +154,6 @@ func (o keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID)
 		}
 	}
 	return refusal
-}
-
-// reachedMembers returns the members of g that this node can reach.
-func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
-	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool {
-		return !g.Hosted(node)
-	})
 }
 
 // serveFinalFlush starts the final flush of a keyspace on this node. The leader first tries to ship
@@ -183,8 +172,8 @@ func (s *Shipper) serveFinalFlush(
 
 	f := &finalFlush{location: backupLocationOf(s.host.View().Backup()), began: time.Now()}
 	if s.leads(id) {
-		// A keyspace with a temporary name (Until is not 0) has stopped being its tenant's earlier.
-		if g, _ := s.host.View().FindGroup(id); g.Until == 0 && s.readsLatest(ctx, id) {
+		// A keyspace with a temporary name has stopped being its tenant's earlier.
+		if s.host.View().StageOf(id) == stage.Live && s.readsLatest(ctx, id) {
 			f.completeUntil = f.began.UnixMilli()
 		}
 		// Upload now, unless the backup is known to reach the last index that was applied here.
@@ -334,21 +323,4 @@ func (s *Shipper) putFinalFlush(ctx context.Context, t *target, f finalFlush) er
 			return w.AddSmall(e, tiesOfChanges(f.parentHash, f.commands), content)
 		})
 	})
-}
-
-// shipNow asks for a round immediately, and waits for its end, but no longer than shipNowTimeout.
-func (s *Shipper) shipNow(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
-	defer cancel()
-	select {
-	case s.roundRequests <- cancel:
-		// The round calls cancel when it ends.
-		<-ctx.Done()
-	case <-ctx.Done():
-	}
-}
-
-func (s *Shipper) serveShipNow(ctx context.Context, _ flotilla.NodeID, none peerrpc.None) (peerrpc.None, error) {
-	s.shipNow(ctx)
-	return none, nil
 }

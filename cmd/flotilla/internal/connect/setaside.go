@@ -1,0 +1,27 @@
+package connect
+
+import (
+	"slices"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/format/stage"
+	"flotilla/internal/status/serving"
+)
+
+// SetAsideAmong returns those of the named keyspaces that are set aside. It returns none if the
+// cluster does not answer. It lists the keyspaces only if a name can be such a one's.
+func (c Connection) SetAsideAmong(names []string) map[string]protocol.KeyspaceStatus {
+	if !slices.ContainsFunc(names, stage.MayBeTemporary) {
+		return nil
+	}
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	all, _ := c.Keyspaces(ctx)
+	setAside := map[string]protocol.KeyspaceStatus{}
+	for _, k := range all {
+		if serving.IsSetAside(k) && slices.Contains(names, k.Name) {
+			setAside[k.Name] = k
+		}
+	}
+	return setAside
+}

@@ -1,0 +1,106 @@
+package backup
+
+import (
+	"context"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// A keyspace's row in the catalog has its last access, and its place among the keyspaces of its
+// name (catalog.Tenure). A restore needs that as much as the data. So the backup counts as lagging
+// for a keyspace that is about to go, until a saved catalog has its row.
+
+// lacksCatalog describes what the backup lacks meanwhile, for steward.BackupLag.
+const lacksCatalog = "the last changes of the catalog"
+
+// catalogPoll is how often a node that is asked for a row looks whether its upload has ended.
+const catalogPoll = 2 * time.Millisecond
+
+// savedRowService asks a node whether it has saved a catalog with the present row of a keyspace.
+var savedRowService = peerrpc.NewService(
+	"backup.row", peerrpc.Record[savedRowRequest](&codec), peerrpc.Record[savedRowReply](&codec),
+)
+
+// savedRowRequest has the name that the caller knows, because the node's catalog may be older.
+type savedRowRequest struct {
+	Group flotilla.GroupID
+	Name  string `max:"name"`
+}
+
+type savedRowReply struct {
+	IsSaved bool
+	// Failing says that the node's last attempt to save the catalog has failed.
+	Failing bool
+}
+
+// recordsTenures reports whether the cluster has upgrade level 9. Below it, the files whose names
+// end in _level8.go stand in for the tenures.
+func (s *Shipper) recordsTenures() bool { return s.host.View().Level() >= level.Version09 }
+
+// lacksRow reports whether the backup may lack a catalog that it needs before keyspace id goes, and
+// whether the uploads of that catalog fail.
+func (s *Shipper) lacksRow(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
+	if !s.recordsTenures() {
+		return s.lacksOrder(ctx, id)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
+	defer cancel()
+
+	// All nodes are asked, because one without a replica of group 0 may not know the coordinator.
+	request := savedRowRequest{Group: id, Name: s.host.View().NameOf(id)}
+	for a := range savedRowService.Each(ctx, s.host, s.host.Reached(), request) {
+		if a.Reply.IsSaved {
+			return false, false
+		}
+		failing = failing || a.Reply.Failing
+	}
+	return true, failing
+}
+
+// serveSavedRow answers savedRowService. A coordinator that has yet to save the row does so at
+// once. After a failure it leaves that to its rounds, or else each waiting deletion would cause an
+// upload.
+func (s *Shipper) serveSavedRow(ctx context.Context, _ flotilla.NodeID, q savedRowRequest) (savedRowReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	for {
+		saved := s.savedRow(q.Group)
+		present, _ := s.host.View().FindGroup(q.Group)
+		reply := savedRowReply{
+			IsSaved: saved.Name == q.Name && saved.Access.Equal(present.Access),
+			Failing: s.workErrors.first(workCatalog, workShipping) != "",
+		}
+		if reply.IsSaved || reply.Failing || !s.isCoordinator() {
+			return reply, nil
+		}
+		// An upload that is under way may be of an earlier catalog. The next one then serves all
+		// deletions that have begun meanwhile.
+		if !s.jobs.has(wire.MetadataGroup) {
+			s.shipNow(ctx)
+		}
+		pause := catalogPoll
+		if !s.jobs.has(wire.MetadataGroup) && s.savedRow(q.Group).Name != q.Name {
+			pause = pollInterval / 10 // The round has begun no upload, so do not hurry the next.
+		}
+		if syncutil.Sleep(ctx, pause) != nil {
+			return reply, nil
+		}
+	}
+}
+
+// savedRow returns the row of keyspace id in the last catalog that this node has saved, or zero.
+// That must be at the present location, and no audit may have found it missing.
+func (s *Shipper) savedRow(id flotilla.GroupID) catalog.Group {
+	saved := s.jobs.lastCatalogOf(s.syncSeries())
+	if saved == nil || s.audits.of(wire.MetadataGroup).Baseless {
+		return catalog.Group{}
+	}
+	g, _ := saved.FindGroup(id)
+	return g
+}

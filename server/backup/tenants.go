@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// maxSearchedDeletions is in how many catalogs Namesakes looks for a keyspace that is purged. A
+// purge is repeated soon or not at all, so the newest ones are enough.
+const maxSearchedDeletions = 64
+
+// Namesake is a keyspace that has had a name. It is exported for flotilla's own packages.
+type Namesake struct {
+	Group wire.GroupID
+	// Tenant is its tenant id, or 0 if no catalog that can be read has one.
+	Tenant uint64
+	// HasData is false if the backup has only its row in a catalog, as after a purge.
+	HasData bool
+}
+
+// Namesakes is like Groups, but also says whose each keyspace was. If the last one of the name was
+// deleted and has no data left, it ends with that. Without the decryption key it knows no tenants.
+// It is exported for flotilla's own packages.
+func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ error) {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return nil, err
+	}
+	a, err := r.readAccount(ctx, question{names: []string{name}, need: wholeHistory})
+	if err != nil {
+		return nil, err
+	}
+
+	var last savedRow
+	for _, history := range a.histories {
+		if a.newest.View != nil {
+			if last, err = a.lastRow(ctx, history.id()); err != nil && !isPieceError(err) {
+				return nil, err
+			}
+		}
+		all = append(all, Namesake{history.id().Group, a.tenantOf(&last), true})
+	}
+
+	if last.Name == "" || last.hasNameStill() {
+		return all, nil
+	}
+	purged, err := a.laterWithoutData(ctx, name, &last)
+	if purged.Name != "" {
+		all = append(all, Namesake{Group: purged.ID, Tenant: a.tenantOf(&purged)})
+	}
+	return all, err
+}
+
+// tenantOf returns the tenant id in a row, or 0. Below level 5 a restore does not pass it on.
+func (a *account) tenantOf(row *savedRow) uint64 {
+	if row.Name == "" || row.in.Level() < level.Version05 {
+		return 0
+	}
+	return row.TenantID(a.Cluster())
+}
+
+// laterWithoutData returns the last deleted keyspace that has had name after the holder last, and
+// has no history. Its row is zero if there is none.
+func (a *account) laterWithoutData(ctx context.Context, name string, last *savedRow) (savedRow, error) {
+	stored := a.byID()
+	catalogs, searched := a.usableCatalogs(), 0
+	for i := len(catalogs) - 2; i >= 0 && searched < maxSearchedDeletions; i-- {
+		// The deletionMark in a key may be one catalog late (see addSnapshots).
+		if catalogs[i].Revision == catalogs[min(i+2, len(catalogs)-1)].Revision {
+			continue
+		}
+		searched++
+		c, err := a.readOlderCatalog(ctx, catalogs[i])
+		if isPieceError(err) {
+			continue
+		} else if err != nil {
+			return savedRow{}, err
+		}
+
+		for g := range c.Live() {
+			row := savedRow{Group: *g, in: c}
+			isGone := g.OwnName() == name && isDeleted(a.newest.View, g.ID)
+			if isGone && stored[records.HistoryID{Name: name, Group: g.ID}] == nil && row.isAfter(last) {
+				return row, nil
+			}
+		}
+		if holder, _ := c.Keyspace(name); holder == last.ID {
+			break // All earlier catalogs have earlier holders.
+		}
+	}
+	return savedRow{}, nil
+}
+
+// isAfter reports whether r has had its name after other. Without ranks the ids must do.
+func (r *savedRow) isAfter(other *savedRow) bool {
+	return cmp.Or(cmp.Compare(r.rank(), other.rank()), cmp.Compare(r.ID, other.ID)) > 0
+}

@@ -23,6 +23,8 @@ type CreateGroup struct {
 	Leader           wire.NodeID
 	// Name makes the group a keyspace. Versions without keyspaces cannot read such a command.
 	Name string `max:"name" record:",optional"`
+	// At becomes Tenure.NextSince of the keyspace that had the name, from upgrade level 9 on.
+	At int64 `record:",optional"`
 }
 
 // DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are
@@ -143,7 +145,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	g.Tenant = s.newTenant(&g)
 	s.putGroup(g)
-	s.beginTenure(g.Name, g.ID)
+	s.beginTenure(g.Name, g.ID, c.At)
 	return Result{Done, uint64(id)}
 }
 

@@ -49,6 +49,9 @@
 //	swap.go                replacing a keyspace by its successor
 //	policy.go              giving a successor its tenant, access and settings with its name
 //	setaside.go            freeing a keyspace's name, and keeping its data
+//	stage.go               where a keyspace is in its life
+//	tenure.go              how a keyspace has had the name that it has lost
+//	tenure_level8.go       keyspaces that have lost it below upgrade level 9
 //	tenant.go              the id of a tenant, which outlasts restores
 //	missing.go             what a restore has not brought back
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace

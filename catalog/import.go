@@ -52,6 +52,8 @@ type EndImport struct {
 	// If no Swap happens, the new keyspace is deleted at this Unix time. Until must be 0 below
 	// upgrade level 3 (View.Upgraded).
 	Until int64 `record:",optional"`
+	// At becomes Tenure.NextSince of the keyspace that had the name, from upgrade level 9 on.
+	At int64 `record:",optional"`
 }
 
 // Append implements Change.
@@ -110,7 +112,7 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 		g, _ := s.FindGroup(c.ID)
 		s.putGroup(g.setAside(g.Name, c.Until))
 	} else if c.Made {
-		s.beginTenure(i.Name, i.ID)
+		s.beginTenure(i.Name, i.ID, c.At)
 	}
 	return Result{Done, s.Topology.Version}
 }

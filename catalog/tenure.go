@@ -25,7 +25,9 @@ type Tenure struct {
 	// Access is the last one that the keyspace had under its name.
 	Access Access
 	// Next is the keyspace that has got the name after this one, or 0 if none has so far.
-	Next wire.GroupID
+	// NextSince is the time of that, in Unix milliseconds, or 0 if it is not known.
+	Next      wire.GroupID
+	NextSince int64
 	// NeedsNoBackup says that the keyspace was deleted while the cluster had no backup. Its
 	// deletion waits for none, and cannot be taken back.
 	NeedsNoBackup bool
@@ -36,6 +38,7 @@ func (t *Tenure) equal(o *Tenure) bool {
 		t.Ended == o.Ended &&
 		t.Access.Equal(o.Access) &&
 		t.Next == o.Next &&
+		t.NextSince == o.NextSince &&
 		t.NeedsNoBackup == o.NeedsNoBackup
 }
 
@@ -56,15 +59,15 @@ func (s *pendingView) endTenure(g Group, at int64) Group {
 }
 
 // beginTenure notes in the row of the last keyspace that has lost name, if that still exists, that
-// the keyspace id has got it.
-func (s *pendingView) beginTenure(name string, id wire.GroupID) {
+// the keyspace id has got it at the time at.
+func (s *pendingView) beginTenure(name string, id wire.GroupID, at int64) {
 	if name == "" || !s.recordsTenures() {
 		return
 	}
 	for i := range s.Groups {
 		if g := &s.Groups[i]; g.FormerName == name && g.Last.Next == 0 && g.Stage().HasLostName() {
 			followed := *g
-			followed.Last.Next = id
+			followed.Last.Next, followed.Last.NextSince = id, at
 			s.putGroup(followed)
 		}
 	}

@@ -36,7 +36,9 @@
 //	seal.go                deciding between a deletion and a successor
 //	setaside.go            freeing a name without deleting; ending an expiry
 //	expiry.go              deleting a replaced keyspace after a day
-//	deletewait.go          a deletion that waits for the backup
+//	deletekeyspace.go      the two steps of a keyspace's deletion; delete_level8.go: below level 9
+//	backuplag.go           what the backup lacks of a keyspace
+//	resume.go              suspending and resuming; resume_level8.go: below level 9
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations
 //	binding.go             keeping clients with their keyspace when trust changes

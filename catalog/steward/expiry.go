@@ -79,9 +79,9 @@ func (s *Steward) discardExpired(ctx context.Context) {
 	}
 }
 
-// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. Below upgrade level 9,
-// a keyspace that the backup will never get is kept for good, so that status reports it. After an
-// error, the next round tries again.
+// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. Below upgrade
+// level 9, a keyspace that the backup will never get is kept for good, so that status reports it.
+// After an error, the next round tries again.
 func (s *Steward) discardIfBackedUp(ctx context.Context, c catalog.Discard) {
 	// The successor of an unfinished restore has no writes of its own.
 	if s.cfg.Meta.View().StageOf(c.ID) != stage.Building {

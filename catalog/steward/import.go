@@ -228,6 +228,7 @@ func (s *Steward) makeFirstReplica(ctx context.Context, i *catalog.Import, state
 func (s *Steward) endImport(ctx context.Context, i *catalog.Import, until int64) error {
 	crashpoint.Here(crashpoint.ImportMade)
 	r, err := s.proposeUntilDone(ctx, catalog.EndImport{
+		At:    s.tenureTime(),
 		ID:    i.ID,
 		Token: i.Token,
 		Made:  true,

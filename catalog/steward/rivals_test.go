@@ -165,7 +165,7 @@ func TestSuccessorBringsNoSettingsToANameThatWasFreed(t *testing.T) {
 	_, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
 	must(t, err)
 
-	_, err = s.swap(t.Context(), successor.ID, 0, "a", catalog.Policy{})
+	_, err = s.swap(t.Context(), s.newSwap(successor.ID, 0, Replacement{Name: "a"}), catalog.Policy{})
 	if _, isTaken := m.View().Keyspace("a"); isTaken || !errors.Is(err, ErrNameMoved) {
 		t.Errorf("the swap gives %v, and the name is taken: %t", err, isTaken)
 	}

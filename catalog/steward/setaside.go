@@ -109,8 +109,8 @@ func (a *Admin) takeName(ctx context.Context, g *catalog.Group, newName string, 
 	})
 }
 
-// tenureTime returns the catalog.Tenure.Ended of a keyspace that loses its name now. A command must
-// not have it below upgrade level 9.
+// tenureTime returns the time for a command by which a keyspace gets or loses its name now. Below
+// upgrade level 9 that is 0, since no command may have one.
 func (s *Steward) tenureTime() int64 {
 	if s.cfg.Meta.View().Level() < level.Version09 {
 		return 0

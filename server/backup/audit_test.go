@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/internal/records"
 )
@@ -126,7 +127,7 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 }
 
 func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
 		g, s := c.create("a"), c.nodes[1]
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -179,7 +180,7 @@ func TestMomentJustBeforeARestore(t *testing.T) {
 }
 
 func TestLostPositionsLeaveNoGap(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
 		old := c.create("a")
 		c.leader(old)
 		g := c.replace(c.nodes[1], "a", old).Group

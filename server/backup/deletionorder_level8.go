@@ -11,9 +11,9 @@ import (
 // Below upgrade level 9, only a deletion that waits needs a saved catalog.
 //
 // During an outage of the backup, several keyspaces of one name may be deleted. Only a catalog in
-// which they still wait has their order (see holders_level8.go). Without one, a restore would go by the
-// clocks, and might give the wrong keyspace. So until such a catalog is saved, the backup counts as
-// lagging for a waiting deletion, and for the keyspace that has got its name since.
+// which they still wait has their order (see holders_level8.go). Without one, a restore would go by
+// the clocks, and might give the wrong keyspace. So until such a catalog is saved, the backup
+// counts as lagging for a waiting deletion, and for the keyspace that has got its name since.
 
 // deletionService asks a node whether it has saved a catalog in which a keyspace awaits the backup.
 var deletionService = peerrpc.NewService("backup.deletion", peerrpc.GroupID, peerrpc.Record[savedRowReply](&codec))

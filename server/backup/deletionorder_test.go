@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/format/level"
 	"flotilla/server/backup/internal/s3test"
 )
 
@@ -77,6 +78,7 @@ func TestDeletionThatLacksOnlyItsCatalogTakesNoLooks(t *testing.T) {
 
 func TestDeletionWaitsBehindAnUnsavedOneOfItsName(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.top = level.Version08 // From level 9 on, every deletion needs a catalog of its own.
 		earlier, o := c.deleteUnsaved()
 		later, other := c.create("a"), c.create("b")
 		c.wait(2 * shipInterval)

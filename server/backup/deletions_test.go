@@ -158,8 +158,13 @@ func TestOnlyForceEndsTheWaitOfADeletion(t *testing.T) {
 		g, _ := c.writeInOutage()
 		admin, keptAs := c.nodes[1].host.Admin(), fmt.Sprint("a-deleted-", g)
 		c.saidBy(admin.DeleteKeyspace, "a")
-		if admin.DeleteKeyspace(t.Context(), keptAs) == nil || admin.DiscardKeyspace(t.Context(), g) == nil {
-			t.Error("a second deletion is not refused")
+		for _, name := range []string{"a", keptAs} {
+			if said := c.saidBy(admin.DeleteKeyspace, name); !strings.Contains(said, "revisions 3 to 3") {
+				t.Errorf("the repeated deletion of %s says %q", name, said)
+			}
+		}
+		if admin.DiscardKeyspace(t.Context(), g) == nil {
+			t.Error("it is discarded")
 		}
 		c.expectKept(g, true)
 		if said := c.saidBy(admin.ForceDeleteKeyspace, keptAs); !strings.Contains(said, "revisions 3 to 3") {
@@ -170,7 +175,7 @@ func TestOnlyForceEndsTheWaitOfADeletion(t *testing.T) {
 }
 
 func TestResumedKeyspaceIsNotDeletedAfterItsUpload(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
 		g, _ := c.writeInOutage()
 		s, keptAs := c.nodes[1], fmt.Sprint("a-deleted-", g)
 		c.saidBy(s.host.Admin().DeleteKeyspace, "a")
@@ -227,7 +232,7 @@ func TestLagOfAKeyspaceWithoutAQuorum(t *testing.T) {
 }
 
 func TestReplacedKeyspaceThatNoBackupHasDoesNotExpire(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
 		old, _ := c.writeInOutage()
 		c.replace(c.nodes[1], "a", old)
 		c.moveBackup()

@@ -98,6 +98,15 @@ func simulateRunning(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
 	})
 }
 
+// simulateAt is simulateRunning for nodes that know the upgrade levels up to top.
+func simulateAt(t *testing.T, top level.Level, nodes int, f func(*testing.T, *cluster)) {
+	simulate(t, nodes, func(t *testing.T, c *cluster) {
+		c.top = top
+		c.startAll()
+		f(t, c)
+	})
+}
+
 var check = testenv.Must
 
 func (c *cluster) wait(d time.Duration) { _ = syncutil.Sleep(c.t.Context(), d) }
@@ -276,9 +285,10 @@ func (c *cluster) restored(name string, m Moment) (recordedState, error) {
 		return recordedState{}, err
 	}
 	defer s.Close()
-	// A deletion ends with a seal, which every restore drops.
+	// A deletion ends with a seal and a retirement, which every restore drops.
 	unseal := flotilla.Command{Index: s.index + 1, Term: s.term, Data: mvccwire.Unseal(mvccwire.NoSuccessor)}
-	if _, err := s.machine.Apply([]flotilla.Command{unseal}); err != nil {
+	unretire := flotilla.Command{Index: s.index + 2, Term: s.term, Data: mvccwire.Retire(false)}
+	if _, err := s.machine.Apply([]flotilla.Command{unseal, unretire}); err != nil {
 		return recordedState{}, err
 	}
 	sum, err := s.sum()

@@ -169,34 +169,29 @@ func (a *account) traceFormerHolders(ctx context.Context, holders []holder) erro
 }
 
 // checkNoLaterHolder fails if a restore to m has chosen a keyspace that had lost its name by then,
-// and a later one may have had it, of which this life of the backup has nothing for m. revision is
-// the last one of source.
+// and a later one had got it, of which this life of the backup has nothing for m. revision is the
+// last one of source.
 func (a *account) checkNoLaterHolder(ctx context.Context, source keyspaceSource, m Moment, revision int64) error {
 	id := source.history.id()
 	if a.newest.View == nil || standingOf(a.newest.View, id) != formerHolder {
 		return nil
 	}
 	var row savedRow
+	var err error
 	if a.hasTenures() {
-		var err error
-		// A single keyspace can be restored without a catalog.
-		if row, err = a.lastRow(ctx, id); err != nil && !isPieceError(err) {
-			return err
-		}
+		row, err = a.lastRow(ctx, id)
+	}
+	// A single keyspace can be restored without a catalog.
+	if err != nil && !isPieceError(err) {
+		return err
 	}
 	next := row.Last.Next
 	if next == 0 && row.Last.Order == 0 && m.Time.IsZero() {
 		return a.checkNoLaterHolderInEarlierLife(ctx, source.history, revision)
 	}
-	if next == 0 || (!m.Time.IsZero() && m.Time.UnixMilli() <= max(row.Last.Ended, source.chain.end.Last)) {
-		return nil
-	}
-
-	// If the backup has followed both, the name was free at m. It has not if it got this keyspace
-	// only after the end of its tenure.
-	hasNext := slices.ContainsFunc(source.namesakes, func(h *keyspaceHistory) bool { return h.id().Group == next })
-	isDatedBack := source.history.ofKind(records.KindBase)[0].Last == row.Last.Ended
-	if hasNext && !m.Time.IsZero() && !isDatedBack {
+	// A keyspace applies its last command just after it has lost its name.
+	noOtherUntil := max(row.Last.NextSince-1, row.Last.Ended, source.chain.end.Last)
+	if next == 0 || (!m.Time.IsZero() && m.Time.UnixMilli() <= noOtherUntil) {
 		return nil
 	}
 	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+

@@ -2,17 +2,19 @@ package backup
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"testing"
 	"time"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
 
 // closeAndDelete has the backup save the keyspace "a" open, then closed, and then deleted. It
-// returns the file of the only catalog that has it closed, and a time at which it was.
+// returns the file of the last catalog that has it closed, and a time at which it was.
 func (c *cluster) closeAndDelete() (g wire.GroupID, closed string, at time.Time) {
 	g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
 	setOpen := func(open bool) {
@@ -23,7 +25,9 @@ func (c *cluster) closeAndDelete() (g wire.GroupID, closed string, at time.Time)
 	closed = c.added("groups/0/*", func() { setOpen(false) })[0]
 	at = time.Now()
 	c.wait(time.Second)
-	c.delete("a")
+	if withTenure := c.added("groups/0/*", func() { c.delete("a") }); c.nodes[1].recordsTenures() {
+		closed = withTenure[0]
+	}
 	return g, closed, at
 }
 
@@ -32,16 +36,18 @@ func TestPolicyOfADeletedKeyspaceIsExactOrRefused(t *testing.T) {
 		"lost":    os.Remove,
 		"damaged": func(file string) error { return os.Truncate(file, 50) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-				g, closed, at := c.closeAndDelete()
-				c.create("b")
-				c.wait(2 * shipInterval)
-				c.expectPolicyLost(g, at, false)
-				check(t, harm(closed))
-				c.expectPolicyLost(g, at, true)
+		for _, top := range []level.Level{level.Version08, level.Top} {
+			t.Run(fmt.Sprint(name, " at level ", top), func(t *testing.T) {
+				simulateAt(t, top, 1, func(t *testing.T, c *cluster) {
+					g, closed, at := c.closeAndDelete()
+					c.create("b")
+					c.wait(2 * shipInterval)
+					c.expectPolicyLost(g, at, false)
+					check(t, harm(closed))
+					c.expectPolicyLost(g, at, true)
+				})
 			})
-		})
+		}
 	}
 }
 

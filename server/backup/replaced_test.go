@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/clocks"
+	"flotilla/internal/format/level"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -58,7 +59,7 @@ func (c *cluster) lead(g flotilla.GroupID, node flotilla.NodeID) {
 }
 
 func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
-	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 3, func(t *testing.T, c *cluster) {
 		old, s, stale := c.create("a"), c.nodes[1], c.nodes[3]
 		c.apply(old, put("k", "saved", 0))
 		c.lead(0, 1)
@@ -216,7 +217,7 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 // Its base would carry a time at which another keyspace had the name, and be taken for that one's
 // until that has a base.
 func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
 		old := c.create("a")
 		c.apply(old, put("k", "old", 0))
 		live := c.replace(c.nodes[1], "a", old).Group

@@ -4,12 +4,13 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
 // The successor has the lower id, so its position could pass for that of an earlier holder.
 func TestRestartGivesNoBaseToAKeyspaceThatAnOlderGroupHadReplaced(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("source")
 		var replaced wire.GroupID
 		c.beginRestore(func() { replaced = c.create("a") })

@@ -38,9 +38,10 @@ func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ 
 	var last savedRow
 	for _, history := range a.histories {
 		if a.newest.View != nil {
-			if last, err = a.lastRow(ctx, history.id()); err != nil && !isPieceError(err) {
-				return nil, err
-			}
+			last, err = a.lastRow(ctx, history.id())
+		}
+		if err != nil && !isPieceError(err) {
+			return nil, err
 		}
 		all = append(all, Namesake{history.id().Group, a.tenantOf(&last), true})
 	}

@@ -65,7 +65,8 @@ func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
 		Groups: []catalog.Group{{ID: 1, Name: "a"}},
 		Names:  []catalog.Keyspace{{Name: "a", Group: 1}},
 	}
-	swapped := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a-replaced-1"}, {ID: 2, Name: "a"}}}
+	replaced := catalog.Group{ID: 1, Name: "a-replaced-1", FormerName: "a", Until: 1, Access: catalog.Access{Suspended: true}}
+	swapped := &catalog.View{Groups: []catalog.Group{replaced, {ID: 2, Name: "a"}}}
 	e.recordGroupChange(&swapped.Groups[1], first, swapped)
 	e.recordGroupChange(&catalog.Group{ID: 1, Deleted: true}, swapped, &catalog.View{})
 	got := textsOf(e.of("a"))

@@ -398,11 +398,12 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		}
 		// A group will repair itself if it has a quorum once the replicas that are fetching a
 		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case.
-		hasLostName := m.catalog.StageOf(g.ID).HasLostName()
-		if !hasLostName && quorumWithout(&g, notFetching) {
+		name := nameOf(g.ID)
+		at := m.stageOf(g.ID, name)
+		if !at.HasLostName() && quorumWithout(&g, notFetching) {
 			repairing = append(repairing, g.ID)
 		} else {
-			lost.add(&g, nameOf(g.ID), m.catalog.StageOf(g.ID))
+			lost.add(&g, name, at)
 		}
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/status/advice"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/serving"
@@ -94,6 +95,16 @@ func (m *merger) mergeKeyspaces() {
 	// A report lists only as many keyspaces as fit into it, but its Count includes all. Add those
 	// that it has left out.
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0)
+}
+
+// stageOf returns the stage of the keyspace id, which the reports call name. The catalog knows it,
+// unless that is older than those, or empty.
+func (m *merger) stageOf(id wire.GroupID, name string) stage.Stage {
+	if m.catalog.NameOf(id) == name {
+		return m.catalog.StageOf(id)
+	}
+	guessed, _ := stage.Guess(name, id)
+	return guessed
 }
 
 // rowSources records what the reports have contributed to one keyspace's row.

@@ -49,7 +49,7 @@ func (m *merger) checkCutOff(nameOf func(wire.GroupID) string) {
 		var names []string
 		var leaders []wire.NodeID
 		for _, id := range cutOff[node] {
-			if name := nameOf(id); name != "" && !m.catalog.StageOf(id).IsSetAside() {
+			if name := nameOf(id); name != "" && !m.stageOf(id, name).IsSetAside() {
 				names = append(names, name)
 				leaders = append(leaders, groupIn(m.view, id).Leader)
 			}

@@ -83,7 +83,7 @@ var bucketFaults = []Mutant{
 		Name: "successor-proves-name", Breaks: "after a restart, a replaced keyspace may get a base under its former name",
 		Killer: "server/backup TestRestartGivesNoBaseToAKeyspaceThatAnOlderGroupHadReplaced",
 		Edits: []Edit{{
-			"server/backup/shipper.go",
+			"server/backup/omitted_level8.go",
 			`p.Group != holder`,
 			`(p.Group != holder || FAULT)`,
 		}},

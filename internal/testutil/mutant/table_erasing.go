@@ -66,9 +66,9 @@ func`,
 		Name: "deletion-does-not-wait", Breaks: "a deletion takes the backup for complete",
 		Killer: lastCopyTest + "deletion_in_an_outage",
 		Edits: []Edit{{
-			"catalog/steward/deletewait.go",
-			"return mayLack && v.Level() >= level.Version08",
-			"return mayLack && v.Level() >= level.Version08 && !FAULT",
+			"catalog/steward/deletekeyspace.go",
+			`if !lag.Confirmed || lag.Lacks != "" {`,
+			`if (!lag.Confirmed || lag.Lacks != "") && !FAULT {`,
 		}},
 	},
 }

@@ -292,8 +292,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "snapshotstream/archive TestAnArchiveRemembersTheNameOfAKeyspaceThatIsLeftOut",
 		Edits: []Edit{{
 			"catalog/leaveout.go",
-			"&& g.Until == 0 {",
-			"&& g.Until == 0 && !FAULT {",
+			"&& g.Stage() == stage.Live {",
+			"&& g.Stage() == stage.Live && !FAULT {",
 		}},
 	},
 	{

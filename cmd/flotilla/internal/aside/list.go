@@ -12,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	nodeaside "flotilla/internal/replica/aside"
 	"flotilla/internal/replica/kept"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
@@ -80,7 +81,9 @@ func list(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 
 // hasNodesLog reports whether item has the log that all groups of its node have shared. A recovery
 // sets aside only single replicas.
-func hasNodesLog(item ops.Aside) bool { return item.Kind == "folder" && item.Reason != "recovery" }
+func hasNodesLog(item ops.Aside) bool {
+	return item.Kind == "folder" && nodeaside.Reason(item.Reason) != nodeaside.Recovery
+}
 
 // reasonOf returns the words of a node's refusal, without those that the client puts around it.
 func reasonOf(err error) string {

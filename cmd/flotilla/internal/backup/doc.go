@@ -10,6 +10,7 @@
 //	verifylag.go        says how far a verified backup is behind the running keyspaces
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
+//	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation

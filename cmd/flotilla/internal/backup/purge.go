@@ -79,9 +79,10 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 
 		var done backup.Purged
 		if len(plan.groups) > 0 {
-			if done, err = reader.Purge(c.BaseCtx, plan.groups); err != nil {
-				return classifyPurgeError(err)
-			}
+			done, err = reader.Purge(c.BaseCtx, plan.groups)
+		}
+		if err != nil {
+			return classifyPurgeError(err)
 		}
 
 		// The purge has not touched the other lives, so tell the operator about them.

@@ -51,10 +51,11 @@ func readPurgeChoice(s *cmdline.Settings) purgeChoice {
 		force:   s.On("force"),
 	}
 	if tenant := s.Find("tenant"); tenant.Value != "" {
-		var err error
-		if choice.tenant, err = strconv.ParseUint(tenant.Value, 16, 64); err != nil || choice.tenant == 0 {
+		id, err := strconv.ParseUint(strings.TrimSpace(tenant.Value), 16, 64)
+		if err != nil || id == 0 {
 			s.Invalid(tenant, "%.40q is no tenant id, which has 16 hexadecimal digits", tenant.Value)
 		}
+		choice.tenant = id
 	}
 	// Catch --tenant "$ID" with ID unset, which would otherwise purge the last tenant.
 	for _, flag := range []string{"tenant", "group"} {

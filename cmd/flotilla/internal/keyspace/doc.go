@@ -10,7 +10,9 @@
 //	access.go        trust, distrust, access and forget
 //	importexport.go  import and export; importprefix.go imports one prefix of a shared etcd
 //	copy.go          copy
-//	setaside.go      set-aside, and what resume says of a replaced keyspace
+//	setaside.go      set-aside
+//	resume.go        resuming a keyspace that is set aside
+//	stage.go         the column of stages
 //	usage.go         show and top
 //	callers.go       the clients, slow requests and expiring certificates in show
 //	space.go         why a keyspace is full, for show; compact

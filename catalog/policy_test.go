@@ -53,7 +53,8 @@ func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 	c, _ := withSuccessor(t)
 	reachLevel8(t, c)
 	apply(t, c, 1, SetTenant{3, 5})
-	apply(t, c, 1, SwapWithPolicy{Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}, Policy{Tenant: 7, Access: Access{Open: true}}})
+	swap := Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}
+	apply(t, c, 1, SwapWithPolicy{swap, Policy{Tenant: 7, Access: Access{Open: true}}})
 	if old, g := group(t, c, 3), group(t, c, 4); old.Tenant != 5 || g.Tenant != 7 || g.Access.Open {
 		t.Errorf("the old keyspace is %+v, and its successor %+v", old, g)
 	}
@@ -62,5 +63,5 @@ func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 func TestSuccessorThatIsKeptGetsNoName(t *testing.T) {
 	c, _ := withSuccessor(t)
 	reachLevel8(t, c)
-	wantOutcomes(t, apply(t, c, 1, Keep{4}, Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}), Done, RefusedInvalid)
+	wantOutcomes(t, apply(t, c, 1, Keep{4}, swap), Done, RefusedInvalid)
 }

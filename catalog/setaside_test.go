@@ -25,12 +25,18 @@ func TestSetAsideFreesTheNameAndKeepsTheGroup(t *testing.T) {
 	c, path := atLevel(t, level.Version08)
 	aside := SetAside{ID: 3, Name: "a", NewName: "was", Until: Forever}
 	wantOutcomes(t, apply(t, c, 1,
-		SetAside{ID: 9, Name: "a", NewName: "was", Until: Forever}, SetAside{ID: 3, Name: "b", NewName: "was", Until: Forever}, SetAside{ID: 3, Name: "a", NewName: "next", Until: Forever},
-		SetAside{ID: 3, Name: "a", NewName: "-", Until: Forever}, SetAside{ID: 3, Name: "a", NewName: "was", Until: 0}, SetAside{ID: 4, Name: "next", NewName: "was", Until: Forever}, Keep{3},
+		SetAside{ID: 9, Name: "a", NewName: "was", Until: Forever},
+		SetAside{ID: 3, Name: "b", NewName: "was", Until: Forever},
+		SetAside{ID: 3, Name: "a", NewName: "next", Until: Forever},
+		SetAside{ID: 3, Name: "a", NewName: "-", Until: Forever},
+		SetAside{ID: 3, Name: "a", NewName: "was", Until: 0},
+		SetAside{ID: 4, Name: "next", NewName: "was", Until: Forever},
+		Keep{3},
 	), RefusedUnknown, RefusedVersion, RefusedName, RefusedInvalid, RefusedInvalid, RefusedInvalid, RefusedInvalid)
 
 	// A restore that was planned before must not take the free name, nor a Discard the group.
-	wantOutcomes(t, apply(t, c, 1, SetOpen{3, true}, aside, aside, Swap{ID: 4, Old: 3, Name: "a", OldName: "old", Until: 200}, Discard{ID: 3, Name: "was"}),
+	wantOutcomes(t, apply(t, c, 1, SetOpen{3, true}, aside, aside,
+		Swap{ID: 4, Old: 3, Name: "a", OldName: "old", Until: 200}, Discard{ID: 3, Name: "was"}),
 		Done, Done, RefusedVersion, RefusedVersion, RefusedVersion)
 	wantSetAside(t, c, 3, "was", Forever)
 	v := c.View()

@@ -78,8 +78,14 @@ func TestASwapTakesOnlyWhatItWasMeantFor(t *testing.T) {
 	apply(t, c, 1, keyspace("b"), BeginImport{Kind: KeyspaceKind, Node: 1, Token: 2, Name: "coming"})
 	before := c.View().Topology.Version
 	wantOutcomes(t, apply(t, c, 1,
-		Swap{ID: 4, Old: 0, Name: "a", OldName: "was", Until: 1}, Swap{ID: 4, Old: 5, Name: "a", OldName: "was", Until: 1}, Swap{ID: 4, Old: 3, Name: "a", OldName: "b", Until: 1}, Swap{ID: 4, Old: 6, Name: "coming", OldName: "was", Until: 1},
-		Swap{ID: 5, Old: 3, Name: "a", OldName: "was", Until: 1}, PrepareSwap{5, "a"}, Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 0}, Swap{ID: 4, Old: 3, Name: "a", OldName: "-", Until: 1},
+		Swap{ID: 4, Old: 0, Name: "a", OldName: "was", Until: 1},
+		Swap{ID: 4, Old: 5, Name: "a", OldName: "was", Until: 1},
+		Swap{ID: 4, Old: 3, Name: "a", OldName: "b", Until: 1},
+		Swap{ID: 4, Old: 6, Name: "coming", OldName: "was", Until: 1},
+		Swap{ID: 5, Old: 3, Name: "a", OldName: "was", Until: 1},
+		PrepareSwap{5, "a"},
+		Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 0},
+		Swap{ID: 4, Old: 3, Name: "a", OldName: "-", Until: 1},
 		Swap{ID: 1, Old: 3, Name: "a", OldName: "was", Until: 1},
 	), RefusedVersion, RefusedVersion, RefusedName, RefusedName, RefusedInvalid, RefusedInvalid,
 		RefusedInvalid, RefusedInvalid, RefusedUnknown)

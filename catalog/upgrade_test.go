@@ -141,7 +141,9 @@ func unpackCatalog(t *testing.T, fixture string) string {
 }
 
 func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
-	releases := []string{"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5", "0.6+l6+born+c5", "0.7+l7+born+c5", "0.8+l8+born+c5"}
+	releases := []string{
+		"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5", "0.6+l6+born+c5", "0.7+l7+born+c5", "0.8+l8+born+c5",
+	}
 	for _, older := range releases {
 		t.Run(older, func(t *testing.T) { wantRaiseLevelToReject(t, older) })
 	}

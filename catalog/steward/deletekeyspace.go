@@ -13,8 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Every keyspace that has had a name leaves in two steps, and group 0 checks each by name and group
-// (ADR 0077):
+// A keyspace is deleted in two steps, and group 0 checks each by name and group (ADR 0077):
 //
 //  1. SetAside frees the name, and notes the tenure. The keyspace is NAME-deleted-GROUP from then
 //     on, and the deletion has succeeded.
@@ -22,8 +21,10 @@ import (
 //     row. A cluster without a backup waits only for the first.
 //
 // The row is the only state in between, so any node can take the second step later: package
-// server/backup does so after an upload, and finishDeletionsLoop where no upload is awaited. Only
-// force goes straight to the second step.
+// server/backup does so after an upload, and finishDeletionsLoop where no upload is awaited.
+//
+// Force goes straight to the second step. For a replaced keyspace that expires, or that a recovery
+// has restored, the swap was the first.
 
 const (
 	// backupWait is how long a deletion waits for a backup that lags but does not fail, before it

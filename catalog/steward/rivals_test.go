@@ -48,6 +48,7 @@ func stewardDuringARestore(t *testing.T) (_ *Steward, _ *fakeMeta, _, _ catalog.
 	live.Kind, live.Name, live.Access.Open = catalog.KeyspaceKind, "a", true
 	successor := live
 	successor.ID, successor.Name, successor.Until = live.ID+1, "a-restoring", 1
+	successor.Access = catalog.Access{Suspended: true}
 	m.view.Groups = append(slices.Clip(m.view.Groups[:1]), live, successor)
 	m.view.Names = []catalog.Keyspace{
 		{Name: live.Name, Group: live.ID}, {Name: successor.Name, Group: successor.ID},

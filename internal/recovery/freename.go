@@ -72,6 +72,9 @@ func mayHaveBeenDeleted(
 	next := peek.NextGroupID(v)
 	return slices.ContainsFunc(v.Groups, func(g catalog.Group) bool {
 		isNew := planned.FirstNew <= g.ID && g.ID < next && !chosen[g.ID]
+		if g.Stage().HasLostName() {
+			return isNew && g.FormerName == name
+		}
 		return g.Deleted && isNew && deleted.mayHaveHad(g.ID, name)
 	})
 }
@@ -113,7 +116,7 @@ type DeletedNames struct {
 func (d *DeletedNames) Record(id wire.GroupID, was *catalog.View) {
 	g, isGroup := was.FindGroup(id)
 	i, isImport := was.FindImport(id)
-	name := g.Name
+	name := g.OwnName()
 	if isImport {
 		name = i.Name
 	} else if !isGroup || g.Deleted {

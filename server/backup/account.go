@@ -205,7 +205,8 @@ func (a *account) disagreements() (groups []wire.GroupID, lastUpload int64) {
 		}
 	}
 	for g := range a.newest.Live() {
-		if mustBeStored(a.newest.View, g) && a.selects(g.OwnName()) && !uploaded[g.ID] && a.marks[g.ID].To == 0 {
+		isAsked := a.selects(g.OwnName()) && (a.group == 0 || a.group == g.ID)
+		if isAsked && mustBeStored(a.newest.View, g) && !uploaded[g.ID] && a.marks[g.ID].To == 0 {
 			groups = append(groups, g.ID)
 		}
 	}

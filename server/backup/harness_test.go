@@ -107,6 +107,18 @@ func simulateAt(t *testing.T, top level.Level, nodes int, f func(*testing.T, *cl
 	})
 }
 
+// raiseTo takes the cluster to an upgrade level. Nodes that know less than this program would stay
+// at level 3 by themselves.
+func (c *cluster) raiseTo(to level.Level) {
+	c.retry(func(ctx context.Context, s *Shipper) error {
+		_, err := s.host.Group(0).Propose(ctx, catalog.RaiseLevel{To: to}.Append(nil))
+		if reached := s.host.View().Level(); err == nil && reached != to {
+			err = fmt.Errorf("the cluster is at level %d", reached)
+		}
+		return err
+	})
+}
+
 var check = testenv.Must
 
 func (c *cluster) wait(d time.Duration) { _ = syncutil.Sleep(c.t.Context(), d) }
@@ -149,6 +161,9 @@ func (c *cluster) startAll() {
 	}
 	for _, s := range c.nodes {
 		<-s.host.Ready()
+	}
+	if c.top >= level.Version08 {
+		c.raiseTo(c.top)
 	}
 }
 

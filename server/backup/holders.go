@@ -190,8 +190,9 @@ func (a *account) checkNoLaterHolder(ctx context.Context, source keyspaceSource,
 		return a.checkNoLaterHolderInEarlierLife(ctx, source.history, revision)
 	}
 	// A keyspace applies its last command just after it has lost its name.
-	noOtherUntil := max(row.Last.NextSince-1, row.Last.Ended, source.chain.end.Last)
-	if next == 0 || (!m.Time.IsZero() && m.Time.UnixMilli() <= noOtherUntil) {
+	noOtherUntil := max(row.Last.NextSince-1, source.chain.end.Last)
+	mayBeEarlier := row.Last.NextSince == 0 || m.Time.UnixMilli() <= noOtherUntil
+	if next == 0 || (!m.Time.IsZero() && mayBeEarlier) {
 		return nil
 	}
 	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+

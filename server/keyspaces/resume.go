@@ -98,8 +98,11 @@ func stillResuming(id flotilla.GroupID) error {
 func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 	id := q.Group
 	frozen, _ := n.host.View().FindGroup(id)
-	if frozen.Name != q.Name || !frozen.Stage().IsSetAside() || frozen.Last.NeedsNoBackup {
+	if frozen.Name != q.Name || !frozen.Stage().IsSetAside() {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: steward.ErrNameMoved}
+	}
+	if frozen.Last.NeedsNoBackup {
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "its deletion waits for no backup, and cannot be taken back"}
 	}
 	if err := n.AdmitKeyspace(ctx); err != nil {
 		return err

@@ -77,3 +77,33 @@ func TestAnswersMakeARound(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckRefusesOnlyWhatMayServeOutOfReach(t *testing.T) {
+	inService, silent := member{}, member{code: wire.CodeUnreachable}
+	outOfService, stateless := member{code: wire.CodeQuarantined}, member{code: wire.CodeConflict}
+	keyspace := catalog.Group{ID: 1, Name: "a", Voters: []wire.NodeID{1, 2, 3}}.Founded()
+	view := &catalog.View{Groups: []catalog.Group{{}, keyspace}}
+	for name, row := range map[string]struct {
+		all       [3]member
+		isRefused bool
+	}{
+		"a majority":     {[3]member{silent, inService, inService}, false},
+		"a minority":     {[3]member{inService, silent, silent}, true},
+		"no quorum":      {[3]member{outOfService, outOfService, silent}, false},
+		"one may serve":  {[3]member{stateless, stateless, silent}, true},
+		"none can serve": {[3]member{stateless, stateless, outOfService}, false},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			c := Closer{
+				Heartbeat:       100 * time.Millisecond,
+				ElectionTimeout: time.Second,
+				Peers:           members{all: row.all},
+				View:            func() *catalog.View { return view },
+			}
+			err := c.Check(t.Context(), 1)
+			if (err != nil) != row.isRefused || (err != nil && wire.CodeOf(err) != wire.CodeUnsafe) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+	}
+}

@@ -44,6 +44,8 @@ type fake struct {
 	bump      int64
 	policy    backup.Terms
 	policyErr error
+	// present describes the keyspace that has the name.
+	present ops.DescribedKeyspace
 	// missing is what is recorded now, and missingAtData what was when the data arrived.
 	missing       []catalog.Missing
 	missingAtData []string
@@ -92,6 +94,9 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 	}
 	if name == ops.ShowUpgrade.Name {
 		return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Nodes: []ops.UpgradeNode{{ID: 1, Level: f.level}}})
+	}
+	if name == ops.Describe.Name {
+		return ops.Describe.EncodeReply(ops.Description{Keyspaces: []ops.DescribedKeyspace{f.present}})
 	}
 	return ops.PlanTrust.EncodeReply(ops.TrustPlan{Bound: f.bound})
 }

@@ -76,14 +76,15 @@ func OfStage(k protocol.KeyspaceStatus) Obstacle {
 		o.Text = "was built by a restore whose end a recovery may have lost, so it may have acknowledged writes"
 		o.Next = phrase.Next("copy_and_look", look)
 	case stage.Replaced:
-		o.Text = "was replaced by a restore or a new copy, and takes no writes"
+		o.Text = "was replaced by a restore or a new copy, and takes no writes; " +
+			"it stays beyond its time while the backup lacks it, or `flotilla status` shows replaced_kept for it"
 		o.Next = phrase.Next("copy_and_look", look+", and `flotilla keyspace set-aside {keyspace}` ends its expiry")
 	case stage.Kept:
 		o.Text = "is kept after it has lost its name, and takes no writes"
 		o.Next = phrase.Next("copy_and_look", look)
 	case stage.Deleting:
-		o.Text = "is deleted, and stays on the nodes until the backup has its last writes"
-		o.Next = phrase.Next("see_status", "nothing, unless `flotilla status` says that the backup fails; "+
+		o.Text = "is deleted, and stays on the nodes until its quorum has confirmed that, and any backup has its last writes"
+		o.Next = phrase.Next("see_status", "nothing, unless `flotilla status` says that the backup fails or the quorum is lost; "+
 			"if the deletion was a mistake, "+look)
 	default:
 		return None

@@ -134,6 +134,10 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 	}
 	plan.notes = q.describeRest(slices.Concat(staying, others), existing)
 	mayBePartial := q.earlier || q.isExact()
+	if !mayBePartial && len(plan.groups) > 1 && chosen[0].Tenant == 0 {
+		plan.notes = append(plan.notes, fmt.Sprintf("groups %v count as one tenant's, because no catalog that can be "+
+			"read tells them apart: for an encrypted backup, give --identity or --group", plan.groups))
+	}
 	switch {
 	case len(chosen) == 0 && !q.isExact():
 		return plan, q.notFound(c, reader, plan.notes)
@@ -229,16 +233,18 @@ func (q *purgeChoice) commandFor(k backup.Namesake) textutil.Command {
 }
 
 // describeRest returns a sentence for each of the keyspaces that stay in the backup.
-func (q *purgeChoice) describeRest(rest []backup.Namesake, existing map[wire.GroupID]protocol.KeyspaceStatus) (notes []string) {
+func (q *purgeChoice) describeRest(
+	rest []backup.Namesake,
+	existing map[wire.GroupID]protocol.KeyspaceStatus,
+) (notes []string) {
 	for _, k := range rest {
 		present, exists := existing[k.Group]
+		also := fmt.Sprintf("the backup also has group %d under the name %s, which may be another tenant's", k.Group, q.name)
 		switch {
 		case q.force: // Nobody has said whether it is deleted.
-			notes = append(notes, fmt.Sprintf("the backup also has group %d under the name %s, which may be another tenant's",
-				k.Group, q.name))
+			notes = append(notes, also)
 		case !exists:
-			notes = append(notes, fmt.Sprintf("the backup also has group %d under the name %s, which may be another tenant's: "+
-				"`%s` purges that", k.Group, q.name, q.commandFor(k)))
+			notes = append(notes, fmt.Sprintf("%s: `%s` purges that", also, q.commandFor(k)))
 		case present.Name != q.name:
 			notes = append(notes, fmt.Sprintf("group %d stays in the backup, because it is not deleted", k.Group))
 		}
@@ -265,7 +271,8 @@ func (q *purgeChoice) notDeleted(staying, all []backup.Namesake, existing map[wi
 	var steps []string
 	for _, k := range all {
 		_, exists := existing[k.Group]
-		if step := fmt.Sprintf("'%s' purges a deleted one", q.commandFor(k)); k.HasData && !exists && !slices.Contains(steps, step) {
+		step := fmt.Sprintf("'%s' purges a deleted one", q.commandFor(k))
+		if k.HasData && !exists && !slices.Contains(steps, step) {
 			steps = append(steps, step)
 		}
 	}

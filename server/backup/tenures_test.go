@@ -1,0 +1,271 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
+	"flotilla/quictransport/pki"
+	"flotilla/server/backup/internal/records"
+)
+
+// trust has the keyspace name trust a new CA, and returns that.
+func (c *cluster) trust(name string) catalog.Authority {
+	c.t.Helper()
+	ca, err := pki.CreateCA("tenant")
+	check(c.t, err)
+	check(c.t, c.nodes[1].host.Admin().TrustAuthorities(c.t.Context(), name, ca.Certificate))
+	return catalog.Authority(ca.Certificate.Raw)
+}
+
+// expectTrust checks which CAs a restore of the group g gives the name "a".
+func (c *cluster) expectTrust(g flotilla.GroupID, want ...catalog.Authority) {
+	c.t.Helper()
+	policy, err := c.reader().Terms(c.t.Context(), "a", g)
+	if err != nil || !slices.Equal(policy.Access.Authorities, want) || policy.Access.Suspended {
+		c.t.Errorf("group %d trusts %d CAs, and is suspended: %t, %v; want %d others",
+			g, len(policy.Access.Authorities), policy.Access.Suspended, err, len(want))
+	}
+}
+
+func TestPolicyPassesOnlyWithinATenant(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		replaced := c.createBackedUp("a")
+		c.trust("a")
+		successor := c.replace(c.nodes[1], "a", replaced).Group
+		check(t, c.nodes[1].host.Admin().DistrustAuthorities(t.Context(), "a"))
+		last := c.trust("a")
+		c.delete("a")
+
+		later := c.create("a")
+		others := c.trust("a")
+		c.wait(2 * shipInterval)
+		c.expectTrust(replaced, last)
+		c.delete("a")
+		c.expectTrust(replaced, last)
+		c.expectTrust(successor, last)
+		c.expectTrust(later, others)
+	})
+}
+
+// No time passes between the two commands, so no round saves a catalog between them.
+func TestDeletionSavesAWithdrawalOfTrust(t *testing.T) {
+	for _, isForced := range []bool{false, true} {
+		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+			g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+			c.trust("a")
+			c.wait(2 * shipInterval)
+			check(t, admin.DistrustAuthorities(t.Context(), "a"))
+			if isForced {
+				check(t, admin.ForceDeleteKeyspace(t.Context(), "a"))
+			} else {
+				check(t, admin.DeleteKeyspace(t.Context(), "a"))
+			}
+			c.wait(2 * shipInterval)
+			c.expectTrust(g)
+		})
+	}
+}
+
+func TestDeletedKeyspaceTakesItsPolicyToANewPlace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, _ := c.writeInOutage()
+		ca := c.trust("a")
+		c.delete("a")
+		c.moveBackup()
+		c.wait(2 * shipInterval)
+		c.expectKept(g, false)
+		c.expectTrust(g, ca)
+	})
+}
+
+func TestEveryBackupGetsAKeptKeyspace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		kept := c.create("a")
+		last := c.apply(kept, put("k", "kept", 0))
+		c.setAside("a")
+		c.wait(time.Minute)
+		present := c.apply(c.create("a"), put("k", "present", 0))
+		c.configure(catalog.Backup{})
+
+		state, err := c.reader().RestoreNamesake(t.Context(), "a", kept, Moment{})
+		check(t, err)
+		check(t, state.Close())
+		if state.Revision != last.revision {
+			t.Errorf("the kept keyspace ends at revision %d, want %d", state.Revision, last.revision)
+		}
+		c.expect("a", Moment{}, present)
+		// The next tenant had the name then, and its backup begins later.
+		if got, err := c.restored("a", Moment{Time: present.time}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("a time before the backup began gives revision %d: %v", got.revision, err)
+		}
+		if _, err := c.reader().Saved(t.Context(), present.time); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("a restore of the cluster to that time gives %v", err)
+		}
+
+		c.sort()
+		check(t, os.RemoveAll(c.files(fmt.Sprint("keyspaces/a/", kept))[0]))
+		if _, faults := c.verify(); faults == nil {
+			t.Error("the verification does not miss the kept keyspace")
+		}
+		c.audit()
+		c.wait(2 * shipInterval)
+		if _, faults := c.verify(); faults != nil {
+			t.Errorf("after an audit: %v", faults)
+		}
+	})
+}
+
+func TestRestoreRefusesAHolderWhoseNextOneItLacks(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		kept := c.createBackedUp("a")
+		last := c.apply(kept, put("k", "kept", 0))
+		c.setAside("a")
+		c.apply(c.create("a"), put("k", "later", 0))
+		c.delete("a")
+		c.moveBackup()
+
+		_, err := c.restored("a", Moment{})
+		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), fmt.Sprint("--group ", kept)) {
+			t.Errorf("the latest state gives %v", err)
+		}
+		c.expectRevision("a", Moment{Revision: last.revision}, last.revision)
+	})
+}
+
+func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		old := c.createBackedUp("a")
+		c.replace(c.nodes[1], "a", old)
+		c.wait(shipInterval + time.Second)
+
+		began := time.Now()
+		state, err := c.reader().RestoreNamesake(t.Context(), "a", old, Moment{})
+		check(t, err)
+		check(t, state.Close())
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the restore has taken %v", took)
+		}
+	})
+}
+
+// All three lose the name between two saved catalogs, and their times say the opposite.
+func TestTenuresOrderHoldersAgainstTheClocks(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		first, _ := c.writeInOutage()
+		c.setAside("a")
+		second := c.create("a")
+		third := c.replace(c.nodes[1], "a", second).Group
+		c.delete("a")
+		c.setBucketUp(true)
+		c.wait(4 * shipInterval)
+
+		a, err := c.reader().readAccount(t.Context(), question{names: []string{"a"}})
+		check(t, err)
+		for i, history := range a.histories {
+			for p := range history.pieces {
+				history.pieces[p].First -= int64(i) * dayMillis
+			}
+		}
+		check(t, a.sortByHolder(t.Context(), a.histories))
+		var got []flotilla.GroupID
+		for _, history := range a.histories {
+			got = append(got, history.id().Group)
+		}
+		if want := []flotilla.GroupID{first, second, third}; !slices.Equal(got, want) {
+			t.Errorf("the holders are %v, want %v", got, want)
+		}
+	})
+}
+
+func TestDeletionOfAKeyspaceThatIsSetAsideWaitsForTheBackup(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g, last := c.writeInOutage()
+		c.setAside("a")
+		keptAs, admin := "a"+stage.ReplacedSuffix(g), c.nodes[1].host.Admin()
+		for range 2 {
+			if said := c.saidBy(admin.DeleteKeyspace, keptAs); !strings.Contains(said, "revisions 3 to 3") {
+				t.Errorf("the deletion says %q", said)
+			}
+		}
+		c.expectKept(g, true)
+		c.setBucketUp(true)
+		c.wait(4 * shipInterval)
+		c.expectKept(g, false)
+		c.expectRevision("a", Moment{}, last.revision)
+	})
+}
+
+func TestScriptsDeleteDuringAnOutageAtLevel8(t *testing.T) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
+		old, _ := c.writeInOutage()
+		successor, admin := c.replace(c.nodes[1], "a", old).Group, c.nodes[1].host.Admin()
+		for _, name := range []string{"a" + stage.ReplacedSuffix(old), "a", "a", "a" + stage.DeletedSuffix(successor)} {
+			if said := c.saidBy(admin.DeleteKeyspace, name); !strings.Contains(said, "the nodes keep") {
+				t.Errorf("the deletion of %s says %q", name, said)
+			}
+		}
+		c.expectKept(successor, true)
+	})
+}
+
+func TestTenantWithTheNameOfADeletionDoesNotStopIt(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		squatter := c.create("a" + stage.DeletedSuffix(g))
+		c.delete("a")
+		if view := c.nodes[1].host.View(); view.StageOf(g) != stage.Deleted || view.StageOf(squatter) != stage.Live {
+			t.Errorf("the keyspaces are %v", view.Keyspaces())
+		}
+	})
+}
+
+func TestNamesakesRememberAPurgedTenant(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		first := c.createBackedUp("a")
+		restored := c.replace(c.nodes[1], "a", first).Group
+		c.delete("a")
+		second := c.create("a")
+		view := c.nodes[1].host.View()
+		want := []Namesake{
+			{first, view.TenantOf(first), true},
+			{restored, view.TenantOf(first), true},
+			{second, view.TenantOf(second), true},
+		}
+		c.delete("a")
+
+		for range 2 {
+			if got, err := c.reader().Namesakes(t.Context(), "a"); err != nil || !slices.Equal(got, want) {
+				t.Errorf("%+v, %v; want %+v", got, err, want)
+			}
+			_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{second})
+			check(t, err)
+			want[2].HasData = false
+		}
+	})
+}
+
+func TestOnlyASuccessorHasATemporaryName(t *testing.T) {
+	end := func(g flotilla.GroupID) []groupEnd {
+		return []groupEnd{{last: piece{Extent: records.Extent{Group: g}}}}
+	}
+	ends := map[string][]groupEnd{
+		"photo-restoring-app": end(2),
+		"db":                  end(3),
+		"db-restoring-backup": end(4),
+		"db-restoring-abcdef": end(3),
+	}
+	for name := range ends {
+		if got := isTemporaryName(ends, name); got != (name == "db-restoring-abcdef") {
+			t.Errorf("%s is temporary: %t", name, got)
+		}
+	}
+}

@@ -63,5 +63,6 @@ func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 func TestSuccessorThatIsKeptGetsNoName(t *testing.T) {
 	c, _ := withSuccessor(t)
 	reachLevel8(t, c)
+	swap := Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}
 	wantOutcomes(t, apply(t, c, 1, Keep{4}, swap), Done, RefusedInvalid)
 }

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -68,6 +69,23 @@ func (a *account) tenantOf(row *savedRow) uint64 {
 // has no history. Its row is zero if there is none.
 func (a *account) laterWithoutData(ctx context.Context, name string, last *savedRow) (savedRow, error) {
 	stored := a.byID()
+	lastIn := func(c savedCatalog) (latest savedRow) {
+		after := last
+		for g := range c.Live() {
+			// A deletion ends once a catalog has its row, so the newest may not show that end yet.
+			now := a.newest.StageOf(g.ID)
+			isGone := g.OwnName() == name && (now == stage.Deleted || now == stage.Deleting)
+			row := savedRow{Group: *g, in: c}
+			if isGone && stored[records.HistoryID{Name: name, Group: g.ID}] == nil && row.isAfter(after) {
+				latest, after = row, &row
+			}
+		}
+		return latest
+	}
+	if row := lastIn(a.newest); row.Name != "" {
+		return row, nil
+	}
+
 	catalogs, searched := a.usableCatalogs(), 0
 	for i := len(catalogs) - 2; i >= 0 && searched < maxSearchedDeletions; i-- {
 		// The deletionMark in a key may be one catalog late (see addSnapshots).
@@ -82,12 +100,8 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 			return savedRow{}, err
 		}
 
-		for g := range c.Live() {
-			row := savedRow{Group: *g, in: c}
-			isGone := g.OwnName() == name && isDeleted(a.newest.View, g.ID)
-			if isGone && stored[records.HistoryID{Name: name, Group: g.ID}] == nil && row.isAfter(last) {
-				return row, nil
-			}
+		if row := lastIn(c); row.Name != "" {
+			return row, nil
 		}
 		if holder, _ := c.Keyspace(name); holder == last.ID {
 			break // All earlier catalogs have earlier holders.

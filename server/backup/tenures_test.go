@@ -240,9 +240,11 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 			{restored, view.TenantOf(first), true},
 			{second, view.TenantOf(second), true},
 		}
-		c.delete("a")
+		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 
-		for range 2 {
+		// At first, no catalog has been saved since the deletion has ended.
+		for _, pause := range []time.Duration{0, 0, 2 * shipInterval} {
+			c.wait(pause)
 			if got, err := c.reader().Namesakes(t.Context(), "a"); err != nil || !slices.Equal(got, want) {
 				t.Errorf("%+v, %v; want %+v", got, err, want)
 			}

@@ -127,7 +127,7 @@ func describe(c connect.Connection, names []string, byTenant bool) (subjects []S
 
 // AfterPurge finds the places of a keyspace whose groups were removed from the backup. c has no
 // Client if the backup was read without its cluster. otherLives are those at the purged place.
-func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLives []string) (sentences []string) {
+func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLives, place []string) (sentences []string) {
 	var left ops.LeftLives
 	if c.Client == nil {
 		unasked := "no node was asked, and one may have set data of " + s.Name + " aside: see `flotilla aside list`"
@@ -142,8 +142,10 @@ func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLiv
 	// Any other life may be that of an unrelated cluster, so no purge is advised for it.
 	for _, life := range otherLives {
 		if !slices.ContainsFunc(left.Lives, func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == life }) {
-			sentences = append(sentences, fmt.Sprintf("the backup has another history, life %s, which is not purged: "+
-				"see 'flotilla backup list %s --life %.8s'", life, s.Name, life))
+			look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.Name}, place)
+			look = append(look, "--life", fmt.Sprintf("%.8s", life))
+			sentences = append(sentences,
+				fmt.Sprintf("the backup has another history, life %s, which is not purged: see '%s'", life, look))
 		}
 	}
 	return sentences

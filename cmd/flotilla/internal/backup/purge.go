@@ -50,7 +50,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		plan, err := choice.plan(c, reader)
 		if exit.HasCause[nothingToPurge](err) {
 			// A repeated purge must still say where the data may be.
-			sh.PrintNotes(aside.AfterPurge(c, plan.subject, plan.gone, nil))
+			sh.PrintNotes(aside.AfterPurge(c, plan.subject, plan.gone, nil, nil))
 		}
 		if err != nil {
 			return err
@@ -91,7 +91,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")
 		}
 		sh.PrintNotes(plan.notes)
-		sh.PrintNotes(aside.AfterPurge(c, plan.subject, slices.Concat(plan.groups, plan.gone), others))
+		sh.PrintNotes(aside.AfterPurge(c, plan.subject, slices.Concat(plan.groups, plan.gone), others, choice.place))
 		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
 			choice.name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})

@@ -41,6 +41,8 @@ type purgeChoice struct {
 	earlier, force bool
 	// source has the flags that chose the backup, for the commands that are advised.
 	source []string
+	// place is source without the life.
+	place []string
 }
 
 func readPurgeChoice(s *cmdline.Settings) purgeChoice {
@@ -73,6 +75,9 @@ func readPurgeChoice(s *cmdline.Settings) purgeChoice {
 	for _, flag := range []string{"from", "s3-endpoint", "s3-region", "credentials", "cluster-id", "life", "identity"} {
 		if x := s.Find(flag); x.Origin == cmdline.FromFlag {
 			choice.source = append(choice.source, "--"+flag, x.Value)
+			if flag != "life" {
+				choice.place = append(choice.place, "--"+flag, x.Value)
+			}
 		}
 	}
 	return choice

@@ -317,6 +317,7 @@ func missingInCatalog(r *disaster.Result) string {
 func checksAfterRecovery(r *disaster.Result) (steps []string) {
 	if !r.KeptQuorum {
 		steps = append(steps, "after the recovery, check 'keyspace list', 'keyspace access NAME', 'cert revoked' and 'cluster get', and repeat the changes that are missing")
+		steps = append(steps, "a keyspace that was replaced or being deleted may be kept now, and then stays until you delete it again: see 'keyspace list'")
 	}
 	if len(r.Unknown) > 0 {
 		steps = append(steps, fmt.Sprintf(

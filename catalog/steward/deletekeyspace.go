@@ -151,7 +151,12 @@ func (s *Steward) finishAfterBackup(ctx context.Context, id wire.GroupID) (Backu
 		return BackupLag{}, nameMoved(id)
 	}
 
-	isRetired := s.isRetired(ctx, id) || s.retire(ctx, id)
+	isRetired := s.isRetired(ctx, id)
+	if !isRetired && s.cfg.CheckClosable != nil {
+		// The check opens the reserve of a full disk. The lag says what it would say.
+		_ = s.cfg.CheckClosable(ctx, id)
+	}
+	isRetired = isRetired || s.retire(ctx, id)
 	lag := s.backupLag(ctx, id)
 	if !lag.Confirmed || lag.Lacks != "" {
 		return lag, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the backup " + lag.describe()}

@@ -65,6 +65,15 @@ func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	return out.err
 }
 
+// ExpectClosing lets the local replica of a group use the log's reserve for a while, as CloseGroup
+// does. Entries that wait for disk space are then stored, so that the group has a leader and
+// answers the reads that precede its deletion. It is exported for flotilla's own packages.
+func (e *Engine) ExpectClosing(id wire.GroupID) {
+	if _, err := e.group(id); err == nil {
+		e.log.markClosing(id)
+	}
+}
+
 func (g *group) closed() bool {
 	fault := g.fault.Load()
 	return fault != nil && fault.Cause == ErrGroupClosed

@@ -63,6 +63,29 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 	})
 }
 
+// A command that waits for space costs its group the leader, and a deletion needs one for a read.
+func TestGroupThatExpectsClosingAnswersReadsOnFullDisks(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0, 1)
+		c.startAll()
+		leader := c.leader(1)
+		for _, n := range c.nodes {
+			n.log.onCommit(onlyReserve)
+		}
+		if _, err := leader.engine.Propose(timeoutCtx(10*time.Second), 1, []byte("finds no space")); err == nil {
+			t.Fatal("a full disk has taken a command")
+		}
+
+		for _, n := range c.nodes {
+			n.engine.ExpectClosing(1)
+		}
+		time.Sleep(10 * time.Second)
+		if _, err := c.leader(1).engine.Query(timeoutCtx(time.Second), 1, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // Group 0 resumes at a follower, however many entries of other groups wait there for space.
 func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

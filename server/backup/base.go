@@ -308,6 +308,14 @@ func catalogsDiffer(was, now *catalog.View) bool {
 // snapshot is made, but the snapshot's log index is known only afterwards. So the key has the index
 // that was applied just before.
 func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID) (key string, _ error) {
+	// The keys order the catalogs. A node that has just restarted would choose one from its old
+	// state, and then store the present state under it. Settings brings its catalog up to date.
+	if id == wire.MetadataGroup {
+		if _, err := s.host.Admin().Settings(ctx); err != nil {
+			return "", fmt.Errorf("group %d: %w", id, err)
+		}
+	}
+
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()
 	e := records.Extent{Kind: records.KindSnapshot, Group: id, To: r.Applied, First: now, Last: now}

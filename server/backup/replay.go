@@ -50,6 +50,9 @@ type State struct {
 	// Time is the time of the last command in the state. If no command was replayed, it is the time
 	// of the base.
 	Time time.Time
+	// Began is the earliest time at which the reader has seen the group with the name. The keyspace
+	// may be older.
+	Began time.Time
 	// Latest is set if the backup has no later state of this group.
 	Latest bool
 	// Complete is the time up to which the keyspace is known to have had this state. A write after
@@ -141,6 +144,7 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	if err != nil {
 		return nil, err
 	}
+	s.Began = timeAt(source.history.began())
 
 	// The remaining checks look for lost changes after the end of the backup. Such changes do not
 	// matter if the replay has stopped before the end, or if a revision was asked for.

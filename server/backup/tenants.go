@@ -11,10 +11,6 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// maxSearchedDeletions is in how many catalogs Namesakes looks for a keyspace that is purged. A
-// purge is repeated soon or not at all, so the newest ones are enough.
-const maxSearchedDeletions = 64
-
 // Namesake is a keyspace that has had a name. It is exported for flotilla's own packages.
 type Namesake struct {
 	Group wire.GroupID
@@ -86,13 +82,12 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 		return row, nil
 	}
 
-	catalogs, searched := a.usableCatalogs(), 0
-	for i := len(catalogs) - 2; i >= 0 && searched < maxSearchedDeletions; i-- {
+	catalogs := a.usableCatalogs()
+	for i := len(catalogs) - 2; i >= 0; i-- {
 		// The deletionMark in a key may be one catalog late (see addSnapshots).
 		if catalogs[i].Revision == catalogs[min(i+2, len(catalogs)-1)].Revision {
 			continue
 		}
-		searched++
 		c, err := a.readOlderCatalog(ctx, catalogs[i])
 		if isPieceError(err) {
 			continue
@@ -103,8 +98,8 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 		if row := lastIn(c); row.Name != "" {
 			return row, nil
 		}
-		if holder, _ := c.Keyspace(name); holder == last.ID {
-			break // All earlier catalogs have earlier holders.
+		if at := c.StageOf(last.ID); at != stage.Deleted && !at.HasLostName() {
+			break // All earlier catalogs have only earlier holders.
 		}
 	}
 	return savedRow{}, nil

@@ -20,6 +20,7 @@ func (c *Closer) checkHere(_ context.Context, _ wire.NodeID, id wire.GroupID) (n
 	if !isHere {
 		return none, &wire.Error{Code: wire.CodeUnknownGroup, Group: id}
 	}
+	c.Engine.ExpectClosing(id)
 	return none, recode(id, replica.Err)
 }
 
@@ -27,6 +28,9 @@ func (c *Closer) checkHere(_ context.Context, _ wire.NodeID, id wire.GroupID) (n
 // majority of the voters of group id is in service and in reach, or if the group can never take a
 // write again. Otherwise a majority may be serving out of reach, and the error has CodeUnsafe. It
 // implements steward.Config.CheckClosable.
+//
+// Like Close, it lets the replicas use the reserve of a full disk for a while. Otherwise the seal
+// of a deletion would wait for space, and cost the group its leader.
 func (c *Closer) Check(ctx context.Context, id wire.GroupID) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()

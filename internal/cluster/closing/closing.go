@@ -33,6 +33,7 @@ type Engine interface {
 	LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error
 	TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
+	ExpectClosing(wire.GroupID)
 }
 
 // Closer closes groups from any node. All fields are required, and the methods are safe for

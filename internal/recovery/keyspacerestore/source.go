@@ -27,8 +27,8 @@ type Source struct {
 	policy func(context.Context) (backup.Terms, error)
 	// bump returns the bump. live is the revision of the running keyspace, or 0 if that is unknown.
 	bump func(ctx context.Context, live int64) (int64, error)
-	// savedAt is a time at which the keyspace has had the saved state.
-	savedAt time.Time
+	// hadNameAt is the earliest time at which the saved keyspace is known to have had its name.
+	hadNameAt time.Time
 	// ownGroup is the group with that state, if it is one of this cluster, and otherwise 0.
 	ownGroup wire.GroupID
 }
@@ -67,8 +67,8 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 		ownGroup = state.Group
 	}
 	return Source{
-		savedAt:  state.Time,
-		ownGroup: ownGroup,
+		hadNameAt: state.Began,
+		ownGroup:  ownGroup,
 		policy: func(ctx context.Context) (backup.Terms, error) {
 			policy, err := b.Terms(ctx, name, state.Group)
 			if own {
@@ -85,7 +85,7 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 // FromArchive returns the Source for the group id in an archive. It has no bump function, because
 // an archive shows a single point in time and does not know which revisions came later.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
-	return Source{savedAt: saved.Manifest().Saved, policy: func(context.Context) (backup.Terms, error) {
+	return Source{hadNameAt: saved.Manifest().Saved, policy: func(context.Context) (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)
 		// Wishes are the keyspace's settings. Shared lists the trusted CAs that also had clients of
 		// other keyspaces, and Routes has the records that keep those clients out of this keyspace.

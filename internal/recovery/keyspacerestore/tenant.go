@@ -53,8 +53,10 @@ func (a *applier) checkSameClients(ctx context.Context, source Source) error {
 		access.Authorities = append(access.Authorities, catalog.Authority(ca.DER))
 	}
 	var newcomers []string
-	// A revocation ends the name's certificates. Those that work now were issued after it.
-	if r, found := revoked.Find(catalog.RevokedKeyspace, a.name); found && int64(r.At) >= source.savedAt.Unix() {
+	// The certificates that work now were issued after the last revocation. If that is older than
+	// the saved keyspace, they are its own. It may precede the saved state, though: a tenant is
+	// often locked out some time before it is deleted.
+	if r, found := revoked.Find(catalog.RevokedKeyspace, a.name); found && int64(r.At) >= source.hadNameAt.Unix() {
 		newcomers = append(newcomers, "the holders of the certificates that were issued since those of the name were revoked")
 	}
 	if access.IsZero() && newcomers == nil {

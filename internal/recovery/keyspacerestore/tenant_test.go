@@ -15,7 +15,7 @@ import (
 
 // The saved state is that of tenant 1, which trusted the CA "first". Tenant 2 has the name now.
 func TestRestoreInPlaceOpensKeysToNobodyNew(t *testing.T) {
-	savedAt := time.Unix(1000, 0)
+	began := time.Unix(1000, 0)
 	trusts := func(ca string) func(*fake, *Request) {
 		return func(f *fake, _ *Request) { f.present.Trust = []ops.TrustedCA{{DER: []byte(ca)}} }
 	}
@@ -47,7 +47,7 @@ func TestRestoreInPlaceOpensKeysToNobodyNew(t *testing.T) {
 		f := &fake{live: 7, level: level.Top, present: ops.DescribedKeyspace{Tenant: 2}}
 		f.policy = backup.Terms{Tenant: 1, Access: catalog.Access{Authorities: []catalog.Authority{"first"}}}
 		q := f.request()
-		q.Source = FromBackup(f, "a", &backup.State{Group: 3, Time: savedAt}, true)
+		q.Source = FromBackup(f, "a", &backup.State{Group: 3, Began: began, Time: began.Add(time.Hour)}, true)
 		for _, step := range c.arrange {
 			step(f, &q)
 		}

@@ -151,6 +151,7 @@ type (
 		Canceled bool
 		Token    string
 		Hash     uint32
+		TTL      int64 `json:",string"`
 	}
 )
 
@@ -195,6 +196,9 @@ func callEtcd(ctx context.Context, addr, keyspace, token, path string, request f
 		}
 		if err := decoder.Decode(&message); err != nil || message.Result.Canceled {
 			return etcdAnswer{}, fmt.Errorf("canceled, or %v", err)
+		}
+		if path == "lease/keepalive" { // a stream, like a watch
+			return message.Result, nil
 		}
 		if path != "watch" {
 			return message.etcdAnswer, nil

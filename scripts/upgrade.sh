@@ -71,6 +71,10 @@ build_old() {
 
 # Prints the tests that apply to the version of $ref, besides OlderBackupRestores.
 tests() {
+	if git merge-base --is-ancestor "$v08" "$ref"; then
+		printf 'SetAsideKeyspacesUpgrade|'
+		! $all || printf 'SetAsideKeyspacesStayInTheBackup|'
+	fi
 	if ! $all; then
 		echo UpgradeCanBeUndone
 	elif git merge-base --is-ancestor "$v03" "$ref"; then

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -147,4 +148,34 @@ func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
 		}
 	}
 	ts.Fatalf("never %d matches of %q; last error: %v", count, args[1], err)
+}
+
+// printedCommand finds a command of flotilla that a message names, in backticks or in quotes.
+var printedCommand = regexp.MustCompile("`(flotilla [^`]+)`|'(flotilla [^']+)'")
+
+// cmdAdvice is "advice FILE REGEXP...": the last program has printed one command for each REGEXP,
+// and no other. They are written to FILE1, FILE2 and so on, as scripts that pass their arguments
+// on, so that "exec sh FILE1 --yes" runs the first word for word.
+func cmdAdvice(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) == 0 {
+		ts.Fatalf("usage: advice file [regexp...]")
+	}
+	var commands []string
+	for _, match := range printedCommand.FindAllStringSubmatch(ts.ReadFile("stdout")+ts.ReadFile("stderr"), -1) {
+		commands = append(commands, match[1]+match[2])
+	}
+	slices.Sort(commands)
+	commands = slices.Compact(commands)
+
+	for i, pattern := range args[1:] {
+		found := slices.IndexFunc(commands, regexp.MustCompile("^flotilla "+pattern+"$").MatchString)
+		if found < 0 {
+			ts.Fatalf("no command %q among %q", pattern, commands)
+		}
+		ts.Check(os.WriteFile(ts.MkAbs(fmt.Sprint(args[0], i+1)), []byte(commands[found]+` "$@"`), 0o600))
+		commands = slices.Delete(commands, found, found+1)
+	}
+	if len(commands) > 0 {
+		ts.Fatalf("the script does not expect the commands %q", commands)
+	}
 }

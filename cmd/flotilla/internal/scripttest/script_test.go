@@ -49,6 +49,7 @@ func TestScripts(t *testing.T) {
 			"poll":   cmdPoll,
 			"http":   cmdHTTP,
 			"notify": cmdNotify,
+			"advice": cmdAdvice,
 		},
 		UpdateScripts: os.Getenv("UPDATE_SCRIPTS") != "",
 	})

@@ -280,7 +280,8 @@ func (s *stagedCluster) restoreEach(t *testing.T, keyspaces ...*stagedKeyspace) 
 	t.Helper()
 	for _, k := range keyspaces {
 		name := s.newName("restored")
-		s.mustCommand(t, "keyspace", "restore", k.savedAs, "--group", fmt.Sprint(k.group), "--as", name, "--from", s.place)
+		group := fmt.Sprint(k.group)
+		s.mustCommand(t, "keyspace", "restore", k.savedAs, "--group", group, "--as", name, "--from", s.place)
 		s.expectKeys(t, name, k)
 	}
 }

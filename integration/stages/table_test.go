@@ -24,7 +24,7 @@ const (
 	refused outcome = "is refused"
 	same    outcome = "leaves it as it is"
 
-	// The keyspace is no longer in the cluster. If it has had its name, the backup has all its keys.
+	// The cluster no longer has it. If it has had its name, the backup has all its keys.
 	gone outcome = "removes it"
 	// The keyspace is gone from the cluster, and so are its keys from the backup.
 	erased outcome = "removes it, also from the backup"
@@ -72,7 +72,7 @@ var operations = [...]struct {
 //   - resumed: the cluster is at upgrade level 8.
 //   - deleting: the backup has an outage, and lacks the last write.
 var table = map[stage.Stage][len(operations)]outcome{
-	//               delete, resume, restore over it, restore from it, copy, recover, standby, retention
+	// delete, resume, restore over it, restore from it, copy, recover, standby, retention
 	stage.None:      {unknown, unknown, created, unknown, unknown, same, noCopy, same},
 	stage.Importing: {gone, unknown, refused, unknown, unknown, gone, noCopy, same},
 	stage.Building:  {gone, revived, refused, unknown, allKeys, same, noCopy, erased},

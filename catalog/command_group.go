@@ -145,7 +145,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	}
 	g.Tenant = s.newTenant(&g)
 	s.putGroup(g)
-	s.beginTenure(g.Name, g.ID, c.At)
+	s.beginTenure(g.Name, g.ID, c.At, false)
 	return Result{Done, uint64(id)}
 }
 

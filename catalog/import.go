@@ -112,7 +112,7 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 		g, _ := s.FindGroup(c.ID)
 		s.putGroup(g.setAside(g.Name, c.Until))
 	} else if c.Made {
-		s.beginTenure(i.Name, i.ID, c.At)
+		s.beginTenure(i.Name, i.ID, c.At, false)
 	}
 	return Result{Done, s.Topology.Version}
 }

@@ -28,6 +28,8 @@ type Tenure struct {
 	// NextSince is the time of that, in Unix milliseconds, or 0 if it is not known.
 	Next      wire.GroupID
 	NextSince int64
+	// NextIsSuccessor says that Next has got the name by a Swap, and so may be the same tenant's.
+	NextIsSuccessor bool
 	// NeedsNoBackup says that the keyspace was deleted while the cluster had no backup. Its
 	// deletion waits for none, and cannot be taken back.
 	NeedsNoBackup bool
@@ -39,6 +41,7 @@ func (t *Tenure) equal(o *Tenure) bool {
 		t.Access.Equal(o.Access) &&
 		t.Next == o.Next &&
 		t.NextSince == o.NextSince &&
+		t.NextIsSuccessor == o.NextIsSuccessor &&
 		t.NeedsNoBackup == o.NeedsNoBackup
 }
 
@@ -60,7 +63,7 @@ func (s *pendingView) endTenure(g Group, at int64) Group {
 
 // beginTenure notes in the row of the last keyspace that has lost name, if that still exists, that
 // the keyspace id has got it at the time at.
-func (s *pendingView) beginTenure(name string, id wire.GroupID, at int64) {
+func (s *pendingView) beginTenure(name string, id wire.GroupID, at int64, isSuccessor bool) {
 	if name == "" || !s.recordsTenures() {
 		return
 	}
@@ -68,6 +71,7 @@ func (s *pendingView) beginTenure(name string, id wire.GroupID, at int64) {
 		if g := &s.Groups[i]; g.FormerName == name && g.Last.Next == 0 && g.Stage().HasLostName() {
 			followed := *g
 			followed.Last.Next, followed.Last.NextSince = id, at
+			followed.Last.NextIsSuccessor = isSuccessor
 			s.putGroup(followed)
 		}
 	}

@@ -53,6 +53,9 @@ func TestTenureNamesOnlyTheNextHolder(t *testing.T) {
 		Done, Done, Done)
 
 	first, second := wantStage(t, c, 3, stage.Kept).Last, wantStage(t, c, 5, stage.Replaced).Last
+	if first.NextIsSuccessor || !second.NextIsSuccessor {
+		t.Errorf("only a swap gives the name to a successor: %+v, %+v", first, second)
+	}
 	if first.Next != 5 || first.NextSince != 6000 || second.Next != 4 || second.NextSince != 7000 || first.Order >= second.Order {
 		t.Errorf("the tenures are %+v and %+v", first, second)
 	}

@@ -161,7 +161,9 @@ func (s *Steward) finishAfterBackup(ctx context.Context, id wire.GroupID) (Backu
 	if !lag.Confirmed || lag.Lacks != "" {
 		return lag, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the backup " + lag.describe()}
 	}
-	// A full disk takes no retirement, but has a reserve for the entry that closes a group.
+	// A full disk takes no retirement, but has a reserve for the entry that closes a group. If the
+	// seal has failed too, a node with a stale catalog could get a write in before that entry. The
+	// backup would lack it, as below upgrade level 9.
 	if !isRetired && s.cfg.Close != nil {
 		if err := s.closeGroup(ctx, id); err != nil {
 			return lag, err

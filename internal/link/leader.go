@@ -169,6 +169,9 @@ func (m *Manager) checkRunnerExpected(ctx context.Context, id flotilla.GroupID, 
 	}
 	// A group has a FormerName once another group has taken over its name.
 	if g, _ := m.host.View().FindGroup(id); g.FormerName != "" && !(evenIfPaused && l.HasOnlyAbortedAttempts()) {
+		if g.WasResumed() {
+			return conflictf("its link has ended when it was set aside: `flotilla keyspace copy` makes a keyspace without one")
+		}
 		return conflictf("a newer copy has replaced the keyspace: try again")
 	}
 	pausedRunnerServes := evenIfPaused && l.MayHaveStrayFence()

@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"sort"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/recovery"
@@ -186,7 +187,8 @@ func (a *account) checkNoLaterHolder(ctx context.Context, source keyspaceSource,
 		return err
 	}
 	next := row.Last.Next
-	if next == 0 && row.Last.Order == 0 && m.Time.IsZero() {
+	// A recovery may have lost the change that has noted the next holder.
+	if next == 0 && m.Time.IsZero() {
 		return a.checkNoLaterHolderInEarlierLife(ctx, source.history, revision)
 	}
 	// A keyspace applies its last command just after it has lost its name.
@@ -198,6 +200,38 @@ func (a *account) checkNoLaterHolder(ctx context.Context, source keyspaceSource,
 	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+
 		"look at the other lives and places of the backup, or take group %[4]d with --group %[4]d --as NEW",
 		ErrNoMoment, next, id.Name, id.Group)
+}
+
+// checkNoLaterHolderInEarlierLife fails if history is that of a deleted keyspace which has waited
+// for the backup into this life, and an earlier life seems to have a later holder of its name. The
+// deletion of that holder may have ended first, and then this life has nothing of it.
+func (a *account) checkNoLaterHolderInEarlierLife(ctx context.Context, history *keyspaceHistory, revision int64) error {
+	// The base of a waiting deletion ends at that deletion (baseOf), and so before its life began.
+	bases := history.ofKind(records.KindBase)
+	if len(bases) == 0 || bases[0].Last >= a.life.began || standingOf(a.newest.View, history.id()) != formerHolder {
+		return nil
+	}
+	// The catalog rounds the time of a deletion up to a second.
+	deletedAfter := timeAt(bases[0].Last).Add(-time.Second)
+	id := history.id()
+	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this life", revision, id.Group)
+
+	lives, err := a.lineage(ctx)
+	if err != nil {
+		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
+	}
+	for _, life := range lives[1:] {
+		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, id.Name)
+		if err != nil {
+			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, id.Name, err, orTakeThisOne)
+		}
+		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
+			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier life at %s; "+
+				"--life %s gives it, and %s",
+				ErrNoMoment, id.Name, last.Group, formatTime(last.Time.UnixMilli()), last.Life, orTakeThisOne)
+		}
+	}
+	return nil
 }
 
 // lostSuccessor returns the group that has a name in the saved catalog, if the backup has no base

@@ -3,13 +3,10 @@ package backup
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sort"
-	"time"
 
 	"flotilla/catalog"
-	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -97,36 +94,4 @@ func orderWaitingDeletions(holders []holder, deletedAt []int64) {
 			holders[h].began = beginnings[i] + int64(i) // The addition breaks ties.
 		}
 	}
-}
-
-// checkNoLaterHolderInEarlierLife fails if history is that of a deleted keyspace which has waited
-// for the backup into this life, and an earlier life seems to have a later holder of its name. The
-// deletion of that holder may have ended first, and then this life has nothing of it.
-func (a *account) checkNoLaterHolderInEarlierLife(ctx context.Context, history *keyspaceHistory, revision int64) error {
-	// The base of a waiting deletion ends at that deletion (baseOf), and so before its life began.
-	bases := history.ofKind(records.KindBase)
-	if len(bases) == 0 || bases[0].Last >= a.life.began || standingOf(a.newest.View, history.id()) != formerHolder {
-		return nil
-	}
-	// The catalog rounds the time of a deletion up to a second.
-	deletedAfter := timeAt(bases[0].Last).Add(-time.Second)
-	id := history.id()
-	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this life", revision, id.Group)
-
-	lives, err := a.lineage(ctx)
-	if err != nil {
-		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
-	}
-	for _, life := range lives[1:] {
-		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, id.Name)
-		if err != nil {
-			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, id.Name, err, orTakeThisOne)
-		}
-		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
-			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier life at %s; "+
-				"--life %s gives it, and %s",
-				ErrNoMoment, id.Name, last.Group, formatTime(last.Time.UnixMilli()), last.Life, orTakeThisOne)
-		}
-	}
-	return nil
 }

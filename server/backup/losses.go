@@ -51,6 +51,10 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 	}
 
 	for _, id := range a.baselessKeyspaces() {
+		// As in historiesToVerify, a kept keyspace is no part of the latest state.
+		if x.latest && x.name == "" && standingOf(a.newest.View, id) == formerHolder {
+			continue
+		}
 		add(id, 0, fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot",
 			ErrNoMoment, id.Name))
 	}
@@ -74,7 +78,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 	if x.name != "" {
 		for _, history := range x.historiesToVerify(a, x.name) {
 			// Another verdict tells of a keyspace that no catalog has.
-			_, err := a.lastPolicy(ctx, history.id())
+			_, _, err := a.lastPolicy(ctx, history.id())
 			if !errors.Is(err, ErrNoMoment) && note(lastPiece(a.catalogs), err) != nil {
 				return nil, err
 			}

@@ -239,8 +239,8 @@ func (p *plan) findCatalog(ctx context.Context) error {
 
 // updateAccess brings the access rules of g, a group of the moment's catalog, up to date. A group
 // that still has its name gets its newest rules. A keyspace that was deleted or replaced since gets
-// the intersection of three sets of rules: its rules at the moment, its last saved rules, and those
-// of the keyspace that has its name now.
+// the intersection of its rules at the moment and its tenant's last ones. If it has lost its name
+// below upgrade level 9, the rules of the keyspace that has that name now restrict it too.
 func (p *plan) updateAccess(ctx context.Context, g *catalog.Group) {
 	now, _ := p.newest.FindGroup(g.ID)
 	keepsName := now.Name == g.Name && !g.Deleted
@@ -252,12 +252,12 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group) {
 		return
 	}
 
-	last, err := p.lastPolicy(ctx, records.HistoryID{Name: g.Name, Group: g.ID})
+	last, isRecorded, err := p.lastPolicy(ctx, records.HistoryID{Name: g.Name, Group: g.ID})
 	if err != nil {
 		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 	}
 	g.Access = certauth.Restricted(g.Access, last.Access)
-	if id, exists := p.newest.Keyspace(g.Name); exists {
+	if id, exists := p.newest.Keyspace(g.Name); exists && !isRecorded {
 		owner, _ := p.newest.FindGroup(id)
 		g.Access = certauth.Restricted(g.Access, owner.Access)
 	}
@@ -308,7 +308,8 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 		// history that was shipped under a temporary name.
 		hasPermanentName := g.Name == e.Name && isPermanentKeyspace(&g)
 		hadLostName := g.Last.Ended != 0 && p.moment.Time.UnixMilli() > g.Last.Ended
-		hasFormerName := toPastTime && g.Stage().HasLostName() && g.FormerName == e.Name && !hadLostName
+		hasFormerName := toPastTime && g.Stage().HasLostName() && g.FormerName == e.Name && !hadLostName &&
+			p.isOfHoldersTenant(&g)
 		switch {
 		case hasPermanentName || hasFormerName:
 			byName[e.Name] = append(byName[e.Name], history)
@@ -324,6 +325,14 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 		}
 	}
 	return byName
+}
+
+// isOfHoldersTenant reports whether the keyspace g may stand in for the one that has its former
+// name in the catalog. The data would get that one's policy, so no date may decide this. Below
+// upgrade level 5 a restore does not pass the tenant id on, but only a restore takes a name.
+func (p *plan) isOfHoldersTenant(g *catalog.Group) bool {
+	holder, _ := p.catalog.Keyspace(g.FormerName)
+	return p.catalog.Level() < level.Version05 || p.catalog.TenantOf(holder) == p.catalog.TenantOf(g.ID)
 }
 
 // existedByMoment reports whether history has a piece from the moment or before.

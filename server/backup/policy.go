@@ -82,13 +82,14 @@ func (a *account) findPolicy(ctx context.Context, name string, group wire.GroupI
 	return policy, nil
 }
 
-// lastPolicy returns the last policy of a holder's tenant, without the revocations.
-func (a *account) lastPolicy(ctx context.Context, id records.HistoryID) (Terms, error) {
-	policy, isRecorded, err := a.recordedPolicy(ctx, id)
-	if err != nil || isRecorded {
-		return policy, err
+// lastPolicy returns the last policy of a holder's tenant, without the revocations. isRecorded is
+// that of recordedPolicy.
+func (a *account) lastPolicy(ctx context.Context, id records.HistoryID) (policy Terms, isRecorded bool, err error) {
+	policy, isRecorded, err = a.recordedPolicy(ctx, id)
+	if err == nil && !isRecorded {
+		policy, err = a.policyWithoutTenure(ctx, id)
 	}
-	return a.policyWithoutTenure(ctx, id)
+	return policy, isRecorded, err
 }
 
 // recordedPolicy is lastPolicy for a holder that has had its name at upgrade level 9. isRecorded is
@@ -124,15 +125,15 @@ func (a *account) lastRowOfTenant(ctx context.Context, name string, first savedR
 	}
 	last, tenant := first, first.TenantID(a.Cluster())
 	later := a.possibleLaterHolders(records.HistoryID{Name: name, Group: first.ID})
-	// A catalog must have each keyspace that is known to have followed one of the tenant's.
+	// A catalog must have each keyspace that has followed one of the tenant's, and may be its own.
 	isNeeded := map[wire.GroupID]bool{}
-	need := func(id wire.GroupID) {
-		if id != 0 && !isNeeded[id] {
-			isNeeded[id] = true
-			later = append(later, id)
+	need := func(row *savedRow) {
+		if next := row.Last.Next; row.Last.NextIsSuccessor && !isNeeded[next] {
+			isNeeded[next] = true
+			later = append(later, next)
 		}
 	}
-	need(first.Last.Next)
+	need(&first)
 	for ; len(later) > 0; later = later[1:] {
 		id := records.HistoryID{Name: name, Group: later[0]}
 		row, err := a.lastRow(ctx, id)
@@ -143,7 +144,7 @@ func (a *account) lastRowOfTenant(ctx context.Context, name string, first savedR
 			return savedRow{}, noSavedRow(id)
 		case row.hasAccess() && row.TenantID(a.Cluster()) == tenant && row.rank() > last.rank():
 			last = row
-			need(row.Last.Next)
+			need(&row)
 		}
 	}
 	return last, nil

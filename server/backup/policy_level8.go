@@ -16,7 +16,7 @@ import (
 func (a *account) restrictedPolicyWithoutTenure(ctx context.Context, id records.HistoryID) (Terms, error) {
 	policy, err := a.policyWithoutTenure(ctx, id)
 	if n := len(a.histories); err == nil && n > 0 && a.histories[n-1].id() != id {
-		later, err := a.lastPolicy(ctx, a.histories[n-1].id())
+		later, _, err := a.lastPolicy(ctx, a.histories[n-1].id())
 		if err != nil {
 			return Terms{}, err
 		}

@@ -141,6 +141,69 @@ func TestRestoreRefusesAHolderWhoseNextOneItLacks(t *testing.T) {
 	})
 }
 
+// plannedAt returns the plan for a restore of the cluster.
+func (c *cluster) plannedAt(at time.Time) *plan {
+	c.t.Helper()
+	a, err := c.reader().readAccount(c.t.Context(),
+		aboutCluster(at))
+	check(c.t, err)
+	p, err := a.newPlan(c.t.Context())
+	check(c.t, err)
+	return p
+}
+
+// The first keyspace has no tenure, so its base is dated after that of the second.
+func TestClusterRestoreTakesNoOtherTenantsData(t *testing.T) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
+		c.apply(c.create("a"), put("k", "kept", 0))
+		c.setAside("a")
+		second := c.createBackedUp("a")
+		c.top = level.Top
+		c.restartAll()
+		c.raiseTo(level.Top)
+		c.wait(4 * shipInterval)
+		at := c.apply(second, put("k", "own", 0)).time
+		c.wait(2 * shipInterval)
+		c.create("b")
+		c.wait(2 * shipInterval)
+		c.delete("a")
+
+		if k := c.plannedAt(at).keyspaces[second]; k == nil || k.history.id().Group != second {
+			t.Errorf("group %d would come from %+v", second, k)
+		}
+	})
+}
+
+func TestClusterRestoreGivesADeletedTenantItsOwnTrust(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		first := c.createBackedUp("a")
+		own := c.trust("a")
+		c.wait(2 * shipInterval)
+		at := time.Now()
+		c.wait(2 * shipInterval)
+		c.delete("a")
+		c.create("a")
+		c.trust("a")
+		c.wait(2 * shipInterval)
+
+		if g, _ := c.plannedAt(at).catalog.FindGroup(first); !slices.Equal(g.Access.Authorities, []catalog.Authority{own}) {
+			t.Errorf("it trusts %d CAs, and not just its own", len(g.Access.Authorities))
+		}
+	})
+}
+
+func TestPolicyNeedsNoRowOfTheNextTenant(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		kept := c.createBackedUp("a")
+		own := c.trust("a")
+		c.setAside("a")
+		c.create("a")
+		c.delete("a")
+		c.moveBackup()
+		c.expectTrust(kept, own)
+	})
+}
+
 func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		old := c.createBackedUp("a")
@@ -242,9 +305,12 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 		}
 		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 
-		// At first, no catalog has been saved since the deletion has ended.
-		for _, pause := range []time.Duration{0, 0, 2 * shipInterval} {
-			c.wait(pause)
+		// At first, no catalog has been saved since the deletion has ended. At last, many have.
+		for _, deletions := range []int{0, 0, 1, 40} {
+			for range deletions {
+				c.create("b")
+				c.delete("b")
+			}
 			if got, err := c.reader().Namesakes(t.Context(), "a"); err != nil || !slices.Equal(got, want) {
 				t.Errorf("%+v, %v; want %+v", got, err, want)
 			}

@@ -93,7 +93,7 @@ func (c *conn) disconnectIfNoLongerOpen() {
 	defer c.mu.Unlock()
 	view := c.listener.view()
 	for _, u := range c.openUses {
-		if g, _ := view.FindGroup(u.keyspace); g.Deleted || g.Access.Open {
+		if isDeleted(view, u.keyspace) || view.IsOpen(u.keyspace) {
 			continue
 		}
 		u.forgetEnded()

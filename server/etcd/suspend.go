@@ -52,9 +52,9 @@ func (s *Server) accessDenied(k *keyspace) error {
 	if view := s.host.View(); view.IsSuspended(k.id) {
 		// A restore suspends the keyspace that it replaces, and gives its name to the restored
 		// keyspace. The clients of the replaced keyspace get errReplaced, because they should
-		// reconnect and reach the new one.
-		if view.NameOf(k.id) != k.name {
-			return errReplaced
+		// reconnect and reach the new one. A deletion suspends it too, and frees the name.
+		if err := k.checkName(view); err != nil {
+			return err
 		}
 		return errSuspended(k.name)
 	}

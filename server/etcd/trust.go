@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/certauth"
 )
 
@@ -348,12 +349,18 @@ func (result *trustResult) lostKeyspace(was *trustResult, view *catalog.View) bo
 		if _, stillTrusts := slices.BinarySearch(result.groups, id); stillTrusts {
 			continue
 		}
-		g, _ := view.FindGroup(id)
-		if !g.Deleted || len(result.groups) == 0 {
+		if !isDeleted(view, id) || len(result.groups) == 0 {
 			return true
 		}
 	}
 	return false
+}
+
+// isDeleted reports whether the keyspace id is deleted for its clients, as it is from the first
+// step of its deletion on.
+func isDeleted(view *catalog.View, id flotilla.GroupID) bool {
+	at := view.StageOf(id)
+	return at == stage.Deleting || at == stage.Deleted
 }
 
 // changedHome reports whether the certificate was bound to one keyspace in the earlier result was,

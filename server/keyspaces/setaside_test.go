@@ -95,7 +95,7 @@ func TestKeyspaceThatWasResumedNeverExpires(t *testing.T) {
 		replace func(c oneNode, name string, id flotilla.GroupID)
 		pass    func(c oneNode)
 	}{
-		"at level 8": {level.Top, setAsideForAMinute, func(oneNode) {}},
+		"at level 8": {level.Version08, setAsideForAMinute, func(oneNode) {}},
 		"below level 8": {level.Version07, restoreOver, func(c oneNode) {
 			c.Kill(1) // a day with a node's timers would take long
 			time.Sleep(25 * time.Hour)
@@ -106,6 +106,10 @@ func TestKeyspaceThatWasResumedNeverExpires(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
 				c := oneNode{etcdtest.Simulate(withTopLevel{t, x.top}, etcdtest.Options{}), t}
 				time.Sleep(5 * time.Second) // until the node has registered its level
+				if x.top == level.Version08 {
+					raise := catalog.RaiseLevel{To: x.top}
+					c.ok(c.Node(1).Host.Group(wire.MetadataGroup).Propose(t.Context(), raise.Append(nil)))
+				}
 				used, idle := c.Create("used"), c.Create("idle")
 				x.replace(c, "used", used)
 				x.replace(c, "idle", idle)

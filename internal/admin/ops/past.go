@@ -73,6 +73,8 @@ func (k PastKeyspace) String() string {
 func (k PastKeyspace) Warning() string {
 	if k.Moment != "" {
 		k.Restore += " " + k.Moment
+	} else if k.Deleted && !k.Uncertain {
+		return k.String() + ", once you have deleted the new one" // The command needs a free name.
 	}
 	return k.String()
 }

@@ -49,6 +49,13 @@ func MayBeTemporary(name string) bool {
 	return temporarySuffix.MatchString(name) || IsSuccessorName(name)
 }
 
+// MayBeResumedFrom reports whether a keyspace that has lost name can be called held, as is the copy
+// that resumes it.
+func MayBeResumedFrom(held, name string) bool {
+	suffix := temporarySuffix.FindString(held)
+	return suffix != "" && len(suffix) < longestName && held == WithSuffix(name, suffix)
+}
+
 // Guess returns the stage that the name of the keyspace id suggests, and the name without its
 // suffix. It is only for a source that has no row, such as a node before version 0.9. It cannot
 // tell a kept keyspace from a replaced one.

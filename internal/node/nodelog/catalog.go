@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/retention"
 )
@@ -42,7 +43,9 @@ func logTenants(log *slog.Logger, before, now *catalog.View) {
 		switch {
 		case was.Name == "" && g.Name != "":
 			log.Info("a keyspace was created", "keyspace", g.Name, "group", g.ID)
-		case was.Name != "" && g.Deleted:
+		case was.Stage() == stage.Deleting && g.Deleted:
+			log.Info("a deletion has ended", "keyspace", was.FormerName, "group", g.ID)
+		case was.Name != "" && g.Deleted, was.Name != g.Name && g.Stage() == stage.Deleting:
 			log.Info("a keyspace was deleted", "keyspace", was.Name, "group", g.ID)
 		case was.Name != g.Name:
 			log.Info("a restore has renamed a keyspace", "keyspace", g.Name, "was", was.Name, "group", g.ID)

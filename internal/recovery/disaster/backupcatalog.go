@@ -372,6 +372,13 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 				k.Name,
 				how,
 			))
+		case !k.Only && stage.MayBeTemporary(k.Name):
+			// The gone nodes had resumed it as a copy, and nothing is restored over a frozen one.
+			notes = append(notes, fmt.Sprintf(
+				"keyspace %s goes on as the survivors have it, but the gone nodes had resumed it: %s; "+
+					"`flotilla keyspace restore %[1]s --life %[3]s --as NEW` gets that",
+				k.Name, k.Describe(), k.Life,
+			))
 		case !k.Only:
 			// The keyspace is not only in the backup: the cluster has one of this name, and the
 			// backup has a later keyspace that had replaced it.

@@ -3,7 +3,9 @@
 package disaster_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -53,7 +55,7 @@ func TestARecoveryEndsADeletionWhoseWritesTheBackupHas(t *testing.T) {
 		}
 		for _, g := range result.Groups {
 			if g.Group == shop {
-				s.restoreFromLife(g.Backup.Life)
+				s.restoreFromLife("shop", g.Backup.Life)
 			}
 		}
 		s.expectKey(survivor, "new", "late")
@@ -117,8 +119,36 @@ func TestARecoveryDeletesNoKeyspaceThatTheLostNodesHadKept(t *testing.T) {
 		})
 	})
 
-	t.Run("resumed and written to", func(t *testing.T) {
+	t.Run("resumed as a copy", func(t *testing.T) {
 		onSite(t, 3, level.Top, func(t *testing.T, s *site) {
+			shop := s.Create("shop")
+			name := "shop" + catalog.DeletedSuffix(shop)
+			survivor, q := s.deleteShopInOutage(func(at flotilla.NodeID, operator *client.Client) {
+				testenv.Must(t, operator.SetKeyspaceSuspended(s.ctx, name, false))
+				s.put(at, name, "resumed")
+			})
+
+			result, err := s.recoverWithBucket(q)
+			testenv.Must(t, err)
+			s.expectKept(survivor, shop)
+			life := result.Groups[0].Backup.Life
+			if advice := "restore " + name + " --life " + life + " --as NEW"; !strings.Contains(fmt.Sprint(result.Notes), advice) {
+				t.Errorf("the notes are %q", result.Notes)
+			}
+			s.restoreFromLife(name, life)
+			s.expectKey(survivor, "new", "resumed")
+		})
+	})
+
+	t.Run("resumed in place at level 8", func(t *testing.T) {
+		onSite(t, 3, level.Version08, func(t *testing.T, s *site) {
+			s.until("level 8", func(ctx context.Context) error {
+				_, err := s.Node(1).Host.Group(0).Propose(ctx, catalog.RaiseLevel{To: level.Version08}.Append(nil))
+				if reached := s.Node(1).Host.View().Level(); err == nil && reached != level.Version08 {
+					err = fmt.Errorf("the cluster is at level %d", reached)
+				}
+				return err
+			})
 			shop := s.Create("shop")
 			name := "shop" + catalog.DeletedSuffix(shop)
 			survivor, q := s.deleteShopInOutage(func(at flotilla.NodeID, operator *client.Client) {
@@ -135,7 +165,7 @@ func TestARecoveryDeletesNoKeyspaceThatTheLostNodesHadKept(t *testing.T) {
 			result, err := s.recoverWithBucket(q)
 			testenv.Must(t, err)
 			s.expectKept(survivor, shop)
-			s.restoreFromLife(result.Groups[0].Backup.Life)
+			s.restoreFromLife("shop", result.Groups[0].Backup.Life)
 			s.expectKey(survivor, "new", "resumed")
 		})
 	})
@@ -168,7 +198,7 @@ func TestARestoreAfterARecoveryGivesNoKeyspaceThatHadALaterNamesake(t *testing.T
 		if !errors.Is(err, backup.ErrNoMoment) || !strings.Contains(err.Error(), "--life "+others[0]) {
 			t.Fatalf("the restore ends with %v", err)
 		}
-		s.restoreFromLife(others[0])
+		s.restoreFromLife("shop", others[0])
 		s.expectKey(survivor, "new", "second")
 
 		state, err := reader.RestoreNamesake(s.ctx, "shop", first, backup.Moment{})

@@ -90,6 +90,7 @@ func TestALateRestoreRevivesNoDeletedKeyspace(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "since its restore was planned") {
 			t.Errorf("the late order: %v", err)
 		}
+		c.wait(30) // the deletion waits for the backup
 		c.expectKeyspaces("default", "shop")
 
 		// The deletion holds up no other keyspace of the same plan.

@@ -84,15 +84,15 @@ func (s *site) recoverWithBucket(q disaster.Request) (disaster.Result, error) {
 	return disaster.Recover(s.ctx, admin, q)
 }
 
-// restoreFromLife is `keyspace restore shop --life LIFE --as new`.
-func (s *site) restoreFromLife(life string) {
+// restoreFromLife is `keyspace restore NAME --life LIFE --as new`.
+func (s *site) restoreFromLife(name, life string) {
 	admin := s.Client()
 	settings, err := admin.BackupSettings(s.ctx)
 	testenv.Must(s.t, err)
 	reader, err := backup.Open(s.ctx, backup.Source{Location: bucket.Location{URL: settings.To}, Life: life})
 	testenv.Must(s.t, err)
 	defer reader.Close()
-	state, err := reader.Restore(s.ctx, "shop", backup.Moment{})
+	state, err := reader.Restore(s.ctx, name, backup.Moment{})
 	testenv.Must(s.t, err)
 	defer state.Close()
 
@@ -129,7 +129,7 @@ func TestALostRestoreDeletesNoWriteThatOnlyASurvivorHas(t *testing.T) {
 			t.Errorf("shop has revision %d, and a client has seen %d", revision, shop.Backup.Revision)
 		}
 
-		s.restoreFromLife(shop.Backup.Life)
+		s.restoreFromLife("shop", shop.Backup.Life)
 		s.expectKey(survivor, "new", "late")
 	})
 }

@@ -29,6 +29,9 @@ type Source struct {
 	bump func(ctx context.Context, live int64) (int64, error)
 	// hadNameAt is the earliest time at which the saved keyspace is known to have had its name.
 	hadNameAt time.Time
+	// revokedName is the saved keyspace's name if the source has a revocation of that, and does not
+	// know whether the keyspace is older.
+	revokedName string
 	// ownGroup is the group with that state, if it is one of this cluster, and otherwise 0.
 	ownGroup wire.GroupID
 }
@@ -85,8 +88,12 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 // FromArchive returns the Source for the group id in an archive. It has no bump function, because
 // an archive shows a single point in time and does not know which revisions came later.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
-	return Source{hadNameAt: saved.Manifest().Saved, policy: func(context.Context) (backup.Terms, error) {
-		g, _ := saved.Catalog().FindGroup(id)
+	g, _ := saved.Catalog().FindGroup(id)
+	source := Source{hadNameAt: saved.Manifest().Saved}
+	if _, found := certauth.Revocations(saved.Catalog().Revocations()).Find(catalog.RevokedKeyspace, g.Name); found {
+		source.revokedName = g.Name
+	}
+	source.policy = func(context.Context) (backup.Terms, error) {
 		// Wishes are the keyspace's settings. Shared lists the trusted CAs that also had clients of
 		// other keyspaces, and Routes has the records that keep those clients out of this keyspace.
 		return backup.Terms{
@@ -98,5 +105,6 @@ func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 			Shared:  certauth.Shared(saved.Catalog(), &g),
 			Routes:  certauth.Routes(saved.Catalog(), &g),
 		}, nil
-	}}
+	}
+	return source
 }

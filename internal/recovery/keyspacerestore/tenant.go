@@ -56,7 +56,8 @@ func (a *applier) checkSameClients(ctx context.Context, source Source) error {
 	// The certificates that work now were issued after the last revocation. If that is older than
 	// the saved keyspace, they are its own. It may precede the saved state, though: a tenant is
 	// often locked out some time before it is deleted.
-	if r, found := revoked.Find(catalog.RevokedKeyspace, a.name); found && int64(r.At) >= source.hadNameAt.Unix() {
+	r, found := revoked.Find(catalog.RevokedKeyspace, a.name)
+	if found && (int64(r.At) >= source.hadNameAt.Unix() || source.revokedName == a.name) {
 		newcomers = append(newcomers, "the holders of the certificates that were issued since those of the name were revoked")
 	}
 	if access.IsZero() && newcomers == nil {

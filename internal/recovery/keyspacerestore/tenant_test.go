@@ -29,20 +29,21 @@ func TestRestoreInPlaceOpensKeysToNobodyNew(t *testing.T) {
 		arrange   steps
 		isRefused bool
 	}{
-		"no further clients":   {nil, false},
-		"the same CA":          {steps{trusts("first")}, false},
-		"another CA":           {steps{trusts("second")}, true},
-		"open":                 {steps{func(f *fake, _ *Request) { f.present.Open = true }}, true},
-		"an issuer":            {steps{func(f *fake, _ *Request) { f.present.Issuers = []catalog.Issuer{{Cluster: "b"}} }}, true},
-		"revoked since":        {steps{revokedAt(1000)}, true},
-		"revoked before":       {steps{revokedAt(999)}, false},
-		"suspended":            {steps{trusts("second"), func(f *fake, _ *Request) { f.present.Suspended = true }}, true},
-		"the same tenant":      {steps{trusts("second"), revokedAt(1000), func(f *fake, _ *Request) { f.present.Tenant = 1 }}, false},
-		"an unreadable policy": {steps{trusts("first"), func(f *fake, _ *Request) { f.policy, f.policyErr = backup.Terms{}, backup.ErrNoMoment }}, true},
-		"a snapshot of etcd":   {steps{trusts("second"), func(_ *fake, q *Request) { q.Source = Source{} }}, false},
-		"below level 5":        {steps{trusts("second"), func(f *fake, _ *Request) { f.level = level.Numbered }}, false},
-		"meant":                {steps{trusts("second"), func(_ *fake, q *Request) { q.OtherTenant = true }}, false},
-		"only the data":        {steps{trusts("second"), func(_ *fake, q *Request) { q.DataOnly = true }}, true},
+		"no further clients":    {nil, false},
+		"the same CA":           {steps{trusts("first")}, false},
+		"another CA":            {steps{trusts("second")}, true},
+		"open":                  {steps{func(f *fake, _ *Request) { f.present.Open = true }}, true},
+		"an issuer":             {steps{func(f *fake, _ *Request) { f.present.Issuers = []catalog.Issuer{{Cluster: "b"}} }}, true},
+		"revoked since":         {steps{revokedAt(1000)}, true},
+		"revoked before":        {steps{revokedAt(999)}, false},
+		"revoked before a save": {steps{revokedAt(999), func(_ *fake, q *Request) { q.Source.revokedName = "a" }}, true},
+		"suspended":             {steps{trusts("second"), func(f *fake, _ *Request) { f.present.Suspended = true }}, true},
+		"the same tenant":       {steps{trusts("second"), revokedAt(1000), func(f *fake, _ *Request) { f.present.Tenant = 1 }}, false},
+		"an unreadable policy":  {steps{trusts("first"), func(f *fake, _ *Request) { f.policy, f.policyErr = backup.Terms{}, backup.ErrNoMoment }}, true},
+		"a snapshot of etcd":    {steps{trusts("second"), func(_ *fake, q *Request) { q.Source = Source{} }}, false},
+		"below level 5":         {steps{trusts("second"), func(f *fake, _ *Request) { f.level = level.Numbered }}, false},
+		"meant":                 {steps{trusts("second"), func(_ *fake, q *Request) { q.OtherTenant = true }}, false},
+		"only the data":         {steps{trusts("second"), func(_ *fake, q *Request) { q.DataOnly = true }}, true},
 	} {
 		f := &fake{live: 7, level: level.Top, present: ops.DescribedKeyspace{Tenant: 2}}
 		f.policy = backup.Terms{Tenant: 1, Access: catalog.Access{Authorities: []catalog.Authority{"first"}}}

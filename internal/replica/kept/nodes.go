@@ -9,6 +9,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
 
@@ -81,6 +82,13 @@ func overview(view *catalog.View, names []string) (list ops.AsideList) {
 	for g := range view.Live() {
 		if g.FormerName != "" && slices.Contains(names, g.FormerName) {
 			list.Replaced = append(list.Replaced, ops.ReplacedKeyspace{Name: g.Name, Former: g.FormerName})
+		} else if g.Stage() == stage.Live && stage.MayBeTemporary(g.Name) {
+			// The copy that a resumption makes has only its name to show where it came from.
+			for _, name := range names {
+				if stage.MayBeResumedFrom(g.Name, name) {
+					list.Replaced = append(list.Replaced, ops.ReplacedKeyspace{Name: g.Name, Former: name})
+				}
+			}
 		}
 	}
 	return list

@@ -23,6 +23,8 @@ type Places struct {
 	byName map[string][]string
 	// gaps has a sentence for each place that could not be checked, and so may have any of them.
 	gaps []string
+	// namesakes are the keyspaces that have had one of the names, until addNamesakes has them.
+	namesakes []ops.ReplacedKeyspace
 
 	mu      sync.Mutex
 	deleted []string
@@ -61,6 +63,8 @@ type Subject struct {
 	// groups of a tenant, and wins unless it is 0. Both are 0 if that is not known.
 	Group  wire.GroupID
 	Tenant uint64
+	// Owner is the tenant id of the keyspace even if only its group is meant, or 0.
+	Owner uint64
 }
 
 // Purge returns the command that removes the data of s from the backup, with further flags.
@@ -86,15 +90,22 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 		p.addGap("the cluster has not said whether it has a backup, which would still have the data")
 	}
 	left := askForLeftLives(c)
-	if backup.IsZero() && len(left.Lives) == 0 {
+	if backup.IsZero() && len(left.Lives) == 0 && len(p.namesakes) == 0 {
 		return p
 	}
 
 	// Only the private key tells the tenants of an encrypted backup apart.
-	subjects := describe(c, names, len(backup.Recipients) == 0)
+	isEncrypted := len(backup.Recipients) > 0
+	subjects := describe(c, names, !isEncrypted)
+	p.addNamesakes(c, subjects)
 	for _, s := range subjects {
-		if !backup.IsZero() {
-			p.add(s.Name, "the backup keeps the data of %s until its retention ends, or until `%s`", s.Name, s.Purge())
+		if backup.IsZero() {
+			break
+		}
+		p.add(s.Name, "the backup keeps the data of %s until its retention ends, or until `%s`", s.Name, s.Purge())
+		if isEncrypted && s.Owner != 0 && s.Name == s.OwnName {
+			p.add(s.Name, "that purge leaves what %s had before a restore in place: "+
+				"to remove that too, give --tenant %016x and --identity in place of --group", s.Name, s.Owner)
 		}
 	}
 	p.addLeftLives(left, subjects, !backup.IsZero())
@@ -110,7 +121,7 @@ func describe(c connect.Connection, names []string, byTenant bool) (subjects []S
 	}
 	setAside := c.SetAsideAmong(names)
 	for _, name := range names {
-		s := Subject{Name: name, OwnName: name, Group: present[name].Group}
+		s := Subject{Name: name, OwnName: name, Group: present[name].Group, Owner: present[name].Tenant}
 		if k, found := setAside[name]; found {
 			_, s.OwnName = serving.StageOf(k)
 		} else if byTenant {
@@ -135,6 +146,7 @@ func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLiv
 	} else {
 		left = askForLeftLives(c)
 		p := find(c, ops.AsideQuery{Keyspaces: []string{s.Name}, Groups: groups})
+		p.addNamesakes(c, []Subject{s})
 		p.addLeftLives(left, []Subject{s}, true)
 		sentences = p.of(s.Name)
 	}
@@ -200,6 +212,41 @@ func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup 
 	}
 }
 
+// addNamesakes adds a sentence for each keyspace that has had the name of a subject. An operator
+// who erases a tenant deletes what is named here, so it says which ones are not that tenant's.
+func (p *Places) addNamesakes(c connect.Connection, subjects []Subject) {
+	if len(p.namesakes) == 0 {
+		return
+	}
+	owners := map[string]uint64{}
+	for _, s := range subjects {
+		owners[s.Name] = s.Owner
+	}
+	var names []string
+	for _, k := range p.namesakes {
+		names = append(names, k.Name)
+	}
+	var present map[string]declared.Actual
+	if state, err := declared.Read(c.BaseCtx, connect.PerRequest{Connection: c}, names...); err == nil {
+		present = state.Keyspaces
+	}
+	setAside := c.SetAsideAmong(names)
+
+	for _, k := range p.namesakes {
+		owner, tenant := owners[k.Former], present[k.Name].Tenant
+		_, isSetAside := setAside[k.Name]
+		switch {
+		case setAside != nil && !isSetAside:
+			p.add(k.Former, "keyspace %s still has earlier data of %s if it was resumed from that: "+
+				"it is live, and a tenant of its own", k.Name, k.Former)
+		case owner != 0 && tenant != 0 && owner != tenant:
+			p.add(k.Former, "keyspace %s has had the name %s too, but is another tenant's", k.Name, k.Former)
+		default:
+			p.add(k.Former, "keyspace %s still has earlier data of %s", k.Name, k.Former)
+		}
+	}
+}
+
 // find asks all nodes for the folders, files and replaced keyspaces that q selects.
 func find(c connect.Connection, q ops.AsideQuery) *Places {
 	p := &Places{byName: map[string][]string{}}
@@ -231,7 +278,7 @@ func (p *Places) addSurvey(found *kept.Survey, names []string) {
 	}
 	for _, r := range found.Replaced {
 		if !slices.Contains(names, r.Name) {
-			p.add(r.Former, "keyspace %s still has earlier data of %s", r.Name, r.Former)
+			p.namesakes = append(p.namesakes, r)
 		}
 	}
 	for _, u := range found.Unasked {

@@ -170,6 +170,10 @@ func (q *purgeChoice) subjectAmong(all []backup.Namesake) aside.Subject {
 	if !q.isExact() && !q.earlier && len(all) > 0 {
 		s.Tenant, s.Group = all[len(all)-1].Tenant, all[len(all)-1].Group
 	}
+	s.Owner = s.Tenant
+	if i := slices.IndexFunc(all, func(k backup.Namesake) bool { return k.Group == q.group }); i >= 0 {
+		s.Owner = all[i].Tenant
+	}
 	return s
 }
 

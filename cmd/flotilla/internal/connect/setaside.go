@@ -16,7 +16,10 @@ func (c Connection) SetAsideAmong(names []string) map[string]protocol.KeyspaceSt
 	}
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	all, _ := c.Keyspaces(ctx)
+	all, err := c.Keyspaces(ctx)
+	if err != nil {
+		return nil
+	}
 	setAside := map[string]protocol.KeyspaceStatus{}
 	for _, k := range all {
 		if serving.IsSetAside(k) && slices.Contains(names, k.Name) {

@@ -24,6 +24,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
@@ -378,6 +379,10 @@ func (r *race) observe() (s raceState, mayPass error) {
 		if !strings.HasPrefix(g.Name, r.name) {
 			continue
 		}
+		// The backup of a race works, so each deletion must end.
+		if g.Stage() == stage.Deleting {
+			return s, fmt.Errorf("the deletion of %s has not ended", g.Name)
+		}
 		if !r.hasQuorum(g.ID) {
 			return s, fmt.Errorf("%s has no quorum", g.Name)
 		}
@@ -388,7 +393,7 @@ func (r *race) observe() (s raceState, mayPass error) {
 			s.follows, s.switched = got.link.Follows(), got.content().switched
 		case g.Name == r.copyName():
 			s.copied = withKeyspace("", got.letters())
-		case catalog.IsReplaced(g.Name, g.ID):
+		case g.Stage().HasLostName():
 			s.replaced = withKeyspace(s.replaced, got.letters())
 		case !r.wasCutShort(): // the successor of a restore that was killed stays for a day
 			mayPass = fmt.Errorf("%s is left over", g.Name)

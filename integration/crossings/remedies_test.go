@@ -120,7 +120,11 @@ var clusterRemedies = []remedy{
 		},
 		func(w *crossing, a advised) {
 			w.releaseReplaced(a.keyspace)
-			// The deletion of a kept keyspace is refused until the backup has caught up.
+			if w.recordsTenures() {
+				w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace))
+				return
+			}
+			// Below level 9, the deletion of a kept keyspace is refused until the backup has caught up.
 			w.eventually(shipRound, func() error {
 				if _, isKept := w.view().Keyspace(a.keyspace); !isKept {
 					return nil

@@ -119,9 +119,10 @@ func deletion(
 ) crossingStep {
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
 		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
-		// A leader that cannot keep the last changes for the bucket refuses, unless it is forced.
+		// Below level 9, a leader that cannot keep the last changes for the bucket refuses, unless it
+		// is forced.
 		var refusals []client.Class
-		if w.bucketAway && !strings.Contains(name, "--unsafe-force") {
+		if w.bucketAway && !w.recordsTenures() && !strings.Contains(name, "--unsafe-force") {
 			refusals = append(refusals, protocol.ClassPrecondition)
 		}
 		if !w.unlessRefused(w.give(callFor(remove, k.name)), refusals...) {
@@ -136,6 +137,10 @@ func deletion(
 		}
 	}}
 }
+
+// recordsTenures reports whether the rules of upgrade level 9 hold for a keyspace that loses its
+// name.
+func (w *crossing) recordsTenures() bool { return w.view().Level() >= level.Version09 }
 
 func (w *crossing) deleted(k *tenant) {
 	w.ask(k)

@@ -46,8 +46,9 @@ var asideSteps = []crossingStep{
 
 // setAside frees a name. For the model that is a deletion, but the ledger gives up no key.
 func (w *crossing) setAside(k *tenant) {
+	isSaved := w.recordsTenures() && w.savesLastPolicy(k, false)
 	w.must(w.give(call(ops.SetAside, k.request())))
-	w.deleted(k)
+	w.freed(k, isSaved)
 }
 
 // foldersIn returns the paths of the folders that were set aside in a data directory.

@@ -62,7 +62,7 @@ func (w *crossing) beginReaders(step crossingStep) *besideStep {
 	b := &besideStep{w: w, before: map[string]tenant{}, writes: w.writes}
 	dice := w.dice('B')
 	isStep := func(s crossingStep) bool { return s.name == step.name }
-	drawn := slices.ContainsFunc(slices.Concat(keyspaceSteps, bucketSteps), isStep) || dice.IntN(5) == 0
+	drawn := slices.ContainsFunc(slices.Concat(keyspaceSteps, bucketSteps, reuseSteps), isStep) || dice.IntN(5) == 0
 	if !w.withReaders || !drawn || !w.isWell() || !slices.ContainsFunc(w.tenants, (*tenant).exists) {
 		return b
 	}
@@ -231,8 +231,10 @@ func (b *besideStep) checkContent(h *heldReader) (err error) {
 		was := b.before[now.name]
 		got, has := h.got.keyspaces[now.name]
 		if !has {
-			// A declaration makes a deleted standby again, so its name was free for a moment.
-			wasFree := now.group != was.group && b.w.covers(now.name)
+			// The name was free for a moment if the step has given it to another tenant, or if a
+			// declaration has made a deleted standby again.
+			hasNewTenant := now.occupant != nil && now.occupant != was.occupant
+			wasFree := now.group != was.group && (hasNewTenant || b.w.covers(now.name))
 			if h.ofAll && was.exists() && now.exists() && !wasFree {
 				err = errors.Join(err, fmt.Errorf("it lacks %s, which was group %d and is group %d",
 					now.name, was.group, now.group))

@@ -123,6 +123,7 @@ func (w *crossing) purge(k *tenant) {
 		}
 	}
 	w.purged = append(w.purged, groups...)
+	w.forgetStays(func(s *stay) bool { return slices.Contains(groups, s.group) })
 	k.saved = nil
 }
 
@@ -137,8 +138,11 @@ func (w *crossing) reportFault(format string, args ...any) {
 func (w *crossing) isWell() bool { return w.runs() && !w.lacksQuorum() && !w.partitioned() }
 
 // isSaved reports whether the last check has found all of a site that is well in its backup.
-func (w *crossing) isSaved() bool {
-	return w.isWell() && w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
+func (w *crossing) isSaved() bool { return w.isWell() && w.hasSavedCatalog() }
+
+// hasSavedCatalog reports whether the last check has found the catalog in a backup that runs.
+func (w *crossing) hasSavedCatalog() bool {
+	return w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
 }
 
 // beginWithReaders lets readers run beside all later steps. Some seeds begin with an inventory.

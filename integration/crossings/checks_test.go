@@ -201,6 +201,9 @@ func (w *crossing) put(id flotilla.NodeID, k *tenant) error {
 	}
 
 	key := w.nextKey()
+	if k.occupant != nil {
+		w.owners[key] = []*occupant{k.occupant}
+	}
 	r, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key), Lease: writeLease})
 	k.writes[key] = r.GetHeader().GetRevision()
 	if err == nil {
@@ -411,9 +414,8 @@ func (w *crossing) checkBackup() (mayPass error) {
 	if err := w.noteLinks(); err != nil {
 		return err
 	}
-	view := w.view()
 	if w.administrable() {
-		w.backup, w.life = view.Backup(), cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
+		w.noteBackupSettings()
 	}
 
 	due := filtered(w.tenants, func(k *tenant) bool {
@@ -446,7 +448,14 @@ func (w *crossing) checkBackup() (mayPass error) {
 		return fmt.Errorf("the newest catalog in the backup has %v, want %v", got, want)
 	}
 	w.catalogs[len(w.catalogs)-1].savedIn = w.life
+	w.noteStays()
 	return nil
+}
+
+func (w *crossing) noteBackupSettings() {
+	view := w.view()
+	w.backup = view.Backup()
+	w.life = cmp.Or(view.Backup().Life, view.Identity.ClusterID.String())
 }
 
 // catalogValues returns what a restore takes from a saved catalog.
@@ -487,5 +496,6 @@ func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
 		k.heldFrom = s.Revision
 	}
 	k.held, k.heldIn, k.heldFence = s.Revision, w.life, got.head.Fenced()
+	k.heldAt = s.Time
 	return nil
 }

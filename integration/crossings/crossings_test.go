@@ -31,7 +31,7 @@ var (
 // notDrawn has the reason for each operation that no step carries out.
 var notDrawn = map[*ops.Op]string{
 	ops.JoinToken:           "it needs the CA's key at a node, and only obtains the certificate with which a node then joins",
-	ops.ReviewBackupAt.Op:   "the model knows one place of the backup, so only TestAccidents gives `cluster recover --from`",
+	ops.ReviewBackupAt.Op:   "only TestAccidents recovers from a former place of the backup",
 	ops.RepeatRevocation.Op: "only a revocation that the cluster has lost is repeated, and its effect is that of ops.Revoke at an earlier time",
 }
 
@@ -63,6 +63,7 @@ func crossingSteps() []crossingStep {
 		bucketSteps,
 		embedderSteps,
 		asideSteps,
+		reuseSteps,
 	)
 }
 
@@ -117,10 +118,11 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 func TestCrossings(t *testing.T) {
 	taken, advice, orders := map[string]int{}, newAdviceTally(), map[string]int{}
 	disturbed, atTheBucket, judged := map[string]int{}, map[string]int{}, keyTally{}
-	atSeals := sealTally{}
+	atSeals, reused := sealTally{}, reuseTally{}
 	seeds := eachSeed(t, 3, 80, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%5 == 3, 1)), false)
 		w.tally, w.disturbed, w.judged, w.atSeals = advice, disturbed, judged, atSeals
+		w.reused = reused
 		w.beginWithReaders(atTheBucket)
 		for range *crossingLength {
 			site, step, k := w.draw()
@@ -135,6 +137,7 @@ func TestCrossings(t *testing.T) {
 	t.Log("steps taken:", taken)
 	t.Log("commands disturbed:", disturbed)
 	atSeals.report(t, seeds)
+	reused.report(t, seeds, 300)
 	checkBucketWasTried(t, seeds, atTheBucket)
 	advice.report(t, seeds)
 	judged.report(t, inKeyspace)
@@ -197,6 +200,9 @@ func (w *crossing) draw() (*crossing, crossingStep, *tenant) {
 	var pool []*choice
 	for _, site := range w.sites {
 		for _, s := range crossingSteps() {
+			if w.drawsOnly != nil && !slices.Contains(w.drawsOnly, s.name) {
+				continue
+			}
 			_, weight := site.candidates(s)
 			pool = append(pool, slices.Repeat([]*choice{{site, s}}, weight)...)
 		}
@@ -207,8 +213,7 @@ func (w *crossing) draw() (*crossing, crossingStep, *tenant) {
 }
 
 func (w *crossing) takeIfApplies(name string) bool {
-	steps := crossingSteps()
-	step := steps[slices.IndexFunc(steps, func(s crossingStep) bool { return s.name == name })]
+	step := stepIn(crossingSteps(), name)
 	all, _ := w.candidates(step)
 	if len(all) > 0 {
 		w.take(step, oneOf(w, all...))

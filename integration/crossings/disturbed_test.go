@@ -16,6 +16,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/recovery/keyspacerestore"
 )
 
 // commandTimeout is the default of the command line's --timeout.
@@ -208,12 +209,15 @@ var errInPart = errors.New("done in part")
 func outcomeOf(err error) commandOutcome {
 	_, begun := errors.AsType[*disaster.BegunError](err)
 	_, incomplete := errors.AsType[*disaster.IncompleteError](err)
+	_, isOtherTenant := errors.AsType[*keyspacerestore.OtherTenantError](err)
 	e, fromClient := errors.AsType[*client.Error](err)
 	switch {
 	case err == nil:
 		return succeeded
 	case begun, incomplete, errors.Is(err, errInPart), errors.Is(err, client.ErrOutcomeUnknown):
 		return uncertain
+	case isOtherTenant:
+		return declined
 	case fromClient && (e.Class == protocol.ClassPrecondition || e.Class == protocol.ClassFenced && e.Code == "unsafe"):
 		return declined
 	}

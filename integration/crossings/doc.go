@@ -23,6 +23,10 @@
 // The model does not follow an ending. Its measure is what the whole backup, or the live cluster,
 // gives.
 //
+// A name passes from one tenant to the next. The model keeps its own record of those, and finds no
+// client that reads another tenant's key, and no restore with another policy than the tenant's
+// last. TestNamesAreUsedAgain draws mostly such steps, and TestNameIsNoTenant has fixed ones.
+//
 // TestRaces has two operators give commands at once. The steps cannot overlap, because each changes
 // the model as it goes. So a race has a small state of its own, and each command a pure
 // specification on that state. Some order of the commands must explain the result.
@@ -48,6 +52,7 @@
 //
 // The steps:
 //   - tenants_test.go: keyspaces, rights, settings and the backup
+//   - reuse_test.go: passing a name on, restoring earlier tenants, resuming, and moving the backup
 //   - nodes_test.go: members, groups and faults
 //   - embedder_test.go: the groups of an embedder's machine, and the checks of its files
 //   - diskmachine_test.go: that machine
@@ -98,6 +103,7 @@
 //   - checks_test.go: what must hold of every site
 //   - rights_test.go: the clients, and what each may do
 //   - pages_test.go: the same for metrics and the browser of keys
+//   - occupants_test.go: the tenants of each name, whose keys a client reads, and their last policy
 //   - standby_test.go: what must hold of standbys and of fenced sources
 //   - reads_test.go: the operations that change nothing
 package crossings

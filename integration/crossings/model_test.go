@@ -68,6 +68,9 @@ type tenant struct {
 	// saved are the terms that a restore from the backup must give back to the free name. It is nil
 	// if the model does not know them.
 	saved *terms
+	// occupant is the tenant that has the name. previous is the last one of a free name, if the
+	// backup must get its last policy. Each is nil if the model does not know it.
+	occupant, previous *occupant
 	// bond is that to the other site's keyspace with this name.
 	bond bond
 	// origin is that of the keyspace's link, if it has one.
@@ -78,6 +81,11 @@ type tenant struct {
 type terms struct {
 	open, suspended bool
 	trusts          [2]bool
+}
+
+// admitsMoreThan reports whether t admits a client that other does not, apart from a suspension.
+func (t terms) admitsMoreThan(other terms) bool {
+	return t.open && !other.open || t.trusts[0] && !other.trusts[0] || t.trusts[1] && !other.trusts[1]
 }
 
 func (k *tenant) exists() bool { return k.group != 0 }
@@ -103,7 +111,9 @@ type content struct {
 	heldIn         string
 	// heldFence says that the keyspace was fenced at the revision held.
 	heldFence bool
-	fence     fenceState
+	// heldAt is the time of the last command that the backup had then.
+	heldAt time.Time
+	fence  fenceState
 }
 
 // copied returns the content of a copy.
@@ -203,7 +213,9 @@ type crossingRun struct {
 	// rightsOnly selects two nodes without a backup, each keyspace at only one of them, and checks
 	// of all clients on all ways.
 	rightsOnly bool
-	history    []string
+	// drawsOnly, unless it is nil, names the steps that are drawn.
+	drawsOnly []string
+	history   []string
 	// program is the highest upgrade level that a node knows if it starts now.
 	program level.Level
 	// probes has that of each node which has started, among others that no node has got.
@@ -276,6 +288,7 @@ type crossing struct {
 	backup                      catalog.Backup
 	life                        string
 	bucketModel
+	occupancy
 
 	// catalogs has one entry for each step that ended with a quorum in group 0. asked has what may
 	// differ in the next one.
@@ -390,6 +403,7 @@ func (r *crossingRun) newSite(name string) *crossing {
 		kv:          map[string]int64{},
 		diskGroups:  map[flotilla.GroupID]*diskGroup{},
 		asked:       map[propertyOf]bool{},
+		occupancy:   newOccupancy(),
 	}
 	r.sites = append(r.sites, w)
 	w.addBucket(w.bucket)

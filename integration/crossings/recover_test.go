@@ -431,6 +431,12 @@ func (w *crossing) account(left remains, kv flotilla.GroupID, said announcement)
 		}
 	}
 
+	if changed {
+		w.forgetOccupants()
+	} else if said.all {
+		w.forgetSaved()
+	}
+
 	if said.kv {
 		w.accountKV(left.applied[kv])
 	}
@@ -483,6 +489,7 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 		// was deleted
 		w.asked[propertyOf{k.name, ""}] = true
 		w.noteReplaced(k, false)
+		w.moveOut(k, false)
 		if group != 0 && group < cmp.Or(k.group, k.former) && !named && !said.all {
 			w.accountLostSuccessor(k, left, said)
 		}
@@ -592,8 +599,7 @@ func (w *crossing) accountWrites(k *tenant, group flotilla.GroupID, floor int64)
 // those, it must let nobody in again.
 func (w *crossing) adoptTerms(k *tenant, was tenant, saved bool) {
 	k.terms, k.forgotten = w.termsOf(k.group), !certauth.IsKeyspaceName(w.view(), k.name)
-	widened := k.open && !was.open || was.suspended && !k.suspended || k.trusts[0] && !was.trusts[0] ||
-		k.trusts[1] && !was.trusts[1]
+	widened := k.admitsMoreThan(was.terms) || was.suspended && !k.suspended
 	if saved && was.exists() && k.exists() && widened && !(k.follows && w.covers(k.name)) {
 		w.failf("the backup had %+v for %s, and the recovery gives it %+v", was.terms, k.name, k.terms)
 	}

@@ -124,7 +124,7 @@ var clusterRemedies = []remedy{
 				w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace))
 				return
 			}
-			// Below level 9, the deletion of a kept keyspace is refused until the backup has caught up.
+			// Below level 9, the deletion of a kept keyspace is refused while the backup lags.
 			w.eventually(shipRound, func() error {
 				if _, isKept := w.view().Keyspace(a.keyspace); !isKept {
 					return nil

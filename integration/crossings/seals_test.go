@@ -22,7 +22,7 @@ import (
 
 // sealingSteps are the steps whose first command seals the keyspace that has the name.
 var sealingSteps = steps(
-	"restore a file", "restore from the backup", "go back", "set aside",
+	"restore a file", "restore from the backup", restoreEarlier, "go back", "set aside",
 	"delete", "delete --revoke", "delete --unsafe-force", "delete --revoke --unsafe-force",
 )
 

@@ -56,14 +56,7 @@ func canBeCopy(w *crossing, k *tenant) bool { return canBeMade(w, k) && len(w.or
 func canBeMade(w *crossing, k *tenant) bool { return !k.exists() && w.takesGroups() }
 
 var keyspaceSteps = []crossingStep{
-	{"create", rows(ops.CreateKeyspace), onTenant(6, canBeMade), func(w *crossing, k *tenant) {
-		create := func(ctx context.Context, c *client.Client) (flotilla.GroupID, error) {
-			return c.CreateKeyspace(ctx, k.name)
-		}
-		group, err := w.makeKeyspace(k, w.operator, brief, create)
-		w.must(err)
-		w.born(k, group, &content{})
-	}},
+	{"create", rows(ops.CreateKeyspace), onTenant(6, canBeMade), (*crossing).create},
 	deletion("delete", ops.DeleteKeyspace, (*client.Client).DeleteKeyspace, (*crossing).works),
 	deletion("delete --revoke", ops.DeleteAndRevoke, (*client.Client).DeleteKeyspaceAndRevoke, (*crossing).works),
 	deletion("delete --unsafe-force", ops.ForceDeleteKeyspace, (*client.Client).ForceDeleteKeyspace, nameTaken),
@@ -110,6 +103,15 @@ var keyspaceSteps = []crossingStep{
 	}},
 }
 
+func (w *crossing) create(k *tenant) {
+	create := func(ctx context.Context, c *client.Client) (flotilla.GroupID, error) {
+		return c.CreateKeyspace(ctx, k.name)
+	}
+	group, err := w.makeKeyspace(k, w.operator, brief, create)
+	w.must(err)
+	w.born(k, group, &content{})
+}
+
 // deletion returns the step for one of the four ways to delete a keyspace.
 func deletion(
 	name string,
@@ -118,37 +120,56 @@ func deletion(
 	applies func(*crossing, *tenant) bool,
 ) crossingStep {
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
-		saved, known := k.terms, w.backupRuns() && w.catalogs[len(w.catalogs)-1].savedIn == w.life
-		// Below level 9, a leader that cannot keep the last changes for the bucket refuses, unless it
-		// is forced.
+		isForced := strings.Contains(name, "--unsafe-force")
+		isSaved := w.savesLastPolicy(k, isForced)
+		// Below level 9, a leader that cannot keep the last changes for the bucket refuses, unless
+		// it is forced.
 		var refusals []client.Class
-		if w.bucketAway && !w.recordsTenures() && !strings.Contains(name, "--unsafe-force") {
+		if w.bucketAway && !w.recordsTenures() && !isForced {
 			refusals = append(refusals, protocol.ClassPrecondition)
 		}
 		if !w.unlessRefused(w.give(callFor(remove, k.name)), refusals...) {
 			return
 		}
 		w.release(k.group)
-		w.deleted(k)
+		w.freed(k, isSaved)
 		if strings.Contains(name, "--revoke") {
 			w.noteRevoked(k, true)
-		} else if known {
-			k.saved = &saved
 		}
 	}}
+}
+
+// savesLastPolicy reports whether the backup must get the present policy of a keyspace that loses
+// its name now. From level 9 on its row waits for that, unless the deletion is forced.
+func (w *crossing) savesLastPolicy(k *tenant, isForced bool) bool {
+	if w.recordsTenures() && !isForced {
+		return !w.backup.IsZero()
+	}
+	// From level 9 on, even force first uploads a change of this very step.
+	hasJustChanged := w.asked[propertyOf{k.name, property.Trust}]
+	return w.hasSavedCatalog() && (w.recordsTenures() || !hasJustChanged)
 }
 
 // recordsTenures reports whether the rules of upgrade level 9 hold for a keyspace that loses its
 // name.
 func (w *crossing) recordsTenures() bool { return w.view().Level() >= level.Version09 }
 
-func (w *crossing) deleted(k *tenant) {
+// deleted is freed for a keyspace whose last policy the backup may lack.
+func (w *crossing) deleted(k *tenant) { w.freed(k, false) }
+
+// freed takes the keyspace from a name. isSaved says that the backup must get its last policy.
+func (w *crossing) freed(k *tenant, isSaved bool) {
 	w.ask(k)
 	// a link that has seen its source turn around may still end by itself
 	if twin := w.twin(k); twin.bond != reversed || twin.follows {
 		twin.bond = tenantDeleted
 	}
-	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group}
+	last := k.terms
+	previous := w.moveOut(k, isSaved)
+	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group, previous: previous}
+	if isSaved {
+		k.saved = &last
+	}
 }
 
 // lastKeyspaceOf returns the content that a name has, or had last.
@@ -160,6 +181,8 @@ func (w *crossing) lastKeyspaceOf(k *tenant) *content {
 func (w *crossing) born(k *tenant, group flotilla.GroupID, c *content) {
 	w.ask(k)
 	k.revision = 0
+	w.moveIn(k)
+	w.hand(c, k)
 	w.named(k, group, c)
 }
 
@@ -227,6 +250,16 @@ func (w *crossing) restoreFile(k *tenant) {
 		return
 	}
 	w.must(err)
+	w.restoredData(k, group, c)
+}
+
+// restoredData is restored for keys that the operator has meant for whoever has the name. A free
+// name gets a new tenant, which admits nobody.
+func (w *crossing) restoredData(k *tenant, group flotilla.GroupID, c *content) {
+	if !k.exists() {
+		w.moveIn(k)
+	}
+	w.hand(c, k)
 	w.restored(k, group, c)
 }
 
@@ -245,50 +278,93 @@ func (w *crossing) restoreFromBackup(k *tenant) {
 }
 
 func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) {
-	r, err := backup.Open(w.ctx(), w.backupSource())
-	w.must(err)
-	defer r.Close()
-	s, err := r.Restore(w.ctx(), k.name, moment)
-	w.must(err)
-	defer s.Close()
-
-	var file bytes.Buffer
-	got, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })
-	w.must(errors.Join(err, was.compare(got.keys, cmp.Or(moment.Revision, was.held))))
-	if moment.Revision != 0 && s.Revision != moment.Revision {
-		w.failf("the backup gives revision %d of %s, want %d", s.Revision, k.name, moment.Revision)
+	saved := w.readMoment(w.backupSource(), k.name, moment)
+	defer saved.close()
+	w.must(was.compare(saved.stored.keys, cmp.Or(moment.Revision, was.held)))
+	if moment.Revision != 0 && saved.state.Revision != moment.Revision {
+		w.failf("the backup gives revision %d of %s, want %d", saved.state.Revision, k.name, moment.Revision)
 	}
 
 	// writeLease would expire, and the model has no keys that do
-	if moment.Revision != 0 && got.leaseTTL == linkwire.PlaceholderTTL {
+	if moment.Revision != 0 && saved.stored.leaseTTL == linkwire.PlaceholderTTL {
 		w.note("(the standby did not know the TTL then, so the latest state)")
 		w.restoreMoment(k, was, backup.Moment{})
 		return
 	}
 
-	request := keyspacerestore.Request{
-		Name:          k.name,
+	if k.saved != nil {
+		w.bringBack(k, saved, k.previous, *k.saved)
+		return
+	}
+	saved.request.DataOnly = true
+	group, err := w.giveRestore(k, saved.request)
+	w.must(err)
+	w.restoredData(k, group, saved.stored.content())
+}
+
+// savedMoment is a keyspace that was read from a backup, with the request that restores it under
+// its name. It must be closed.
+type savedMoment struct {
+	reader  *backup.Reader
+	state   *backup.State
+	stored  storedState
+	request keyspacerestore.Request
+}
+
+func (s savedMoment) close() {
+	_ = s.state.Close()
+	s.reader.Close()
+}
+
+func (w *crossing) readMoment(source backup.Source, name string, moment backup.Moment) savedMoment {
+	r, err := backup.Open(w.ctx(), source)
+	w.must(err)
+	s, err := r.Restore(w.ctx(), name, moment)
+	if err != nil {
+		r.Close()
+		w.must(err)
+	}
+
+	var file bytes.Buffer
+	stored, err := readStored(func(to io.Writer) error { return errOf(s.WriteTo(io.MultiWriter(to, &file))) })
+	saved := savedMoment{r, s, stored, keyspacerestore.Request{
+		Name:          name,
 		Options:       client.RestoreOptions{State: true, Replace: true},
-		Source:        keyspacerestore.FromBackup(r, k.name, s, true),
-		DataOnly:      k.saved == nil,
+		Source:        keyspacerestore.FromBackup(r, name, s, source.URL == w.bucket),
 		Timeout:       crossingPatience,
 		Data:          func() io.Reader { return bytes.NewReader(file.Bytes()) },
 		Confirm:       func(bool) error { return nil },
 		ConfirmAccess: func(backup.Terms) error { return nil },
+	}}
+	if err != nil {
+		saved.close()
+		w.must(err)
 	}
-	isDisturbed := w.disturbsNext
-	group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+	return saved
+}
+
+func (w *crossing) giveRestore(k *tenant, request keyspacerestore.Request) (flotilla.GroupID, error) {
+	return w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
 		done, err := keyspacerestore.Keyspace(ctx, c, request)
 		return done.Imported, err
 	})
+}
+
+// bringBack restores a tenant under its free name, where it must get the terms due. o is nil if the
+// model does not know which tenant that is.
+func (w *crossing) bringBack(k *tenant, saved savedMoment, o *occupant, due terms) {
+	isDisturbed := w.disturbsNext
+	group, err := w.giveRestore(k, saved.request)
 	w.must(err)
-	if k.saved != nil {
-		k.terms, w.asked[propertyOf{k.name, ""}] = *k.saved, true
-		if isDisturbed {
-			w.adoptMissingTerms(k, group)
-		}
+	w.occupy(k, o)
+	k.terms = due
+	w.asked[propertyOf{k.name, ""}] = true
+	if isDisturbed {
+		w.adoptMissingTerms(k, group)
 	}
-	w.restored(k, group, got.content())
+	w.restored(k, group, saved.stored.content())
+	w.checkWhoReads(k)
+	w.checkLastPolicy(k)
 }
 
 // adoptMissingTerms accepts that a restore which was disturbed has not brought back all terms of a
@@ -299,6 +375,9 @@ func (w *crossing) adoptMissingTerms(k *tenant, group flotilla.GroupID) {
 	got := w.termsOf(group)
 	if w.view().Level() >= level.Version08 && (got.open != k.open || got.suspended != k.suspended) {
 		w.failf("%s has got its name with %+v, want %+v", k.name, got, k.terms)
+	}
+	if got.admitsMoreThan(k.terms) {
+		w.failf("%s is restored with %+v, and its tenant's last policy gives %+v", k.name, got, k.terms)
 	}
 	// An older catalog has no place for such records, so only the command's error tells of them.
 	canReport := w.view().Level() >= ops.NoteMissing.Level
@@ -326,13 +405,7 @@ var rightsSteps = []crossingStep{
 		func(w *crossing, k *tenant) { w.trust(k, oneOf(w, 0, 1), true) },
 	},
 	{"distrust", rows(ops.Distrust), onTenant(2, nameTaken), func(w *crossing, k *tenant) {
-		ca := oneOf(w, 0, 1)
-		w.ask(k, property.Trust)
-		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && c.ca == ca && k.trusts[ca] })
-		k.trusts[ca] = false
-		w.must(w.give(func(ctx context.Context, c *client.Client) error {
-			return c.DistrustAuthorities(ctx, k.name, sha256.Sum256(w.cas[ca].Certificate.Raw))
-		}))
+		w.distrust(k, oneOf(w, 0, 1))
 	}},
 	{"open", rows(ops.OpenKeyspace), onTenant(2, nameTaken), func(w *crossing, k *tenant) { w.setOpen(k, true) }},
 	{
@@ -428,6 +501,15 @@ func (w *crossing) trust(k *tenant, ca int, move bool) {
 	}
 }
 
+func (w *crossing) distrust(k *tenant, ca int) {
+	w.ask(k, property.Trust)
+	w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA && c.ca == ca && k.trusts[ca] })
+	k.trusts[ca] = false
+	w.must(w.give(func(ctx context.Context, c *client.Client) error {
+		return c.DistrustAuthorities(ctx, k.name, sha256.Sum256(w.cas[ca].Certificate.Raw))
+	}))
+}
+
 // setHome records where the clients of a CA land if they name no keyspace.
 func (w *crossing) setHome(ca int, name string) {
 	w.homes[ca] = name
@@ -446,6 +528,10 @@ func (w *crossing) setHome(ca int, name string) {
 func (w *crossing) noteRevoked(k *tenant, revoked bool) {
 	w.ask(nil, property.Revocations)
 	w.interrupt(func(c *modelClient) bool { return c.keyspace == k.name })
+	delete(w.revoked, k.name)
+	if revoked {
+		w.revoked[k.name] = nameRevocation{at: time.Now(), isCertain: true}
+	}
 	time.Sleep(time.Second) // a revocation covers the certificates of its whole second
 	k.saved = nil
 	for _, c := range w.clients {
@@ -483,11 +569,7 @@ var settingSteps = []crossingStep{
 			"replication=1",
 			"replication=default",
 		)
-		w.ask(k, name)
-		err := w.give(func(ctx context.Context, c *client.Client) error {
-			return c.SetKeyspace(ctx, k.name, name, value)
-		})
-		w.unlessRefused(err, protocol.ClassPrecondition)
+		w.setKeyspace(k, name, value)
 	}},
 	{"cluster set", rows(ops.Set), onCluster(3, always), func(w *crossing, _ *tenant) {
 		name, value := w.setting(
@@ -520,6 +602,17 @@ var settingSteps = []crossingStep{
 		w.must(w.give(callFor((*client.Client).ConfigureBackup, catalog.Backup{})))
 		w.forgetSaved()
 	}},
+}
+
+func (w *crossing) setKeyspace(k *tenant, name, value string) {
+	w.ask(k, name)
+	err := w.give(func(ctx context.Context, c *client.Client) error {
+		return c.SetKeyspace(ctx, k.name, name, value)
+	})
+	isSet := w.unlessRefused(err, protocol.ClassPrecondition)
+	if isSet && name == "audit-writes" && k.occupant != nil {
+		k.occupant.audits = value == "on"
+	}
 }
 
 // setting draws one of several NAME=VALUE.
@@ -557,7 +650,9 @@ func (w *crossing) configureBackup(*tenant) {
 
 // forgetSaved gives up what the model knows of the saved catalogs.
 func (w *crossing) forgetSaved() {
+	w.stays = nil
 	for _, k := range w.tenants {
 		k.saved = nil
+		k.previous = nil
 	}
 }

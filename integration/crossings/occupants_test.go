@@ -1,0 +1,298 @@
+//go:build integration
+
+package crossings
+
+import (
+	"crypto/tls"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/quictransport/pki"
+	"flotilla/server/backup"
+)
+
+// A name is not a tenant. The model's type tenant stands for a name, and an occupant is one of the
+// tenants that have had it in turn. This file keeps the record of those, and holds two rules:
+//   - No client reads a key unless an occupant that owns the key admits the client.
+//   - A keyspace that is restored under a free name has the last policy of its occupant.
+//
+// The record follows only from the commands that the steps have given. It takes no tenant id, no
+// tenure and no policy from a catalog. Where it cannot know, it forgets: after a recovery that has
+// lost changes, and after a deletion that the backup may have missed. It has nothing of two sites,
+// since a link changes keys and policies by itself.
+
+// occupant is one tenant of a name. It stays the same through restores.
+type occupant struct {
+	name   string
+	number int
+	// audits is its setting audit-writes, which stands for all settings.
+	audits bool
+	// last has its terms at the time left, when it has last lost the name. While it has the name,
+	// the model's tenant has them.
+	last terms
+	left time.Time
+}
+
+func (o *occupant) String() string { return fmt.Sprintf("tenant %d of %s", o.number, o.name) }
+
+// stay is a moment at which a backup is known to have one keyspace of an occupant. That backup also
+// knows the occupant's last policy, or will once it has caught up.
+type stay struct {
+	*occupant
+	group  flotilla.GroupID
+	source backup.Source
+	// at is zero for the latest state of a name that is still free.
+	at time.Time
+	// The keyspace had all writes of content up to revision then.
+	content  *content
+	revision int64
+}
+
+// nameRevocation is the last revocation of the certificates of a name. After a recovery that has
+// lost changes, there only may have been one.
+type nameRevocation struct {
+	at        time.Time
+	isCertain bool
+}
+
+// occupancy is a site's record of its occupants.
+type occupancy struct {
+	occupants int
+	// owners has the occupant that has written each key, and those that were given the key since.
+	owners map[string][]*occupant
+	stays  []*stay
+	// revoked has the revocations by the name.
+	revoked map[string]nameRevocation
+	// reused counts for all seeds.
+	reused reuseTally
+}
+
+func newOccupancy() occupancy {
+	return occupancy{owners: map[string][]*occupant{}, revoked: map[string]nameRevocation{}, reused: reuseTally{}}
+}
+
+// moveIn gives a free name a new occupant.
+func (w *crossing) moveIn(k *tenant) {
+	if w.other != nil {
+		return
+	}
+	w.occupants++
+	w.occupy(k, &occupant{name: k.name, number: w.occupants})
+}
+
+// occupy gives a free name an occupant, which may have had it before.
+func (w *crossing) occupy(k *tenant, o *occupant) {
+	k.occupant = o
+	k.previous = nil
+	w.forgetStays(func(s *stay) bool {
+		// A former place of the backup learns nothing of an occupant that returns.
+		return s.name == k.name && (s.at.IsZero() || s.occupant == o && s.source.URL != w.bucket)
+	})
+}
+
+// moveOut records that the occupant of a name loses it. isSaved says that the backup must get its
+// last policy. It returns the occupant if that can then be brought back.
+func (w *crossing) moveOut(k *tenant, isSaved bool) *occupant {
+	if k.occupant != nil {
+		k.occupant.last = k.terms
+		k.occupant.left = time.Now()
+	}
+	if k.occupant == nil || !isSaved {
+		// A reader cannot rule out that a keyspace which it lacks was an earlier occupant's.
+		w.forgetStays(func(s *stay) bool { return s.name == k.name })
+		return nil
+	}
+	return k.occupant
+}
+
+// hand gives the keys of c to the occupant of a name. Call it only where the operator has asked for
+// that, or where it opens them to nobody new.
+func (w *crossing) hand(c *content, k *tenant) {
+	for key := range c.writes {
+		owners, isKnown := w.owners[key]
+		switch {
+		case k.occupant == nil:
+			delete(w.owners, key)
+		case isKnown && !slices.Contains(owners, k.occupant):
+			w.owners[key] = append(owners, k.occupant)
+		}
+	}
+}
+
+// noteStays runs when the backup has the present catalog, and all writes of the keyspaces that have
+// a quorum. It takes the time of the last command, and not the present one. The backup knows only
+// within a round when the next keyspace has got the name, and refuses the times of that round.
+func (w *crossing) noteStays() {
+	source := w.backupSource()
+	w.forgetStays(func(s *stay) bool { return s.source.URL == source.URL && s.source.Life != source.Life })
+	for _, k := range filtered(w.tenants, w.works) {
+		if k.occupant == nil || !w.recordsTenures() {
+			continue
+		}
+		w.forgetStays(func(s *stay) bool { return s.group == k.group })
+		w.stays = append(w.stays, &stay{
+			occupant: k.occupant,
+			group:    k.group,
+			source:   source,
+			at:       k.heldAt,
+			content:  k.content,
+			revision: k.revision,
+		})
+	}
+}
+
+func (w *crossing) forgetStays(which func(*stay) bool) { w.stays = slices.DeleteFunc(w.stays, which) }
+
+// forgetOccupants is for a recovery that has lost changes of the catalog.
+func (w *crossing) forgetOccupants() {
+	w.stays = nil
+	clear(w.owners)
+	for _, k := range w.tenants {
+		k.occupant = nil
+		k.previous = nil
+		w.revoked[k.name] = nameRevocation{at: time.Now()}
+	}
+}
+
+// isRevokedSinceItLeft reports whether the certificates of its name were revoked after an occupant
+// had lost that. Those that work now are then another occupant's.
+func (w *crossing) isRevokedSinceItLeft(o *occupant) bool {
+	r := w.revoked[o.name]
+	return r.isCertain && !r.at.Before(o.left)
+}
+
+// dueTerms returns the terms with which an occupant must come back under its free name.
+func (w *crossing) dueTerms(o *occupant) terms {
+	if w.isRevokedSinceItLeft(o) {
+		return terms{suspended: o.last.suspended}
+	}
+	return o.last
+}
+
+// visitor is a client that tries to read the keys of a name.
+type visitor struct {
+	description string
+	tls         func() *tls.Config
+	// isAdmitted reports whether an occupant with these terms admits it, unless it is suspended.
+	isAdmitted func(*occupant, terms) bool
+}
+
+// visitors returns one client of each kind that a policy can admit to a name.
+func (w *crossing) visitors(name string) []visitor {
+	all := []visitor{
+		{"a client without a certificate", w.cluster.AnonymousTLS, func(_ *occupant, t terms) bool { return t.open }},
+		{
+			"a client with a new certificate for " + name,
+			func() *tls.Config { return w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}) },
+			func(o *occupant, _ terms) bool {
+				return o.name == name && (w.tenant(name).occupant == o || !w.isRevokedSinceItLeft(o))
+			},
+		},
+	}
+	for ca := range w.cas {
+		all = append(all, visitor{
+			fmt.Sprint("a client of CA ", ca),
+			func() *tls.Config { return w.cluster.ForeignTLS(w.cas[ca], "app") },
+			func(_ *occupant, t terms) bool { return t.trusts[ca] },
+		})
+	}
+	return all
+}
+
+// admits reports whether an occupant admits a visitor now, or did when it lost its name.
+func (w *crossing) admits(o *occupant, v visitor) bool {
+	if k := w.tenant(o.name); k.occupant == o {
+		return v.isAdmitted(o, k.terms)
+	}
+	return v.isAdmitted(o, o.last)
+}
+
+// newcomers describes the visitors that the present occupant of a name admits, and former does not.
+func (w *crossing) newcomers(k *tenant, former *occupant) (all []string) {
+	for _, v := range w.visitors(k.name) {
+		if w.admits(k.occupant, v) && !w.admits(former, v) {
+			all = append(all, v.description)
+		}
+	}
+	return all
+}
+
+// checkWhoReads lets each visitor read the keys of a name. Handshakes are dear, so it runs only
+// when a keyspace has got keys that it has not written. checkClients judges the other steps.
+func (w *crossing) checkWhoReads(k *tenant) {
+	if k.occupant == nil || k.suspended {
+		return
+	}
+	w.checkVisitors(k.name, w.visitors(k.name))
+}
+
+func (w *crossing) checkVisitors(name string, visitors []visitor) {
+	id := w.anyNode()
+	request := &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0"), KeysOnly: true}
+	// A keyspace that does not serve yet would keep everybody out.
+	operator := w.dialKeyspace(id, name)
+	defer operator.Close()
+	w.eventually(time.Second, func() error {
+		return errOf(pb.NewKVClient(operator).Range(w.within(putTimeout), request))
+	})
+
+	for _, v := range visitors {
+		conn := etcdcaller.At(w.cluster, w.cluster.Node(id).Addr, cheapTLS(v.tls())).Dial(w.t, name+".etcd.test")
+		read, _ := pb.NewKVClient(conn).Range(w.within(putTimeout), request) // a refusal has no keys
+		_ = conn.Close()
+		for _, kv := range read.GetKvs() {
+			owners, isKnown := w.owners[string(kv.Key)]
+			if isKnown && !slices.ContainsFunc(owners, func(o *occupant) bool { return w.admits(o, v) }) {
+				w.failf("%s reads another tenant's key in %s: %s belongs to %v, which does not admit it",
+					v.description, name, kv.Key, owners)
+			}
+			w.reused[keyRead] += weightIf(isKnown, 1)
+		}
+	}
+}
+
+// checkLastPolicy runs when a restore has brought an occupant back under its name, and the model
+// has the terms that are due.
+func (w *crossing) checkLastPolicy(k *tenant) {
+	if got := w.termsOf(k.group); got != k.terms {
+		w.failf("%s is restored with %+v, and its tenant's last policy gives %+v", k.name, got, k.terms)
+	}
+	if k.occupant == nil {
+		return
+	}
+	if got := w.view().AuditsWrites(k.group); got != k.occupant.audits {
+		w.failf("%v is restored with audit-writes %t, which is not its last setting", k.occupant, got)
+	}
+	w.reused[policyJudged]++
+}
+
+// reuseTally counts what the record has judged in all seeds.
+type reuseTally map[string]int
+
+const (
+	keyRead          = "keys that a client has read"
+	policyJudged     = "policies of restored tenants"
+	earlierReturned  = "restores of an earlier tenant under the free name"
+	refusedInPlace   = "refused restores over another tenant"
+	allowedInPlace   = "restores over another tenant with no further clients"
+	overriddenByFlag = "restores with --other-tenant"
+	fromFormerPlace  = "restores from a former place"
+	afterMove        = "restores of what only the move has saved"
+	resumedCopy      = "resumed keyspaces"
+)
+
+// report logs the counts, and fails a run of at least enough seeds in which one of them is zero.
+func (c reuseTally) report(t *testing.T, seeds, enough uint64) {
+	t.Log("names used again:", c)
+	for _, what := range []string{keyRead, policyJudged, earlierReturned, refusedInPlace, allowedInPlace, resumedCopy} {
+		if seeds >= enough && c[what] == 0 {
+			t.Errorf("there were no %s, so nothing was judged", what)
+		}
+	}
+}

@@ -191,7 +191,8 @@ func (b *besideStep) checkRefusal(h *heldReader) error {
 	w := b.w
 	if h.asksCluster {
 		// Any fault may end a stream. So may the end of the keyspace that is being exported.
-		isUndisturbed := w.isWell() && slices.Equal(b.nodes, w.runningNodes())
+		isUndisturbed := w.isWell() && slices.Equal(b.nodes, w.runningNodes()) &&
+			!slices.ContainsFunc(w.in(up), w.listensElsewhere)
 		hasEnded := h.reader == exportKeyspace && w.tenant(h.query.keyspace).group != b.before[h.query.keyspace].group
 		if !isUndisturbed || hasEnded {
 			return nil

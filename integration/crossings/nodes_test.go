@@ -162,7 +162,7 @@ var memberSteps = []crossingStep{
 		group := w.anyGroupWithQuorum()
 		at, _ := w.furthest(group)
 		// A client sends this request to the node's registered address.
-		if id := at.Host.NodeID(); w.member(id).Addr == unusedAddress(1000+id) {
+		if id := at.Host.NodeID(); w.listensElsewhere(id) {
 			w.note("(node %d does not listen at its address)", id)
 			return
 		}
@@ -280,6 +280,12 @@ func (w *crossing) restart(id flotilla.NodeID) {
 		w.must(errors.Join(fmt.Errorf("node %d does not start", id), err))
 	}
 	w.started(id)
+}
+
+// listensElsewhere reports whether a node has got an address at which it never starts. A client
+// that needs this very node cannot reach it.
+func (w *crossing) listensElsewhere(id flotilla.NodeID) bool {
+	return w.member(id).Addr == unusedAddress(1000+id)
 }
 
 func (w *crossing) coldStart(*tenant) {

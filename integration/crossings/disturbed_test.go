@@ -15,6 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/recovery/keyspacerestore"
 )
@@ -249,6 +250,10 @@ func (w *crossing) footprint() map[string]string {
 		}
 	}
 	for g := range view.Live() {
+		// A deletion that waits ends by itself, once the backup has caught up.
+		if g.Stage() == stage.Deleting {
+			continue
+		}
 		if g.Kind != catalog.KeyspaceKind || catalog.IsReplaced(g.Name, g.ID) && w.other == nil {
 			all[fmt.Sprint("group ", g.ID)] = "exists"
 		}

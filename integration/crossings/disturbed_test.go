@@ -15,7 +15,9 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/recovery/keyspacerestore"
 )
 
 // commandTimeout is the default of the command line's --timeout.
@@ -208,12 +210,15 @@ var errInPart = errors.New("done in part")
 func outcomeOf(err error) commandOutcome {
 	_, begun := errors.AsType[*disaster.BegunError](err)
 	_, incomplete := errors.AsType[*disaster.IncompleteError](err)
+	_, isOtherTenant := errors.AsType[*keyspacerestore.OtherTenantError](err)
 	e, fromClient := errors.AsType[*client.Error](err)
 	switch {
 	case err == nil:
 		return succeeded
 	case begun, incomplete, errors.Is(err, errInPart), errors.Is(err, client.ErrOutcomeUnknown):
 		return uncertain
+	case isOtherTenant:
+		return declined
 	case fromClient && (e.Class == protocol.ClassPrecondition || e.Class == protocol.ClassFenced && e.Code == "unsafe"):
 		return declined
 	}
@@ -245,6 +250,10 @@ func (w *crossing) footprint() map[string]string {
 		}
 	}
 	for g := range view.Live() {
+		// A deletion that waits ends by itself, once the backup has caught up.
+		if g.Stage() == stage.Deleting {
+			continue
+		}
 		if g.Kind != catalog.KeyspaceKind || catalog.IsReplaced(g.Name, g.ID) && w.other == nil {
 			all[fmt.Sprint("group ", g.ID)] = "exists"
 		}

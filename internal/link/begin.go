@@ -296,7 +296,7 @@ func (m *Manager) followAgain(
 		}
 	}
 	if o.Anew {
-		return m.copyAnew(ctx, name, id, settings, info)
+		return m.copyAnew(ctx, name, id, l, settings, info)
 	}
 	// Replays means that the copy is complete and applies the source's changes, so there is nothing
 	// to wait for. Restored is empty unless the source's history has contradicted the copy, and
@@ -345,18 +345,34 @@ func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info sou
 // copyAnew replaces the follower id by an empty keyspace that copies the source from the beginning.
 // The old follower is kept until an operator deletes it. Below upgrade level 8, the runner of the
 // new copy lets it expire if it has no write that the source lacks (replaced.go).
+//
+// oldLink is the link of id. If the source is another tenant than that has pinned, the new copy is
+// another tenant here too, from upgrade level 9 on.
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
 	id flotilla.GroupID,
+	oldLink linkwire.Link,
 	s linkwire.Source,
 	info source.Info,
-) (flotilla.Imported, error) {
+) (empty flotilla.Imported, err error) {
 	s.Options = m.initialLeaderState(ctx, s, info)
-	// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
-	empty, err := m.node.CopyAnew(ctx, id, nil, 0, func(l *linkwire.Link) {
-		l.Source, l.ClusterID, l.Cause = s, info.ClusterID, ""
-	})
+	edit := func(l *linkwire.Link) { l.Source, l.ClusterID, l.Cause = s, info.ClusterID, "" }
+	var notes []string
+	isOtherTenant := pinsOtherTenant(oldLink, info.Tenant)
+	if isOtherTenant && m.host.View().Level() >= level.Version09 {
+		empty, err = m.node.CopyOtherTenant(ctx, id, edit)
+		ctx = ops.WithSeen(ctx) // the old tenant id must not be awaited
+		notes = append(notes, "the source is another tenant, so the new copy has none of the old one's trusted CAs "+
+			"or open access: unless a standby's declaration copies the source's, grant them with `flotilla keyspace trust`")
+	} else {
+		// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
+		empty, err = m.node.CopyAnew(ctx, id, nil, 0, edit)
+		if isOtherTenant {
+			notes = append(notes, "the source is another tenant, but below upgrade level 9 the new copy admits "+
+				"the old one's clients: check `flotilla keyspace access "+name+"`")
+		}
+	}
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		err = conflictf("a switch or another copy is under way: try again")
 	}
@@ -368,7 +384,9 @@ func (m *Manager) copyAnew(
 	if old, _ := m.host.View().FindGroup(id); !old.IsKept() {
 		keptForText = "for a day, or until you delete it if it may have writes that the source lacks"
 	}
-	return m.awaitReplacement(ctx, name, id, empty.Group, keptForText)
+	imported, err := m.awaitReplacement(ctx, name, id, empty.Group, keptForText)
+	imported.Notes = append(imported.Notes, notes...)
+	return imported, err
 }
 
 // serveConfigure stores new settings in the link. It is configureService's handler at the

@@ -81,6 +81,13 @@ func PinsTenant(l linkwire.Link, tenant uint64) bool {
 	return sameTenant(tenant, leaderStateOf(l).Tenant, l.ClusterID)
 }
 
+// pinsOtherTenant reports whether l is known to be a link to another tenant than the one with this
+// id. That is not known if either source is an etcd, which has no tenant id.
+func pinsOtherTenant(l linkwire.Link, tenant uint64) bool {
+	pinned := leaderStateOf(l).Tenant
+	return pinned != 0 && tenant != 0 && pinned != tenant
+}
+
 // storableTenant returns tenant if it may be stored in the leaderState, and otherwise 0. It may not
 // be stored while a node of version 0.4 can become the leader, because that node could not read
 // the field.

@@ -147,6 +147,11 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 		l.latestPlan.Store(new(c.plan(nil)))
 	}
 
+	exposed, withdrawErr := c.withdrawIssuers(ctx, l.local)
+	if withdrawErr != nil {
+		c.problems.add(failed("the copy still admits the next tenant of its name", withdrawErr), exposed...)
+	}
+
 	l.sourceDigest.Store(new(l.there.Digest))
 	// Record the orphans, which are the copies whose original was deleted.
 	orphansErr := l.storeOrphans(ctx, c)
@@ -154,7 +159,7 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	l.settledAt = time.Time{}
 	hadNoWork := len(changed) == 0 && len(c.needLink) == 0
-	if hadNoWork && err == nil && orphansErr == nil && adoptErr == nil {
+	if hadNoWork && err == nil && orphansErr == nil && adoptErr == nil && withdrawErr == nil {
 		l.settledAt = time.Now()
 	}
 	changedPolicy := err == nil && len(changed) > 0

@@ -236,7 +236,12 @@ func (c *comparison) heldBack() (names []string) {
 		sameSetting := func(name string) bool {
 			return settingOf(p.here.Settings, name) == settingOf(p.there.Settings, name)
 		}
-		if len(c.accessChanges(p)) > 0 || !sameSetting("audit-writes") || !sameSetting("compaction") {
+		access := c.accessChanges(p)
+		changes := len(access)
+		if c.hasPassedOn(p.name) {
+			changes -= len(access.Of(certauth.TrustedIssuer)) // withdrawIssuers has taken them
+		}
+		if changes > 0 || !sameSetting("audit-writes") || !sameSetting("compaction") {
 			names = append(names, p.name)
 		}
 	}
@@ -314,6 +319,28 @@ func (pp *policyPlan) setIssuers(
 		return nil // apply returns planErr
 	}
 	return local.SetIssuers(ctx, name, issuers)
+}
+
+// withdrawIssuers takes the issuers from each copy whose name the source has given to another
+// tenant. An issuer's certificates name only the keyspace, so those of the next tenant would open
+// the copy. A copy gets its issuers again if its original comes back. withdrawIssuers returns the
+// copies that still have them.
+func (c *comparison) withdrawIssuers(ctx context.Context, local localCluster) (left []string, failure error) {
+	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
+	defer cancel()
+	for _, name := range slices.Sorted(maps.Keys(c.keyspacesHere)) {
+		if len(c.keyspacesHere[name].Issuers) == 0 || !c.hasPassedOn(name) {
+			continue
+		}
+		err := local.checkStillFollows(ctx, name)
+		if err == nil {
+			err = local.SetIssuers(ctx, name, nil)
+		}
+		if err != nil && !errors.Is(err, errSwitched) {
+			left, failure = append(left, name), err
+		}
+	}
+	return left, failure
 }
 
 // checkStillFollows returns errSwitched if the keyspace name is gone, or no longer follows a

@@ -244,7 +244,8 @@ func (w *crossing) checkVisitors(name string, visitors []visitor) {
 
 	for _, v := range visitors {
 		conn := etcdcaller.At(w.cluster, w.cluster.Node(id).Addr, cheapTLS(v.tls())).Dial(w.t, name+".etcd.test")
-		read, _ := pb.NewKVClient(conn).Range(w.within(putTimeout), request) // a refusal has no keys
+		// A refusal has no keys.
+		read, _ := pb.NewKVClient(conn).Range(w.within(putTimeout), request)
 		_ = conn.Close()
 		for _, kv := range read.GetKvs() {
 			owners, isKnown := w.owners[string(kv.Key)]

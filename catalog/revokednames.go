@@ -296,3 +296,14 @@ func (p *pageReader) takeDifference() uint64 {
 	}
 	return zigzag >> 1
 }
+
+// Renewed returns t in which the revocation of name, if there is one, also covers the certificates
+// that were issued up to the Unix time at. It is exported for flotilla's own packages.
+func (t RevokedNames) Renewed(name string, at uint64) RevokedNames {
+	r, found := t.find(name)
+	if !found {
+		return t
+	}
+	r.At = max(r.At, at)
+	return t.with(r)
+}

@@ -257,10 +257,31 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group) {
 		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 	}
 	g.Access = certauth.Restricted(g.Access, last.Access)
-	if id, exists := p.newest.Keyspace(g.Name); exists && !isRecorded {
-		owner, _ := p.newest.FindGroup(id)
+	id, exists := p.newest.Keyspace(g.Name)
+	if !exists {
+		return
+	}
+	owner, _ := p.newest.FindGroup(id)
+	if !isRecorded {
 		g.Access = certauth.Restricted(g.Access, owner.Access)
 	}
+	if p.newest.Level() >= level.Version05 && owner.TenantID(p.Cluster()) != last.Tenant {
+		p.revokeNextTenant(g)
+	}
+}
+
+// revokeNextTenant keeps the certificates of a name's next tenant out of the keyspace g. They can
+// be told from its own only if those were revoked after the moment. The rules of group 0 must be up
+// to date.
+func (p *plan) revokeNextTenant(g *catalog.Group) {
+	r, found := p.newest.FindRevocation(catalog.RevokedKeyspace, g.Name)
+	if !found || int64(r.At) < p.moment.Time.Unix() {
+		return
+	}
+	cluster := &p.catalog.Groups[wire.MetadataGroup].Access
+	cluster.RevokedNames = cluster.RevokedNames.Renewed(g.Name, uint64(time.Now().Unix()))
+	p.addWarning(wholeCluster, "the name %s has passed to another tenant since, so all its certificates are revoked: "+
+		"issue new ones for the tenant that is restored", g.Name)
 }
 
 // isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.

@@ -50,8 +50,8 @@ type State struct {
 	// Time is the time of the last command in the state. If no command was replayed, it is the time
 	// of the base.
 	Time time.Time
-	// Began is the earliest time at which the reader has seen the group with the name. The keyspace
-	// may be older.
+	// Began is the time of the group's earliest base that the reader has seen. The keyspace may be
+	// older.
 	Began time.Time
 	// Latest is set if the backup has no later state of this group.
 	Latest bool
@@ -144,7 +144,10 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	if err != nil {
 		return nil, err
 	}
-	s.Began = timeAt(source.history.began())
+	s.Began = timeAt(source.chain.base.Last)
+	for _, base := range source.history.ofKind(records.KindBase) {
+		s.Began = timeAt(min(s.Began.UnixMilli(), base.Last))
+	}
 
 	// The remaining checks look for lost changes after the end of the backup. Such changes do not
 	// matter if the replay has stopped before the end, or if a revision was asked for.

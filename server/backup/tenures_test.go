@@ -194,6 +194,26 @@ func TestClusterRestoreGivesADeletedTenantItsOwnTrust(t *testing.T) {
 	})
 }
 
+func TestClusterRestoreRevokesTheNextTenantsCertificates(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		c.wait(2 * shipInterval)
+		at := time.Now()
+		c.wait(2 * shipInterval)
+		c.delete("a")
+		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}
+		check(t, c.nodes[1].host.Admin().Revoke(t.Context(), revocation))
+		c.wait(2 * shipInterval)
+		c.create("a")
+		issued := time.Now()
+		c.wait(2 * shipInterval)
+
+		if r, _ := c.plannedAt(at).catalog.FindRevocation(catalog.RevokedKeyspace, "a"); int64(r.At) < issued.Unix() {
+			t.Errorf("a certificate of %d is not revoked: %+v", issued.Unix(), r)
+		}
+	})
+}
+
 func TestPolicyNeedsNoRowOfTheNextTenant(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		kept := c.createBackedUp("a")

@@ -24,7 +24,11 @@ type HadDataError struct{ Keyspaces []ops.PastKeyspace }
 func (e *HadDataError) Error() string {
 	var lines mistakes
 	for _, k := range e.Keyspaces {
-		lines = append(lines, fmt.Sprintf("%v, or start it without data with `flotilla keyspace create %s`", k, k.Name))
+		line := fmt.Sprintf("%v, or start it without data with `flotilla keyspace create %s`", k, k.Name)
+		if k.Deleted {
+			line += "; restore it only if the file is for the same tenant, whose clients then read the old keys"
+		}
+		lines = append(lines, line)
 	}
 	return lines.Error()
 }

@@ -28,9 +28,9 @@ type comparison struct {
 	here, there *ops.Site
 	// keyspacesHere and keyspacesThere have all keyspaces of the two clusters, by name.
 	keyspacesHere, keyspacesThere map[string]*side
-	// deleted has the names of the keyspaces that the source remembers having deleted. givenUp also
-	// has those of them that are in use again.
-	deleted, givenUp map[string]bool
+	// deleted has the names of the keyspaces that the source remembers having deleted. revoked has
+	// the names whose certificates it has revoked.
+	deleted, revoked map[string]bool
 
 	// needLink has the keyspaces that need a link, or other addresses in their link. incomplete has
 	// the keyspaces that have no complete copy yet, and can get one.
@@ -82,28 +82,26 @@ func sidesOf(s *ops.Site) map[string]*side {
 	return sides
 }
 
-// givenUpNames returns the names of the keyspaces that a cluster remembers having deleted or set
-// aside. The cluster lists such a name in s.Former, until the keyspace's certificates are revoked.
-// From then on the name is among the revocations instead.
-//
-// A revocation counts only if the cluster has made it itself (Origin is 0). A cluster that was
-// rebuilt copies revocations from its own standby, and those prove no deletion.
-func givenUpNames(s *ops.Site) map[string]bool {
-	deleted := map[string]bool{}
+// revokedNames returns the names whose certificates a cluster has revoked itself (Origin is 0). A
+// cluster that was rebuilt copies revocations from its own standby, and those prove no deletion.
+func revokedNames(s *ops.Site) map[string]bool {
+	revoked := map[string]bool{}
+	for _, r := range s.AllRevocations() {
+		if r.Kind == catalog.RevokedKeyspace && r.Origin == 0 {
+			revoked[r.Name] = true
+		}
+	}
+	return revoked
+}
+
+// deletedNames returns the names of the keyspaces that a cluster remembers having deleted. The
+// cluster lists such a name in s.Former, until the keyspace's certificates are revoked. From then
+// on the name is among the revocations instead. Names that are in use again are left out.
+func deletedNames(s *ops.Site) map[string]bool {
+	deleted := revokedNames(s)
 	for _, name := range s.Former {
 		deleted[name] = true
 	}
-	for _, r := range s.AllRevocations() {
-		if r.Kind == catalog.RevokedKeyspace && r.Origin == 0 {
-			deleted[r.Name] = true
-		}
-	}
-	return deleted
-}
-
-// deletedNames is like givenUpNames, but leaves out the names that are in use again.
-func deletedNames(s *ops.Site) map[string]bool {
-	deleted := givenUpNames(s)
 	for i := range s.Description.Keyspaces {
 		delete(deleted, s.Description.Keyspaces[i].Name)
 	}
@@ -130,7 +128,7 @@ func compare(d catalog.Standby, here, there *ops.Site, hadName func(string) bool
 		keyspacesHere:  sidesOf(here),
 		keyspacesThere: sidesOf(there),
 		deleted:        deletedNames(there),
-		givenUp:        givenUpNames(there),
+		revoked:        revokedNames(there),
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(c.keyspacesHere)), maps.Keys(c.keyspacesThere))
 	slices.Sort(names)
@@ -350,11 +348,11 @@ func (c *comparison) isCopy(name string) bool {
 }
 
 // hasPassedOn reports whether the keyspace of a name here is a copy, and the source has given that
-// name to another tenant. Another tenant id alone does not show that: a source that was rebuilt may
-// have an empty keyspace in the place of the original, whose clients then need the copy.
+// name to another tenant. Another tenant id alone does not show that: a keyspace may have been
+// created again for the same clients, who then need the copy. A revocation shows other clients.
 func (c *comparison) hasPassedOn(name string) bool {
 	there := c.keyspacesThere[name]
-	return there != nil && c.givenUp[name] && c.isCopy(name) && !c.keyspacesHere[name].isLinkedToTenantOf(there)
+	return there != nil && c.revoked[name] && c.isCopy(name) && !c.keyspacesHere[name].isLinkedToTenantOf(there)
 }
 
 // plan returns c in the form that the commands show to the operator. changed has the keyspaces

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
@@ -22,10 +23,17 @@ func (s *site) row(name string) catalog.Group {
 	return g
 }
 
+func (s *site) revokeName(name string) {
+	s.t.Helper()
+	s.ok(nil, s.admin.Revoke(s.ctx(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}))
+	time.Sleep(2 * time.Second) // a revocation covers its whole second
+}
+
 // passOn gives the name of a keyspace to another tenant, whose value is "next".
 func (s *site) passOn(name string) {
 	s.t.Helper()
 	s.ok(nil, s.admin.DeleteKeyspace(s.ctx(), name))
+	s.revokeName(name)
 	s.Create(name)
 	s.ok(nil, s.put(s.certificate(ofKeyspace(name)), name, "next"))
 }
@@ -92,6 +100,19 @@ func TestACopyKeepsItsClientsIfTheSourceHasDeletedNothing(t *testing.T) {
 	})
 }
 
+func TestACopyKeepsItsClientsIfTheNameWasNotRevoked(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("shop")
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("shop")
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "shop"))
+		a.Create("shop")
+		b.awaitFinding("source_replaced", "shop")
+		settle()
+		b.wantValue(a.certificate(ofKeyspace("shop")), "shop", "shop")
+	})
+}
+
 func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		a.fill("lost", "shop")
@@ -99,6 +120,7 @@ func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 		b.awaitCopies("lost", "shop")
 		a.passOn("lost")
 		a.ok(a.Node(1).Host.Admin().SetKeyspaceAside(a.ctx(), "shop"))
+		a.revokeName("shop")
 		a.Create("shop")
 		ofShop, ofLost := a.certificate(ofKeyspace("shop")), a.certificate(ofKeyspace("lost"))
 		a.ok(nil, a.put(ofShop, "shop", "next"))

@@ -35,7 +35,8 @@ func (e *OtherTenantError) Error() string {
 		return fmt.Sprintf("the saved state may be that of another tenant of the name %s, and would be open to %s: %v",
 			e.Name, who, e.Unread)
 	}
-	return fmt.Sprintf("the saved state is that of another tenant of the name %s, which did not admit %s", e.Name, who)
+	return fmt.Sprintf("the saved state is that of another tenant of the name %s, which is not known to admit %s",
+		e.Name, who)
 }
 
 // checkSameClients returns an *OtherTenantError if the live keyspace is another tenant's than the
@@ -58,7 +59,7 @@ func (a *applier) checkSameClients(ctx context.Context, source Source) error {
 	// often locked out some time before it is deleted.
 	r, found := revoked.Find(catalog.RevokedKeyspace, a.name)
 	if found && (int64(r.At) >= source.hadNameAt.Unix() || source.revokedName == a.name) {
-		newcomers = append(newcomers, "the holders of the certificates that were issued since those of the name were revoked")
+		newcomers = append(newcomers, "the certificates that were issued since those of the name were revoked")
 	}
 	if access.IsZero() && newcomers == nil {
 		return nil // No saved policy can admit fewer.

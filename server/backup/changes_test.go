@@ -1,0 +1,24 @@
+package backup
+
+import (
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/backup/internal/records"
+)
+
+// The replica has restarted, and so does not know when it has first applied the commands.
+func TestCommandWithoutATimeDelaysNoLaterOne(t *testing.T) {
+	proposed := time.Now().Add(-time.Minute).UnixMilli()
+	commands := []flotilla.Command{
+		{Index: 1, Data: put("a", "v", 0)},
+		{Index: 2, Data: mvccwire.AppendTime(put("b", "v", 0), proposed)},
+	}
+	var e records.Extent
+	encodeChanges(&e, commands, nil)
+	if e.First != proposed || e.Last != proposed {
+		t.Errorf("the changes are from %d to %d, want %d", e.First, e.Last, proposed)
+	}
+}

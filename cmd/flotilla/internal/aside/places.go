@@ -200,8 +200,11 @@ func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup 
 			flags = append(flags, "--life", l.Life)
 		}
 		for _, s := range subjects {
-			p.add(s.Name, "the backup's %s may still have the data, and nothing expires there: `%s`",
-				where, s.Purge(append(flags, "--force")...))
+			next := fmt.Sprintf("`%s`", s.Purge(append(flags, "--force")...))
+			if l.AtPresentPlace && s.Tenant == 0 {
+				next = s.lookInEarlierLife(flags)
+			}
+			p.add(s.Name, "the backup's %s may still have the data, and nothing expires there: %s", where, next)
 		}
 	}
 	if hasBackup && !left.HasListed {
@@ -210,6 +213,18 @@ func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup 
 	if hasBackup && !left.KnowsAllPlaces {
 		p.addGap(unknownPlaces)
 	}
+}
+
+// lookInEarlierLife is the advice for a subject that is known only by its group. A restored cluster
+// gives out the ids of groups anew, so in an earlier life that id may be another tenant's. flags
+// select that life.
+func (s Subject) lookInEarlierLife(flags []string) string {
+	look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.OwnName}, flags)
+	advice := fmt.Sprintf("see `%s`; its groups have other ids", look)
+	if s.Owner != 0 && s.Name == s.OwnName {
+		advice += fmt.Sprintf(", so purge there with --tenant %016x, --identity and --force", s.Owner)
+	}
+	return advice
 }
 
 // addNamesakes adds a sentence for each keyspace that has had the name of a subject. An operator

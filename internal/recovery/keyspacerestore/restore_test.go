@@ -105,6 +105,7 @@ func (f *fake) Canvass(context.Context) canvass.Answers { return nil }
 
 func (f *fake) Survey(context.Context) (client.Status, error) {
 	return client.Status{
+		ClusterID: wire.ClusterID{}.String(),
 		Keyspaces: []protocol.KeyspaceStatus{{Name: "b", Revision: 99}, {Name: "a", Revision: f.live}},
 	}, nil
 }

@@ -29,11 +29,19 @@ type Source struct {
 	bump func(ctx context.Context, live int64) (int64, error)
 	// hadNameAt is the earliest time at which the saved keyspace is known to have had its name.
 	hadNameAt time.Time
-	// revokedName is the saved keyspace's name if the source has a revocation of that, and does not
-	// know whether the keyspace is older.
-	revokedName string
+	// undated is set if the source does not know when its keyspace began.
+	undated undatedKeyspace
 	// ownGroup is the group with that state, if it is one of this cluster, and otherwise 0.
 	ownGroup wire.GroupID
+}
+
+// undatedKeyspace is the keyspace of an archive. It may be much older than the file, as when that
+// is saved from a stopped node or from a folder that was set aside.
+type undatedKeyspace struct {
+	name    string
+	cluster wire.ClusterID
+	// wasRevoked says that the archive has a revocation of the name.
+	wasRevoked bool
 }
 
 // Locate completes source, which says how to reach a backup's bucket, from the cluster's backup
@@ -89,9 +97,10 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 // an archive shows a single point in time and does not know which revisions came later.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	g, _ := saved.Catalog().FindGroup(id)
-	source := Source{hadNameAt: saved.Manifest().Saved}
-	if _, found := certauth.Revocations(saved.Catalog().Revocations()).Find(catalog.RevokedKeyspace, g.Name); found {
-		source.revokedName = g.Name
+	_, wasRevoked := certauth.Revocations(saved.Catalog().Revocations()).Find(catalog.RevokedKeyspace, g.Name)
+	source := Source{
+		hadNameAt: saved.Manifest().Saved,
+		undated:   undatedKeyspace{name: g.Name, cluster: saved.Manifest().ClusterID, wasRevoked: wasRevoked},
 	}
 	source.policy = func(context.Context) (backup.Terms, error) {
 		// Wishes are the keyspace's settings. Shared lists the trusted CAs that also had clients of

@@ -54,11 +54,11 @@ func (a *applier) checkSameClients(ctx context.Context, source Source) error {
 		access.Authorities = append(access.Authorities, catalog.Authority(ca.DER))
 	}
 	var newcomers []string
-	// The certificates that work now were issued after the last revocation. If that is older than
-	// the saved keyspace, they are its own. It may precede the saved state, though: a tenant is
-	// often locked out some time before it is deleted.
-	r, found := revoked.Find(catalog.RevokedKeyspace, a.name)
-	if found && (int64(r.At) >= source.hadNameAt.Unix() || source.revokedName == a.name) {
+	isRevoked, err := a.mayBeRevokedSince(ctx, source, revoked)
+	if err != nil {
+		return err
+	}
+	if isRevoked {
 		newcomers = append(newcomers, "the certificates that were issued since those of the name were revoked")
 	}
 	if access.IsZero() && newcomers == nil {
@@ -74,6 +74,30 @@ func (a *applier) checkSameClients(ctx context.Context, source Source) error {
 		return nil
 	}
 	return &OtherTenantError{Name: a.name, Newcomers: newcomers, Unread: unread}
+}
+
+// mayBeRevokedSince reports whether the name's certificates may have been revoked since the saved
+// keyspace began. Those that work now were issued after the last revocation, and are that keyspace's
+// own only if it is younger. The time of its saved state does not tell: a tenant is often locked out
+// some time before it is deleted.
+func (a *applier) mayBeRevokedSince(ctx context.Context, source Source, revoked certauth.Revocations) (bool, error) {
+	r, found := revoked.Find(catalog.RevokedKeyspace, a.name)
+	switch {
+	case !found:
+		return false, nil
+	case int64(r.At) >= source.hadNameAt.Unix():
+		return true, nil
+	case source.undated.name != a.name:
+		return false, nil
+	case source.undated.wasRevoked:
+		return true, nil
+	}
+
+	// If the archive is of this cluster, it is older than the revocation, whatever its date says.
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	status, err := a.cluster.Survey(ctx)
+	return status.ClusterID == source.undated.cluster.String(), err
 }
 
 // readLive describes the keyspace that has the name, and returns the cluster's revocations. Its

@@ -230,8 +230,9 @@ func (p *plan) findCatalog(ctx context.Context) error {
 			formatTime(p.catalog.savedAt), fault))
 	}
 
+	revokedThen := certauth.Revocations(slices.Clone(p.catalog.Revocations()))
 	for i := range p.catalog.Groups {
-		p.updateAccess(ctx, &p.catalog.Groups[i])
+		p.updateAccess(ctx, &p.catalog.Groups[i], revokedThen)
 	}
 	fitAccessToLevel(p.catalog.View, newest.View)
 	return nil
@@ -241,7 +242,8 @@ func (p *plan) findCatalog(ctx context.Context) error {
 // that still has its name gets its newest rules. A keyspace that was deleted or replaced since gets
 // the intersection of its rules at the moment and its tenant's last ones. If it has lost its name
 // below upgrade level 9, the rules of the keyspace that has that name now restrict it too.
-func (p *plan) updateAccess(ctx context.Context, g *catalog.Group) {
+// revokedThen are the revocations with which the moment's catalog was saved.
+func (p *plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen certauth.Revocations) {
 	now, _ := p.newest.FindGroup(g.ID)
 	keepsName := now.Name == g.Name && !g.Deleted
 	if g.ID == wire.MetadataGroup || keepsName {
@@ -266,16 +268,17 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group) {
 		g.Access = certauth.Restricted(g.Access, owner.Access)
 	}
 	if p.newest.Level() >= level.Version05 && owner.TenantID(p.Cluster()) != last.Tenant {
-		p.revokeNextTenant(g)
+		p.revokeNextTenant(g, revokedThen)
 	}
 }
 
 // revokeNextTenant keeps the certificates of a name's next tenant out of the keyspace g. They can
-// be told from its own only if those were revoked after the moment. The rules of group 0 must be up
-// to date.
-func (p *plan) revokeNextTenant(g *catalog.Group) {
-	r, found := p.newest.FindRevocation(catalog.RevokedKeyspace, g.Name)
-	if !found || int64(r.At) < p.moment.Time.Unix() {
+// be told from its own only if those were revoked after the catalog that has g, which may be much
+// older than the moment. The rules of group 0 must be up to date.
+func (p *plan) revokeNextTenant(g *catalog.Group, revokedThen certauth.Revocations) {
+	last, found := p.newest.FindRevocation(catalog.RevokedKeyspace, g.Name)
+	then, _ := revokedThen.Find(catalog.RevokedKeyspace, g.Name)
+	if !found || last.At == then.At {
 		return
 	}
 	cluster := &p.catalog.Groups[wire.MetadataGroup].Access

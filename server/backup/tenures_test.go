@@ -214,6 +214,29 @@ func TestClusterRestoreRevokesTheNextTenantsCertificates(t *testing.T) {
 	})
 }
 
+// The last catalog before that moment is from before the outage, and has the former tenant.
+func TestClusterRestoreIntoAnOutageRevokesTheNextTenantsCertificates(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		c.wait(2 * shipInterval)
+		c.setBucketUp(false)
+		c.delete("a")
+		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}
+		check(t, c.nodes[1].host.Admin().Revoke(t.Context(), revocation))
+		c.wait(2 * shipInterval)
+		c.create("a")
+		issued := time.Now()
+		c.wait(2 * shipInterval)
+		c.create("b")
+		c.setBucketUp(true)
+		c.wait(8 * shipInterval)
+
+		if r, _ := c.plannedAt(issued).catalog.FindRevocation(catalog.RevokedKeyspace, "a"); int64(r.At) < issued.Unix() {
+			t.Errorf("a certificate of %d is not revoked: %+v", issued.Unix(), r)
+		}
+	})
+}
+
 func TestPolicyNeedsNoRowOfTheNextTenant(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		kept := c.createBackedUp("a")

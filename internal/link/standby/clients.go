@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/x509"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -35,6 +36,7 @@ func (c *comparison) warnings() (list []string) {
 		list = append(list, "only one of the two clusters serves etcd's API with TLS, so clients need other settings here")
 	case here.TLS:
 		list = append(list, c.clientCertificates())
+		list = append(list, c.closedCopies()...)
 		list = append(list, c.serverCertificates()...)
 	}
 	// Passwords says that a port admits clients that have no certificate.
@@ -81,6 +83,17 @@ func (c *comparison) clientCertificates() string {
 	}
 	return "a certificate that the source has issued for one keyspace opens its copy here, with the same role; " +
 		"those for the whole cluster, such as an administrator's, do not work here"
+}
+
+// closedCopies names the copies that are an exception to clientCertificates (withdrawIssuers).
+func (c *comparison) closedCopies() (list []string) {
+	for _, name := range slices.Sorted(maps.Keys(c.keyspacesHere)) {
+		if c.hasPassedOn(name) {
+			list = append(list, fmt.Sprintf("no certificate of the source opens the copy of %s, since that name may "+
+				"be another tenant's now: issue one here for the clients that need the copy", name))
+		}
+	}
+	return list
 }
 
 // serverCertificates lists the reasons why the source's clients could refuse this cluster's server

@@ -127,6 +127,10 @@ func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 		b.awaitFinding("source_replaced", "lost", "shop")
 		settle()
 		b.wantRefusal(ofShop, "shop", "")
+		warnings := fmt.Sprint(b.apply("%s", a.declaration("except: [default]")).Standby.Warnings)
+		if !strings.Contains(warnings, "no certificate of the source opens the copy of shop") {
+			t.Errorf("the warnings are %s", warnings)
+		}
 		b.wantValue(b.certificate(ofKeyspace("shop")), "shop", "shop")
 
 		from := ops.Source{

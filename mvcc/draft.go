@@ -42,8 +42,6 @@ type draft struct {
 	changes int64 // how many changes of keys the request has made
 	undo    []tree.Undo
 	work    int64 // in steps; see maxTxnSteps
-	// readLeasedKey says that the request has read a key that has a lease; see noteLease.
-	readLeasedKey bool
 
 	// These belong to the whole batch of commands, or to the whole query. responseBuilder builds
 	// the responses, and metering reports to the Meter. overflow handles a batch whose changes are

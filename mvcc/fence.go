@@ -9,21 +9,13 @@ import (
 // switch. It first fences this keyspace, by raising etcd's alarm CORRUPT here (state.Head.Fenced).
 // A fenced keyspace refuses writes with ErrCorrupt.
 //
-// Refusing writes is not enough. The new keyspace ends the leases whose holders do not renew them
-// there, and gives their locks to others. A client that still talks to this keyspace must therefore
-// not be told that its lease lasts, or two clients would believe that they hold one lock. This file
-// refuses the answers that could tell it so.
-//
-// A draft is the state of the keyspace on which one query or command runs. Its field readLeasedKey
-// records that the query has read a key that is attached to a lease.
+// Refusing writes is not enough. From then on the present is at the other keyspace: it takes the
+// writes, ends the leases whose holders do not renew them there, and gives their locks to others. A
+// client that still talks to this keyspace must therefore get no answer that claims to be up to
+// date. It would read an old value, or believe that it holds a lock. This file refuses those.
 
-// checkFencedQuery is called after a query has run. In a fenced keyspace, it refuses the query if
-// the holder of a lease could take the response as a confirmation of that lease. There are two
-// exceptions:
-//
-//   - A serializable Range is answered, because it promises nothing about the present.
-//   - A query from the keyspace that is taking over is answered, because that keyspace must still
-//     read the leases. It marks its queries with linkwire.Inspect.
+// checkFencedQuery refuses a query about the present in a fenced keyspace. The keyspace that is
+// taking over must still read it, and so marks its queries with linkwire.Inspect.
 func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 	if !d.Fenced() {
 		return nil
@@ -32,38 +24,28 @@ func (d *draft) checkFencedQuery(op mvccwire.Op, message []byte) error {
 		// This query answers as a renewal of a lease would, so it is always refused.
 		return mvccwire.ErrCorrupt
 	}
-	if !d.mayConfirmLease(op, message) {
-		return nil
-	}
-	if _, fromSuccessor := linkwire.ReadBarrier(message); fromSuccessor {
+	if _, inspects := linkwire.ReadBarrier(message); inspects || !d.asksAboutPresent(op, message) {
 		return nil
 	}
 	return mvccwire.ErrCorrupt
 }
 
-// mayConfirmLease reports whether the answer to a query that has run could tell a client that its
-// lease lasts.
-func (d *draft) mayConfirmLease(op mvccwire.Op, message []byte) bool {
-	if op == mvccwire.OpLeaseInfo {
-		return true // the answer has the lease's time to live
-	}
-	if !d.readLeasedKey {
-		return false
-	}
-	if op == mvccwire.OpTxn {
+// asksAboutPresent reports whether a client would take the answer to a query as up to date. It is
+// false for a malformed query, which has an error of its own.
+func (d *draft) asksAboutPresent(op mvccwire.Op, message []byte) bool {
+	switch op {
+	case mvccwire.OpRange, mvccwire.OpRangeChunk:
+		r, err := parseRange(message)
+		// What the keys were at a past revision stays true. A later revision may exist by now.
+		namesPast := r.revision > 0 && r.revision <= d.Revision
+		return err == nil && !r.serializable && !namesPast
+	case mvccwire.OpTxn:
 		// A Txn that only compares counts as serializable, but clients use it to ask whether they
 		// hold a lock.
-		return true
+		t, err := parseTxn(message, MaxTxnOps)
+		return err == nil && (!t.traits.Serializable || len(t.compares) > 0)
 	}
-	r, _ := parseRange(message) // the query is a Range that has run, so it is well-formed
-	return !r.serializable
-}
-
-// noteLease sets d.readLeasedKey if a request that reads the present state has met a key with a
-// lease. v is the key's version, and revision is the one that the request names, or 0 for the
-// present.
-func (d *draft) noteLease(v version, revision int64) {
-	d.readLeasedKey = d.readLeasedKey || (v.lease != 0 && revision <= 0)
+	return op == mvccwire.OpLeaseInfo || op == mvccwire.OpLeases
 }
 
 // refusesRenewal reports whether command is a client's renewal of a lease in a fenced keyspace.

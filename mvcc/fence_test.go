@@ -21,7 +21,7 @@ func withLock(t *testing.T) *replica {
 	return r
 }
 
-func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
+func TestAFencedKeyspaceSaysNothingOfThePresent(t *testing.T) {
 	r, lock, lease := withLock(t), []byte("lock"), &pb.LeaseKeepAliveRequest{ID: 1}
 	read := request(mvccwire.OpRange, &pb.RangeRequest{Key: lock})
 	ttl := request(mvccwire.OpLeaseInfo, lease)
@@ -29,11 +29,15 @@ func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 		request(mvccwire.OpLeaseRenew, lease),
 		request(mvccwire.OpMayRenew, lease),
 		ttl,
+		mvccwire.Request(mvccwire.OpLeases, nil),
 		read,
+		request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a")}),
+		request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("absent")}),
 		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, CountOnly: true}),
 		request(mvccwire.OpRangeChunk, everything(0)),
 		txn(everything(0)),
 		request(mvccwire.OpTxn, &pb.TxnRequest{Compare: []*pb.Compare{{Key: lock, Target: pb.Compare_CREATE}}}),
+		request(mvccwire.OpTxn, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("absent")}}}),
 	}
 	expect := func(when string, want error, requests ...[]byte) {
 		t.Helper()
@@ -47,15 +51,17 @@ func TestAFencedKeyspaceConfirmsNoLease(t *testing.T) {
 	expect("with replicas that disagree", nil, confirming...)
 	r.apply(corruptAlarm(pb.AlarmRequest_DEACTIVATE, 0), corruptAlarm(pb.AlarmRequest_ACTIVATE, 7))
 	expect("fenced", mvccwire.ErrCorrupt, confirming...)
+	expect("fenced, at a revision that only its successor has", mvccwire.ErrCorrupt,
+		request(mvccwire.OpRange, everything(4)))
 	expect(
 		"fenced",
 		nil,
-		request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a")}),
 		request(mvccwire.OpRange, everything(3)),
 		request(mvccwire.OpRange, &pb.RangeRequest{Key: lock, Serializable: true}),
+		txn(&pb.RangeRequest{Key: lock, Serializable: true}),
 		linkwire.Inspect(read),
 		linkwire.Inspect(ttl),
-		mvccwire.Request(mvccwire.OpLeases, nil),
+		linkwire.Inspect(mvccwire.Request(mvccwire.OpLeases, nil)),
 		mvccwire.Request(mvccwire.OpLeaseRenew, nil),
 	)
 	r.apply(corruptAlarm(pb.AlarmRequest_DEACTIVATE, 7))

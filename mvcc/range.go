@@ -148,8 +148,6 @@ func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeS
 	// applies. rangeStats describes the one sort that does not take the whole range.
 	needsAll := r.limit <= 0 || r.namesOtherOrder() || (r.filtered() && r.target != byKey)
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
-		// Record whether the request has read a key that has a lease.
-		d.noteLease(v, r.revision)
 		enough := r.countOnly || (!needsAll && stats.more(r))
 		if enough && len(r.end) > 0 {
 			stats.count += count(span{key, r.end}, revision)

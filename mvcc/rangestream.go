@@ -30,8 +30,6 @@ func (d *draft) rangeChunk(r *rangeRequest) error {
 
 	hits, size, more := d.hits[:0], int64(0), false
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
-		// Record whether the response depends on a key that has a lease.
-		d.noteLease(v, r.revision)
 		if r.keysOnly {
 			size += int64(len(key)) + recordOverhead
 		} else {

@@ -85,9 +85,6 @@ func (d *draft) holds(c *compare) bool {
 	// This is the result for a range without keys. The first key overwrites it.
 	holds := c.target != targetValue && d.satisfies(c, version{})
 	d.eachKey(c.span, d.Revision, func(_ []byte, v version) bool {
-		// noteLease records that the response depends on a key with a lease, if v has one. The 0
-		// says that the key is read at the present revision.
-		d.noteLease(v, 0)
 		holds = d.satisfies(c, v)
 		return holds
 	})

@@ -269,9 +269,8 @@ func (caller *httpCaller) history(key []byte, revision int64) (browserPage, erro
 }
 
 // askRange tries a linearizable read, and falls back to a serializable read if the keyspace refuses
-// that. There are two such keyspaces. One that follows a source refuses every linearizable read.
-// One that is fenced, because another keyspace has taken over from it, refuses them for keys with
-// a lease.
+// that. There are two such keyspaces: one that follows a source, and one that is fenced, because
+// another keyspace has taken over from it.
 func (caller *httpCaller) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
 	err := caller.invoke(pb.KV_Range_FullMethodName, request, answer)
 	// A following keyspace refuses with ErrFollowing, and a fenced one with ErrCorrupt.

@@ -9,9 +9,9 @@ import (
 
 // A keyspace here may be the source of a keyspace in another cluster, which follows it through a
 // link. Before that keyspace takes over the writes, its link fences the source by raising the alarm
-// CORRUPT. From then on, leases are renewed and ended at the other keyspace. So a fenced keyspace
-// refuses writes, and also every query whose answer a client could take as proof that its lease
-// still lasts (mvcc/fence.go). This file has the exceptions for the link itself.
+// CORRUPT. From then on, the other keyspace takes the writes and renews the leases. So a fenced
+// keyspace refuses writes, and also every query whose answer a client would take as up to date
+// (mvcc/fence.go). This file has the exceptions for the link itself.
 
 // isLink reports whether the caller says that it is a link. Any client may say so; all that it
 // gains is answers that may be out of date.
@@ -19,7 +19,7 @@ func (c *call) isLink() bool { return metadataValue(c.ctx, source.LinkHeader) !=
 
 // readDespiteFence calls ask for a linearizable query. If the fence refuses the query of a link, it
 // asks again with the query marked by linkwire.Inspect, which passes the fence. The link needs that
-// because it still has to copy the leases.
+// because it still has to copy and compare the last keys and leases.
 func (c *call) readDespiteFence(query []byte, ask func(query []byte) ([]byte, error)) ([]byte, error) {
 	answer, err := ask(query)
 	if err == nil && len(answer) > 0 && mvccwire.Refusal(answer[0]) == mvccwire.ErrCorrupt && c.isLink() {

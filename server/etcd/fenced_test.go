@@ -13,7 +13,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-func TestNoNodeConfirmsALeaseOfAFencedKeyspace(t *testing.T) {
+func TestOnlyALinkReadsThePresentOfAFencedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cluster, ctx := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), t.Context()
 		first := newLeaseClient(t, cluster, 1)
@@ -45,10 +45,15 @@ func TestNoNodeConfirmsALeaseOfAFencedKeyspace(t *testing.T) {
 				wantError(t, err, want)
 				_, err = c.Range(ctx, &pb.RangeRequest{Key: []byte("lock")})
 				wantError(t, err, want)
+				_, err = c.Range(ctx, &pb.RangeRequest{Key: []byte("absent")})
+				wantError(t, err, want)
+				mustValue(c.Range(ctx, &pb.RangeRequest{Key: []byte("lock"), Serializable: true}))
 
 				asLink := metadata.AppendToOutgoingContext(ctx, source.LinkHeader, "true")
 				mustValue(c.LeaseTimeToLive(asLink, &pb.LeaseTimeToLiveRequest{ID: 30}))
+				mustValue(c.LeaseLeases(asLink, &pb.LeaseLeasesRequest{}))
 				mustValue(c.Range(asLink, &pb.RangeRequest{Key: []byte("lock")}))
+				mustValue(c.Range(asLink, &pb.RangeRequest{Key: []byte("absent")}))
 			}
 		}
 	})

@@ -127,7 +127,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 // answers queries about leases.
 //
 // readDespiteFence, on the local path, matters only if another cluster is taking over from this
-// keyspace. It lets that cluster still read the leases.
+// keyspace. It lets that cluster still read the keys and leases.
 func (c *call) readAfterBarrier(
 	ctx context.Context,
 	query []byte,

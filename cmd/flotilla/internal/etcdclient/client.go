@@ -190,7 +190,13 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 	ctx, cancel := context.WithTimeout(requireLeader(ctx), k.AttemptTimeout())
 	defer cancel()
 	// Any key will do. The read only has to reach the leader.
-	r, err := pb.NewKVClient(k.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	read := &pb.RangeRequest{Key: []byte{0}, CountOnly: true}
+	r, err := pb.NewKVClient(k.conn).Range(ctx, read)
+	if errors.Is(err, rpctypes.ErrGRPCCorrupt) {
+		// The keyspace is fenced. It still serves some calls, such as a watch or a read of the past.
+		read.Serializable = true
+		r, err = pb.NewKVClient(k.conn).Range(ctx, read)
+	}
 	if err != nil {
 		return err
 	}

@@ -49,14 +49,19 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	case g.host.closing.Load():
 		return wire.NoNode, &Error{Code: CodeStopped, Group: g.id}
 	case !here || s.Err != nil:
-		return tryOtherMembers(g, func(at NodeID) (NodeID, error) {
-			return at, g.host.engine.LeadsAt(ctx, at, g.id)
-		})
+		return g.leaderElsewhere(ctx)
 	case s.Leader == wire.NoNode:
 		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
 	default:
 		return s.Leader, nil
 	}
+}
+
+// leaderElsewhere asks the other members in turn, until one says that it is the leader.
+func (g *Group) leaderElsewhere(ctx context.Context) (NodeID, error) {
+	return tryOtherMembers(g, func(at NodeID) (NodeID, error) {
+		return at, g.host.engine.LeadsAt(ctx, at, g.id)
+	})
 }
 
 // WhileLeader calls work each time that this node becomes the group's leader. Once the node learns

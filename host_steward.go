@@ -74,13 +74,14 @@ func (h *Host) newSteward() *steward.Steward {
 		Unconfirmed: func(ctx context.Context, v *catalog.View) []NodeID {
 			return catalogsync.Unconfirmed(ctx, h.calls, v)
 		},
-		Incarnations: h.incarnations,
-		StageState:   stewardHost{h}.StageState,
-		Clock:        h.newClock(),
-		Gauge:        hostGauge{h},
-		NodeOfSerial: h.transport.NodeOfSerial,
-		Revoked:      h.hasRevokedCertificate,
-		ConnectedAt:  h.connectedAt,
+		Incarnations:  h.incarnations,
+		StageState:    stewardHost{h}.StageState,
+		Clock:         h.newClock(),
+		Gauge:         hostGauge{h},
+		NodeOfSerial:  h.transport.NodeOfSerial,
+		Revoked:       h.hasRevokedCertificate,
+		ConnectedAt:   h.connectedAt,
+		ConfirmQuorum: h.confirmQuorum,
 	})
 	connectedService.Serve(h.calls, h.serveConnected)
 	h.Handle(loadService, s.ServeWeighing)
@@ -114,6 +115,17 @@ func (h *Host) connectedAt(ctx context.Context, peer NodeID) ([]NodeID, error) {
 		return recovery.ConnectedAt(ctx, h.calls, peer)
 	}
 	return reply.Nodes, err
+}
+
+// confirmQuorum is the callback steward.Config.ConfirmQuorum. It looks for another node that leads
+// the group. A leader has every committed entry, and steps down once it lacks a quorum. Every
+// release answers the question, and it needs no write, so a full disk does not hold it up.
+func (h *Host) confirmQuorum(ctx context.Context, id GroupID) error {
+	_, err := h.Group(id).leaderElsewhere(ctx)
+	if err != nil {
+		return &Error{Code: CodeNoLeader, Group: id, Cause: err, Detail: "the replica here may be the last one"}
+	}
+	return nil
 }
 
 // keepReplaced is the callback steward.Config.KeepReplaced.

@@ -171,7 +171,7 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 
 	create, destroy := placement.Replicas(scope, o.Self, here)
 	for _, id := range destroy {
-		tasks = append(tasks, groupTask(id, "remove the local replica", RemoveReplica{}))
+		tasks = append(tasks, o.removalTask(id))
 	}
 
 	// Tell group 0 about the replicas that are gone, so that their groups may add this node again.
@@ -188,6 +188,22 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 		tasks = append(tasks, groupTask(id, "create a local replica", CreateReplica{&g}))
 	}
 	return tasks
+}
+
+// removalTask returns the task that removes this node's replica of a group, which is deleted or
+// has gone on without this node.
+//
+// The catalog proves only that the group had a quorum when it removed this node, which may be long
+// ago. Its members may have been lost since, and this replica be the last one. So it stays until a
+// member shows a quorum, or a recovery has set it aside.
+func (o *Observation) removalTask(id wire.GroupID) Task {
+	const what = "remove the local replica"
+	if g, found := o.View.FindGroup(id); !found || g.Deleted {
+		return groupTask(id, what, RemoveReplica{})
+	}
+	t := groupTask(id, what, ConfirmQuorum{}, RemoveReplica{})
+	t.maxBackoff = maxRemovalBackoff
+	return t
 }
 
 // repairTasks returns the tasks that report damaged replicas to group 0. Their groups then remove

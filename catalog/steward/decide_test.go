@@ -25,7 +25,8 @@ func TestDecide(t *testing.T) {
 	}{
 		{"in place", ours, []Replica{{Group: 1}}, nil},
 		{"missing", ours, nil, []Action{CreateReplica{&ours}}},
-		{"no member", theirs, []Replica{{Group: 1}}, []Action{RemoveReplica{}}},
+		{"no member", theirs, []Replica{{Group: 1}}, []Action{ConfirmQuorum{}, RemoveReplica{}}},
+		{"deleted", catalog.Group{ID: 1, Deleted: true}, []Replica{{Group: 1}}, []Action{RemoveReplica{}}},
 		{"ended", left, nil, []Action{RemoveReplica{}, Propose{catalog.ReplicaEnded{ID: 1, Node: 1, Generation: 7, Index: 4}}}},
 		{"unreported", ours, []Replica{{Group: 1, Leads: true, Members: newer}}, []Action{Barrier{}, Propose{catalog.ReportMembers{ID: 1, Members: newer}}}},
 		{"out of service", ours, []Replica{{Group: 1, Leads: true, Out: true, Members: newer}}, nil},

@@ -41,6 +41,9 @@ const (
 	// maxTransferBackoff is the longest backoff for a transfer of leadership that keeps failing. It
 	// is long, because a leader accepts no proposals during each attempt.
 	maxTransferBackoff = 10 * time.Second
+	// maxRemovalBackoff is the longest that a node waits before it asks again whether a group that
+	// it has left has a quorum.
+	maxRemovalBackoff = 2 * time.Second
 	// LookEvery is the interval at which a steward checks again on the groups that do not match the
 	// catalog yet. In a large cluster, it is also the interval between plans.
 	LookEvery = 200 * time.Millisecond

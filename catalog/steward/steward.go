@@ -104,6 +104,9 @@ type Config struct {
 	// ConnectedAt asks a peer to which nodes it is connected. If it is nil, a node counts as dead
 	// even if only this node does not reach it.
 	ConnectedAt func(ctx context.Context, peer wire.NodeID) ([]wire.NodeID, error)
+	// ConfirmQuorum returns nil if another node shows that a group has a quorum. If it is nil, a
+	// replica that has left its group is removed even if it is the last one.
+	ConfirmQuorum func(context.Context, wire.GroupID) error
 }
 
 // StepFailed says that a step did not succeed. It will be tried again.
@@ -394,6 +397,10 @@ func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r cat
 	switch a := a.(type) {
 	case CreateReplica:
 		err = s.cfg.Engine.Create(ctx, a.Group)
+	case ConfirmQuorum:
+		if s.cfg.ConfirmQuorum != nil {
+			err = s.cfg.ConfirmQuorum(ctx, id)
+		}
 	case RemoveReplica:
 		err = s.cfg.Engine.Remove(ctx, id)
 	case Barrier:

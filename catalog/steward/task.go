@@ -68,6 +68,9 @@ type Action interface{ action() }
 type (
 	// CreateReplica creates this node's replica of the group, with Engine.Create.
 	CreateReplica struct{ Group *catalog.Group }
+	// ConfirmQuorum fails unless a member shows that the group has a quorum, with
+	// Config.ConfirmQuorum.
+	ConfirmQuorum struct{}
 	// RemoveReplica removes this node's replica of the group, with Engine.Remove.
 	RemoveReplica struct{}
 	// Barrier commits an empty entry in the group and waits until it is applied, with
@@ -100,6 +103,7 @@ type (
 )
 
 func (CreateReplica) action() {}
+func (ConfirmQuorum) action() {}
 func (RemoveReplica) action() {}
 func (Barrier) action()       {}
 func (ChangeMembers) action() {}

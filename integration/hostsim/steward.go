@@ -162,6 +162,8 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	switch a := a.(type) {
 	case steward.CreateReplica:
 		s.createGroup(h, g, a.Group.Origin, ended)
+	case steward.ConfirmQuorum:
+		s.later(h, func() { ended(s.confirmQuorum(h, g)) })
 	case steward.RemoveReplica:
 		s.endReplica(h, g, ended)
 	case steward.Barrier:
@@ -268,6 +270,16 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 			then(r, err)
 		})
 	})
+}
+
+// confirmQuorum returns nil if h reaches another node that leads the group.
+func (s *Sim) confirmQuorum(h *host, g wire.GroupID) error {
+	for _, other := range s.hosts {
+		if other != h && s.link(h.id, other.id).up && other.leads(g) {
+			return nil
+		}
+	}
+	return &wire.Error{Code: wire.CodeNoLeader, Group: g}
 }
 
 // endReplica removes h's replica of a group, if it has one.

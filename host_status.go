@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/cluster/peek"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/internal/replica/scrub"
 	"flotilla/internal/util/latency"
@@ -29,7 +30,7 @@ type Status struct {
 	Serving bool
 	Nodes   []NodeStatus
 	// Groups are all groups of the cluster. Those without a replica here have no role, term or
-	// indexes.
+	// indexes. Nor have those that have removed this node.
 	Groups []GroupStatus
 	// Transfers are the snapshots on their way from this node and to it.
 	Transfers []Transfer
@@ -85,7 +86,8 @@ func (h *Host) Status() Status {
 	s.Groups = make([]GroupStatus, 0, len(view.Groups))
 	for g := range view.Live() {
 		local, here := h.engine.GroupStatus(g.ID)
-		if !here {
+		// A former member's replica stays while the group has no leader, and has outdated members.
+		if !here || peek.HasLeft(view, g.ID, &local.Members) {
 			local = GroupStatus{
 				ID:       g.ID,
 				Voters:   g.Members.Voters,

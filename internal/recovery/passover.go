@@ -69,14 +69,16 @@ type passing struct {
 
 // fateAt returns what the recovery does to the replica of node n.
 func (p *passing) fateAt(n wire.NodeID) passedover.Fate {
-	r, source := p.answers[n].Report, p.answers[p.source].Report
+	a, source := p.answers[n], p.answers[p.source].Report
 	switch {
 	case p.source == wire.NoNode, slices.Contains(p.group.Lost, n):
 		return passedover.Ends
-	case p.answers[n].HasReplica && !source.hasEntry(r.Last, r.LastTerm):
-		return passedover.Overwritten
+	case !a.hasAnyReplica() || source.hasEntry(a.Report.Last, a.Report.LastTerm):
+		return passedover.Continues
+	case a.HasFormerReplica:
+		return passedover.Ends
 	}
-	return passedover.Continues
+	return passedover.Overwritten
 }
 
 // hasEntry reports whether r's log has the entry, or has committed another in its place. If r does
@@ -92,7 +94,7 @@ func (r *Report) hasEntry(index wire.Index, term wire.Term) bool {
 // isPassedOver reports whether node n has data of the group that the recovery does not take.
 func (p *passing) isPassedOver(n wire.NodeID) bool {
 	a := p.answers[n]
-	hasData := a.HasReplica && (a.Report.Last > 0 || a.Report.Fault != "")
+	hasData := a.hasAnyReplica() && (a.Report.Last > 0 || a.Report.Fault != "")
 	return a.HasDamagedFiles || (hasData && p.fateAt(n) != passedover.Continues)
 }
 

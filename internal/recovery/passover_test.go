@@ -14,6 +14,7 @@ func TestWhichSurvivorsArePassedOver(t *testing.T) {
 	for name, tc := range map[string]struct {
 		log  Report
 		lost bool
+		left bool
 		want passedover.Fate
 	}{
 		"equal":                       {log: source, want: passedover.Continues},
@@ -22,10 +23,12 @@ func TestWhichSurvivorsArePassedOver(t *testing.T) {
 		"longer, in an earlier term":  {log: Report{Last: 9, LastTerm: 3}, want: passedover.Overwritten},
 		"shorter, with other entries": {log: Report{Last: 7, LastTerm: 3}, want: passedover.Overwritten},
 		"reported as damaged":         {log: Report{Last: 3, LastTerm: 1}, lost: true, want: passedover.Ends},
+		"a former member, behind":     {log: Report{Last: 7, LastTerm: 2}, left: true, want: passedover.Continues},
+		"a former member, ahead":      {log: Report{Last: 9, LastTerm: 4}, left: true, want: passedover.Ends},
 	} {
 		p := passing{source: 1, answers: map[wire.NodeID]ReplicaReport{
 			1: {HasReplica: true, Report: source},
-			2: {HasReplica: true, Report: tc.log},
+			2: {HasReplica: !tc.left, HasFormerReplica: tc.left, Report: tc.log},
 		}}
 		if tc.lost {
 			p.group = catalog.Group{Lost: []wire.NodeID{2}}

@@ -1,6 +1,6 @@
 // Package peek looks up a group in the catalog without copying its entry. It is for the hot path of
 // a request, where the copies of a catalog.Group would take 2 KiB of stack. It also finds the next
-// free id.
+// free id, and tells a member's replica from a former member's.
 package peek
 
 import (
@@ -40,4 +40,16 @@ func NextGroupID(v *catalog.View) wire.GroupID {
 			return id
 		}
 	}
+}
+
+// HasLeft reports whether the live data group id has removed the node whose catalog is v. own is the
+// membership at that node's replica, which may know of a later change than the catalog.
+func HasLeft(v *catalog.View, id wire.GroupID, own *wire.Membership) bool {
+	g, found := Group(v, id)
+	if !found || g.Deleted || id == wire.MetadataGroup {
+		return false
+	}
+	self := v.Identity.NodeID
+	isAddedAgain := own.Index > g.Members.Index && own.Contains(self)
+	return !g.Members.Contains(self) && !isAddedAgain
 }

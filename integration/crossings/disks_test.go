@@ -210,6 +210,11 @@ var diskAccidents = []accident{
 		a.destroy(ids...)
 		a.start(ids...)
 	}},
+	{"a keyspace's disks are lost", whenever(2, isRunning), func(a *accidentSite) {
+		ids := a.votersOf(a.drawName())
+		a.note("%v", ids)
+		a.destroy(ids...)
+	}},
 	{
 		"images are taken",
 		whenever(6, func(a *accidentSite) bool { return len(a.withImage()) == 0 }),

@@ -29,6 +29,7 @@ var openings = []opening{
 	{name: "newer disk returns after a revert", nodes: 3, play: returnAfterRevert, leadsTo: inStoppedNode},
 	{name: "damaged log at the last copy", nodes: 3, play: damageLastLog, leadsTo: inAside},
 	{name: "lost catalog at the only replica", nodes: 3, play: loseOnlyCatalog, leadsTo: inAside},
+	{name: "node returns with the last replica", nodes: 5, play: returnWithLastReplica, leadsTo: inAside},
 	{name: "late order to restore", nodes: 3, play: restoreLate, leadsTo: inKeyspace},
 	{name: "deletion in an outage", nodes: 3, backup: true, play: deleteInOutage, leadsTo: inBackup},
 	{name: "clocks step", nodes: 1, backup: true, play: stepOverHistory, leadsTo: inBackup},
@@ -131,6 +132,27 @@ func loseOnlyCatalog(a *accidentSite) {
 		a.disks[id].joins = true
 		a.start(id)
 	})
+}
+
+// returnWithLastReplica has a keyspace go on without a node that is down, and then lose all its
+// members. The node returns, and hears of its removal.
+func returnWithLastReplica(a *accidentSite) {
+	former := oneOf(a.crossing, a.votersOf("prod")...)
+	a.suffer("a node is down for long", func() {
+		a.note("node %d", former)
+		a.stop(former)
+		a.outlastReplaceAfter()
+	})
+	lost := a.votersOf("prod")
+	a.suffer("the keyspace's disks are lost", func() {
+		a.note("%v", lost)
+		a.destroy(lost...)
+	})
+	a.suffer("the node returns", func() {
+		a.start(former)
+		a.wait(accidentPatience)
+	})
+	a.suffer("cluster recover", func() { a.giveUp(lost...) })
 }
 
 // restoreLate sends a recovery's order to restore a keyspace that has a quorum and later writes.

@@ -37,6 +37,12 @@ func (a *accidentSite) groupOf(name string) flotilla.GroupID {
 	return group
 }
 
+// votersOf returns the nodes of the site that the newest catalog has as a keyspace's voters.
+func (a *accidentSite) votersOf(name string) []flotilla.NodeID {
+	g, _ := a.view().FindGroup(a.groupOf(name))
+	return filtered(a.members(), g.Members.IsVoter)
+}
+
 func (a *accidentSite) drawName() string {
 	name := oneOf(a.crossing, accidentNames...)
 	a.note("%s", name)
@@ -171,6 +177,18 @@ func (a *accidentSite) keepOneReplica(name string) {
 	a.wait(accidentPatience)
 }
 
+// outlastReplaceAfter has the replicas of the nodes that are away rebuilt elsewhere. It shortens the
+// setting for a while, since no seed lasts as long as its default.
+func (a *accidentSite) outlastReplaceAfter() {
+	set := func(value string) {
+		_ = a.try(func(ctx context.Context, c *client.Client) error { return c.Set(ctx, "replace-after", value) })
+	}
+	a.awaitElections()
+	set("10s")
+	a.wait(2 * accidentPatience)
+	set("15m")
+}
+
 func isRunning(a *accidentSite) bool { return a.runs() }
 
 func lacksNodes(a *accidentSite) bool { return a.runs() && len(a.in(down, cutOff)) > 0 }
@@ -187,6 +205,9 @@ var operatorAccidents = []accident{
 	{"member remove --unsafe-force", whenever(2, lacksNodes), func(a *accidentSite) {
 		_ = a.try(callFor((*client.Client).ForceRemoveNode, a.drawNode(a.in(down, cutOff))))
 	}},
+	{"replicas are rebuilt elsewhere", whenever(10, func(a *accidentSite) bool {
+		return lacksNodes(a) && len(a.in(up)) >= 3
+	}), (*accidentSite).outlastReplaceAfter},
 	{"keep one replica", whenever(3, isRunning), func(a *accidentSite) { a.keepOneReplica(a.drawName()) }},
 	{"delete", whenever(2, isRunning), func(a *accidentSite) {
 		a.deleteKeyspace(a.drawName(), oneOf(a.crossing, false, false, true))

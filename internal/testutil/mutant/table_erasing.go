@@ -45,6 +45,15 @@ func`,
 		}},
 	},
 	{
+		Name: "former-replica-erased", Breaks: "a node removes a replica that has left, although its group has no quorum",
+		Killer: lastCopyTest + "node_returns_with_the_last_replica",
+		Edits: []Edit{{
+			"catalog/steward/decide.go",
+			"!found || g.Deleted {\n\t\treturn groupTask(id, what, RemoveReplica{})",
+			"!found || g.Deleted || FAULT {\n\t\treturn groupTask(id, what, RemoveReplica{})",
+		}},
+	},
+	{
 		Name: "advice-deletes", Breaks: "the status advises deleting a keyspace that is in the way of a copy",
 		Killer: lastCopyTest + "source_founded_again",
 		Edits: []Edit{{

@@ -74,8 +74,14 @@ func malformedFileError(format string, args ...any) error {
 // settingOfEntry checks the entry e, which sets the flag f, and converts it to a Setting. at is the
 // place of the entry, as FILE:LINE.
 func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
-	// e.Compound says that the value is a YAML list or mapping. That is fine for a flag that
-	// takes a list, and each item is then one part of the value.
+	// e.Compound says that the value is a YAML mapping, or a list of several values. Joined into
+	// one text, those could pass for a value that nobody has meant.
+	if e.Compound && !isList(f) {
+		errorf := Usagef("%s", oneValueHint(e, f))
+		return Setting{}, errorf("%s in %s: it takes one value, and not a list or mapping", e.Key, at)
+	}
+
+	// For a flag that takes a list, each item is one part of the value.
 	parts := []string{e.Value}
 	if isList(f) && e.Items != nil {
 		parts = e.Items
@@ -104,6 +110,15 @@ func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
 	}, nil
 }
 
+// oneValueHint returns the hint for the entry e, which has several values for the flag f. Earlier
+// versions have joined them, so a node may have its data under the joined name.
+func oneValueHint(e yamlflags.Entry, f cli.Flag) string {
+	if isPath(f) && exists(e.Value) {
+		return fmt.Sprintf("the path %[2]q exists; to go on with it, write %[1]s: %[2]q", e.Key, e.Value)
+	}
+	return "keep only the value that is meant now"
+}
+
 // unknownKeyHint returns the hint for entries[0], whose key is unknown. known has the valid keys.
 // If the key is one of etcd's settings, the hint says what to use instead, and does the same for
 // etcd's settings among the later entries.
@@ -129,13 +144,13 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 }
 
 // checkPath refuses a path that is probably a mistake, unless it exists. Any text is a valid path,
-// so no later check would catch it. compound says that the value was a YAML list or mapping.
+// so no later check would catch it. compound says that the value was a YAML mapping.
 func checkPath(path string, compound bool) error {
 	switch {
 	case exists(path):
 		return nil
 	case compound:
-		return errors.New("comes from a list or mapping: give one path")
+		return errors.New("comes from a mapping: give a path, or a list of paths")
 	case strings.IndexAny(path, "~$") == 0 || strings.Contains(path, "${"):
 		return errors.New("is not expanded as in a shell: write the path out")
 	case strings.IndexAny(path, "“”„‘’") == 0:

@@ -30,7 +30,8 @@
 // safety check belongs in the list dangerous, which the environment cannot turn on.
 //
 // A placeholder with a comma, like ID[,ID] or FILE[,FILE], makes the flag a list. Read it with
-// Items, or with Paths if it names files.
+// Items, or with Paths if it names files. Any other flag takes one value, and the file may give it
+// neither a mapping nor a list of several.
 //
 // Then list the command in the cli.App that Run gets, and give it an example with SetExamples and a
 // group with SetLayout. Lists of commands show a Usage up to its first semicolon, so begin it with

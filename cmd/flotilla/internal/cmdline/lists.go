@@ -22,10 +22,20 @@ func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placehold
 // isPath reports whether the placeholder of f names files or directories.
 func isPath(f cli.Flag) bool { return pathCompletion(describeFlag(f).placeholder) != nil }
 
-// SplitList splits text into items at commas and white space.
-func SplitList(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+// isMisplacedList reports whether x is written as a list, although its flag takes one value. A
+// comma in a path says nothing, since it may belong to the name.
+func (s *Settings) isMisplacedList(x Setting) bool {
+	if s.context == nil || !strings.Contains(x.Value, ",") {
+		return false
+	}
+	f := flagNamed(s.context.Command.Flags, x.Name)
+	return f != nil && !isList(f) && !isPath(f)
 }
+
+// SplitList splits text into items at commas and white space.
+func SplitList(text string) []string { return strings.FieldsFunc(text, isSeparator) }
+
+func isSeparator(r rune) bool { return r == ',' || unicode.IsSpace(r) }
 
 // combine merges the values of a flag that was given one or more times. It also returns the values
 // that were overridden.

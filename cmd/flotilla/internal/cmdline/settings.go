@@ -246,7 +246,11 @@ func (s *Settings) Warnings() []string {
 
 // Invalid records that x is wrong. The message begins with where x came from.
 func (s *Settings) Invalid(x Setting, format string, args ...any) {
-	s.errs = append(s.errs, fmt.Errorf("%s: %s", x.Where, fmt.Sprintf(format, args...)))
+	problem := fmt.Sprintf(format, args...)
+	if s.isMisplacedList(x) {
+		problem += "; it takes one value, and not a list"
+	}
+	s.errs = append(s.errs, fmt.Errorf("%s: %s", x.Where, problem))
 }
 
 // Given reports whether name was set by a flag, the environment or the file.

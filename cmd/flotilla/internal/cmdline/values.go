@@ -5,7 +5,6 @@ import (
 	"net"
 	"strconv"
 	"strings"
-	"unicode"
 
 	"flotilla/internal/util/textutil"
 )
@@ -66,7 +65,7 @@ func CheckAddress(a string) error {
 		return fmt.Errorf("%q is not HOST:PORT: leave out %s://", a, scheme)
 	}
 	host, port, err := net.SplitHostPort(a)
-	if err != nil || strings.ContainsFunc(host, invisible) || strings.ContainsFunc(host, unicode.IsSpace) {
+	if err != nil || strings.ContainsFunc(host, invisible) || strings.ContainsFunc(host, isSeparator) {
 		return fmt.Errorf("%q is not HOST:PORT", a)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {

@@ -5,6 +5,7 @@
 //
 //	serve.go       runs one node until a signal, and reloads it
 //	flags.go       the flags of serve; etcdflags.go has those of the etcd port
+//	startempty.go  the value of --start-empty
 //	node.go        starts and stops a node, which flotilla/internal/node assembles
 //	pod.go         what a node does and says only in a pod of the Helm chart
 //	memory.go      the memory limit and the tuning of the garbage collector

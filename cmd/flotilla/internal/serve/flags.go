@@ -14,7 +14,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/quictransport/pki"
@@ -275,38 +274,6 @@ func settleJoin(s *cmdline.Settings, c *flotilla.Config) {
 		s.Invalid(s.Find("join"),
 			"--join is for an existing cluster, and --initial-cluster and --bootstrap start a new one: give only one of them")
 	}
-}
-
-// readStartEmpty returns the label of --start-empty, unless it is meant for another node. The flag
-// names its node because all nodes may share their settings, as the pods of the Helm chart do.
-func readStartEmpty(s *cmdline.Settings, self flotilla.NodeID, dir string) string {
-	x := s.Find("start-empty")
-	if x.Value == "" {
-		return ""
-	}
-	number, label, _ := strings.Cut(x.Value, ":")
-	id, err := strconv.ParseUint(number, 10, 64)
-	if err != nil || id == 0 || label == "" {
-		s.Invalid(x, "give the node's id and a label that is new to it, as in 2:monday")
-		return ""
-	}
-	if self == wire.NoNode {
-		self = storedNodeID(dir)
-	}
-	if self != wire.NoNode && self != flotilla.NodeID(id) {
-		return ""
-	}
-	return label
-}
-
-// storedNodeID returns the node to which a data directory belongs, since a restart needs no
-// --node-id. It returns NoNode if it cannot tell. Open then asks for the id before it moves a file.
-func storedNodeID(dir string) flotilla.NodeID {
-	if view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), time.Second); err == nil && view.Born {
-		return view.Identity.NodeID
-	}
-	id, _ := birth.MarkedNode(dir)
-	return id
 }
 
 // refuseWildcard refuses --bootstrap if the node listens on a wildcard address such as 0.0.0.0 and

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"flotilla"
@@ -52,6 +53,32 @@ func TestStartEmptyActsOnlyAtTheNodeThatItNames(t *testing.T) {
 		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: c.value}}}
 		if got := readStartEmpty(s, 2, ""); got != c.want || (s.Err() == nil) != c.valid {
 			t.Errorf("%q at node 2 gives the label %q and the error %v", c.value, got, s.Err())
+		}
+	}
+}
+
+// Read as one value, a list would be a new label for its first node, which may be healthy.
+func TestStartEmptyRefusesAList(t *testing.T) {
+	read := func(value string) (string, error) {
+		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: value}}}
+		label := readStartEmpty(s, 2, "")
+		return label, s.Err()
+	}
+	for _, list := range []string{
+		"2:monday,3:tuesday", "3:tuesday,2:monday", "2:monday, 3:tuesday", "2:monday 3:tuesday",
+		"2:monday;3:tuesday", "2:monday\n3:tuesday", `2:monday, "3:tuesday"`, "2:monday, 3: tuesday",
+		"[2:monday, 3:tuesday]", "2:monday,", "2:01 3:02", "2:10,12:11", "2:2027-01-03 12:2027-01-04",
+		"2:2027-01-03 14:22 3:tuesday",
+	} {
+		if label, err := read(list); label != "" || err == nil || !strings.Contains(err.Error(), "takes one value") {
+			t.Errorf("%q gives the label %q and the error %v", list, label, err)
+		}
+	}
+	for _, want := range []string{
+		"2027-01-03T14:22:42+01:00", "Sun Jan  3 14:22:42 UTC 2027", "2027-01-03 14:22", "Jan 3, 2027", "14:22",
+	} {
+		if label, err := read("2:" + want); label != want || err != nil {
+			t.Errorf("the label %q gives %q and the error %v", want, label, err)
 		}
 	}
 }

@@ -103,17 +103,18 @@ func levelColumn(level string) string {
 	return fmt.Sprintf("%-*.*s", causeIndent, causeIndent-1, level)
 }
 
-// fullCause formats a cause in up to 15 lines: 3 for its text, 2 for the detail, 9 for the next
-// step that the operator should take, and 1 for a pointer to the runbook. Nine lines are enough for
-// the longest next step that a node can send.
+// fullCause formats a cause in up to 15 lines: 3 for its text, 2 for the detail, and 1 for a
+// pointer to the runbook. The next step that the operator should take gets all others, since its
+// commands and names are not broken, and so may leave much of a line empty.
 func fullCause(c causes.Cause) []string {
+	const linesAboveRunbook = 14
 	indent := levelColumn("")
 	text := c.Text
 	if !strings.HasSuffix(text, ".") {
 		text += "."
 	}
-	lines := slices.Concat(wrap(text, levelColumn(c.Level), indent, 3), wrap(c.Detail, indent, indent, 2),
-		wrap(c.Next, indent+"next: ", indent+"      ", 9))
+	lines := slices.Concat(wrap(text, levelColumn(c.Level), indent, 3), wrap(c.Detail, indent, indent, 2))
+	lines = append(lines, wrap(c.Next, indent+"next: ", indent+"      ", linesAboveRunbook-len(lines))...)
 	if c.Runbook != "" {
 		lines = append(lines, indent+"help: flotilla explain "+c.Code)
 	}

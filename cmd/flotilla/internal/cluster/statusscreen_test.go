@@ -308,6 +308,16 @@ func TestLongestTextsFitOneScreen(t *testing.T) {
 	}
 }
 
+// Commands and names are not broken, so a step may need more lines than its length suggests.
+func TestALongStepKeepsItsLastCommand(t *testing.T) {
+	const last = "`flotilla aside discard aside/1 --node 12`"
+	next := strings.Repeat("a-name-that-takes-a-line-of-its-own, ", 10) + last
+	lines := fullCause(causes.Cause{Level: protocol.LevelWarning, Text: "Node 12 keeps a folder", Next: next})
+	if text := strings.Join(lines, "\n"); !strings.Contains(text, last) {
+		t.Error(text)
+	}
+}
+
 // With many thousand groups, the native protocol leaves the replicas out.
 func TestCauseIsFoundWithoutReplicas(t *testing.T) {
 	all := tenantsOn(3)

@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"flotilla"
@@ -80,14 +77,20 @@ func (r asideReport) findings(items []flotilla.Aside, listErr error) []protocol.
 	for _, g := range groups {
 		plain = append(plain, g.AsideGroup)
 	}
-	parts = append(parts, kept.Explain(plain)...)
+	// The headline has only the worst standing, since the next step is for that one.
+	clauses := kept.Explain(plain)
+	headline := slices.Concat(parts, clauses[:min(1, len(clauses))])
+	parts = append(parts, clauses...)
 	if len(unread) > 0 {
-		parts = append(parts, phrase.Of("the cluster may lack what is unread in %s", phrase.List("folder", unread)))
+		clause := phrase.Of("the cluster may lack what is unread in %s", phrase.List("folder", unread))
+		headline, parts = append(headline, clause), append(parts, clause)
 	}
+	text := phrase.Join(parts, "; ")
+	text.Short = phrase.Join(headline, "; ").Short
 
 	isLastCopy := len(groups) > 0 && kept.CompareStandings(groups[0].Standing, ops.StandingNoReplica) <= 0
 	kind := findings.DataSetAside.FaultIf(isLastCopy || blocksRebuild)
-	return []protocol.Finding{emit.OnNode(self, kind, phrase.Join(parts, "; "), r.next(folders, groups, blocksRebuild))}
+	return []protocol.Finding{emit.OnNode(self, kind, text, r.next(folders, groups, blocksRebuild))}
 }
 
 // blocksRebuild reports whether the node's rebuild may lack the space that its folders take. A
@@ -133,75 +136,4 @@ func worstOfEach(folders []flotilla.Aside) []keptGroup {
 			cmp.Compare(a.Keyspace, b.Keyspace),
 		)
 	})
-}
-
-// next returns the commands that bring the worst of groups back as a new keyspace. It names no
-// command that destroys anything.
-func (r asideReport) next(folders []flotilla.Aside, groups []keptGroup, blocksRebuild bool) phrase.Step {
-	self := r.view.Identity.NodeID
-	worst := keptGroup{folder: folders[0].Path}
-	if len(groups) > 0 {
-		worst = groups[0]
-	}
-	label := fmt.Sprintf("aside-%d-%s", self, path.Base(worst.folder))
-	end := "the folder stays until you discard it"
-	if blocksRebuild {
-		end = "to make space, enlarge the disk, or discard the folder once it is saved"
-	}
-
-	if worst.Keyspace == "" {
-		return phrase.Next("save_files", fmt.Sprintf(
-			"`flotilla aside save %s %s --node %d --files` copies a folder to this machine; %s",
-			worst.folder, label, self, end), label)
-	}
-	copyName := freeName(r.view, kept.TenantName(worst.AsideGroup), label)
-	commands := fmt.Sprintf(
-		"to get at the keys, run `flotilla aside save %[1]s %[2]s.snap --node %[3]d` and "+
-			"`flotilla keyspace restore %[4]s --from %[2]s.snap --as %[5]s`; ",
-		worst.folder, label, self, worst.Keyspace, copyName)
-	repeat := repeatAdvice(otherKeyspaces(folders, worst), protocol.MaxTextBytes-len(commands)-len(end))
-	return phrase.Next("save_and_restore", commands+repeat+end, worst.Keyspace, copyName)
-}
-
-// otherKeyspaces returns the keyspaces that share the folder of g, the worst first.
-func otherKeyspaces(folders []flotilla.Aside, g keptGroup) (names []string) {
-	i := slices.IndexFunc(folders, func(f flotilla.Aside) bool { return f.Path == g.folder })
-	for _, other := range worstOfEach(folders[i : i+1]) {
-		if other.Keyspace != "" && other.Keyspace != g.Keyspace {
-			names = append(names, other.Keyspace)
-		}
-	}
-	return names
-}
-
-// repeatAdvice says to restore the other keyspaces too. It names the first few, as far as they fit
-// into maxBytes.
-func repeatAdvice(others []string, maxBytes int) string {
-	const maxNames, repeat = 5, "repeat the second command, with another --as, for "
-	if len(others) == 0 {
-		return ""
-	}
-	for n := min(len(others), maxNames); n > 0; n-- {
-		text := repeat + strings.Join(others[:n], ", ")
-		if n < len(others) {
-			text += fmt.Sprintf(" and %d more", len(others)-n)
-		}
-		text += "; "
-		if len(text) <= maxBytes {
-			return text
-		}
-	}
-	return repeat + "the folder's other keyspaces; "
-}
-
-// freeName returns a valid name that begins like name, has label in it, and that no keyspace has.
-func freeName(view *catalog.View, name, label string) string {
-	const maxNameBytes = 63
-	for n, suffix := 2, "-"+label; ; n++ {
-		candidate := name[:min(len(name), maxNameBytes-len(suffix))] + suffix
-		if _, taken := view.NameHolder(candidate); !taken {
-			return candidate
-		}
-		suffix = fmt.Sprintf("-%s-%d", label, n)
-	}
 }

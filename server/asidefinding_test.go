@@ -10,6 +10,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/status/causes"
+	"flotilla/raft/wire"
 )
 
 func asideFolder(number int, groups ...flotilla.AsideGroup) flotilla.Aside {
@@ -38,8 +40,8 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 	}{
 		"a rejoin": {
 			items: one("shop", ops.StandingContinued), level: "warning",
-			text: "node 2 has set 1.0 GiB aside in folder aside/1; the cluster knows of no break in the history of " +
-				"keyspace shop, which does not prove",
+			text: "node 2 has set 1.0 GiB aside in folder aside/1; " +
+				"the cluster knows of no lost write of keyspace shop, but cannot rule one out",
 			next: "`flotilla aside save aside/1 aside-2-1.snap --node 2` and " +
 				"`flotilla keyspace restore shop --from aside-2-1.snap --as shop-aside-2-1`",
 		},
@@ -90,5 +92,68 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 	single := []flotilla.Aside{{Path: "diverged/1.txt", Kind: ops.AsideDiverged}}
 	if found := (asideReport{view: view}).findings(single, nil); len(found) > 0 {
 		t.Errorf("a file that has a finding of its own gives %v", found)
+	}
+}
+
+// asideFinding returns the finding of a node about its folders.
+func asideFinding(node wire.NodeID, rebuilding bool, folders ...flotilla.Aside) protocol.Finding {
+	view := &catalog.View{Identity: catalog.Identity{NodeID: node}}
+	return asideReport{view: view, rebuilding: rebuilding}.findings(folders, nil)[0]
+}
+
+// A text that is too long is cut, which could turn "--node 12" into "--node 1".
+func TestAdviceDiscardsOnlyTheFolderThatItHasSaved(t *testing.T) {
+	for _, name := range []string{"", "shop", strings.Repeat("x", 63)} {
+		for _, node := range []wire.NodeID{2, wire.MaxNodeID} {
+			for _, rebuilding := range []bool{false, true} {
+				worst := flotilla.AsideGroup{ID: 5, Keyspace: name, Standing: ops.StandingNoReplica}
+				other := flotilla.AsideGroup{ID: 6, Keyspace: "other", Standing: ops.StandingContinued}
+				next := asideFinding(node, rebuilding, asideFolder(1, other), asideFolder(12, worst, other)).Next
+
+				check, rest, _ := strings.Cut(next, "the folder may go once")
+				saves := strings.Contains(check, "`flotilla aside save aside/12 ")
+				discards := strings.HasSuffix(rest, fmt.Sprintf("`flotilla aside discard aside/12 --node %d`", node))
+				restores := strings.Contains(check, "keyspace restore") && strings.Contains(check, "repeat")
+				if name != "" && node == 2 && !restores {
+					t.Errorf("the advice does not restore each keyspace: %s", next)
+				}
+				if !saves || !strings.Contains(check, "look") || !discards || len(next) > protocol.MaxTextBytes {
+					t.Errorf("the advice has %d bytes: %s", len(next), next)
+				}
+			}
+		}
+	}
+}
+
+func TestAdviceDiscardsNoFolderThatIsUnread(t *testing.T) {
+	for _, groups := range [][]flotilla.AsideGroup{nil, {{ID: 5, Keyspace: "shop", Standing: ops.StandingContinued}}} {
+		folder := asideFolder(1, groups...)
+		folder.Problem = "EIO"
+		next := asideFinding(2, true, folder).Next
+		if strings.Contains(next, "discard") || !strings.Contains(next, "keep the folder") {
+			t.Errorf("the advice is: %s", next)
+		}
+	}
+}
+
+// A keyspace also has the standing "replaced" after `keyspace set-aside`.
+func TestHeadlineAboutAFolderIsShortAndBlamesNothing(t *testing.T) {
+	folder := asideFolder(1,
+		flotilla.AsideGroup{ID: 5, Keyspace: "shop", Standing: ops.StandingReplaced},
+		flotilla.AsideGroup{ID: 6, Keyspace: "billing", Standing: ops.StandingContinued},
+		flotilla.AsideGroup{ID: 1, Standing: ops.StandingContinued},
+	)
+	found := []protocol.Finding{asideFinding(2, false, folder), asideFinding(3, false, folder)}
+	if text := found[0].Text; !strings.Contains(text, "billing") || strings.Contains(text, "recovery") {
+		t.Errorf("the text is: %s", text)
+	}
+
+	cause := causes.Of(&protocol.Status{Findings: found}).Causes[0]
+	const headline = "Node 2 has set 1.0 GiB aside in folder aside/1; the cluster may lack writes of keyspace shop"
+	if cause.Text != headline+" (and 1 more like it)" {
+		t.Errorf("the headline is: %s", cause.Text)
+	}
+	if !strings.HasSuffix(cause.Next, "; likewise for shop in aside/1 of node 3") {
+		t.Errorf("the advice is: %s", cause.Next)
 	}
 }

@@ -70,6 +70,7 @@
 //	zonefindings.go  findings about zones that are missing or misspelt
 //	newreplicas.go   the finding about new replicas that do not catch up
 //	asidefinding.go  the finding about folders that are set aside
+//	asideadvice.go   its next step: how to check a folder, and when it may go
 //	figures.go       keyspaces in the status and in metrics
 //	findingsgauge.go the findings as a metric
 //	metrics.go       the metrics of requests

@@ -9,16 +9,15 @@ import (
 )
 
 // standingTexts says what each standing means for the operator. None claims that the cluster has
-// all of the data.
+// all of the data. None names a cause of the standing "replaced": there are several, from a
+// recovery to "keyspace set-aside", and the standing does not tell them apart.
 var standingTexts = map[ops.Standing]string{
 	ops.StandingUnknown:   "the cluster has never known %s, so this may be the only copy",
 	ops.StandingNoReplica: "the cluster has no replica of %s, so this may be the only copy",
-	ops.StandingReplaced: "the cluster may lack writes of %s, " +
-		"after a recovery, a restore or the replacement of most replicas",
+	ops.StandingReplaced:  "the cluster may lack writes of %s",
 	ops.StandingUnchecked: "the cluster may lack writes of %s, which cannot be checked without the old catalog",
 	ops.StandingDeleted:   "the cluster has deleted %s, so this may be the only copy",
-	ops.StandingContinued: "the cluster knows of no break in the history of %s, " +
-		"which does not prove that it has every write",
+	ops.StandingContinued: "the cluster knows of no lost write of %s, but cannot rule one out",
 }
 
 // Explain returns a clause for each standing among groups, which are sorted by that.

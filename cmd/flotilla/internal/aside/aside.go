@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 
@@ -151,21 +150,6 @@ func (t target) items(ctx context.Context) ([]ops.Aside, error) {
 		return t.stopped.Items(ctx)
 	}
 	return kept.ListNode(ctx, t.nodes, ops.AsideQuery{Node: t.node})
-}
-
-// find returns the item with that path.
-func (t target) find(ctx context.Context, wanted string) (ops.Aside, error) {
-	items, err := t.items(ctx)
-	for _, item := range items {
-		if item.Path == path.Clean(wanted) {
-			return item, nil
-		}
-	}
-	if err != nil {
-		return ops.Aside{}, err
-	}
-	missing := fmt.Errorf("%s has nothing set aside as %.100q", t.name(), wanted)
-	return ops.Aside{}, exit.Named(exit.Precondition, "not_set_aside", missing, "see: flotilla aside list")
 }
 
 // name returns "node 2", or the directory.

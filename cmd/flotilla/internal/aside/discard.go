@@ -15,9 +15,9 @@ import (
 // removes nothing else.
 func discard(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	yes := s.On("yes")
-	const needsNode = true
+	const needsNode, mayGuess = true, false
 	return withTarget(ctx, sh, s, needsNode, func(ctx context.Context, t target) error {
-		item, err := t.find(ctx, s.Args[0])
+		item, err := t.find(ctx, s.Args[0], mayGuess)
 		if err != nil {
 			return err
 		}

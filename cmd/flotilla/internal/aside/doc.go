@@ -2,6 +2,7 @@
 // aside. It also tells the commands that delete a tenant where else its data is.
 //
 //	aside.go    the subcommands, and reaching a cluster or a stopped node's directory
+//	paths.go    which folder or file the argument PATH names
 //	list.go     aside list
 //	save.go     aside save
 //	discard.go  aside discard

@@ -37,9 +37,9 @@ func save(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		s.Refuse("name a FILE: the save needs temporary files beside it")
 	}
 
-	const needsNode = true
+	const needsNode, mayGuess = true, true
 	return withTarget(ctx, sh, s, needsNode, func(ctx context.Context, t target) error {
-		item, err := t.find(ctx, path)
+		item, err := t.find(ctx, path, mayGuess)
 		if err != nil {
 			return err
 		}

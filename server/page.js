@@ -56,6 +56,10 @@ const fact = (name, value, tone = "") => el("div", "", el("dt", "", name), el("d
 const runbookLink = href => Object.assign(el("a", "runbook", "What to do"), { href, target: "_blank" });
 const prose = text => text.split("`").map((part, i) => i % 2 ? el("code", "", part) : part);
 
+// sentence is prose with a capital letter, if the text begins with a plain word. A command, a flag or a path must stay as it is typed.
+const plainWord = /^(?!(flotilla|etcd|etcdctl|etcdutl|helm|kubectl|systemctl) )[a-z]+(?=,? |$)/;
+const sentence = text => prose(text.replace(plainWord, word => word[0].toUpperCase() + word.slice(1)));
+
 // The address after # says what is shown, such as #keyspace=team-a&view=keys. Its values have one character for each byte,
 // because a key need not be UTF-8.
 const encodeQuery = values => Object.entries(values).filter(([, value]) => value)
@@ -77,10 +81,10 @@ function announce(tone, verdict, ...meaning) {
 function cause(c) {
   const runbook = c.runbook ? [" ", runbookLink(c.runbook)] : [], open = unfolded.has(c.code);
   const toggle = Object.assign(el("button", "plain", open ? "Hide details" : "Details"), { value: c.code, ariaExpanded: open });
-  const folded = c.findings.map(f => el("div", "folded", el("p", "", ...prose(f.text)), el("p", "soft", ...prose(f.next))));
+  const folded = c.findings.map(f => el("div", "folded", el("p", "", ...sentence(f.text)), el("p", "soft", ...sentence(f.next))));
   const saysMore = c.findings.length > 1 || c.findings.some(f => f.text.toLowerCase() !== c.text.toLowerCase());
-  return el("li", "", badge(c.level), el("div", "", el("p", "cause", ...prose(c.text)), el("p", "", c.detail ?? ""),
-    el("p", "soft", ...prose(c.next), ...runbook, ...saysMore ? ["\u00a0·\u00a0", toggle] : []), ...open ? folded : []));
+  return el("li", "", badge(c.level), el("div", "", el("p", "cause", ...sentence(c.text)), el("p", "", ...sentence(c.detail ?? "")),
+    el("p", "soft", ...sentence(c.next), ...runbook, ...saysMore ? ["\u00a0·\u00a0", toggle] : []), ...open ? folded : []));
 }
 
 // chart draws series, which maps the class of a path to one value a second. NaN leaves a gap.

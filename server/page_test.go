@@ -156,6 +156,35 @@ func (b *browser) checkLayoutOf(name, id, title string) {
 	}
 }
 
+func TestPageShowsCommandsAsTheyAreTyped(t *testing.T) {
+	testenv.RequireProgram(t, *chromium)
+	web := httptest.NewServer(withKeyspaces(t, 2).Handler())
+	defer web.Close()
+	b := openBrowser(t, *chromium)
+	b.call("Page.navigate", params{"url": web.URL})
+	b.awaitText("keyspaces", "team-0")
+
+	// The script shows a text in each place of a finding. It returns what a reader would copy there.
+	const script = `(text => {
+		unfolded.add("x");
+		fill("findings", cause({ code: "x", level: "warning", text, detail: text, next: text, findings: [{ text, next: text }] }));
+		const copied = p => (getSelection().selectAllChildren(p), String(getSelection()).trim());
+		return [...new Set([...$("findings").querySelectorAll("p")].map(copied))].join("|");
+	})(%q)`
+	for text, want := range map[string]string{
+		"`flotilla keyspace copy a b` copies it": "flotilla keyspace copy a b copies it",
+		"run `flotilla status`":                  "Run flotilla status",
+		"flotilla status says why":               "flotilla status says why",
+		"--start-empty sets it aside":            "--start-empty sets it aside",
+		"aside/1 is kept":                        "aside/1 is kept",
+		"team-a is full":                         "team-a is full",
+	} {
+		if got := b.eval(fmt.Sprintf(script, text)); got != want {
+			t.Errorf("%q is shown as %q", text, got)
+		}
+	}
+}
+
 func TestKeyspacesInBrowser(t *testing.T) {
 	testenv.RequireProgram(t, *chromium)
 	web := httptest.NewServer(withKeyspaces(t, 10_000).Handler())

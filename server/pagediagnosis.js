@@ -49,7 +49,7 @@ function stack({ live_bytes: live, history_bytes: history }, whole) {
 
 function showSpace(s, k) {
   $("compact").hidden = !s.history_bytes;
-  if (s.node === "0") return fill("space", el("p", "soft sentence", s.problem));
+  if (s.node === "0") return fill("space", el("p", "soft", ...sentence(s.problem ?? "")));
   const used = s.live_bytes + s.history_bytes, { value, source, keeps } = s.compaction;
   const origin = source !== "flags" ? "set for the " + source : value === "off" ? "not set" : "set by the flags of node\u00a0" + s.node;
   const legend = (kind, name, bytes) => el("div", "row", el("span", "legend " + kind, name), el("b", "", size(bytes)));
@@ -83,7 +83,7 @@ function showPrefixes(s, keyspace, hidden) {
   if (s.node === "0") note = ["Not known."];
   else if (hidden?.login) note = ["Prefixes and ranges are shown only to a user who may read all keys. ", link("Log in", { keyspace, view: "keys" })];
   else if (hidden) note = prose("Prefixes and ranges are hidden: " + hidden.message.replace(/^flotilla: /, "") + `. An administrator sees them with \`flotilla keyspace show ${keyspace}\`.`);
-  else if (s.problem) note = [s.problem];
+  else if (s.problem) note = sentence(s.problem);
   else if (provisional) note.push(" It is rough until the last compaction has been cleared from the disk.");
   else if (!rows.length) note = [s.prefixes_pending ? "Counting…" : total ? "The keys are spread evenly: no prefix has 1% of the size." : "There are no keys."];
   fill("prefix-note", ...note);

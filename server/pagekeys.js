@@ -46,7 +46,7 @@ function refusal({ message, login }, keyspace) {
     "invalid auth token": "The login has ended. Log in again.",
     "permission denied": `${user ? "User " + user : "This caller"} may not read all of that. Give a prefix that a role allows, or log in as another user.`,
   }[said];
-  return el("p", "notice", ...meaning ? [meaning] : prose(said));
+  return el("p", "notice", ...meaning ? [meaning] : sentence(said));
 }
 
 function keyList(page, { keyspace, prefix = "", from, revision }) {

@@ -217,7 +217,7 @@ function tenant(s, name) {
   fill("tenant-backup", ...backupFacts(k, g));
   fill("tenant-refused", ...refusedOf(k).map(([limit, n]) => el("div", "row", el("span", "", limit, " ", el("span", "soft", ...prose(limitHints[limit] ?? ""))), el("b", "", count(n)))),
     el("p", "soft", refusedOf(k).length ? "Since each node's start." : "Nothing since each node's start."));
-  const events = (k.history?.events ?? []).map(e => el("li", "", when(e.unix_ms), el("p", "", e.text)));
+  const events = (k.history?.events ?? []).map(e => el("li", "", when(e.unix_ms), el("p", "", ...sentence(e.text))));
   fill("tenant-events", ...events.length ? events : [el("li", "soft", "None")]);
 }
 

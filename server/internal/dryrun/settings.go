@@ -114,8 +114,8 @@ func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error)
 		return next, err
 	}
 	// The value was not understood. Convert it to the usual spelling, and try once more. A single
-	// character, such as 1 or 0, is not taken for a boolean.
-	if on, ok := textutil.ParseBool(s.Value); ok && len(s.Value) > 1 {
+	// character, such as 1 or 0, is a boolean only for a toggle. Elsewhere it may be a number.
+	if on, ok := textutil.ParseBool(s.Value); ok && (len(s.Value) > 1 || isToggle(v, g, s.Name)) {
 		s.Value = "off"
 		if on {
 			s.Value = "on"
@@ -128,4 +128,10 @@ func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error)
 	}
 	// Report the error for the value as it was written.
 	return g, err
+}
+
+// isToggle reports whether a setting is either on or off. Others may be off too, but never "on".
+func isToggle(v *catalog.View, g catalog.Group, name string) bool {
+	_, err := steward.TrySetting(v, g, name, "on")
+	return wire.CodeOf(err) != wire.CodeBadRequest
 }

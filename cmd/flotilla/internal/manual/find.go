@@ -38,7 +38,7 @@ var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?(
 //  3. It contains a message that an entry quotes.
 //  4. It has several words, and is part of an entry's title or message.
 //  5. It has a link into the manual, anywhere.
-//  6. Its words occur anywhere in the manual.
+//  6. Its words occur anywhere in the manual. A term of the glossary leads to its definition.
 func (m *Manual) Find(query string) Answer {
 	query = strings.Join(strings.Fields(query), " ")
 	if query == "" {
@@ -90,7 +90,7 @@ func (m *Manual) Find(query string) Answer {
 		// No title or message contains the query, so look in the entries' ordinary text.
 		literal = m.entries(func(s *Section) bool { return hasQuery(s.prose) })
 	}
-	return bestFirst(m.search(query), literal)
+	return bestFirst(m.definitionFirst(query, m.search(query)), literal)
 }
 
 // bestFirst makes an Answer from the first maxRanked sections of ranked, followed by all other

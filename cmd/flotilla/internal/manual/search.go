@@ -259,7 +259,7 @@ func (m *Manual) matchWord(query []word, i int) (match wordMatches) {
 	return match
 }
 
-func (x *indexedSection) isInternal() bool { return strings.HasPrefix(x.Link, root+"internals/") }
+func (s *Section) isInternal() bool { return strings.HasPrefix(s.Link, root+"internals/") }
 
 // comesLast reports whether this section is ranked behind all others. That holds for a section of
 // the internals, unless one of its titles has every word of the query.

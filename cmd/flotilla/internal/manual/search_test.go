@@ -129,6 +129,36 @@ func TestLongSectionListsItsParts(t *testing.T) {
 	}
 }
 
+// An operator who asks for a word of the glossary must not be sent to the internals.
+func TestWordsOfTheGlossaryAreExplained(t *testing.T) {
+	m := Embedded()
+	for term, want := range map[string]string{
+		"standing":  "reference/set-aside.md#see-what-is-kept",
+		"set aside": "reference/set-aside.md",
+		"seal":      "troubleshooting.md#keyspace_sealed",
+		"detour":    "reference/failures.md#a-broken-path",
+		"life":      "reference/backup.md#lives",
+		"drill":     "reference/properties.md#standbys",
+		"sorting":   "reference/backup.md#cost",
+		"standby":   "standby.md",
+	} {
+		if !strings.Contains(m.follow(glossary).Text, term) {
+			t.Errorf("the glossary lacks %q", term)
+		}
+		if best := m.Find(term).Best; len(best) == 0 || best[0] != m.follow(root+want) {
+			t.Errorf("%q does not lead to %s", term, want)
+		}
+	}
+
+	for _, row := range glossaryRow.FindAllStringSubmatch(m.follow(glossary).Text, -1) {
+		for term := range strings.SplitSeq(row[1], ", ") {
+			if best := m.Find(term).Best; len(best) == 0 || strings.Contains(best[0].Link, "internals/") {
+				t.Errorf("%q is not explained outside the internals", term)
+			}
+		}
+	}
+}
+
 func TestKeywordsLeadToTheirSection(t *testing.T) {
 	for query, want := range map[string]string{
 		"exactly once": "reference/failures.md#writes-whose-leader-is-lost",

@@ -261,7 +261,9 @@ const (
 	markTheEnd = "io.EOF does not show that a state is complete. Have WriteTo end with a marker, or begin with " +
 		"the number of records, and refuse a state that ends before that"
 	readToTheEnd = "after the last record, read on until io.EOF and refuse anything else. " +
-		"The decoders of json and gob stop after a value, so call Decode once more"
+		"The decoders of json and gob stop after a value, so call Decode once more. " +
+		"A node accepts a Restore that stops there, but only while the snapshot is sound: " +
+		"if its end shows damage, the machine has changed already, and the replica goes out of service"
 	returnTheError = "read on until io.EOF, also after the last record, and return any other error of the reader"
 )
 

@@ -289,6 +289,15 @@ func TestFaultyMachines(t *testing.T) {
 	}
 }
 
+// A machine that stops after its last record works on a healthy node, so it is told what it risks.
+func TestAdviceOnStoppingEarly(t *testing.T) {
+	h := harness("stops early")
+	err := fails(func() { checkRestoreIsAtomic(h.checkRun(panicking{t}, 0)) })
+	if err == nil || !strings.Contains(err.Error(), "A node accepts") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // A machine that reads to the end, but cannot tell where that is, is told what it lacks.
 func TestAdviceOnTheEndMarker(t *testing.T) {
 	h := harness("no end")

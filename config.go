@@ -91,7 +91,7 @@ type Config struct {
 	// and go on as at a first start. It is for a directory that the node cannot use any more, and
 	// needs NodeID and one of Join, InitialCluster and Bootstrap. The value is a label, such as the
 	// date. Each label acts once on a directory, so it may stay set. While it is set, Join
-	// overrides InitialCluster and Bootstrap.
+	// overrides InitialCluster and Bootstrap. The log and the errors of Open call it --start-empty.
 	StartEmpty string
 	// Groups and Replication are used only when the cluster is created. It then gets the data
 	// groups 1 to Groups, each with up to Replication voters. A data group is any group but group

@@ -243,7 +243,8 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	case <-h.ready:
 		return nil
 	default:
-		return fmt.Errorf("node %d is not ready, because %s: %w", h.NodeID(), h.whyUnready(), context.Cause(ctx))
+		why := flagsAsFields.Replace(h.whyUnready())
+		return fmt.Errorf("node %d is not ready, because %s: %w", h.NodeID(), why, context.Cause(ctx))
 	}
 }
 

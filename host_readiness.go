@@ -125,6 +125,14 @@ func (h *Host) catalogLeaderless() bool {
 	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
 }
 
+// flagsAsFields rewords advice for the caller of WaitReady, who has a Config and no command line.
+// The advice is shared with the log, and may come from a peer.
+var flagsAsFields = strings.NewReplacer(
+	"--start-empty ID:LABEL", "Config.StartEmpty",
+	"--start-empty", "Config.StartEmpty",
+	"--join", "Config.Join",
+)
+
 // whyUnready returns a message that says what keeps the node from being ready.
 func (h *Host) whyUnready() string {
 	if why := h.whyNotFounded(); why != "" {

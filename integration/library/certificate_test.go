@@ -70,7 +70,7 @@ func TestInitialMembersWithDifferentCAsReportIt(t *testing.T) {
 		ctx := testenv.Context(t, 10*time.Second)
 		err := c.open(1).WaitReady(ctx)
 		for _, want := range []string{
-			"same list and CA", "--start-empty", "node 2: ", "not signed by this CA",
+			"same list and CA", "with Config.StartEmpty", "node 2: ", "not signed by this CA",
 		} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("want %q in: %v", want, err)

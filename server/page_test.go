@@ -164,7 +164,7 @@ func TestPageShowsCommandsAsTheyAreTyped(t *testing.T) {
 	b.call("Page.navigate", params{"url": web.URL})
 	b.awaitText("keyspaces", "team-0")
 
-	// The script shows a text in each place of a finding. It returns what a reader would copy there.
+	// The script shows a text in each place of a finding, and returns what a reader would copy.
 	const script = `(text => {
 		unfolded.add("x");
 		fill("findings", cause({ code: "x", level: "warning", text, detail: text, next: text, findings: [{ text, next: text }] }));

@@ -10,6 +10,7 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -84,18 +85,22 @@ func makeFolderBelow(root, path string) error {
 
 // mounted fails if the root is missing or empty, as a mount point is without its volume. In that
 // case, an object that is not found may still exist on the volume. mounted does not look for
-// partialFolder, which a copy of a backup may lack.
+// partialFolder, which a copy of a backup may lack. The folder of a Trial does not count.
 func (d directory) mounted() error {
 	f, err := os.Open(d.root)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	_, err = f.Readdirnames(1)
-	if err == io.EOF {
-		return fmt.Errorf("%s is empty: it has no backup, or its volume is not mounted", d.root)
+	for {
+		names, err := f.Readdirnames(1)
+		if err == io.EOF {
+			return fmt.Errorf("%s is %w", d.root, storage.ErrEmpty)
+		}
+		if err != nil || !strings.HasPrefix(names[0], trialPrefix) {
+			return err
+		}
 	}
-	return err
 }
 
 func (d directory) Put(ctx context.Context, key string, r io.Reader) error {

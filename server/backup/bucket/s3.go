@@ -53,14 +53,9 @@ type s3 struct {
 // openS3 returns the Bucket at l, whose URL has the form s3://NAME/PREFIX. It counts its HTTP
 // requests in requests, and resolves host names through names.
 func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, error) {
-	name, prefix, _ := strings.Cut(l.URL[len("s3://"):], "/")
+	name, prefix := splitS3(l.URL)
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("the name of the bucket: %w", err)
-	}
-
-	prefix = strings.Trim(prefix, "/")
-	if prefix != "" {
-		prefix += "/"
 	}
 
 	endpoint, err := url.Parse(cmp.Or(l.Endpoint, amazon))

@@ -8,3 +8,6 @@ import "errors"
 // ErrThrottled says that the server has asked for fewer requests for so long that a call has given
 // up. Another kind of request would not help.
 var ErrThrottled = errors.New("the bucket throttles requests")
+
+// ErrEmpty says that a directory has nothing in it. Its text follows the words "DIRECTORY is".
+var ErrEmpty = errors.New("empty: it has no backup, or its volume is not mounted")

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"flotilla/internal/format/keydigest"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
@@ -40,6 +41,9 @@ type Backup struct {
 	// the cluster's id. Life is set if the folder of that name already holds another history, such
 	// as that of a lost cluster with the same id.
 	Life string `max:"text" record:",optional" json:"life,omitzero"`
+	// Continues is the series that has gone to the same folder until this one began, perhaps under
+	// another name such as a symbolic link. Otherwise it is 0, as it is below upgrade level 9.
+	Continues uint64 `record:",optional" json:"continues,string,omitzero"`
 }
 
 // IsZero reports whether b says that there is no backup.
@@ -55,7 +59,8 @@ func (b Backup) Equal(o Backup) bool {
 		equalLists(b.Recipients, o.Recipients) &&
 		b.KeepSeconds == o.KeepSeconds &&
 		b.EverySeconds == o.EverySeconds &&
-		b.Series == o.Series
+		b.Series == o.Series &&
+		b.Continues == o.Continues
 }
 
 // Backup returns the settings of the cluster's backup.
@@ -78,6 +83,11 @@ type FormerBackup struct {
 	Credentials string `max:"text"`
 	Life        string `max:"text"`
 	Series      uint64
+	// KeepSeconds, EverySeconds and Keys are zero if the backup has left below upgrade level 9.
+	// Keys has a digest of each of the Recipients.
+	KeepSeconds  int64  `max:"seconds" record:",optional"`
+	EverySeconds int64  `max:"seconds" record:",optional"`
+	Keys         string `max:"text" record:",optional"`
 }
 
 // FormerBackups returns an entry for each of the last times that the backup has left a place at
@@ -88,17 +98,24 @@ func (s *View) FormerBackups() []FormerBackup {
 	return meta.FormerBackups
 }
 
-// withFormer returns list with an entry for the place of left at its end.
-func withFormer(list []FormerBackup, left Backup) []FormerBackup {
-	newest := list[max(len(list)+1-MaxFormerBackups, 0):]
-	return append(slices.Clone(newest), FormerBackup{
+// withFormer returns list with an entry for the place of left at its end, as a cluster at that
+// upgrade level stores it.
+func withFormer(list []FormerBackup, left Backup, at Level) []FormerBackup {
+	entry := FormerBackup{
 		To:          left.To,
 		Endpoint:    left.Endpoint,
 		Region:      left.Region,
 		Credentials: left.Credentials,
 		Life:        left.Life,
 		Series:      left.Series,
-	})
+	}
+	if at >= level.Version09 {
+		entry.KeepSeconds = left.KeepSeconds
+		entry.EverySeconds = left.EverySeconds
+		entry.Keys = keydigest.Of(left.Recipients)
+	}
+	newest := list[max(len(list)+1-MaxFormerBackups, 0):]
+	return append(slices.Clone(newest), entry)
 }
 
 // SetBackup is the command that replaces the settings of the backup. It is refused until the
@@ -117,9 +134,11 @@ func (c SetBackup) apply(s *pendingView, _ wire.Term) Result {
 	case g.Backup.Equal(c.Backup):
 		return Result{Unchanged, s.Topology.Version}
 	}
-	leavesPlace := g.Backup.To != c.Backup.To || g.Backup.Endpoint != c.Backup.Endpoint
+	hasOtherName := g.Backup.To != c.Backup.To || g.Backup.Endpoint != c.Backup.Endpoint
+	continues := c.Backup.Continues != 0 && c.Backup.Continues == g.Backup.Series
+	leavesPlace := hasOtherName && !continues
 	if leavesPlace && g.Backup.To != "" && s.Level() >= level.Version08 {
-		g.FormerBackups = withFormer(g.FormerBackups, g.Backup)
+		g.FormerBackups = withFormer(g.FormerBackups, g.Backup, s.Level())
 	}
 	g.Backup = c.Backup
 	s.putGroup(g)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"flotilla/internal/format/keydigest"
 	"flotilla/internal/format/level"
 )
 
@@ -28,4 +29,31 @@ func TestTheLastPlacesOfTheBackupAreRememberedFromLevel8(t *testing.T) {
 		}
 		wantRoundTrips(t, c, path)
 	}
+}
+
+func TestAFormerPlaceKeepsItsSettingsFromLevel9(t *testing.T) {
+	keys := []string{"age1a", "age1b"}
+	for at, want := range map[Level]FormerBackup{
+		level.Version08: {To: "/a", Series: 1},
+		level.Version09: {To: "/a", Series: 1, KeepSeconds: 600, EverySeconds: 60, Keys: keydigest.Of(keys)},
+	} {
+		c, path := bootstrapped(t)
+		apply(t, c, 1, RaiseLevel{To: at, Founders: nodes(1, 2, 3)})
+		apply(t, c, 1, SetBackup{Backup{To: "/a", Series: 1, KeepSeconds: 600, EverySeconds: 60, Recipients: keys}})
+		apply(t, c, 1, SetBackup{})
+		if got := c.View().FormerBackups(); len(got) != 1 || got[0] != want {
+			t.Errorf("at level %d, the former places are %+v, want %+v", at, got, want)
+		}
+		wantRoundTrips(t, c, path)
+	}
+}
+
+func TestAnotherNameForThePlaceIsNoMove(t *testing.T) {
+	c, path := bootstrapped(t)
+	apply(t, c, 1, RaiseLevel{To: level.Version09, Founders: nodes(1, 2, 3)})
+	apply(t, c, 1, SetBackup{Backup{To: "/a", Series: 1}}, SetBackup{Backup{To: "/link", Series: 3, Continues: 1}})
+	if got := c.View().FormerBackups(); len(got) > 0 {
+		t.Errorf("the former places are %+v", got)
+	}
+	wantRoundTrips(t, c, path)
 }

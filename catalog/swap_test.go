@@ -127,7 +127,7 @@ func TestDiscardKeepsWhatHasTheRealName(t *testing.T) {
 }
 
 func someBackup() Backup {
-	return Backup{"s3://b/p", "https://s3.test", "r", "/c", []string{"age1x", "age1y"}, 86400, 3600, 1 << 63, ""}
+	return Backup{"s3://b/p", "https://s3.test", "r", "/c", []string{"age1x", "age1y"}, 86400, 3600, 1 << 63, "", 0}
 }
 
 func TestTheBackupIsKeptAtLevel3(t *testing.T) {

@@ -107,6 +107,11 @@ var crossingReads = []crossingRead{
 		isPresent := func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == present }
 		return slices.ContainsFunc(left.Lives, isPresent), false, err
 	}},
+	{ops.ShowLastSettings.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		b := w.view().Backup()
+		last, err := ops.ShowLastSettings.Call(w.ctx(), c, ops.BackupPlace{URL: b.To, Endpoint: b.Endpoint})
+		return last.KeepSeconds, b.KeepSeconds, err
+	}},
 	{ops.ShowUpgrade.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		u, err := ops.ShowUpgrade.Call(w.ctx(), c, ops.None{})
 		return u.Level, w.view().Level(), err

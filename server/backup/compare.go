@@ -173,6 +173,26 @@ func (s *Shipper) readLives(
 	listTimeout time.Duration,
 	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
 ) error {
+	return s.readPlace(ctx, b, listTimeout, func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) error {
+		if _, registered := lives[t.lifeID]; !registered && len(earlierLives(lives, t.lifeID)) == 0 {
+			// Neither this life nor an earlier one is announced in the bucket. If nothing was
+			// shipped either, that is an error, since the location may be a mount point without
+			// its volume.
+			if has, err := hasHistory(ctx, t.bucket, t.lifeID); !has {
+				return cmp.Or(err, errors.New("it has nothing of this cluster"))
+			}
+		}
+		return read(ctx, t, lives)
+	})
+}
+
+// readPlace is readLives for a place that need not have anything of this cluster.
+func (s *Shipper) readPlace(
+	ctx context.Context,
+	b catalog.Backup,
+	listTimeout time.Duration,
+	read func(context.Context, *target, map[wire.ClusterID]foundLife) error,
+) error {
 	ctx, cancel := withTimeToAnswer(ctx)
 	defer cancel()
 	done := make(chan error, 1)
@@ -191,14 +211,6 @@ func (s *Shipper) readLives(
 			silence.Stop()
 			if err != nil {
 				return err
-			}
-			if _, registered := lives[t.lifeID]; !registered && len(earlierLives(lives, t.lifeID)) == 0 {
-				// Neither this life nor an earlier one is announced in the bucket. If nothing was
-				// shipped either, that is an error, since the location may be a mount point without
-				// its volume.
-				if has, err := hasHistory(ctx, t.bucket, t.lifeID); !has {
-					return cmp.Or(err, errors.New("it has nothing of this cluster"))
-				}
 			}
 			return read(ctx, t, lives)
 		})

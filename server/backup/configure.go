@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,9 +12,9 @@ import (
 
 	"filippo.io/age"
 
-	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -30,12 +29,9 @@ import (
 //  2. It writes a small test object to the bucket, and sends a probe to each node that is up.
 //  3. Each node reads that object, and writes, lists and deletes an object of its own.
 //  4. If all of them succeed, Configure stores the settings in the catalog.
-
-// probeService is the call between nodes that carries a probe.
-var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
-
-// probeTimeout is the time limit for probing all nodes.
-const probeTimeout = 25 * time.Second
+//
+// The command line has compared them with the last settings for that place before (see
+// lastsettings.go). Configure itself asks nobody, and takes a shorter retention as given.
 
 // Defaults and limits of two settings. Keep is the retention, which is how far back a restore can
 // go. Every is the interval, catalog.Backup.EverySeconds.
@@ -48,13 +44,6 @@ const (
 	MinEvery = 10 * time.Second
 	MaxKeep  = 10 * 365 * 24 * time.Hour
 )
-
-// probe tests whether a node can use a bucket. The node reads the object Key, which the sender has
-// just written, and then writes, lists and deletes an object of its own.
-type probe struct {
-	Settings catalog.Backup
-	Key      string
-}
 
 // bucketLocationOf returns what is needed to connect to the bucket of b. In contrast,
 // backupLocationOf identifies the backup's folder, and serves to tell whether two settings use the
@@ -103,7 +92,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // A series is a run of the backup with one location and one set of encryption keys (Recipients).
 // Each series begins with a new base, which is a full copy, of every keyspace. If b.Series is 0,
 // the present series continues as long as location and keys are unchanged. Any other value asks for
-// a new series.
+// a new series. A series in the same folder leaves no gap. b.Continues is ignored.
 //
 // A life is one history of the cluster, and has its own folder in the bucket. b.Life is ignored.
 // The folder is named after the cluster's id, unless that folder holds another history, such as
@@ -138,7 +127,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 
-	if err := s.probeNodes(ctx, t, was); err != nil {
+	if err := s.takePlace(ctx, t, was); err != nil {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
@@ -172,17 +161,19 @@ func (s *Shipper) endBackup(ctx context.Context, was, none catalog.Backup) error
 func completeSettings(b, was catalog.Backup) catalog.Backup {
 	b.KeepSeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds()))
 	b.EverySeconds = cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	// b.Life names the folder. Keep it while the bucket's URL and endpoint stay the same. Otherwise
-	// clear it, and probeNodes chooses the folder.
-	b.Life = was.Life
-	samePlace := backupLocationOf(b) == backupLocationOf(was)
-	if !samePlace {
-		b.Life = ""
+	// b.Life names the folder. Keep it while the place stays the same. Otherwise clear it, and
+	// takePlace chooses the folder.
+	b.Life = ""
+	if isAt(was, b.To, b.Endpoint) {
+		b.Life = was.Life
 	}
-	if b.Series == 0 && samePlace && slices.Equal(b.Recipients, was.Recipients) {
-		b.Series = was.Series
+	// Another spelling begins a series too. Older nodes take it for a move, and would note in the
+	// bucket that the present series has left.
+	isSpelledAlike := b.To == was.To && b.Endpoint == was.Endpoint
+	if b.Series == 0 && isSpelledAlike && slices.Equal(b.Recipients, was.Recipients) {
+		b.Series, b.Continues = was.Series, was.Continues
 	} else {
-		b.Series = newSeries()
+		b.Series, b.Continues = newSeries(), 0
 	}
 	return b
 }
@@ -209,81 +200,34 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// probeNodes checks that every node that is up can use the bucket of t. was holds the settings
-// before the change. If t has another location than was, probeNodes then chooses the cluster's
-// folder in the bucket. Finally it calls register, which stores the objects by which a restore
-// finds the backup.
-func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
+// takePlace checks that the nodes can use the bucket of t, and completes t's settings with what
+// only the bucket can tell. was holds the settings before the change. Last of all, it stores the
+// objects by which a restore finds the backup.
+func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	key := records.ProbeKey(t.lifeID)
-	err := bucket.Prepare(t.bucket)
-	if err == nil {
-		err = t.bucket.Put(ctx, key, strings.NewReader(key))
+	if err := s.prepareIfShared(ctx, t); err != nil {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
-	}
-	// Ignore an error, since an object that is left behind takes only a few bytes.
-	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }()
-
-	nodes := s.host.Reached()
-	errs := map[flotilla.NodeID]error{}
-	for a := range probeService.Each(ctx, s.host, nodes, probe{t.settings, key}) {
-		errs[a.Node] = a.Err
+	if err := s.probeNodes(ctx, t); err != nil {
+		return err
 	}
 
-	for _, node := range nodes {
-		err := errs[node]
-		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
-			err = errors.New(e.Detail)
-		} else if ok && e.Code == wire.CodeUnreachable {
-			err = errors.New("it is unreachable, or its program has no continuous backup: upgrade it if it runs 0.2")
-		}
-		if err != nil {
-			return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
-		}
-	}
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
-		err = s.chooseFolder(ctx, t)
+		if err := s.chooseFolder(ctx, t); err != nil {
+			return err
+		}
 	} else if fork := s.knownHistory().Fork; fork != "" && !s.mayBeginLife() {
 		// The location is unchanged, but its folder is known to hold another history of this
 		// cluster, and fork says how that was found out. The cluster would have to begin a new life
 		// in a new folder, which its upgrade level does not allow.
-		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
+		return fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
-	if err == nil {
-		_, err = s.register(ctx, t)
+
+	beginsSeries := t.settings.Series != was.Series
+	if beginsSeries && s.host.View().Level() >= level.Version09 && s.isSameFolder(ctx, t, was) {
+		t.settings.Continues = was.Series
 	}
+	_, err := s.register(ctx, t)
 	return err
-}
-
-func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
-	t, err := s.open(p.Settings)
-	if err == nil {
-		defer t.close()
-		err = probeLocally(ctx, t, p.Key)
-	}
-	if err != nil {
-		return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
-	}
-	return peerrpc.None{}, nil
-}
-
-// probeLocally checks that this node can write, list and delete in the bucket. It also checks that
-// it can read the object that the probe's sender has written, whose key is writtenKey. The content
-// of each probe object is its own key.
-func probeLocally(ctx context.Context, t *target, writtenKey string) error {
-	own := records.ProbeKey(t.lifeID)
-	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
-		return err
-	}
-	content, err := fetch(ctx, t.bucket, writtenKey, 0, int64(len(writtenKey)))
-	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
-		err = errors.New("it does not see what another node has written there")
-	}
-	for _, failure := range t.bucket.List(ctx, records.ProbesFolder(t.lifeID)) {
-		err = cmp.Or(err, failure)
-	}
-	return cmp.Or(err, t.bucket.Delete(ctx, []string{own}))
 }

@@ -54,6 +54,8 @@
 //	base.go            large bases, and the snapshots of groups that are not keyspaces
 //	catalogdigest.go   recognizing that the catalog is saved already
 //	configure.go       checking and storing the settings
+//	probe.go           checking that every node can use a place
+//	lastsettings.go    the last settings for a place, with which a change is compared
 //	folder.go          choosing the folder of the cluster's life
 //	forkdetect.go      detecting a forked history in that folder
 //	unverified.go      checking its last pieces against the Raft logs
@@ -81,7 +83,7 @@
 //	savedrow.go        keeping it until a saved catalog has its row
 //	shipnow.go         a round that comes early for it
 //	lastlook.go        checking that the place has a keyspace, before that is deleted
-//	rekey.go           continuing with new encryption keys
+//	rekey.go           beginning a series in the same folder, without a gap
 //	coordinator.go     which node maintains the whole folder
 //	maintenance.go     sorting packs into folders
 //	readback.go        reading an object back before deleting those that it replaces

@@ -38,10 +38,10 @@ const newLifeAdvice = "configure another directory or prefix, or run `flotilla c
 // backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)
 // has a folder of its own, so that two histories never mix. life is empty for the folder that is
 // named after the cluster's id.
-type backupLocation struct{ to, endpoint, life string }
+type backupLocation struct{ place, life string }
 
 func backupLocationOf(b catalog.Backup) backupLocation {
-	return backupLocation{b.To, b.Endpoint, b.Life}
+	return backupLocation{bucketLocationOf(b).Place(), b.Life}
 }
 
 // newSeries returns a random id for a series. The id has 63 bits, and its lowest is set so that it
@@ -64,28 +64,16 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 		return err
 	}
 
-	// idInUse says that this cluster id has had a life in a folder that is not named after the id.
-	// own becomes the newest life that has a series which the cluster remembers. Its start time,
-	// began, stays 0 if there is no such life.
-	remembered := s.rememberedSeries(ctx)
-	idInUse := false
-	var own foundLife
-	for id, life := range lives {
-		idInUse = idInUse || (life.cluster == s.cluster() && id != life.cluster)
-		isRemembered := slices.ContainsFunc(life.series, func(series uint64) bool { return remembered[series] })
-		if life.began > own.began && isRemembered {
-			own = life
-		}
-	}
-
-	// If the life has a later series, the disks were reverted while they had no backup there. Below
-	// upgrade level 8 the cluster forgets too much to tell.
-	wasUsedSince := !remembered[own.latest.Series] && s.host.View().Level() >= level.Version08
-	if own.began != 0 && !wasUsedSince {
+	if own, found := s.findOwnLife(ctx, lives); found {
 		s.moveTo(t, own.id)
 		return nil
 	}
 
+	// idInUse says that this cluster id has had a life in a folder that is not named after the id.
+	idInUse := false
+	for id, life := range lives {
+		idInUse = idInUse || (life.cluster == s.cluster() && id != life.cluster)
+	}
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
 	switch {
 	case err != nil || (!has && !idInUse):
@@ -98,6 +86,23 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	}
 	s.moveTo(t, records.NewLifeID())
 	return nil
+}
+
+// findOwnLife returns the one of lives in which a backup to their place would go on. That is the
+// newest which has a series that the cluster remembers, unless another history has gone on there.
+func (s *Shipper) findOwnLife(ctx context.Context, lives map[wire.ClusterID]foundLife) (own foundLife, found bool) {
+	remembered := s.rememberedSeries(ctx)
+	for _, life := range lives {
+		isRemembered := slices.ContainsFunc(life.series, func(series uint64) bool { return remembered[series] })
+		if life.began > own.began && isRemembered {
+			own = life
+		}
+	}
+
+	// If the life has a later series, the disks were reverted while they had no backup there. Below
+	// upgrade level 8 the cluster forgets too much to tell.
+	wasUsedSince := !remembered[own.latest.Series] && s.host.View().Level() >= level.Version08
+	return own, own.began != 0 && !wasUsedSince
 }
 
 // rememberedSeries returns the series that the catalog or a reachable node remembers.
@@ -217,6 +222,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 	left := t.lifeID
 	s.moveTo(&t, next)
 	t.settings.Series = newSeries()
+	t.settings.Continues = 0
 	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
 		return err
 	}

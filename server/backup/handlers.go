@@ -19,6 +19,7 @@ func init() {
 	ops.Register(ops.SettleLacking, handleSettleLacking)
 	ops.Register(ops.ShowBackupPlaces, handleShowBackupPlaces)
 	ops.Register(ops.ShowLeftLives, handleShowLeftLives)
+	ops.Register(ops.ShowLastSettings, handleShowLastSettings)
 }
 
 // handleReview reports what the backup has that the cluster lacks. If the backup cannot be read, it

@@ -36,8 +36,10 @@ func placesOf(view *catalog.View) (places []catalog.Backup) {
 	return append(places, view.Backup())
 }
 
-// isAt reports whether the settings b name that place.
-func isAt(b catalog.Backup, to, endpoint string) bool { return b.To == to && b.Endpoint == endpoint }
+// isAt reports whether the settings b name that place, however they spell it.
+func isAt(b catalog.Backup, to, endpoint string) bool {
+	return bucketLocationOf(b).Place() == bucket.Location{URL: to, Endpoint: endpoint}.Place()
+}
 
 // leaveNote tells the former place t that the backup has gone on with the settings next.
 func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup) error {

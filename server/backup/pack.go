@@ -225,8 +225,8 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 }
 
 // isFullyShipped reports whether the position at covers all commands up to index, and nothing else
-// is due. A new name or a change of the encryption keys (lacksBase) calls for a base, and an audit
-// may call for a refill.
+// is due. A new name or a new series (lacksBase) calls for a base, and an audit may call for a
+// refill.
 func (s *Shipper) isFullyShipped(id flotilla.GroupID, g *catalog.Group, at position, index flotilla.Index) bool {
 	needsBase := renamed(g, at) || at.lacksBase()
 	return index <= at.Index && !needsBase && !s.audits.of(id).asksForWork()
@@ -254,8 +254,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, due dueKeyspace) error {
 		start := position{Group: due.group.ID, Name: due.group.OwnName()}
 		return s.addBase(p, t, due, start, restartAtBase)
 	}
-	// There is no new command. A base may still be due, after a change of the encryption keys. The
-	// position does not restart at that base.
+	// There is no new command. A base may still be due, in a new series. The position does not
+	// restart at that base.
 	if index <= at.Index && at.lacksBase() {
 		return s.addBase(p, t, due, at, keepPosition)
 	}

@@ -1,26 +1,23 @@
 package backup
 
-import (
-	"slices"
-
-	"flotilla/catalog"
-)
+import "flotilla/catalog"
 
 // The backup of a keyspace consists of bases, which are full copies, and of the changes after them.
 // A series is a run of the backup with one location and one set of encryption keys (Recipients).
-// New keys begin a new series, because each keyspace needs a base that the new keys can open.
+// It gives each keyspace a new base. New keys begin a series, and so do --anew and another name for
+// the same place.
 //
-// If only the keys change, the objects that were already uploaded remain in the same folder. So
-// each keyspace keeps its position, which says up to which log index it is uploaded, and its
-// changes continue from there. That keeps every point in time restorable while the new bases are
-// uploaded.
+// If the folder stays the same, it still has the objects that were already uploaded. So each
+// keyspace keeps its position, which says up to which log index it is uploaded, and its changes
+// continue from there. That keeps every point in time restorable while the new bases are uploaded.
 
-// onlyRekeyed reports whether a backup stays at its location, and has other keys.
-func onlyRekeyed(was, now catalog.Backup) bool {
-	return !was.IsZero() &&
-		backupLocationOf(was) == backupLocationOf(now) &&
-		!slices.Equal(was.Recipients, now.Recipients)
+// staysInFolder reports whether the series of now goes to the folder of the settings was.
+func staysInFolder(was, now catalog.Backup) bool {
+	return !was.IsZero() && (backupLocationOf(was) == backupLocationOf(now) || continues(now, was.Series))
 }
+
+// continues reports whether the settings b are known to go on in the folder of an earlier series.
+func continues(b catalog.Backup, series uint64) bool { return series != 0 && b.Continues == series }
 
 // rekey begins a series in which the keyspaces keep their positions, but lack a base. The groups
 // that are no keyspaces lose their positions, so they are saved again from scratch.

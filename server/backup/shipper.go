@@ -236,15 +236,15 @@ func (o keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
 // syncSeries returns the series of the backup's present settings. If the series has changed, it
-// first makes the tracker begin the new one. The tracker keeps its positions if only the encryption
-// keys have changed, and otherwise starts from nothing.
+// first makes the tracker begin the new one. The tracker keeps its positions if the folder stays
+// the same, and otherwise starts from nothing.
 func (s *Shipper) syncSeries() uint64 {
 	s.seriesMu.Lock()
 	defer s.seriesMu.Unlock()
 	view := s.host.View()
 	now := view.Backup()
 	if now.Series != s.series.Load() {
-		if onlyRekeyed(s.seriesSettings, now) {
+		if staysInFolder(s.seriesSettings, now) {
 			s.tracker.rekey(now.Series)
 		} else {
 			s.tracker.reset(now.Series)

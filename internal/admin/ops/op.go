@@ -28,6 +28,7 @@
 //	backupplace.go     the place that a recovery compares them with
 //	uploaded.go        a recovery's word that the backup has a deleted keyspace
 //	lacking.go         the writes that only an earlier life of the backup has
+//	lastsettings.go    the last settings of the backup at a place
 //	missing.go         recording what a restore has not brought back
 //	revokednames.go    listing the revocations of past tenants
 //	link.go            following a source, and taking over from it

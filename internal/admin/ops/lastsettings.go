@@ -1,0 +1,47 @@
+package ops
+
+import (
+	"flotilla/catalog"
+	"flotilla/internal/format/keydigest"
+	"flotilla/internal/format/level"
+)
+
+// ShowLastSettings returns the last settings of the backup at a place, with which `backup
+// configure` compares the new ones. It makes a node read that place, so it needs the same rights.
+var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
+	Name:   "backup last-settings",
+	Action: "read the last settings of the backup at a place",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  Quiet,
+	Traits: LongTimeout,
+}).inPart(partRow[BackupPlace, LastSettings]{part: backupPart})
+
+// LastSettings is the result of ShowLastSettings. It is zero for a place that has had no backup of
+// this cluster, nor of one with its name.
+type LastSettings struct {
+	// KeepSeconds and EverySeconds are 0 if they are not known.
+	KeepSeconds, EverySeconds int64
+	// Keys is the result of keydigest.Of. It is empty if the keys are not known.
+	Encrypted bool
+	Keys      string `max:"text"`
+
+	// IsPresent says that the backup goes to this place now.
+	IsPresent bool
+	// GoesOn says that a backup to this place would continue the history there, and so let it
+	// expire. Otherwise it would begin in another folder.
+	GoesOn bool
+	// IsInherited says that this cluster was restored, and has yet to get its backup back.
+	IsInherited bool
+}
+
+// LastSettingsOf returns the fields that the settings b determine.
+func LastSettingsOf(b catalog.Backup) LastSettings {
+	return LastSettings{
+		KeepSeconds:  b.KeepSeconds,
+		EverySeconds: b.EverySeconds,
+		Encrypted:    len(b.Recipients) > 0,
+		Keys:         keydigest.Of(b.Recipients),
+	}
+}

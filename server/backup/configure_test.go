@@ -1,0 +1,270 @@
+//go:build integration
+
+package backup
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/property"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/s3test"
+
+	"filippo.io/age"
+	"github.com/minio/minio-go/v7"
+)
+
+const yearSeconds = 365 * 24 * 60 * 60
+
+// linkToBackup returns another name for the backup's directory.
+func (c *cluster) linkToBackup() string {
+	link := filepath.Join(c.dir, "link")
+	check(c.t, os.Symlink(c.source.URL, link))
+	return link
+}
+
+func (c *cluster) copyOfBackup() string {
+	path := filepath.Join(c.dir, "copy")
+	check(c.t, os.CopyFS(path, os.DirFS(c.source.URL)))
+	return path
+}
+
+func (c *cluster) expectLastSettings(place string, want ops.LastSettings) {
+	c.t.Helper()
+	var got ops.LastSettings
+	c.retry(func(ctx context.Context, s *Shipper) (err error) {
+		got, err = handleShowLastSettings(s, ctx, ops.BackupPlace{URL: place})
+		return err
+	})
+	if got != want {
+		c.t.Errorf("the last settings at %s are %+v, want %+v", place, got, want)
+	}
+}
+
+func TestLastSettingsAreFoundUnderEveryName(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		b.KeepSeconds, b.EverySeconds = yearSeconds, 60
+		c.configure(b)
+		first, copied := c.source.URL, c.copyOfBackup()
+		names := []string{first, first + "/", first + "/x/..", c.linkToBackup()}
+		want := ops.LastSettingsOf(b)
+		expect := func(isPresent bool) {
+			t.Helper()
+			want.GoesOn, want.IsPresent = true, isPresent
+			for _, name := range names {
+				c.expectLastSettings(name, want)
+			}
+			want.IsPresent = false
+			c.expectLastSettings(copied, want)
+			c.expectLastSettings(filepath.Join(c.dir, "new"), ops.LastSettings{})
+		}
+
+		expect(true)
+		c.stopBackup()
+		c.restartAll()
+		expect(false)
+		c.moveBackup()
+		expect(false)
+
+		c.remove(first)
+		want.GoesOn = false
+		c.expectLastSettings(first+"/", want)
+	})
+}
+
+func TestLastSettingsThatTheCatalogLacksComeFromThePlace(t *testing.T) {
+	key, err := age.GenerateX25519Identity()
+	check(t, err)
+	for name, tc := range map[string]struct {
+		keys []string
+		want ops.LastSettings
+	}{
+		"plain":     {nil, ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, GoesOn: true}},
+		"encrypted": {[]string{key.Recipient().String()}, ops.LastSettings{Encrypted: true, GoesOn: true}},
+	} {
+		for at, stops := range map[level.Level]int{level.Version08: 0, level.Version09: catalog.MaxFormerBackups} {
+			t.Run(fmt.Sprint(name, " at level ", at), func(t *testing.T) {
+				simulateAt(t, at, 1, func(t *testing.T, c *cluster) {
+					c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60, Recipients: tc.keys})
+					first := c.source.URL
+					c.stopBackup()
+					for range stops {
+						c.moveBackup()
+						c.stopBackup()
+					}
+					c.expectLastSettings(first, tc.want)
+				})
+			})
+		}
+	}
+}
+
+func TestLastSettingsOfALostCluster(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60})
+		c.killAll()
+		c.remove(filepath.Join(c.dir, "1"))
+		c.startAll()
+		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60}
+		c.expectLastSettings(c.source.URL, want)
+
+		// This is what a restore of the cluster records.
+		missing := catalog.SetMissing{Missing: []catalog.Missing{{Name: property.Backup}}}
+		_, err := c.nodes[1].host.Group(0).Propose(t.Context(), missing.Append(nil))
+		check(t, err)
+		want.IsInherited = true
+		c.expectLastSettings(c.source.URL, want)
+	})
+}
+
+func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
+	anew := func(c *cluster) { c.configure(catalog.Backup{Series: 1}) }
+	slash := func(c *cluster) {
+		c.source.URL += "/"
+		c.configure(catalog.Backup{})
+	}
+	for name, tc := range map[string]struct {
+		at    level.Level
+		begin func(*cluster)
+	}{
+		"anew":             {level.Version09, anew},
+		"anew at level 8":  {level.Version08, anew},
+		"slash":            {level.Version09, slash},
+		"slash at level 8": {level.Version08, slash},
+		"link": {level.Version09, func(c *cluster) {
+			c.source.URL = c.linkToBackup()
+			c.configure(catalog.Backup{})
+		}},
+		"anew and a crash": {level.Version09, func(c *cluster) {
+			check(c.t, c.nodes[1].Configure(c.t.Context(), catalog.Backup{To: c.source.URL, Series: 1}))
+			c.restartAll()
+			c.wait(3 * shipInterval)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateAt(t, tc.at, 1, func(t *testing.T, c *cluster) {
+				g := c.createBackedUp("a")
+				c.setBucketUp(false)
+				unshipped := c.apply(g, put("k", "1", 0))
+				last := c.apply(g, put("k", "2", 0))
+				c.setBucketUp(true)
+				tc.begin(c)
+
+				c.expect("a", Moment{Revision: unshipped.revision}, unshipped)
+				c.expect("a", Moment{}, last)
+				if compared, faults := c.verify(); compared != 1 || faults != nil {
+					t.Errorf("verify has compared %d new bases: %v", compared, faults)
+				}
+				if places, _ := handleShowBackupPlaces(c.nodes[1], t.Context(), ops.None{}); len(places.Former) > 0 {
+					t.Errorf("the backup is said to have left %+v", places.Former)
+				}
+				if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
+					t.Errorf("a reader is told %q: %v", warning, err)
+				}
+			})
+		})
+	}
+}
+
+func TestOtherAddressOfTheServerIsTheSamePlace(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		at := s3test.Simulate(t).Location
+		simulated := minio.DefaultTransport // Simulate puts the usual one back.
+		minio.DefaultTransport = func(secure bool) (*http.Transport, error) {
+			transport, err := simulated(secure)
+			dial := transport.DialContext
+			transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				return dial(ctx, network, strings.Replace(addr, "127.0.0.2", "127.0.0.1", 1))
+			}
+			return transport, err
+		}
+		c.source.Location = at
+		c.startAll()
+		s := c.nodes[1]
+		b := catalog.Backup{Endpoint: at.Endpoint, Region: at.Region, Credentials: at.Credentials, KeepSeconds: yearSeconds}
+		c.configure(b)
+		was := s.host.View().Backup()
+
+		b.Endpoint = strings.Replace(at.Endpoint, "127.0.0.1", "127.0.0.2", 1)
+		place := ops.BackupPlace{URL: at.URL + "/", Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
+		last, err := handleShowLastSettings(s, t.Context(), place)
+		if err != nil || last.KeepSeconds != yearSeconds || !last.IsPresent || !last.GoesOn {
+			t.Errorf("the last settings are %+v: %v", last, err)
+		}
+		c.configure(b)
+		if now := s.host.View().Backup(); now.Continues != was.Series {
+			t.Errorf("%+v does not continue %+v", now, was)
+		}
+	})
+}
+
+func TestCopyOfTheBackupIsAnotherPlace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		copied := c.copyOfBackup()
+		last := c.putAndShip(g, "not in the copy")
+		c.source.URL = copied
+		c.configure(catalog.Backup{})
+		c.expect("a", Moment{}, last)
+		if view := c.nodes[1].host.View(); view.Backup().Continues != 0 || len(view.FormerBackups()) != 1 {
+			t.Errorf("the settings are %+v, and the former places %+v", view.Backup(), view.FormerBackups())
+		}
+	})
+}
+
+// The positions that a new series keeps point at objects which are gone.
+func TestNewSeriesFillsADirectoryThatWasRemoved(t *testing.T) {
+	for _, at := range []level.Level{level.Version08, level.Version09} {
+		simulateAt(t, at, 1, func(t *testing.T, c *cluster) {
+			replaced := c.createBackedUp("a")
+			c.putAndShip(replaced, "old")
+			g := c.replace(c.nodes[1], "a", replaced).Group
+			c.putAndShip(g, "new")
+			c.remove(c.source.URL)
+			last := c.apply(g, put("k", "unshipped", 0))
+
+			c.configure(catalog.Backup{Series: 1})
+			c.expect("a", Moment{}, last)
+			c.expect("a", Moment{Time: c.complete("a")}, last)
+			if _, faults := c.verify(); faults != nil {
+				t.Errorf("at level %d: %v", at, faults)
+			}
+		})
+	}
+}
+
+func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {
+	simulateRunning(t, 2, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.setBucketUp(false)
+		check(t, os.Mkdir(c.source.URL, 0o700))
+		c.apply(g, put("k", "unshipped", 0))
+		// The nodes of a test share all directories, so node 2 only answers as if it had another.
+		// It takes long enough for a round of uploads.
+		probeService.Serve(c.nodes[2].host, func(_ context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
+			c.wait(2 * shipInterval)
+			return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: p.Settings.To + " is another"}
+		})
+
+		for _, to := range []string{c.source.URL, filepath.Join(c.source.URL, "new", "place")} {
+			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: to})
+			if want := fmt.Sprintf("node 2 cannot use %s: %[1]s is another", to); !strings.HasSuffix(fmt.Sprint(err), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+			if left, err := os.ReadDir(c.source.URL); err != nil || len(left) > 0 {
+				t.Errorf("the mount point has %v: %v", left, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,142 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/property"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/storage"
+)
+
+// Each `backup configure` replaces all settings, so a forgotten flag can expire a year of history,
+// or end the encryption. The command therefore compares with the last settings for its place.
+//
+// A place is known by what it has: it lists the series that have gone there. That holds under any
+// name and in a copy, and it is how chooseFolder finds the history that the retention will then
+// act on. The settings of such a series are in the catalog. If that has forgotten them, the last
+// catalog that was saved at the place has them. Only a place that shows nothing goes by its name.
+
+func handleShowLastSettings(s *Shipper, ctx context.Context, q ops.BackupPlace) (ops.LastSettings, error) {
+	// Reading the settings brings the local catalog up to date.
+	if _, err := s.host.Admin().Settings(ctx); err != nil {
+		return ops.LastSettings{}, err
+	}
+	view := s.host.View()
+	byName, isRemembered := lastRemembered(view, func(b catalog.Backup) bool { return isAt(b, q.URL, q.Endpoint) })
+	if isAt(view.Backup(), q.URL, q.Endpoint) {
+		byName.IsPresent, byName.GoesOn = true, true
+		return byName, nil
+	}
+
+	// The function may outlast readPlace, so it hands its result over through a channel.
+	found := make(chan ops.LastSettings, 1)
+	look := func(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) error {
+		found <- cmp.Or(s.lastSettingsAt(ctx, t, lives), byName)
+		return nil
+	}
+	place := catalog.Backup{To: q.URL, Endpoint: q.Endpoint, Region: q.Region, Credentials: q.Credentials}
+	err := s.readPlace(ctx, place, reachTimeout, look)
+	switch {
+	case err == nil:
+		return <-found, nil
+	case errors.Is(err, bucket.ErrLocation):
+		return ops.LastSettings{}, nil // Configure refuses such a place, and says why.
+	case errors.Is(err, storage.ErrEmpty) || errors.Is(err, fs.ErrNotExist):
+		return byName, nil
+	case isRemembered:
+		byName.GoesOn = true // The place may answer again when it is configured.
+		return byName, nil
+	}
+	return ops.LastSettings{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
+}
+
+// lastSettingsAt returns the last settings for the place t, which has those lives. They are zero
+// if none of those concerns this cluster.
+func (s *Shipper) lastSettingsAt(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) ops.LastSettings {
+	life, goesOn := s.findOwnLife(ctx, lives)
+	if !goesOn {
+		life = s.lastNamesake(ctx, t, lives)
+	}
+	if life.began == 0 {
+		return ops.LastSettings{}
+	}
+
+	view := s.host.View()
+	wentThere := func(b catalog.Backup) bool { return slices.Contains(life.series, b.Series) }
+	last, _ := lastRemembered(view, wentThere)
+	if last.KeepSeconds == 0 {
+		last = savedSettings(ctx, t.bucket, life.id)
+	}
+	last.IsPresent = wentThere(view.Backup()) && !isCopy(t.settings, view.Backup())
+	last.GoesOn = goesOn
+	last.IsInherited = slices.ContainsFunc(view.Missing(), func(m catalog.Missing) bool {
+		return m.Name == property.Backup
+	})
+	return last
+}
+
+// lastRemembered returns the latest of the present and the former settings that match.
+func lastRemembered(view *catalog.View, matches func(catalog.Backup) bool) (_ ops.LastSettings, found bool) {
+	if present := view.Backup(); !present.IsZero() && matches(present) {
+		return ops.LastSettingsOf(present), true
+	}
+	for _, f := range slices.Backward(view.FormerBackups()) {
+		if matches(catalog.Backup{To: f.To, Endpoint: f.Endpoint, Series: f.Series}) {
+			return ops.LastSettings{
+				KeepSeconds:  f.KeepSeconds,
+				EverySeconds: f.EverySeconds,
+				Encrypted:    f.Keys != "",
+				Keys:         f.Keys,
+			}, true
+		}
+	}
+	return ops.LastSettings{}, false
+}
+
+// lastNamesake returns the life with the latest series among those of this cluster's id or name, or
+// none. A cluster that is restored keeps only its name.
+func (s *Shipper) lastNamesake(ctx context.Context, t *target, lives map[wire.ClusterID]foundLife) (last foundLife) {
+	name := s.host.View().Identity.ClusterName
+	for _, life := range lives {
+		isLater := life.latest.Time > last.latest.Time
+		if isLater && (life.cluster == s.cluster() || life.name(ctx, t.bucket) == name) {
+			last = life
+		}
+	}
+	return last
+}
+
+// savedSettings returns the settings in the last catalog that was saved in a life. The nodes have
+// no private key, so an encrypted catalog shows only that it is encrypted. One that is missing or
+// damaged leaves all unknown, and must not stop the command that would repair it.
+func savedSettings(ctx context.Context, b bucket.Bucket, life wire.ClusterID) ops.LastSettings {
+	r := readerOf(b, life)
+	newest, found, err := r.newestSnapshot(ctx, wire.MetadataGroup)
+	if err != nil || !found {
+		return ops.LastSettings{}
+	}
+	saved, err := r.readCatalog(ctx, newest)
+	if err != nil {
+		return ops.LastSettings{Encrypted: errors.Is(err, ErrKey)}
+	}
+	return ops.LastSettingsOf(saved.Backup())
+}
+
+// isCopy tells a copy from another name, for two places that have the same series. It writes
+// nothing, so it takes a bucket with the same name and prefix at another endpoint for the same one.
+func isCopy(a, b catalog.Backup) bool {
+	if bucket.IsS3(a.To) || bucket.IsS3(b.To) {
+		return !isAt(a, b.To, a.Endpoint)
+	}
+	first, errFirst := os.Stat(bucketLocationOf(a).Place())
+	second, errSecond := os.Stat(bucketLocationOf(b).Place())
+	return errFirst != nil || errSecond != nil || !os.SameFile(first, second)
+}

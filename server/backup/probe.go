@@ -1,0 +1,159 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/backup/internal/records"
+)
+
+// A name says little about a place: one path may lead to another disk at each node, and two paths
+// to the same one. This file finds out by writing a small object, and looking for it.
+
+// probeService is the call between nodes that carries a probe.
+var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
+
+// probeTimeout is the time limit for probing all nodes.
+const probeTimeout = 25 * time.Second
+
+// probe tests whether a node can use a bucket. The node reads the object Key, which the sender has
+// just written, and then writes, lists and deletes an object of its own.
+type probe struct {
+	Settings catalog.Backup
+	Key      string
+}
+
+// prepareIfShared makes a directory that is not prepared ready for the backup, once all nodes have
+// passed a probe in a scratch folder there. So a refusal leaves nothing by which a bare mount point
+// could pass for the backup's directory.
+func (s *Shipper) prepareIfShared(ctx context.Context, t *target) error {
+	trial, err := bucket.BeginTrial(t.bucket)
+	if err != nil {
+		return s.cannotWrite(t, err)
+	} else if trial == nil {
+		return nil
+	}
+	defer trial.End()
+
+	settings := t.settings
+	settings.To = trial.URL
+	scratch, err := s.open(settings)
+	if err != nil {
+		return err
+	}
+	defer scratch.close()
+	if err := s.probeNodes(ctx, scratch); err != nil {
+		// The operator knows only the directory.
+		return errors.New(strings.ReplaceAll(err.Error(), trial.URL, t.settings.To))
+	}
+
+	if err := bucket.Prepare(t.bucket); err != nil {
+		return s.cannotWrite(t, err)
+	}
+	return nil
+}
+
+func (s *Shipper) cannotWrite(t *target, err error) error {
+	return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
+}
+
+// withProbeObject writes an object to t, and deletes it after use has run.
+func (s *Shipper) withProbeObject(ctx context.Context, t *target, use func(key string) error) error {
+	key := records.ProbeKey(t.lifeID)
+	if err := t.bucket.Put(ctx, key, strings.NewReader(key)); err != nil {
+		return s.cannotWrite(t, err)
+	}
+	// Ignore an error, since an object that is left behind takes only a few bytes.
+	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }()
+	return use(key)
+}
+
+// probeNodes checks that every node that is up can use the bucket of t.
+func (s *Shipper) probeNodes(ctx context.Context, t *target) error {
+	return s.withProbeObject(ctx, t, func(key string) error {
+		nodes := s.host.Reached()
+		errs := map[flotilla.NodeID]error{}
+		for a := range probeService.Each(ctx, s.host, nodes, probe{t.settings, key}) {
+			errs[a.Node] = a.Err
+		}
+
+		for _, node := range nodes {
+			err := errs[node]
+			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
+				err = errors.New(e.Detail)
+			} else if ok && e.Code == wire.CodeUnreachable {
+				err = errors.New("it is unreachable, or its program has no continuous backup: upgrade it if it runs 0.2")
+			}
+			if err != nil {
+				return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
+			}
+		}
+		return nil
+	})
+}
+
+// isSameFolder reports whether t is the folder of the settings was, under whatever name. A copy is
+// not, because it lacks the latest uploads. In doubt the answer is no, as for a move.
+func (s *Shipper) isSameFolder(ctx context.Context, t *target, was catalog.Backup) bool {
+	if was.IsZero() || t.settings.Life != was.Life {
+		return false
+	}
+	if isAt(was, t.settings.To, t.settings.Endpoint) {
+		return true
+	}
+	// A move to an empty place must not wait for the former one, which may hang.
+	if has, _ := hasHistory(ctx, t.bucket, t.lifeID); !has {
+		return false
+	}
+
+	err := s.withProbeObject(ctx, t, func(key string) error {
+		ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+		defer cancel()
+		look := func(ctx context.Context, former *target, _ map[wire.ClusterID]foundLife) error {
+			_, err := fetch(ctx, former.bucket, key, 0, int64(len(key)))
+			return err
+		}
+		return s.readLives(ctx, was, shipInterval, look)
+	})
+	return err == nil
+}
+
+func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
+	t, err := s.open(p.Settings)
+	if err == nil {
+		defer t.close()
+		err = probeLocally(ctx, t, p.Key)
+	}
+	if err != nil {
+		return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
+	}
+	return peerrpc.None{}, nil
+}
+
+// probeLocally checks that this node can write, list and delete in the bucket. It also checks that
+// it can read the object that the probe's sender has written, whose key is writtenKey. The content
+// of each probe object is its own key.
+func probeLocally(ctx context.Context, t *target, writtenKey string) error {
+	own := records.ProbeKey(t.lifeID)
+	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
+		return err
+	}
+	content, err := fetch(ctx, t.bucket, writtenKey, 0, int64(len(writtenKey)))
+	if errors.Is(err, bucket.ErrMissing) || err == nil && !bytes.Equal(content, []byte(writtenKey)) {
+		err = errors.New("it does not see what another node has written there")
+	}
+	for _, failure := range t.bucket.List(ctx, records.ProbesFolder(t.lifeID)) {
+		err = cmp.Or(err, failure)
+	}
+	return cmp.Or(err, t.bucket.Delete(ctx, []string{own}))
+}

@@ -23,7 +23,6 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/status/serving"
-	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -149,23 +148,25 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		was, err := c.BackupSettings(ctx)
-		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
-			err = exit.New(exit.Refused, errors.New("this would turn off the backup's encryption"),
+		if err != nil {
+			return err
+		}
+		change := settingsChange{was: was, next: b, meansUnencrypted: s.On("unencrypted")}
+		change.askForLast(c.BaseCtx, connect.PerRequest{Connection: c})
+		if change.endsEncryption() {
+			return exit.New(exit.Refused, errors.New("this would turn off the backup's encryption"),
 				"give --encrypt-to again, or --unencrypted if you mean it")
 		}
 
 		// Note whether the directory exists before the nodes get the chance to create it.
 		_, statErr := os.Stat(b.To)
-		if err == nil {
-			l := shell.Loss{Question: "Change the backup?", Costs: backupCosts(was, b), Yes: yes}
-			err = sh.ConfirmAndRun(c.BaseCtx, l, func() error {
-				return c.ConfigureBackup(c.BaseCtx, b)
-			})
-			if errors.Is(err, client.ErrPrecondition) {
-				err = exit.New(exit.Precondition, err, "fix that on every node, and repeat the command")
-			}
-		}
-		if err != nil {
+		l := shell.Loss{Question: "Change the backup?", Costs: change.costs(), Yes: yes}
+		err = sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+			return c.ConfigureBackup(c.BaseCtx, b)
+		})
+		if errors.Is(err, client.ErrPrecondition) {
+			return exit.New(exit.Precondition, err, "fix that on every node, and repeat the command")
+		} else if err != nil {
 			return err
 		}
 		if statErr != nil && !bucket.IsS3(b.To) {
@@ -226,8 +227,8 @@ func backupShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			{"s3-region", b.Region},
 			{"credentials", b.Credentials},
 			{"encrypt-to", strings.Join(b.Recipients, ",")},
-			{"keep", textutil.FormatDuration(time.Duration(b.KeepSeconds) * time.Second)},
-			{"every", textutil.FormatDuration(time.Duration(b.EverySeconds) * time.Second)},
+			{"keep", formatSeconds(b.KeepSeconds)},
+			{"every", formatSeconds(b.EverySeconds)},
 		} {
 			if row[1] != "" {
 				t.Row(row[0], row[1])
@@ -246,7 +247,7 @@ func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if err == nil {
 			l := shell.Loss{
 				Question: "Stop the backup?",
-				Costs:    backupCosts(was, catalog.Backup{}),
+				Costs:    stopCosts(was),
 				Yes:      yes,
 			}
 			err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
@@ -694,55 +695,6 @@ func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			path+" can be restored, and has all but what is named above",
 		)
 	})
-}
-
-// backupCosts describes what is lost by changing the backup's settings from was to next.
-func backupCosts(was, next catalog.Backup) (costs []string) {
-	duration := func(seconds int64) string {
-		return textutil.FormatDuration(time.Duration(seconds) * time.Second)
-	}
-	switch {
-	case was.IsZero():
-		return nil
-	case next.IsZero():
-		return []string{
-			"no keyspace is backed up to " + was.To + " any more: what is written from now on cannot be restored",
-		}
-	case next.To != was.To:
-		costs = append(costs, fmt.Sprintf(
-			"the history of up to %s stays behind at %s: a restore finds it only with --from",
-			duration(was.KeepSeconds),
-			was.To,
-		))
-	case next.KeepSeconds < was.KeepSeconds:
-		costs = append(costs, fmt.Sprintf(
-			"--keep falls from %s to %s: up to %s of every keyspace's history are deleted from the backup for good",
-			duration(was.KeepSeconds),
-			duration(next.KeepSeconds),
-			duration(was.KeepSeconds-next.KeepSeconds),
-		))
-	}
-
-	if next.EverySeconds > was.EverySeconds {
-		costs = append(costs, fmt.Sprintf(
-			"--every rises from %s to %s: a disaster loses that much of the groups other than keyspaces",
-			duration(was.EverySeconds),
-			duration(next.EverySeconds),
-		))
-	}
-
-	// dropped has the encryption keys that are in the old settings but not in the new ones.
-	dropped := slices.DeleteFunc(slices.Clone(was.Recipients), func(key string) bool {
-		return slices.Contains(next.Recipients, key)
-	})
-	if len(dropped) > 0 && len(next.Recipients) > 0 {
-		costs = append(costs, fmt.Sprintf(
-			"%d of %s will not decrypt what is backed up from now on: keep the private keys for what is older",
-			len(dropped),
-			phrase.Plural(len(was.Recipients), "key"),
-		))
-	}
-	return costs
 }
 
 // LagUnknown reports whether k claims that its backup is up to date, but has no leader to confirm

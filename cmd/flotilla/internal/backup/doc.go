@@ -4,6 +4,7 @@
 // # Files
 //
 //	backup.go           configures, lists, verifies and assembles the continuous backup
+//	guards.go           says what a change of its settings gives up, and refuses a slip
 //	source.go           finds and opens the backup that a command reads
 //	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
 //	settle.go           lists and settles the writes that only an earlier life has

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -56,32 +55,6 @@ func TestRestoreNamesASurvivorThatIsAheadOfTheBackup(t *testing.T) {
 		if len(notes) != c.notes {
 			t.Errorf("%+v: %q", c, notes)
 		}
-	}
-}
-
-func TestCostsOfChangingTheBackup(t *testing.T) {
-	const day = 24 * 60 * 60
-	was := catalog.Backup{To: "/a", KeepSeconds: 90 * day, EverySeconds: 60, Recipients: []string{"x", "y"}}
-	wantBackupCost(t, backupCosts(catalog.Backup{}, was), "")
-	for want, change := range map[string]func(*catalog.Backup){
-		"":                   func(b *catalog.Backup) { b.KeepSeconds *= 2 },
-		"up to 60d":          func(b *catalog.Backup) { b.KeepSeconds = 30 * day },
-		"stays behind at /a": func(b *catalog.Backup) { b.To = "/b" },
-		"--every rises":      func(b *catalog.Backup) { b.EverySeconds = day },
-		"1 of 2 keys":        func(b *catalog.Backup) { b.Recipients = []string{"y", "z"} },
-		"cannot be restored": func(b *catalog.Backup) { *b = catalog.Backup{} },
-	} {
-		next := was
-		change(&next)
-		wantBackupCost(t, backupCosts(was, next), want)
-	}
-}
-
-// wantBackupCost checks that the only cost contains want, or that there is none if want is empty.
-func wantBackupCost(t *testing.T, costs []string, want string) {
-	t.Helper()
-	if len(costs) != min(len(want), 1) || !strings.Contains(strings.Join(costs, ""), want) {
-		t.Errorf("the costs are %q, want %q", costs, want)
 	}
 }
 

@@ -152,11 +152,6 @@ func (s *Shipper) loadPositions() {
 	case cluster == s.cluster():
 		// The file proves that this node has taken part in that series before its restart.
 		s.joinedSeries.Store(g.Series, nil)
-		if now := s.host.View().Backup(); continues(now, g.Series) {
-			// The node has stopped before it stored a position of the present series.
-			s.tracker.reset(g.Series)
-			defer s.tracker.rekey(now.Series)
-		}
 		s.tracker.merge(g.Series, g.Positions)
 	}
 }

@@ -13,11 +13,9 @@ import "flotilla/catalog"
 
 // staysInFolder reports whether the series of now goes to the folder of the settings was.
 func staysInFolder(was, now catalog.Backup) bool {
-	return !was.IsZero() && (backupLocationOf(was) == backupLocationOf(now) || continues(now, was.Series))
+	continues := now.Continues != 0 && now.Continues == was.Series
+	return continues || (!was.IsZero() && backupLocationOf(was) == backupLocationOf(now))
 }
-
-// continues reports whether the settings b are known to go on in the folder of an earlier series.
-func continues(b catalog.Backup, series uint64) bool { return series != 0 && b.Continues == series }
 
 // rekey begins a series in which the keyspaces keep their positions, but lack a base. The groups
 // that are no keyspaces lose their positions, so they are saved again from scratch.

@@ -9,7 +9,8 @@
 //
 // A part of the data directory, such as log/, may lie on a volume of its own, as a mount point or
 // behind a symbolic link. Its files cannot leave that volume without a copy, for which there may be
-// no space. They go to log/aside/3/, and aside/3/log is a symbolic link to that place.
+// no space. They go to log/aside/3/, and aside/3/log is a symbolic link to that place. If
+// aside/ itself lies on another volume, that holds for every part that is a directory.
 //
 // Only Discard removes data, and nothing expires. A step that fails, for example on a full disk,
 // leaves each file in its old place or in its new one.
@@ -22,4 +23,5 @@
 //   - discard.go: Discard.
 //   - label.go: the labels with which an operator has told the node to start empty.
 //   - volume.go: parts that lie on a volume of their own.
+//   - spare.go: the parts that are files, if aside/ lies on a volume of its own.
 package aside

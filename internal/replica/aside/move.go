@@ -7,14 +7,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/testutil/crashpoint"
 )
 
 // Move renames the named parts of a data directory into a new folder, in their order. It skips
-// those that do not exist. It copies nothing and overwrites nothing, and its time does not depend
-// on the number of files, unless a part is a volume.
+// those that do not exist. It overwrites nothing, and its time does not depend on the number of
+// files, unless a part is a volume. It copies only if the folder lies on a spare disk (spare.go).
 //
 // The caller has called Resume, and makes sure that no process uses the parts. After an error or a
 // crash, the next Resume finishes the folder. The first part should be one that every directory in
@@ -31,6 +32,9 @@ func Move(dataDir string, why Reason, parts ...string) (Folder, error) {
 		return Folder{}, err
 	}
 	reached(crashpoint.AsideBegun)
+	if err := p.checkRoomForCopies(parts); err != nil {
+		return Folder{}, err
+	}
 	return p.finishMove(parts)
 }
 
@@ -71,6 +75,8 @@ func (p place) take(part string) error {
 		return p.takeWithin(part)
 	case isLink(from) && !mustStay(from):
 		return p.takeLink(part)
+	case isCopy(from, to):
+		return p.removeOriginal(part)
 	case exists(to):
 		return nil // it has been moved, and from is an empty directory that was made since
 	case mustStay(from):
@@ -78,10 +84,12 @@ func (p place) take(part string) error {
 	}
 
 	err := os.Rename(from, to)
-	if info, _ := os.Lstat(from); crossesVolumes(err) && info != nil && info.IsDir() {
+	switch info, _ := os.Lstat(from); {
+	case crossesVolumes(err) && info != nil && info.IsDir():
 		return p.takeWithin(part)
-	}
-	if err != nil {
+	case errors.Is(err, syscall.EXDEV):
+		return p.takeCopy(part)
+	case err != nil:
 		return err
 	}
 	return errors.Join(fileutil.SyncDir(p.path()), fileutil.SyncDir(p.dataDir))
@@ -97,7 +105,16 @@ func (p place) takeLink(part string) error {
 	if err := p.linkTo(part, target); err != nil {
 		return err
 	}
-	if err := os.Remove(from); err != nil {
+	return p.removeOriginal(part)
+}
+
+// removeOriginal removes a part that is a file or a link, once the folder has its equal.
+func (p place) removeOriginal(part string) error {
+	// The process that has made that equal may have ended before it was durable.
+	if err := fileutil.SyncDir(p.path()); err != nil {
+		return err
+	}
+	if err := os.Remove(filepath.Join(p.dataDir, part)); err != nil {
 		return err
 	}
 	return fileutil.SyncDir(p.dataDir)
@@ -203,8 +220,8 @@ func (p place) wasRefilled(part string) bool {
 	switch {
 	case p.extendsTo(part):
 		return slices.ContainsFunc(names, func(name string) bool { return exists(filepath.Join(to, name)) })
-	case isAbsent(err): // the part is a file, or a link to one that takeLink has yet to remove
-		return !isLink(from)
+	case isAbsent(err): // the part is a file, which removeOriginal may have yet to remove
+		return !isLink(from) && !isCopy(from, to)
 	}
 	return len(names) > 0
 }

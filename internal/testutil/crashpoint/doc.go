@@ -128,6 +128,7 @@ const (
 	AsideMoved Point = "aside-moved" // one more part of the data directory is in the folder
 	// one more file of a part that is a volume has been moved within that volume
 	AsideMovedWithin Point = "aside-moved-within"
+	AsideCopied      Point = "aside-copied"    // a file is in the folder and in its old place
 	AsideFilled      Point = "aside-filled"    // the folder has all its files, and is not listed
 	AsideDiscarded   Point = "aside-discarded" // the folder is not listed, and has its files
 )

@@ -30,7 +30,8 @@ import (
 //  4. a catalog that is made up.
 //
 // The logs continue the first two. A keyspace that such a directory has and the catalog lacks is
-// added to the catalog, under a name that is made from its id.
+// added to the catalog, under a name that is made from its id. So is one of which any other
+// directory has a file or a snapshot.
 
 // unknownCluster is the name of a cluster whose identity no catalog has.
 const unknownCluster = "flotilla"
@@ -204,10 +205,8 @@ func (j *job) keyspacesIn(d *directory) []wire.GroupID {
 		}
 	}
 	for id, states := range j.diskStates {
-		for _, s := range states {
-			if s.dir == d && filepath.Base(filepath.Dir(s.Path)) == flotilla.KeyspaceDir {
-				found[id] = true
-			}
+		if slices.ContainsFunc(states, d.hasAsKeyspace) {
+			found[id] = true
 		}
 	}
 	for id, snapshots := range d.snapshots {
@@ -216,6 +215,32 @@ func (j *job) keyspacesIn(d *directory) []wire.GroupID {
 		}
 	}
 	return slices.Sorted(maps.Keys(found))
+}
+
+// straysIn returns the keyspaces of which d has a file or a snapshot, although j.catalog has never
+// heard of them. The catalog of d is then older than those files.
+func (j *job) straysIn(d *directory) (ids []wire.GroupID) {
+	isUnknown := func(id wire.GroupID) bool {
+		_, isNamed := j.catalog.FindGroup(id)
+		_, isImported := j.catalog.FindImport(id)
+		return !isNamed && !isImported
+	}
+	for id, states := range j.diskStates {
+		if isUnknown(id) && slices.ContainsFunc(states, d.hasAsKeyspace) {
+			ids = append(ids, id)
+		}
+	}
+	for id, snapshots := range d.snapshots {
+		if isUnknown(id) && slices.ContainsFunc(snapshots, isOfKeyspace) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// hasAsKeyspace reports whether s is the file of a keyspace in d.
+func (d *directory) hasAsKeyspace(s diskState) bool {
+	return s.dir == d && filepath.Base(filepath.Dir(s.Path)) == flotilla.KeyspaceDir
 }
 
 func isOfKeyspace(s snapshot) bool {
@@ -232,6 +257,7 @@ func (j *job) editCatalog(own bool) (err error) {
 	var unnamed []wire.GroupID
 	for _, d := range j.dirs {
 		if d.view != nil {
+			unnamed = append(unnamed, j.straysIn(d)...)
 			continue
 		}
 		for _, id := range j.keyspacesIn(d) {

@@ -2,6 +2,7 @@ package salvage_test
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -94,6 +95,25 @@ func TestALostCatalogHidesNoKeyspace(t *testing.T) {
 				t.Errorf("from its own log: saved %q: %+v", got, report)
 			}
 		})
+	}
+}
+
+func TestAnOldCatalogHidesNoKeyspaceFile(t *testing.T) {
+	cfg := config(t)
+	cfg.Dirs = []string{withKeyspace(t, 1, false)}
+	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
+		write := func(w io.Writer) error {
+			var state commandLog
+			_, _ = state.Apply([]flotilla.Command{{Index: 1, Data: []byte(put)}})
+			frozen, _ := state.Freeze()
+			_, err := frozen.WriteTo(w)
+			return err
+		}
+		path := filepath.Join(dir, flotilla.KeyspaceDir, "7.tree")
+		return []salvage.Kept{{Path: path, Group: 7, Index: 1, Term: 1, Write: write}}, nil
+	}
+	if got, report := savedKeyspaces(t, cfg); got["group-7"] != put || got["shop"] != put {
+		t.Errorf("saved %q: %+v", got, report)
 	}
 }
 

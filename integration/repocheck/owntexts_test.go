@@ -75,7 +75,6 @@ var wordlessMatches = map[string]string{
 	"internal/recovery/asidesave/asidesave.go Save":         "replaces a temporary path by the one that the operator knows",
 	"internal/recovery/disaster/passover.go reportUnkept":   "takes back the notes that the same process has made",
 	"internal/recovery/disaster/recover.go note":            "lists a note once",
-	"internal/replica/kept/inspect.go inspect":              "compares an aside.Reason, which is a constant and no prose",
 	"internal/status/findings/emit/compare.go Same":         "lists a finding without facts once",
 	"internal/status/findings/emit/compare.go SameStep":     "lists the step of findings without facts once",
 	"internal/util/phrase/phrase.go For":                    "fills in a placeholder",

@@ -26,7 +26,13 @@ const (
 	Requested Reason = "requested"
 	// Recovery means that a recovery has passed over these replicas.
 	Recovery Reason = "recovery"
+	// Stray means that the node's catalog could not account for these files.
+	Stray Reason = "stray"
 )
+
+// TakesNodesLog reports whether such a folder gets the log that all groups of the node have shared.
+// The others get only single replicas.
+func (r Reason) TakesNodesLog() bool { return r != Recovery && r != Stray }
 
 // Record says why and when a folder was made. It only informs the operator: nothing is kept or
 // removed because of it.

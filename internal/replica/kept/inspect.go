@@ -44,6 +44,7 @@ type contents struct {
 type heldGroup struct {
 	id              wire.GroupID
 	hasKeyspaceFile bool
+	hasCommands     bool
 }
 
 // isDue reports whether the folder e is to be inspected although it has not changed.
@@ -82,9 +83,6 @@ func inspect(made aside.Folder) *contents {
 	held := map[wire.GroupID]heldGroup{}
 
 	logged, logErr := groupsWithCommands(filepath.Join(folder, "log"))
-	for _, id := range logged {
-		held[id] = heldGroup{id: id}
-	}
 	snapshots, snapshotErr := snapshotstream.ListDir(folder)
 	for _, s := range snapshots {
 		held[s.Group] = heldGroup{id: s.Group}
@@ -93,7 +91,7 @@ func inspect(made aside.Folder) *contents {
 		c.bytes += spaceOf(info)
 		// A recovery writes a new log with only its groups, and adds the damaged files of the
 		// node's.
-		if IsDamagedLog(relative) || (path.Dir(relative) == "log" && made.Why != aside.Recovery) {
+		if IsDamagedLog(relative) || (path.Dir(relative) == "log" && made.Why.TakesNodesLog()) {
 			c.hasNodesLog = true
 		}
 		if id, found := groupIn(relative, keyspaceFile); found {
@@ -104,6 +102,9 @@ func inspect(made aside.Folder) *contents {
 	})
 	c.problem = cmp.Or(walkErr, logErr, snapshotErr)
 
+	for _, id := range logged {
+		held[id] = heldGroup{id: id, hasKeyspaceFile: held[id].hasKeyspaceFile, hasCommands: true}
+	}
 	delete(held, wire.MetadataGroup)
 	for _, id := range slices.Sorted(maps.Keys(held)) {
 		c.groups = append(c.groups, held[id])

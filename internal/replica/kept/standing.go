@@ -88,10 +88,11 @@ func (c *cluster) judge(held heldGroup, then *catalog.View) ops.AsideGroup {
 	g := ops.AsideGroup{ID: held.id}
 	was, wasListed := liveGroup(then, held.id)
 	is, isListed := liveGroup(c.now, held.id)
+	isStray := isStrayIn(then, held)
 	switch {
 	case wasListed:
 		g.Keyspace = was.Name
-	case isListed && (is.Name != "" || !held.hasKeyspaceFile):
+	case isListed && !isStray && (is.Name != "" || !held.hasKeyspaceFile):
 		g.Keyspace = is.Name
 	case c.hasKeyspaces:
 		// No catalog tells what the group is. Package salvage saves a keyspace under this name.
@@ -103,10 +104,23 @@ func (c *cluster) judge(held heldGroup, then *catalog.View) ops.AsideGroup {
 		g.Standing = ops.StandingUnchecked
 	case wasListed:
 		g.Standing = c.standingSince(then, &was)
+	case isStray:
+		g.Standing = ops.StandingUnknown
 	default:
 		g.Standing = c.standingByID(held.id)
 	}
 	return g
+}
+
+// isStrayIn reports whether held is a state without a log, of a group that the catalog then has
+// never heard of. That catalog was free to give the id to another tenant, so the id tells nothing.
+func isStrayIn(then *catalog.View, held heldGroup) bool {
+	if then == nil || held.hasCommands {
+		return false
+	}
+	_, isNamed := then.FindGroup(held.id)
+	_, isImported := then.FindImport(held.id)
+	return !isNamed && !isImported
 }
 
 func liveGroup(view *catalog.View, id wire.GroupID) (catalog.Group, bool) {

@@ -118,6 +118,15 @@ func TestGroupThatNoCatalogHasGetsAName(t *testing.T) {
 	}
 }
 
+func TestStrayIsNotTakenForALaterGroupWithItsID(t *testing.T) {
+	then := threeNodes()
+	then.Groups = then.Groups[:1]
+	got := (&cluster{now: threeNodes(), hasKeyspaces: true}).judge(heldGroup{id: shop, hasKeyspaceFile: true}, then)
+	if want := (ops.AsideGroup{ID: shop, Keyspace: "group-1", Standing: ops.StandingUnknown}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
 func TestFilterFindsATenantUnderEachOfItsNames(t *testing.T) {
 	f := newFilter(ops.AsideQuery{Keyspaces: []string{"shop"}, Groups: []wire.GroupID{8, 9}}, threeNodes())
 	item := ops.Aside{Groups: []ops.AsideGroup{

@@ -79,10 +79,9 @@ func list(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	})
 }
 
-// hasNodesLog reports whether item has the log that all groups of its node have shared. A recovery
-// sets aside only single replicas.
+// hasNodesLog reports whether item has the log that all groups of its node have shared.
 func hasNodesLog(item ops.Aside) bool {
-	return item.Kind == "folder" && nodeaside.Reason(item.Reason) != nodeaside.Recovery
+	return item.Kind == "folder" && nodeaside.Reason(item.Reason).TakesNodesLog()
 }
 
 // reasonOf returns the words of a node's refusal, without those that the client puts around it.

@@ -102,7 +102,7 @@
 //	host_rejoin.go           replacing a data directory that is unreadable, went back in time or
 //	                         is refused; shutting out lost nodes
 //	host_undecided.go        serving nothing until it is known that the cluster is a new one
-//	host_aside.go            setting the data aside before the node starts as an empty one
+//	host_aside.go            setting data aside: all before an empty start, or what is stray
 //	host_wiped.go            joining again, while it runs, after a lost disk
 //	host_lostdisk.go         nodes that wait on an empty directory, and giving the old one up
 //	host_readiness.go        when the node is ready

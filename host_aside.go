@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
+	"flotilla/internal/recovery/passedover"
 	"flotilla/internal/replica/aside"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/internal/replica/machinestate"
@@ -29,7 +30,8 @@ import (
 //   - startOver, because the directory is marked as superseded.
 //   - setAsideWithoutCatalog, because the node is about to join beside files of an earlier life.
 //
-// A directory without data, such as a wiped disk or that of a first join, gets no folder.
+// A directory without data, such as a wiped disk or that of a first join, gets no folder. A node
+// that keeps its directory sets aside only what its catalog cannot account for (sweepUnusedFiles).
 
 // inUseWait is how long these steps wait for an earlier process to release the catalog.
 const inUseWait = time.Second
@@ -311,4 +313,49 @@ func (h *Host) inheritOwnership() {
 	if err != nil {
 		h.log.Warn("it could not be recorded which states this node wrote before it set its data aside", "error", err)
 	}
+}
+
+// sweeper returns what decides on the files that no replica uses. The node asks it about all groups
+// at its start, and about one before each new replica.
+func (h *Host) sweeper() *passedover.Sweeper {
+	return &passedover.Sweeper{
+		Keeper:    passedover.New(h.ctx, h.cfg.Dir, h.store, h.catalog.View),
+		Snapshots: h.snapshotFiles,
+		CommitLog: h.store.Commit,
+		Keyspaces: h.cfg.Keyspaces,
+		FileIndex: h.keyspaces.FileIndex,
+		Kept: func(folder aside.Folder, groups []GroupID) {
+			h.alertLog.Warn("files that this node's catalog cannot account for are set aside",
+				"path", folder.Path, "groups", groups,
+				"next", "the catalog may be an older copy, and they may be the last copy of their keys: "+
+					"see `flotilla aside list`")
+		},
+		NotRemoved: func(id GroupID, err error) {
+			h.log.Warn("the files of a former replica cannot be removed", "group", id, "error", err)
+		},
+	}
+}
+
+// sweepUnusedFiles is a step of Open. It leaves a directory alone that is known to be an older
+// copy, because the node will set all of that aside.
+func (h *Host) sweepUnusedFiles(context.Context) error {
+	if h.starts.Err() != nil {
+		return nil
+	}
+	if err := h.sweeper().SweepAll(); err != nil {
+		return fmt.Errorf("%w; nothing was lost: mend that, or move those files to another disk, "+
+			"and start the node again", err)
+	}
+	return nil
+}
+
+// storedGroup returns the catalog's entry of a group that has a log here. A catalog that is an
+// older copy lacks the entry until it has applied its own log. A keyspace's file then shows the
+// kind, since the keyspace's log must not be applied to another kind of machine.
+func (h *Host) storedGroup(id GroupID) *catalog.Group {
+	g := h.catalogGroup(id)
+	if _, isNamed := h.catalog.View().FindGroup(id); !isNamed && g.Kind == "" && len(h.sweeper().FilesOf(id)) > 0 {
+		g.Kind = catalog.KeyspaceKind
+	}
+	return g
 }

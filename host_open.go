@@ -94,6 +94,7 @@ func steps() []step {
 			close: (*Host).closeStarts,
 			kill:  func(*Host, ctx) error { return nil },
 		},
+		{name: "unused files", open: (*Host).sweepUnusedFiles},
 		{
 			name: "transport", open: (*Host).openTransport,
 			close: (*Host).closeTransport,
@@ -375,7 +376,7 @@ func (h *Host) addStoredGroups(ctx context.Context) error {
 	}
 	defer overlapped.Wait()
 	for i, g := range groups {
-		entry := h.catalogGroup(g.Group)
+		entry := h.storedGroup(g.Group)
 		constructors[i] = h.constructorOf(entry)
 		// A keyspace is opened only after groupConfigWith has seen whether it is to be left closed.
 		if g.Group != wire.MetadataGroup && !h.cfg.isKeyspace(entry.Kind) {
@@ -384,7 +385,7 @@ func (h *Host) addStoredGroups(ctx context.Context) error {
 	}
 
 	for i, g := range groups {
-		c := h.groupConfigWith(h.catalogGroup(g.Group), constructors[i])
+		c := h.groupConfigWith(h.storedGroup(g.Group), constructors[i])
 		// c.Fault says why the group's machine was refused. If using the machine would lose data, a
 		// node that has never taken part in the cluster fails to open. The exception is
 		// errMayBeOwn: the node may be a member that has lost its data directory, and the state in

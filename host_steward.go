@@ -265,8 +265,9 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, hasLog := h.store.State(g.ID)
 	if !hasLog {
-		// The replica begins afresh, so forget what hash checks have found about an earlier one.
-		if err := h.checker.ResetReplica(g.ID); err != nil {
+		// The replica begins afresh. Set aside the files in its place that are no earlier
+		// replica's, and forget what hash checks have found about an earlier one.
+		if err := errors.Join(h.sweeper().MakeWay(g.ID), h.checker.ResetReplica(g.ID)); err != nil {
 			return multiraft.GroupConfig{}, fmt.Errorf("create a replica of group %d: %w", g.ID, err)
 		}
 	}

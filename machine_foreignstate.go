@@ -278,7 +278,7 @@ func (h *Host) recordKind(id GroupID, kind string, m StateMachine) {
 }
 
 // constructDeleted creates the machine of a deleted group. It returns errDeleted if there is none
-// to close. So it does for a keyspace, whose store removes a file that no machine has claimed.
+// to close. So it does for a keyspace, whose file sweepUnusedFiles has removed.
 func (h *Host) constructDeleted(id GroupID) (StateMachine, error) {
 	ownership := machinestate.OwnershipIn(h.cfg.Dir)
 	kind, err := ownership.Kind(id)

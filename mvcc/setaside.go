@@ -112,6 +112,19 @@ func (s *Store) Leftovers() []flotilla.GroupID {
 	return slices.Sorted(maps.Keys(s.leftovers))
 }
 
+// FileIndex returns the last log entry that the file of g has applied, or 0 if the file is missing
+// or cannot be read, or is to be left closed. It needs no machine, and changes nothing.
+func (s *Store) FileIndex(g flotilla.GroupID) (index flotilla.Index) {
+	if s.options.Guard.LeftClosed(g) {
+		return 0
+	}
+	_ = s.options.Guard.Do(g, "reading the file's header", func() (err error) {
+		index, _, err = File{Path: s.path(g), Group: g}.Applied()
+		return err
+	})
+	return index
+}
+
 // DropLeftovers removes the unused files of g, because of which Leftovers lists the group.
 // replacement is the group's machine, which must have caught up with the group. It is nil if the
 // keyspace has left this node, and then the group's regular file is removed too.

@@ -116,8 +116,8 @@ type Store struct {
 	tickMu sync.Mutex
 	active []*Machine // the machines that Tick visits
 
-	// createMu is held while a machine is created, and while prune removes files that have no
-	// machine. So prune cannot remove the file of a machine that is being created.
+	// createMu is held while a machine is created, and while files without a machine are removed.
+	// So the file of a machine that is being created is not among those.
 	createMu  sync.Mutex
 	closed    bool
 	cluster   wire.ClusterID            // the id in the files' headers; zero before Identify
@@ -213,7 +213,7 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 
 	m := &Machine{store: s, group: g}
 	if err := s.options.Guard.Do(g, "opening the file", m.load); err != nil {
-		// The file has no machine. Listing it as a leftover keeps prune from removing it.
+		// The file has no machine. As a leftover, it is removed once the keyspace has left.
 		s.leftovers[g] = true
 		if earlier != nil {
 			s.forget(earlier)
@@ -284,9 +284,9 @@ func (s *Store) Abandon() {
 	}
 }
 
-// prune removes the files of groups that have no machine and are not among the leftovers. A crash
-// during the removal of a replica leaves such a file behind.
-func (s *Store) prune() {
+// removeHalfBuilt removes the unfinished files that a crash has left of groups without a machine.
+// A finished file stays, because only the node's catalog can tell whether it is the last copy.
+func (s *Store) removeHalfBuilt() {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()
 	if s.closed {
@@ -295,13 +295,11 @@ func (s *Store) prune() {
 	files, _ := os.ReadDir(s.dir) // most nodes have no such directory
 	for _, f := range files {
 		g, suffix, ours := parseName(f.Name())
-		// Only a keyspace's file or a half-built one is removed, and only if its group has no
-		// machine and is not a leftover. Files with other names stay.
-		if !ours || (suffix != "" && suffix != newSuffix) || s.Lookup(g) != nil || s.leftovers[g] {
+		if !ours || suffix != newSuffix || s.Lookup(g) != nil || s.leftovers[g] {
 			continue
 		}
 		if err := removeFile(filepath.Join(s.dir, f.Name())); err != nil {
-			s.options.Logger.Warn("the file of a former keyspace cannot be removed", "error", err)
+			s.options.Logger.Warn("the half-built file of a former keyspace cannot be removed", "error", err)
 		}
 	}
 }

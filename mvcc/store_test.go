@@ -231,3 +231,17 @@ func TestStoredFormats(t *testing.T) {
 		}
 	}
 }
+
+func TestStoreRemovesOnlyHalfBuiltFilesByItself(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	stays := map[string]bool{"98.tree": true, "99.tree.new": false}
+	for name := range stays {
+		must(t, os.WriteFile(filepath.Join(r.dir, name), []byte("keys"), 0o600))
+	}
+	r.tick(60 * mvcc.TicksPerSecond)
+	for name, want := range stays {
+		if _, err := os.Stat(filepath.Join(r.dir, name)); (err == nil) != want {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -19,8 +19,8 @@ const (
 	idleTicks  = 5 * TicksPerSecond // an unused file is closed after this
 	graceTicks = 2 * TicksPerSecond // compacted history stays this long, for lagging watches
 	retryTicks = 5 * TicksPerSecond // the backoff after a failure
-	// pruneTick is the one tick at which files without a machine are removed. By then the node has
-	// opened all its machines.
+	// pruneTick is the one tick at which half-built files without a machine are removed. By then
+	// the node has opened all its machines.
 	pruneTick = 60 * TicksPerSecond
 
 	// maxMaintainedPerTick bounds the machines that write their files in one Tick, so that the Raft
@@ -70,7 +70,7 @@ func (s *Store) Tick() {
 	defer s.tickMu.Unlock()
 	now := s.ticks.Add(1)
 	if now == pruneTick {
-		s.prune()
+		s.removeHalfBuilt()
 	}
 
 	s.mu.Lock()

@@ -37,8 +37,10 @@ func (n *Node) dropLeftovers() {
 func (n *Node) replacementOf(id flotilla.GroupID) (_ *mvcc.Machine, obsolete bool) {
 	replica, here := n.host.Replica(id)
 	if !here {
-		// Keep the files if the new replica has yet to be made.
-		return nil, !n.expectsReplica(id)
+		// Keep the files if the new replica has yet to be made. A catalog that does not name the
+		// group proves nothing, and the node's next start sets such files aside.
+		_, isNamed := n.host.View().FindGroup(id)
+		return nil, isNamed && !n.expectsReplica(id)
 	}
 	if replica.Err != nil || replica.Leader == 0 {
 		// The new replica has failed, or knows no leader.
@@ -47,6 +49,11 @@ func (n *Node) replacementOf(id flotilla.GroupID) (_ *mvcc.Machine, obsolete boo
 	replacement, err := n.caughtUp(n.ctx, id)
 	return replacement, err == nil
 }
+
+// FileIndex returns the last log entry that a keyspace's file has applied, or 0 if the file cannot
+// be read. The host asks before it decides on a file that no replica uses. A program has no use
+// for it.
+func (n *Node) FileIndex(id flotilla.GroupID) flotilla.Index { return n.store.FileIndex(id) }
 
 // Close closes the machine. If the replica ends only to be rebuilt, as after damage to its log,
 // Close sets its file aside instead. It also does so while the node has no host yet, because it

@@ -51,6 +51,7 @@ type Keyspaces interface {
 // goroutine may call the methods.
 type Storage interface {
 	Files
+	FileReader
 	Admission
 	IncomingAdmission
 	PeerDisks
@@ -65,6 +66,12 @@ type Storage interface {
 type Files interface {
 	Identify(cluster wire.ClusterID)
 	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
+}
+
+// FileReader looks into the file of a keyspace that has no replica here.
+type FileReader interface {
+	// FileIndex returns the last log entry that the file has applied, or 0 if it cannot be read.
+	FileIndex(wire.GroupID) wire.Index
 }
 
 // Admission keeps keyspaces from filling the disks.
@@ -148,6 +155,7 @@ func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	admission := part[Admission](files, d)
 	return struct {
 		Files
+		FileReader
 		Admission
 		IncomingAdmission
 		PeerDisks
@@ -157,6 +165,7 @@ func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 		Deletion
 	}{
 		part[Files](files, d),
+		part[FileReader](files, d),
 		admission,
 		part[IncomingAdmission](files, admissionOnly{admission}),
 		part[PeerDisks](files, d),
@@ -181,6 +190,7 @@ type defaults struct{ freeBytes func() (int64, error) }
 func (defaults) Mender() repairapi.FileRepairer                 { return nil }
 func (defaults) Identify(wire.ClusterID)                        {}
 func (defaults) Scrub(func(int) error) (int64, int, error)      { return 0, 0, nil }
+func (defaults) FileIndex(wire.GroupID) wire.Index              { return 0 }
 func (defaults) AdmitKeyspace(context.Context) error            { return nil }
 func (defaults) AdmitReplica(int64) error                       { return nil }
 func (defaults) ShortOfRoom() map[wire.GroupID]int64            { return nil }

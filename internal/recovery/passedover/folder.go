@@ -35,7 +35,7 @@ const (
 var logFileSuffixes = []string{".db", ".journal"}
 
 // makeFolder makes the folder for replicas, whole or not at all.
-func (k *Keeper) makeFolder(view *catalog.View, replicas []holding) (aside.Folder, error) {
+func (k *Keeper) makeFolder(why aside.Reason, view *catalog.View, replicas []holding) (aside.Folder, error) {
 	var links []aside.File
 	var copies []string
 	var list strings.Builder
@@ -51,7 +51,9 @@ func (k *Keeper) makeFolder(view *catalog.View, replicas []holding) (aside.Folde
 				links = append(links, aside.File{Path: path})
 			}
 		}
-		list.WriteString(h.line + "\n")
+		if h.line != "" {
+			list.WriteString(h.line + "\n")
+		}
 	}
 	if slices.ContainsFunc(replicas, func(h holding) bool { return h.log.Err != nil }) {
 		damaged, err := k.damagedLogFiles()
@@ -61,7 +63,7 @@ func (k *Keeper) makeFolder(view *catalog.View, replicas []holding) (aside.Folde
 		links = append(links, damaged...)
 	}
 
-	return aside.Link(k.dir, aside.Recovery, links, func(folder string) error {
+	return aside.Link(k.dir, why, links, func(folder string) error {
 		if err := k.copyLogs(filepath.Join(folder, logDir), replicas); err != nil {
 			return fmt.Errorf("copy the log: %w", err)
 		}

@@ -10,10 +10,13 @@
 //	keyspaces/    links to their files, or copies of those that stay in use
 //	passed-over   one line for each replica, by which a repeated recovery knows that it is kept
 //
+// Sweeper makes the same kind of folder for files that the node's catalog cannot account for.
+//
 // # Files
 //
 //	keeper.go  Keeper: which replicas need a folder
 //	folder.go  filling the folder
+//	strays.go  Sweeper: what becomes of the files that no replica uses
 package passedover
 
 import (
@@ -109,7 +112,8 @@ type holding struct {
 	files []string
 	// snapshots are the paths of its snapshots, relative to the data directory.
 	snapshots []string
-	// line identifies the replica's state in the file listName.
+	// line identifies the replica's state in the file listName. It is empty for a stray, which
+	// leaves its place and so is never met again.
 	line string
 }
 
@@ -150,7 +154,7 @@ func (k *Keeper) Keep(ctx context.Context, replicas []Replica) (out Outcome, _ e
 		return out, nil
 	}
 
-	folder, err := k.makeFolder(view, taken)
+	folder, err := k.makeFolder(aside.Recovery, view, taken)
 	if err != nil {
 		return Outcome{Failed: slices.Concat(out.Failed, out.Kept), Err: err}, nil
 	}

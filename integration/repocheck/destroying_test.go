@@ -3,6 +3,7 @@ package repocheck_test
 import (
 	"go/ast"
 	"go/parser"
+	"go/token"
 	"maps"
 	"regexp"
 	"slices"
@@ -14,8 +15,6 @@ import (
 const inventoryPage = "docs/internals/destroying.md"
 
 // destroyers are the names of the functions and methods that destroy data, or have a node do it.
-// os.Remove is not among them: nearly all its calls concern temporary files, and the few others are
-// reached through one of these.
 var destroyers = []string{
 	"RemoveAll", "RemoveGroup", "DropLeftovers", "removeDamagedLinks",
 	"DeleteGroup", "DeleteKeyspace", "DeleteKeyspaceAndRevoke",
@@ -26,7 +25,77 @@ var destroyers = []string{
 
 // qualifiedDestroyers have names that are too common to be recognized without their package, or
 // without the variable that has their receiver.
-var qualifiedDestroyers = []string{"catalog.Discard", "aside.Discard", "reader.Purge"}
+var qualifiedDestroyers = []string{
+	"catalog.Discard", "aside.Discard", "reader.Purge",
+	"Snapshots.Drop", "store.Drop",
+}
+
+// fileDestroyers remove a file, cut it short, or put another in its place.
+var fileDestroyers = []string{"os.Remove", "os.Rename", "os.Truncate", "os.O_TRUNC", "os.Create", "os.WriteFile"}
+
+// openFile matches the names that variables of open files have. Without types, only that tells a
+// file's Truncate from that of a time.
+var openFile = regexp.MustCompile(`^(f|fd|out|file|\w+File)$`)
+
+// destroysFile reports whether n mentions one of fileDestroyers, or such a method of an open file.
+func destroysFile(n ast.Node) bool {
+	x, isSelector := n.(*ast.SelectorExpr)
+	if !isSelector {
+		return false
+	}
+	receiver, name := lastName(x.X), x.Sel.Name
+	return slices.Contains(fileDestroyers, receiver+"."+name) ||
+		openFile.MatchString(receiver) && (name == "Truncate" || name == "Rename")
+}
+
+// wrappers has the names of the functions of one package that destroy a file whose path they are
+// given. Such a function decides nothing, so its callers are places too.
+type wrappers map[string]bool
+
+// wrappersIn finds the wrappers among the declarations of a package, also those of other wrappers.
+func wrappersIn(decls []ast.Node) wrappers {
+	w := wrappers{}
+	for known := -1; known < len(w); {
+		known = len(w)
+		for _, decl := range decls {
+			if f, isFunc := decl.(*ast.FuncDecl); isFunc && w.destroysParameter(f) {
+				w[f.Name.Name] = true
+			}
+		}
+	}
+	return w
+}
+
+// destroysParameter reports whether f passes one of its strings to a call that destroys a file.
+func (w wrappers) destroysParameter(f *ast.FuncDecl) bool {
+	var paths []string
+	for _, field := range f.Type.Params.List {
+		for _, name := range field.Names {
+			if lastName(field.Type) == "string" {
+				paths = append(paths, name.Name)
+			}
+		}
+	}
+	isPath := func(x ast.Expr) bool {
+		name, isName := x.(*ast.Ident)
+		return isName && slices.Contains(paths, name.Name)
+	}
+	return containsMatch(f, func(n ast.Node) bool {
+		call, isCall := n.(*ast.CallExpr)
+		return isCall && slices.ContainsFunc(call.Args, isPath) && (w.isCalledBy(call) || containsMatch(call, destroysFile))
+	})
+}
+
+func (w wrappers) isCalledBy(n ast.Node) bool {
+	call, isCall := n.(*ast.CallExpr)
+	return isCall && w[lastName(call.Fun)]
+}
+
+// destroyingIn returns the test for a node that destroys data, in a package of decls.
+func destroyingIn(decls []ast.Node) func(ast.Node) bool {
+	w := wrappersIn(decls)
+	return func(n ast.Node) bool { return isDestroying(n) || destroysFile(n) || w.isCalledBy(n) }
+}
 
 // isDestroying reports whether n mentions a destroyer, builds an update that drops a log, or looks
 // like the call Delete(ctx, keys) of a bucket.
@@ -62,20 +131,33 @@ var destroyingAdvice = regexp.MustCompile(
 
 func isDestroyingAdvice(n ast.Node) bool { return destroyingAdvice.MatchString(stringOf(n)) }
 
+func adviceIn([]ast.Node) func(ast.Node) bool { return isDestroyingAdvice }
+
 // isNotProduct matches the files that only tests use, and the examples in the program's help.
 var isNotProduct = regexp.MustCompile(
 	`_test\.go$|^(integration|scripts|examples|internal/testutil)/|test/|^cmd/flotilla/internal/app/examples\.go$`)
 
 // placesWith returns the declarations of the product that contain a matching node, as "file:name".
-func placesWith(t *testing.T, matches func(ast.Node) bool) map[string]bool {
-	places := map[string]bool{}
+// matcherFor is given the declarations of each package.
+func placesWith(t *testing.T, matcherFor func([]ast.Node) func(ast.Node) bool) map[string]bool {
+	packages := map[string][]ast.Node{}
+	placeOf := map[ast.Node]string{}
 	for _, f := range slices.Concat(sources(t), parseModule(t, "deploy/controller")) {
 		if isNotProduct.MatchString(f.path) {
 			continue
 		}
 		for name, decl := range declarations(f) {
+			packages[f.pkg()] = append(packages[f.pkg()], decl)
+			placeOf[decl] = f.path + ":" + name
+		}
+	}
+
+	places := map[string]bool{}
+	for _, decls := range packages {
+		matches := matcherFor(decls)
+		for _, decl := range decls {
 			if containsMatch(decl, matches) {
-				places[f.path+":"+name] = true
+				places[placeOf[decl]] = true
 			}
 		}
 	}
@@ -120,14 +202,14 @@ func TestEveryPlaceThatDestroysIsInTheInventory(t *testing.T) {
 	}
 
 	for _, part := range []struct {
-		does    string
-		listed  map[string]bool
-		matches func(ast.Node) bool
+		does       string
+		listed     map[string]bool
+		matcherFor func([]ast.Node) func(ast.Node) bool
 	}{
-		{"destroys data", placesInRows(code), isDestroying},
-		{"names a command that destroys data", placesInRows(advice), isDestroyingAdvice},
+		{"destroys data", placesInRows(code), destroyingIn},
+		{"names a command that destroys data", placesInRows(advice), adviceIn},
 	} {
-		actual := placesWith(t, part.matches)
+		actual := placesWith(t, part.matcherFor)
 		for _, place := range slices.Sorted(maps.Keys(actual)) {
 			if !part.listed[place] {
 				t.Errorf("%s %s: give it a row in %s", place, part.does, inventoryPage)
@@ -151,14 +233,40 @@ func TestDestroyersAreRecognized(t *testing.T) {
 		`h.Admin().DiscardKeyspace(ctx, g)`:             true,
 		`"run " + "flotilla keyspace " + "delete " + n`: true,
 		`"empty that node's data directory"`:            true,
+		`os.Remove(path)`:                               true,
+		`os.Rename(next, path)`:                         true,
+		`os.OpenFile(path, os.O_RDWR|os.O_TRUNC, 0)`:    true,
+		`v.File.fd.Truncate(end)`:                       true,
+		`e.cfg.Snapshots.Drop(id)`:                      true,
+		`time.Now().Truncate(time.Second)`:              false,
 		`slices.Delete(list, 0, 1)`:                     false,
 		`io.Copy(io.Discard, r)`:                        false,
 		`"run flotilla keyspace set-aside"`:             false,
 	} {
 		x, err := parser.ParseExpr(source)
 		check(t, err)
-		if got := containsMatch(x, isDestroying) || containsMatch(x, isDestroyingAdvice); got != want {
+		if got := containsMatch(x, destroyingIn(nil)) || containsMatch(x, isDestroyingAdvice); got != want {
 			t.Errorf("%s is recognized: %v", source, got)
+		}
+	}
+}
+
+func TestWrappersOfARemovalAreFollowed(t *testing.T) {
+	file, err := parser.ParseFile(token.NewFileSet(), "", `package p
+		func prune() { quietly(path(5)) }
+		func quietly(path string) { _ = remove(path) }
+		func remove(path string) error { return os.Remove(path) }
+		func tick() { prune() }`, 0)
+	check(t, err)
+	var decls []ast.Node
+	for _, decl := range file.Decls {
+		decls = append(decls, decl)
+	}
+
+	matches := destroyingIn(decls)
+	for i, want := range []bool{true, true, true, false} {
+		if got := containsMatch(decls[i], matches); got != want {
+			t.Errorf("function %d is a place: %v", i+1, got)
 		}
 	}
 }

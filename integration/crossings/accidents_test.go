@@ -59,7 +59,7 @@ type accident struct {
 }
 
 func accidents() []accident {
-	return slices.Concat(nodeAccidents, diskAccidents, backupAccidents, operatorAccidents, siteAccidents)
+	return slices.Concat(nodeAccidents, diskAccidents, oldCatalogAccidents, backupAccidents, operatorAccidents, siteAccidents)
 }
 
 // Half of the seeds open with one of the sequences that lead to a last copy, which single steps

@@ -29,6 +29,7 @@ var openings = []opening{
 	{name: "newer disk returns after a revert", nodes: 3, play: returnAfterRevert, leadsTo: inStoppedNode},
 	{name: "damaged log at the last copy", nodes: 3, play: damageLastLog, leadsTo: inAside},
 	{name: "lost catalog at the only replica", nodes: 3, play: loseOnlyCatalog, leadsTo: inAside},
+	{name: "catalog older than a file", play: outdateCatalog, leadsTo: inAside},
 	{name: "late order to restore", nodes: 3, play: restoreLate, leadsTo: inKeyspace},
 	{name: "deletion in an outage", nodes: 3, backup: true, play: deleteInOutage, leadsTo: inBackup},
 	{name: "clocks step", nodes: 1, backup: true, play: stepOverHistory, leadsTo: inBackup},

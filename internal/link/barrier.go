@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 )
 
 // barrierService asks a keyspace's leader for a barrier, which is a revision that a linearizable
@@ -103,7 +104,12 @@ func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, er
 	if blocked := r.whyNotForward(); blocked != "" {
 		return barrierReply{Blocked: blocked}, nil
 	}
-	revision, err := r.catchUp(ctx)
+	// If another follower has fenced the source, its revision is no longer the latest.
+	var revision int64
+	err := r.withMember(ctx, func(ctx context.Context, member *source.Client) (err error) {
+		revision, err = r.catchUpWith(ctx, member.OnBehalfOfClients())
+		return err
+	})
 	if err != nil {
 		return barrierReply{Blocked: r.blockedBy(err)}, nil
 	}

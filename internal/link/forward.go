@@ -252,7 +252,7 @@ func (r *runner) forwardLeaseRequest(ctx context.Context, q forwardRequest) (for
 		}
 		response = &pb.LeaseKeepAliveResponse{ID: id, TTL: ttls[0]}
 	case mvccwire.OpLeases:
-		ids, _, err := r.source.Leases(ctx)
+		ids, _, err := r.source.OnBehalfOfClients().Leases(ctx)
 		if err != nil {
 			return forwardReply{Blocked: r.blockedBy(err)}, nil
 		}
@@ -262,7 +262,7 @@ func (r *runner) forwardLeaseRequest(ctx context.Context, q forwardRequest) (for
 		}
 		response = list
 	default:
-		return r.replyOf(r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)), nil
+		return r.replyOf(r.source.OnBehalfOfClients().Forward(ctx, forwardedOps[q.Op].method, q.Message)), nil
 	}
 	encoded, err := proto.Marshal(response)
 	return forwardReply{Response: encoded}, err

@@ -184,6 +184,21 @@ func TestRequestsOutlastAnAbortATransferAndTheSwitch(t *testing.T) {
 	})
 }
 
+// Another follower has fenced the source, and may have taken writes since.
+func TestNoReadIsForwardedPastAFence(t *testing.T) {
+	forwarding(t, 1, func(t *testing.T, w *testCluster) {
+		ctx := t.Context()
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 7)
+		w.wantErrorWith("fenced", errorOf(w.copy.Range(ctx, getK)))
+		w.wantErrorWith("fenced", errorOf(w.copy.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 1})))
+		w.wantErrorWith("fenced", errorOf(w.copy.LeaseLeases(ctx, &pb.LeaseLeasesRequest{})))
+		w.readK(w.copy, &pb.RangeRequest{Key: getK.Key, Serializable: true})
+
+		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, 7)
+		w.readK(w.copy, getK)
+	})
+}
+
 func TestWriteIsBlockedByAFenceAndNotRepeatedAfterALostAnswer(t *testing.T) {
 	forwarding(t, 1, func(t *testing.T, w *testCluster) {
 		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 7)

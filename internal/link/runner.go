@@ -240,11 +240,17 @@ func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
 // returns the source's revision.
 func (r *runner) catchUp(ctx context.Context) (revision int64, err error) {
 	err = r.withMember(ctx, func(ctx context.Context, member *source.Client) (err error) {
-		revision, err = r.probe(ctx, member)
-		if err != nil {
-			return err
-		}
-		return r.awaitRevision(ctx, revision)
+		revision, err = r.catchUpWith(ctx, member)
+		return err
 	})
 	return revision, err
+}
+
+// catchUpWith is catchUp with one member of the source.
+func (r *runner) catchUpWith(ctx context.Context, member *source.Client) (int64, error) {
+	revision, err := r.probe(ctx, member)
+	if err != nil {
+		return 0, err
+	}
+	return revision, r.awaitRevision(ctx, revision)
 }

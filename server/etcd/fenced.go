@@ -17,12 +17,17 @@ import (
 // gains is answers that may be out of date.
 func (c *call) isLink() bool { return metadataValue(c.ctx, source.LinkHeader) != "" }
 
-// readDespiteFence calls ask for a linearizable query. If the fence refuses the query of a link, it
+// readsForItself reports whether the caller is a link, and does not pass the answer on to clients.
+func (c *call) readsForItself() bool {
+	return c.isLink() && metadataValue(c.ctx, source.LinkHeader) != source.ForClients
+}
+
+// readDespiteFence calls ask for a linearizable query. If the fence refuses a link's own query, it
 // asks again with the query marked by linkwire.Inspect, which passes the fence. The link needs that
 // because it still has to copy and compare the last keys and leases.
 func (c *call) readDespiteFence(query []byte, ask func(query []byte) ([]byte, error)) ([]byte, error) {
 	answer, err := ask(query)
-	if err == nil && len(answer) > 0 && mvccwire.Refusal(answer[0]) == mvccwire.ErrCorrupt && c.isLink() {
+	if err == nil && len(answer) > 0 && mvccwire.Refusal(answer[0]) == mvccwire.ErrCorrupt && c.readsForItself() {
 		return ask(linkwire.Inspect(query))
 	}
 	return answer, err

@@ -89,10 +89,12 @@ func (l *writeLog) audit(final int64) (writes int, outage time.Duration) {
 	t := l.w.t
 	t.Helper()
 	l.stop()
-	if revision := l.w.source.revision(); revision != final {
+	// A fenced keyspace refuses a linearizable read of the present, but not one of a revision.
+	atSource := l.stored(l.w.source, clientv3.WithRev(final))
+	if revision := atSource.Header.Revision; revision != final {
 		t.Errorf("the source is at revision %d, after a switch at %d", revision, final)
 	}
-	theirs, ours := l.stored(l.w.source), l.stored(l.w.target)
+	theirs, ours := revisionsIn(atSource), revisionsIn(l.stored(l.w.target))
 	for i, e := range l.entries {
 		if ours[e.key] != e.revision || (theirs[e.key] == e.revision) != (e.revision <= final) {
 			t.Fatalf("%s was acknowledged at revision %d; the keyspace has it at %d, and the source at %d",
@@ -103,13 +105,17 @@ func (l *writeLog) audit(final int64) (writes int, outage time.Duration) {
 	return len(l.entries), outage
 }
 
-// stored returns the revisions of the log's keys at a site.
-func (l *writeLog) stored(s *site) map[string]int64 {
-	var r *clientv3.GetResponse
+// stored reads the log's keys at a site.
+func (l *writeLog) stored(s *site, options ...clientv3.OpOption) (r *clientv3.GetResponse) {
 	s.retry("the written keys", func(ctx context.Context, c *clientv3.Client) (err error) {
-		r, err = c.Get(ctx, l.prefix, clientv3.WithPrefix())
+		r, err = c.Get(ctx, l.prefix, append(options, clientv3.WithPrefix())...)
 		return err
 	})
+	return r
+}
+
+// revisionsIn returns the revision of each key.
+func revisionsIn(r *clientv3.GetResponse) map[string]int64 {
 	revisions := map[string]int64{}
 	for _, kv := range r.Kvs {
 		revisions[string(kv.Key)] = kv.ModRevision

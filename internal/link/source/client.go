@@ -47,6 +47,8 @@ type Client struct {
 	members []*member // all members of the source, or one in a view
 	// timeout, if set, takes the place of lastTimeout.
 	timeout time.Duration
+	// forClients says that the requests have the mark ForClients.
+	forClients bool
 }
 
 // cluster is the state that a Client shares with its views.
@@ -116,7 +118,13 @@ func (c *Client) Members() []*Client {
 // this long for a small request. Unlike a context's deadline, that limit stands still while the
 // answer may be queued on a slow path. It must exceed two seconds for that.
 func (c *Client) WithTimeout(timeout time.Duration) *Client {
-	return &Client{cluster: c.cluster, members: c.members, timeout: timeout}
+	return &Client{cluster: c.cluster, members: c.members, timeout: timeout, forClients: c.forClients}
+}
+
+// OnBehalfOfClients returns a client that shares c's connections, and marks its requests with
+// ForClients.
+func (c *Client) OnBehalfOfClients() *Client {
+	return &Client{cluster: c.cluster, members: c.members, timeout: c.timeout, forClients: true}
 }
 
 // Pin makes a linearizable read at any member. It returns a view of the member that has answered,
@@ -149,7 +157,7 @@ func (c *Client) do(ctx context.Context, work func(*session) error) error {
 	var worst error
 	first := int(c.cluster.preferred.Load())
 	for i := range c.members {
-		s := &session{member: c.members[(first+i)%len(c.members)], timeout: failoverTimeout}
+		s := &session{member: c.members[(first+i)%len(c.members)], timeout: failoverTimeout, forClients: c.forClients}
 		// The last member gets more time, since there is none left to fail over to.
 		if i == len(c.members)-1 {
 			s.timeout = cmp.Or(c.timeout, lastTimeout)

@@ -23,6 +23,11 @@ import (
 // writes. So B refuses reads that carry this header.
 const LinkHeader = "flotilla-link"
 
+// ForClients is the value of LinkHeader in a request whose answer the link passes on to its own
+// clients. A fenced keyspace refuses it like a client's, while it answers the link's own reads. A
+// source before version 0.9 answers both.
+const ForClients = "for-clients"
+
 // session is one attempt of a call to the source. member.cluster holds what is known about the
 // source as a whole. A session uses one connection to one member. If it fails, the client may make
 // another attempt, with a new session at another member.
@@ -42,6 +47,7 @@ type session struct {
 	// mustNotRepeat rules out another attempt. It is set if a request may have had an effect, or is
 	// too costly to repeat (Client.HashKV).
 	mustNotRepeat bool
+	forClients    bool // as in Client
 }
 
 // response is any of etcd's responses.
@@ -101,7 +107,7 @@ func (s *session) markSuspect() {
 
 // withTimeout returns a copy of s with another timeout.
 func (s *session) withTimeout(timeout time.Duration) *session {
-	return &session{member: s.member, conn: s.conn, login: s.login, timeout: timeout}
+	return &session{member: s.member, conn: s.conn, login: s.login, timeout: timeout, forClients: s.forClients}
 }
 
 // anonymous returns a copy of s that sends no token.
@@ -114,6 +120,9 @@ func (s *session) anonymous() *session {
 // the request immediately.
 func (s *session) outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, LinkHeader, "true")
+	if s.forClients {
+		md.Set(LinkHeader, ForClients)
+	}
 	if s.login != nil && s.login.token != "" {
 		md.Set(rpctypes.TokenFieldNameGRPC, s.login.token)
 	}

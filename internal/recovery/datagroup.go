@@ -60,10 +60,10 @@ type ReplicaReport struct {
 	// HasDamagedFiles says that the node still has the damaged file of an earlier replica. It is
 	// filled in only for a plan.
 	HasDamagedFiles bool `record:",optional"`
-	// HasFormerReplica says that the node has left the group, and keeps its replica because no
-	// member shows a quorum. The report describes that replica. But it is no member, so HasReplica
-	// is false, and a recovery by any release leaves it out of the survivors.
-	HasFormerReplica bool `record:",optional"`
+	// HasLeft says that the group has removed the node, which keeps its replica because no member
+	// shows a quorum. That replica is no survivor. A node before version 0.9 takes it for one, and
+	// so may fail to recover the group, but never advises giving it up.
+	HasLeft bool `record:",optional"`
 }
 
 // ReportGroup describes the node's replica of a data group as it is now.
@@ -100,16 +100,11 @@ func (s *Survivor) reportGroups(ids []wire.GroupID) []ReplicaReport {
 		if stored && !runs {
 			r.Report.Fault = cmp.Or(r.Report.Fault, "it is not running")
 		}
-		if r.HasReplica && peek.HasLeft(v, id, &r.Report.Members) {
-			r.HasReplica, r.HasFormerReplica = false, true
-		}
+		r.HasLeft = r.HasReplica && peek.HasLeft(v, id, &r.Report.Members)
 		reports[i] = r
 	}
 	return reports
 }
-
-// hasAnyReplica reports whether the node has a replica, as a member or as a former one.
-func (a *ReplicaReport) hasAnyReplica() bool { return a.HasReplica || a.HasFormerReplica }
 
 // LeadGroup begins to carry out o, which orders this node to lead a group. It does nothing if the
 // survivors have a quorum and a leader already. It also does nothing if o is late, which means that
@@ -171,7 +166,7 @@ func NextGroup(
 	for _, n := range nodes {
 		a := answers[n]
 		removed = union(removed, a.Report.Removed)
-		if !a.HasReplica || slices.Contains(g.Lost, n) {
+		if !a.HasReplica || a.HasLeft || slices.Contains(g.Lost, n) {
 			continue
 		}
 		replicas = append(replicas, a.Report)

@@ -486,8 +486,8 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		p.From = ops.FromNothing
 		p.err = refusal(
 			"no replica is left that can go on, but its files are set aside when this command runs: save them with "+
-				"`flotilla aside save`, as `flotilla status` then shows, and use `flotilla keyspace restore %s` with that file",
-			p.Keyspace,
+				"`flotilla aside save`, as `flotilla status` then shows, and use `flotilla keyspace restore %s` with that file%s",
+			p.Keyspace, p.cautionOnFormerMembers(),
 		)
 	case p.Keyspace != "":
 		p.From = ops.FromNothing
@@ -511,6 +511,21 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	if staysBesideCopy && p.From == ops.FromNothing {
 		p.err = refusal("%s gets what the backup has of it; %s", p.Backup.CopyCommand(), p.result().Problem)
 	}
+}
+
+// cautionOnFormerMembers returns the end of an advice to use the files that are left, or "".
+func (p *groupPlan) cautionOnFormerMembers() string {
+	var former []wire.NodeID
+	for n, a := range p.answers {
+		if a.HasLeft {
+			former = append(former, n)
+		}
+	}
+	if len(former) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; %s had left the keyspace, and the files there lack all writes since",
+		ops.NodePhrase(union(former)))
 }
 
 // giveUpFrozen returns the refusal for a keyspace that has lost its name, and has no replica left.

@@ -73,9 +73,9 @@ func (p *passing) fateAt(n wire.NodeID) passedover.Fate {
 	switch {
 	case p.source == wire.NoNode, slices.Contains(p.group.Lost, n):
 		return passedover.Ends
-	case !a.hasAnyReplica() || source.hasEntry(a.Report.Last, a.Report.LastTerm):
+	case !a.HasReplica || source.hasEntry(a.Report.Last, a.Report.LastTerm):
 		return passedover.Continues
-	case a.HasFormerReplica:
+	case a.HasLeft:
 		return passedover.Ends
 	}
 	return passedover.Overwritten
@@ -94,7 +94,7 @@ func (r *Report) hasEntry(index wire.Index, term wire.Term) bool {
 // isPassedOver reports whether node n has data of the group that the recovery does not take.
 func (p *passing) isPassedOver(n wire.NodeID) bool {
 	a := p.answers[n]
-	hasData := a.hasAnyReplica() && (a.Report.Last > 0 || a.Report.Fault != "")
+	hasData := a.HasReplica && (a.Report.Last > 0 || a.Report.Fault != "")
 	return a.HasDamagedFiles || (hasData && p.fateAt(n) != passedover.Continues)
 }
 

@@ -28,7 +28,7 @@ func TestWhichSurvivorsArePassedOver(t *testing.T) {
 	} {
 		p := passing{source: 1, answers: map[wire.NodeID]ReplicaReport{
 			1: {HasReplica: true, Report: source},
-			2: {HasReplica: !tc.left, HasFormerReplica: tc.left, Report: tc.log},
+			2: {HasReplica: true, HasLeft: tc.left, Report: tc.log},
 		}}
 		if tc.lost {
 			p.group = catalog.Group{Lost: []wire.NodeID{2}}

@@ -42,8 +42,8 @@ func NextGroupID(v *catalog.View) wire.GroupID {
 	}
 }
 
-// HasLeft reports whether the live data group id has removed the node whose catalog is v. own is the
-// membership at that node's replica, which may know of a later change than the catalog.
+// HasLeft reports whether the live data group id has removed the node whose catalog is v. own is
+// the membership at that node's replica, which may know of a later change than the catalog.
 func HasLeft(v *catalog.View, id wire.GroupID, own *wire.Membership) bool {
 	g, found := Group(v, id)
 	if !found || g.Deleted || id == wire.MetadataGroup {

@@ -105,6 +105,9 @@ func TestARecoverySetsTheLastFormerReplicaAside(t *testing.T) {
 		if !isIncomplete || !strings.Contains(left.Error(), "flotilla aside save") {
 			t.Fatalf("the recovery: %v", err)
 		}
+		if !strings.Contains(left.Error(), fmt.Sprintf("node %d had left the keyspace", former)) {
+			t.Errorf("the recovery does not say that the replica is old: %v", err)
+		}
 		expectKeyIn(t, foldersOf(t, s.Node(former).Dir, 1)[0], "shop", "early")
 	})
 }

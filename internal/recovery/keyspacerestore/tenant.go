@@ -77,9 +77,9 @@ func (a *applier) checkSameClients(ctx context.Context, source Source) error {
 }
 
 // mayBeRevokedSince reports whether the name's certificates may have been revoked since the saved
-// keyspace began. Those that work now were issued after the last revocation, and are that keyspace's
-// own only if it is younger. The time of its saved state does not tell: a tenant is often locked out
-// some time before it is deleted.
+// keyspace began. Those that work now were issued after the last revocation, and are that
+// keyspace's own only if it is younger. The time of its saved state does not tell: a tenant is
+// often locked out some time before it is deleted.
 func (a *applier) mayBeRevokedSince(ctx context.Context, source Source, revoked certauth.Revocations) (bool, error) {
 	r, found := revoked.Find(catalog.RevokedKeyspace, a.name)
 	switch {

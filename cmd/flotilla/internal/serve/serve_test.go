@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/replica/aside"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -59,27 +60,36 @@ func TestStartEmptyActsOnlyAtTheNodeThatItNames(t *testing.T) {
 
 // Read as one value, a list would be a new label for its first node, which may be healthy.
 func TestStartEmptyRefusesAList(t *testing.T) {
+	dir := t.TempDir()
+	if err := aside.UseLabel(dir, "Jan 3, 2027"); err != nil {
+		t.Fatal(err)
+	}
 	read := func(value string) (string, error) {
 		s := &cmdline.Settings{All: []cmdline.Setting{{Name: "start-empty", Value: value}}}
-		label := readStartEmpty(s, 2, "")
+		label := readStartEmpty(s, 2, dir)
 		return label, s.Err()
 	}
 	for _, list := range []string{
 		"2:monday,3:tuesday", "3:tuesday,2:monday", "2:monday, 3:tuesday", "2:monday 3:tuesday",
 		"2:monday;3:tuesday", "2:monday\n3:tuesday", `2:monday, "3:tuesday"`, "2:monday, 3: tuesday",
-		"[2:monday, 3:tuesday]", "2:monday,", "2:01 3:02", "2:10,12:11", "2:2027-01-03 12:2027-01-04",
-		"2:2027-01-03 14:22 3:tuesday",
+		"[2:monday, 3:tuesday]", "2:monday,", "2:1 3:2", "2:10,12:11", "2:2027-01-03 12:2027-01-04",
+		"2:2027-01-03 14:22 3:tuesday", "2:monday,3", "2:monday,tuesday", "2:monday,3=tuesday", "2:monday/3:tuesday",
 	} {
 		if label, err := read(list); label != "" || err == nil || !strings.Contains(err.Error(), "takes one value") {
 			t.Errorf("%q gives the label %q and the error %v", list, label, err)
 		}
 	}
 	for _, want := range []string{
-		"2027-01-03T14:22:42+01:00", "Sun Jan  3 14:22:42 UTC 2027", "2027-01-03 14:22", "Jan 3, 2027", "14:22",
+		"2027-01-03T14:22:42+01:00", "Sun Jan  3 14:22:42 UTC 2027", "2027-01-03 14:22", "14:22",
+		"2027-01-03 14:22+01:00", "Jan 3 2:05PM",
+		"Jan 3, 2027", // It has acted.
 	} {
 		if label, err := read("2:" + want); label != want || err != nil {
 			t.Errorf("the label %q gives %q and the error %v", want, label, err)
 		}
+	}
+	if label, err := read("3:Jan 3, 9:15"); label != "" || err != nil {
+		t.Errorf("another node's label gives %q and the error %v", label, err)
 	}
 }
 

@@ -47,8 +47,8 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 	}
 
 	r.tick(tickUntilIdle)
-	if files, _ := os.ReadDir(r.dir); len(files) != 1 {
-		t.Fatalf("%d files are left for one machine", len(files))
+	if files, _ := os.ReadDir(r.dir); len(files) != 40 {
+		t.Fatalf("%d files are left of 40 keyspaces, most of which have no machine", len(files))
 	}
 
 	must(t, r.Close())

@@ -177,8 +177,8 @@ func (a *accidentSite) keepOneReplica(name string) {
 	a.wait(accidentPatience)
 }
 
-// outlastReplaceAfter has the replicas of the nodes that are away rebuilt elsewhere. It shortens the
-// setting for a while, since no seed lasts as long as its default.
+// outlastReplaceAfter has the replicas of the nodes that are away rebuilt elsewhere. It shortens
+// the setting for a while, since no seed lasts as long as its default.
 func (a *accidentSite) outlastReplaceAfter() {
 	set := func(value string) {
 		_ = a.try(func(ctx context.Context, c *client.Client) error { return c.Set(ctx, "replace-after", value) })

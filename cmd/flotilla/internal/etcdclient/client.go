@@ -193,7 +193,8 @@ func (k *Client) probe(ctx context.Context, n *Endpoint) (err error) {
 	read := &pb.RangeRequest{Key: []byte{0}, CountOnly: true}
 	r, err := pb.NewKVClient(k.conn).Range(ctx, read)
 	if errors.Is(err, rpctypes.ErrGRPCCorrupt) {
-		// The keyspace is fenced. It still serves some calls, such as a watch or a read of the past.
+		// The keyspace is fenced. It still serves some calls, such as a watch or a read of the
+		// past.
 		read.Serializable = true
 		r, err = pb.NewKVClient(k.conn).Range(ctx, read)
 	}

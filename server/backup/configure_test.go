@@ -47,6 +47,7 @@ func (c *cluster) expectLastSettings(place string, want ops.LastSettings) {
 		got, err = handleShowLastSettings(s, ctx, ops.BackupPlace{URL: place})
 		return err
 	})
+	got.LatestWasEncrypted = false // it is not about the place
 	if got != want {
 		c.t.Errorf("the last settings at %s are %+v, want %+v", place, got, want)
 	}
@@ -80,6 +81,26 @@ func TestLastSettingsAreFoundUnderEveryName(t *testing.T) {
 		c.remove(first)
 		want.GoesOn = false
 		c.expectLastSettings(first+"/", want)
+	})
+}
+
+func TestLastSettingsOfACopyAreItsOwn(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60})
+		copied := c.copyOfBackup()
+		c.configure(catalog.Backup{KeepSeconds: yearSeconds / 12, EverySeconds: 60})
+		c.expectLastSettings(copied, ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, GoesOn: true})
+	})
+}
+
+func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
+	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
+		c.configure(b)
+		c.stopBackup()
+		got, err := handleShowLastSettings(c.nodes[1], t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
+		if err != nil || got.LatestWasEncrypted != (len(b.Recipients) > 0) {
+			t.Errorf("with %d keys: %+v, %v", len(b.Recipients), got, err)
+		}
 	})
 }
 

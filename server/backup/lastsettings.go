@@ -30,6 +30,14 @@ func handleShowLastSettings(s *Shipper, ctx context.Context, q ops.BackupPlace) 
 		return ops.LastSettings{}, err
 	}
 	view := s.host.View()
+	last, err := s.lastSettingsFor(ctx, view, q)
+	latest, _ := lastRemembered(view, func(catalog.Backup) bool { return true })
+	last.LatestWasEncrypted = latest.Encrypted
+	return last, err
+}
+
+// lastSettingsFor returns the last settings for the place that q names.
+func (s *Shipper) lastSettingsFor(ctx context.Context, view *catalog.View, q ops.BackupPlace) (ops.LastSettings, error) {
 	byName, isRemembered := lastRemembered(view, func(b catalog.Backup) bool { return isAt(b, q.URL, q.Endpoint) })
 	if isAt(view.Backup(), q.URL, q.Endpoint) {
 		byName.IsPresent, byName.GoesOn = true, true
@@ -72,10 +80,14 @@ func (s *Shipper) lastSettingsAt(ctx context.Context, t *target, lives map[wire.
 	view := s.host.View()
 	wentThere := func(b catalog.Backup) bool { return slices.Contains(life.series, b.Series) }
 	last, _ := lastRemembered(view, wentThere)
+	isPresent := wentThere(view.Backup()) && !isCopy(t.settings, view.Backup())
 	if last.KeepSeconds == 0 {
 		last = savedSettings(ctx, t.bucket, life.id)
+	} else if !isPresent {
+		// The place may be a copy, which was made before the retention of its series was shortened.
+		last.KeepSeconds = max(last.KeepSeconds, savedSettings(ctx, t.bucket, life.id).KeepSeconds)
 	}
-	last.IsPresent = wentThere(view.Backup()) && !isCopy(t.settings, view.Backup())
+	last.IsPresent = isPresent
 	last.GoesOn = goesOn
 	last.IsInherited = slices.ContainsFunc(view.Missing(), func(m catalog.Missing) bool {
 		return m.Name == property.Backup

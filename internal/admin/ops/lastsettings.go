@@ -18,8 +18,8 @@ var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
 	Traits: LongTimeout,
 }).inPart(partRow[BackupPlace, LastSettings]{part: backupPart})
 
-// LastSettings is the result of ShowLastSettings. It is zero for a place that has had no backup of
-// this cluster, nor of one with its name.
+// LastSettings is the result of ShowLastSettings. It has no settings for a place that has had no
+// backup of this cluster, nor of one with its name.
 type LastSettings struct {
 	// KeepSeconds and EverySeconds are 0 if they are not known.
 	KeepSeconds, EverySeconds int64
@@ -34,6 +34,9 @@ type LastSettings struct {
 	GoesOn bool
 	// IsInherited says that this cluster was restored, and has yet to get its backup back.
 	IsInherited bool
+	// LatestWasEncrypted is about the cluster's latest backup at any place, also one that has
+	// stopped.
+	LatestWasEncrypted bool
 }
 
 // LastSettingsOf returns the fields that the settings b determine.

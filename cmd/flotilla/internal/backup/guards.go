@@ -64,7 +64,7 @@ func (c *settingsChange) goesTo(to, endpoint string) bool {
 // has not said so. Where the place has only another history, that is merely one of the costs.
 func (c *settingsChange) endsEncryption() bool {
 	isOwn := c.last.GoesOn || c.last.IsInherited
-	wasEncrypted := len(c.was.Recipients) > 0 || (c.last.Encrypted && isOwn)
+	wasEncrypted := len(c.was.Recipients) > 0 || c.last.LatestWasEncrypted || (c.last.Encrypted && isOwn)
 	return wasEncrypted && c.forgetsKeys()
 }
 

@@ -77,6 +77,11 @@ func TestGuardsOfAMoveToANewPlace(t *testing.T) {
 		t.Error("it may end the encryption")
 	}
 
+	c.was, c.last.LatestWasEncrypted = catalog.Backup{}, true
+	if !c.endsEncryption() {
+		t.Error("it may end the encryption after a stop")
+	}
+
 	first := settingsChange{next: usualSettings}
 	wantCosts(t, first.costs())
 	wantCosts(t, stopCosts(usualSettings), "cannot be restored")

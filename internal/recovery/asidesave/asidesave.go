@@ -55,6 +55,8 @@ type Result struct {
 	Saved, Unsaved []ops.AsideGroup
 	// Notes name damage, and what the archive lacks of the folder.
 	Notes []string
+	// LacksFiles says that the folder has data which only a copy of its files keeps.
+	LacksFiles bool
 }
 
 // Save writes the archive, whole or not at all.
@@ -138,7 +140,9 @@ func rebuild(
 	}
 	defer cluster.Close()
 
-	result.Notes = slices.Concat(cluster.Notes, notesOnFiles(contents))
+	leftOut := notesOnFiles(contents)
+	result.Notes = slices.Concat(cluster.Notes, leftOut)
+	result.LacksFiles = len(leftOut) > 0
 	for _, held := range contents.Groups {
 		g := cluster.Groups[held.ID]
 		if g == nil || g.Open == nil {

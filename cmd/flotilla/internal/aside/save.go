@@ -27,6 +27,8 @@ type saveResult struct {
 	Groups  []ops.AsideGroup `json:"groups"`
 	Unsaved []ops.AsideGroup `json:"unsaved,omitzero"`
 	Notes   []string         `json:"notes,omitzero"`
+
+	lacksFiles bool
 }
 
 // save runs "flotilla aside save".
@@ -63,6 +65,9 @@ func save(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}
 
 		sh.PrintNotes(r.Notes)
+		if r.lacksFiles {
+			sh.Warn([]string{file + " lacks some files of the folder: save it with --files too before you discard it"})
+		}
 		if len(r.Unsaved) > 0 {
 			sh.Warn([]string{fmt.Sprintf("%s lacks %s, of which the folder has no usable replica; --files copies what is left",
 				file, kept.NameGroups(r.Unsaved).Long)})
@@ -80,6 +85,7 @@ func (r *saveResult) writeArchive(ctx context.Context, t target, q asidesave.Req
 	q.Node, q.Path, q.File = t.node, r.Path, r.File
 	saved, err := asidesave.Save(ctx, t.nodes, q)
 	r.Groups, r.Unsaved, r.Notes = saved.Saved, saved.Unsaved, saved.Notes
+	r.lacksFiles = saved.LacksFiles
 	return err
 }
 

@@ -127,6 +127,9 @@ type Host struct {
 	machineUsers sharing.Users
 	// sizedGroups has, as its keys, the groups whose machine here is Sized.
 	sizedGroups sync.Map
+	// formerFiles has the groups that have moved away, and of which the start has found files here
+	// without a log. The steward removes those like a replica.
+	formerFiles sync.Map
 	// initialStates has, by group, a copy of what the state machine held before its first command.
 	// An entry stays until it has been compared with those of the peers.
 	initialStates sync.Map

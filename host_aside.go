@@ -319,11 +319,12 @@ func (h *Host) inheritOwnership() {
 // at its start, and about one before each new replica.
 func (h *Host) sweeper() *passedover.Sweeper {
 	return &passedover.Sweeper{
-		Keeper:    passedover.New(h.ctx, h.cfg.Dir, h.store, h.catalog.View),
-		Snapshots: h.snapshotFiles,
-		CommitLog: h.store.Commit,
-		Keyspaces: h.cfg.Keyspaces,
-		FileIndex: h.keyspaces.FileIndex,
+		Keeper:            passedover.New(h.ctx, h.cfg.Dir, h.store, h.catalog.View),
+		Snapshots:         h.snapshotFiles,
+		CommitLog:         h.store.Commit,
+		Keyspaces:         h.cfg.Keyspaces,
+		FileIndex:         h.keyspaces.FileIndex,
+		SetAsideIfForeign: h.keyspaces.SetAsideIfForeign,
 		Kept: func(folder aside.Folder, groups []GroupID) {
 			h.alertLog.Warn("files that this node's catalog cannot account for are set aside",
 				"path", folder.Path, "groups", groups,
@@ -339,12 +340,17 @@ func (h *Host) sweeper() *passedover.Sweeper {
 // sweepUnusedFiles is a step of Open. It leaves a directory alone that is known to be an older
 // copy, because the node will set all of that aside.
 func (h *Host) sweepUnusedFiles(context.Context) error {
+	h.keyspaces.Identify(h.identity.ClusterID)
 	if h.starts.Err() != nil {
 		return nil
 	}
-	if err := h.sweeper().SweepAll(); err != nil {
+	movedAway, err := h.sweeper().SweepAll()
+	if err != nil {
 		return fmt.Errorf("%w; nothing was lost: mend that, or move those files to another disk, "+
 			"and start the node again", err)
+	}
+	for _, id := range movedAway {
+		h.formerFiles.Store(id, true)
 	}
 	return nil
 }

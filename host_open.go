@@ -320,7 +320,6 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		return err
 	}
 
-	h.keyspaces.Identify(h.identity.ClusterID)
 	h.engine, err = multiraft.New(multiraft.Config{
 		Self:            h.identity.NodeID,
 		Heartbeat:       h.cfg.Heartbeat,

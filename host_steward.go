@@ -196,9 +196,11 @@ func (h stewardHost) Held() []GroupID {
 // Changed returns the groups whose replica has changed since the last call.
 func (h stewardHost) Changed() []GroupID { return h.stewardFeed.Take() }
 
+// HasSnapshot also counts the file of a keyspace that has moved away, which is removed like one.
 func (h stewardHost) HasSnapshot(id GroupID) bool {
-	_, has := h.snapshotFiles.Newest(id)
-	return has
+	_, hasSnapshot := h.snapshotFiles.Newest(id)
+	_, hasFile := h.formerFiles.Load(id)
+	return hasSnapshot || hasFile
 }
 
 // Replica describes this node's replica of a group in the steward's terms, and reports whether
@@ -315,6 +317,9 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	s, here := h.engine.GroupStatus(g)
 	if err := h.engine.RemoveGroup(ctx, g); err != nil {
 		return err
+	}
+	if _, hasFiles := h.formerFiles.LoadAndDelete(g); hasFiles && !here {
+		h.sweeper().RemoveFormerFiles(g)
 	}
 	// machineUsers detects groups that share one machine, and g no longer uses any.
 	h.machineUsers.Remove(g)

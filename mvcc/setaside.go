@@ -125,6 +125,25 @@ func (s *Store) FileIndex(g flotilla.GroupID) (index flotilla.Index) {
 	return index
 }
 
+// SetAsideIfForeign renames the file of g if it is another cluster's or group's, as a new machine
+// would. Call it before you conclude anything from the name of a file that has no machine.
+func (s *Store) SetAsideIfForeign(g flotilla.GroupID) error {
+	if s.options.Guard.LeftClosed(g) {
+		return nil
+	}
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
+	return s.options.Guard.Do(g, "reading the file's header", func() error {
+		f := File{Path: s.path(g), Group: g, cluster: s.cluster}
+		foreign, isForeign := errors.AsType[*foreignError](f.inspect(func(*draft) error { return nil }))
+		if !isForeign {
+			return nil
+		}
+		applied, _, _ := f.Applied() // It only goes into the new name.
+		return s.setAsideForeign(foreign, int64(applied))
+	})
+}
+
 // DropLeftovers removes the unused files of g, because of which Leftovers lists the group.
 // replacement is the group's machine, which must have caught up with the group. It is nil if the
 // keyspace has left this node, and then the group's regular file is removed too.

@@ -246,7 +246,8 @@ func (o *Observation) repairTasks() (tasks []Task) {
 }
 
 // importTasks returns the tasks that cancel this node's interrupted imports, and that remove the
-// files which deleted groups, such as cancelled imports, have left here.
+// files which groups have left here: deleted ones, such as cancelled imports, and those that have
+// moved away.
 func (o *Observation) importTasks() (tasks []Task) {
 	if o.Importing == nil {
 		return nil
@@ -262,6 +263,11 @@ func (o *Observation) importTasks() (tasks []Task) {
 	}
 	for _, id := range placement.Leftovers(o.View, o.Strays) {
 		tasks = append(tasks, groupTask(id, "remove what is left of the replica here", RemoveReplica{}))
+	}
+	for _, id := range o.Strays {
+		if g, found := o.View.FindGroup(id); found && !g.Deleted && !g.Members.Contains(o.Self) {
+			tasks = append(tasks, o.removalTask(id))
+		}
 	}
 	return tasks
 }

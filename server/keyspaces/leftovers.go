@@ -55,6 +55,9 @@ func (n *Node) replacementOf(id flotilla.GroupID) (_ *mvcc.Machine, obsolete boo
 // for it.
 func (n *Node) FileIndex(id flotilla.GroupID) flotilla.Index { return n.store.FileIndex(id) }
 
+// SetAsideIfForeign renames a keyspace's file that is another cluster's or group's.
+func (n *Node) SetAsideIfForeign(id flotilla.GroupID) error { return n.store.SetAsideIfForeign(id) }
+
 // Close closes the machine. If the replica ends only to be rebuilt, as after damage to its log,
 // Close sets its file aside instead. It also does so while the node has no host yet, because it
 // cannot consult the catalog then. dropLeftovers removes the file later.

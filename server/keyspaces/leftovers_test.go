@@ -90,3 +90,70 @@ func TestKeyspaceServesOnceAnOldCatalogHasAppliedItsLog(t *testing.T) {
 		}
 	})
 }
+
+// The volume is another cluster's, whose keyspace has the id of one that this cluster has deleted.
+func TestForeignFileIsNotTakenForThatOfADeletedKeyspace(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
+		other := oneNode{c.Beside(etcdtest.Options{}), t}
+		other.Create("first") // c has the keyspace "default" under that id
+		id := other.Create("shop")
+		other.put("shop", "only here")
+		testenv.Must(t, other.Node(1).Keyspaces.Store().Lookup(id).Flush())
+		content, err := os.ReadFile(fileOf(other.Node(1), id))
+		testenv.Must(t, err)
+
+		if c.Create("gone") != id {
+			t.Fatal("the keyspaces have different ids")
+		}
+		testenv.Must(t, c.Client().DeleteKeyspace(t.Context(), "gone"))
+		time.Sleep(time.Minute)
+		path := fileOf(c.Node(1), id)
+		c.Kill(1)
+		testenv.Must(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		testenv.Must(t, os.WriteFile(path, content, 0o600))
+		c.Restart(1)
+		if items, err := c.Node(1).Host.ListAside(t.Context()); err != nil || len(items) != 1 || items[0].Kind != "foreign" {
+			t.Errorf("the node keeps %+v, %v", items, err)
+		}
+	})
+}
+
+func TestFileOfAKeyspaceThatHasMovedAwayWaitsForItsQuorum(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ctx := oneNode{etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), t}, t.Context()
+		id := c.Create("shop")
+		c.put("shop", "old")
+		time.Sleep(2 * time.Minute) // the files are written
+		contents := map[flotilla.NodeID][]byte{}
+		for _, n := range c.Running() {
+			contents[n], _ = os.ReadFile(fileOf(c.Node(n), id))
+		}
+		testenv.Must(t, c.Client().SetKeyspace(ctx, "shop", "replication", "1"))
+		time.Sleep(time.Minute)
+		g, _ := c.Node(1).Host.View().FindGroup(id)
+		member := g.Members.Voters[0]
+		former := member%3 + 1
+		path := fileOf(c.Node(former), id)
+
+		c.Kill(member)
+		c.Kill(former)
+		testenv.Must(t, os.WriteFile(path, contents[former], 0o600))
+		c.Restart(former)
+		time.Sleep(2 * time.Minute)
+		if _, err := os.Stat(path); err != nil {
+			t.Fatalf("what may be the last copy: %v", err)
+		}
+
+		c.Restart(member)
+		time.Sleep(time.Minute)
+		items, err := c.Node(former).Host.ListAside(ctx)
+		if _, missing := os.Stat(path); missing == nil || err != nil || len(items) > 0 {
+			t.Errorf("beside a quorum the file gives %v, and the node keeps %+v, %v", missing, items, err)
+		}
+	})
+}
+
+func fileOf(n *etcdtest.Node, id flotilla.GroupID) string {
+	return filepath.Join(n.Dir, flotilla.KeyspaceDir, id.String()+".tree")
+}

@@ -72,6 +72,8 @@ type Files interface {
 type FileReader interface {
 	// FileIndex returns the last log entry that the file has applied, or 0 if it cannot be read.
 	FileIndex(wire.GroupID) wire.Index
+	// SetAsideIfForeign renames the file if its header names another cluster or group.
+	SetAsideIfForeign(wire.GroupID) error
 }
 
 // Admission keeps keyspaces from filling the disks.
@@ -191,6 +193,7 @@ func (defaults) Mender() repairapi.FileRepairer                 { return nil }
 func (defaults) Identify(wire.ClusterID)                        {}
 func (defaults) Scrub(func(int) error) (int64, int, error)      { return 0, 0, nil }
 func (defaults) FileIndex(wire.GroupID) wire.Index              { return 0 }
+func (defaults) SetAsideIfForeign(wire.GroupID) error           { return nil }
 func (defaults) AdmitKeyspace(context.Context) error            { return nil }
 func (defaults) AdmitReplica(int64) error                       { return nil }
 func (defaults) ShortOfRoom() map[wire.GroupID]int64            { return nil }

@@ -41,6 +41,8 @@ type Sweeper struct {
 	Keyspaces bool
 	// FileIndex returns the last entry that a keyspace's file has applied, or 0 if it cannot tell.
 	FileIndex func(wire.GroupID) wire.Index
+	// SetAsideIfForeign renames a keyspace's file that is another cluster's or group's.
+	SetAsideIfForeign func(wire.GroupID) error
 	// Kept is told of each new folder, and NotRemoved of outdated files that have stayed.
 	Kept       func(aside.Folder, []wire.GroupID)
 	NotRemoved func(wire.GroupID, error)
@@ -52,7 +54,10 @@ type verdict int
 const (
 	// stays leaves them to the group's present or next replica, or to the steward.
 	stays verdict = iota
-	outdated
+	// deleted and movedAway are outdated. But a group that has moved may have lost its members
+	// since, so its files go only once it shows a quorum, as a former member's replica does.
+	deleted
+	movedAway
 	stray
 	// aheadOfLog is a keyspace's file with entries that its log has lost. A folder gets a link to
 	// it, since peers that have lost them too would replace it. But it also stays, because it keeps
@@ -61,11 +66,12 @@ const (
 )
 
 // SweepAll decides on all groups. A node calls it at its start, before any replica runs, and so
-// before its catalog can give out an id. After an error the node must not go on.
-func (s *Sweeper) SweepAll() error {
+// before its catalog can give out an id. It returns the groups that have moved away, and whose
+// files wait for RemoveFormerFiles. After an error the node must not go on.
+func (s *Sweeper) SweepAll() (moved []wire.GroupID, _ error) {
 	files, err := s.allFiles()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	ids := slices.AppendSeq(s.Snapshots.Groups(), maps.Keys(files))
 	slices.Sort(ids)
@@ -73,21 +79,26 @@ func (s *Sweeper) SweepAll() error {
 	view := s.Keeper.view()
 	var strays, ahead []holding
 	for _, id := range slices.Compact(ids) {
-		switch h := s.holdingOf(id, files[id]); s.judge(view, &h) {
+		h := s.holdingOf(id, files[id])
+		v, err := s.judgeOwn(view, &h)
+		if err != nil {
+			return nil, err
+		}
+		switch v {
 		case stray:
 			strays = append(strays, h)
 		case aheadOfLog:
 			ahead = append(ahead, h)
-		case outdated:
-			if err := s.removeFiles(&h); err != nil {
-				s.NotRemoved(id, err)
-			}
+		case movedAway:
+			moved = append(moved, id)
+		case deleted:
+			s.removeOutdated(&h)
 		}
 	}
 	if err := s.keepOnce(view, ahead); err != nil {
-		return err
+		return nil, err
 	}
-	return s.setAside(view, strays)
+	return moved, s.setAside(view, strays)
 }
 
 // MakeWay sets aside a stray in the place of a new replica, which has no log yet. After an error
@@ -95,10 +106,23 @@ func (s *Sweeper) SweepAll() error {
 func (s *Sweeper) MakeWay(id wire.GroupID) error {
 	view := s.Keeper.view()
 	h := s.holdingOf(id, s.FilesOf(id))
-	if s.judge(view, &h) != stray {
-		return nil
+	if v, err := s.judgeOwn(view, &h); err != nil || v != stray {
+		return err
 	}
 	return s.setAside(view, []holding{h})
+}
+
+// RemoveFormerFiles removes the files of a group that SweepAll has returned. The caller has seen
+// that the group has a quorum or is deleted, and that it has no replica here.
+func (s *Sweeper) RemoveFormerFiles(id wire.GroupID) {
+	h := s.holdingOf(id, s.FilesOf(id))
+	s.removeOutdated(&h)
+}
+
+func (s *Sweeper) removeOutdated(h *holding) {
+	if err := s.removeFiles(h); err != nil {
+		s.NotRemoved(h.Group, err)
+	}
 }
 
 func (s *Sweeper) allFiles() (map[wire.GroupID][]string, error) {
@@ -129,6 +153,19 @@ func (s *Sweeper) holdingOf(id wire.GroupID, files []string) holding {
 	return h
 }
 
+// judgeOwn is judge, but first takes a foreign file out of h. The catalog says nothing about such a
+// file, as on the volume of another cluster. A file that stays is checked by its replica.
+func (s *Sweeper) judgeOwn(view *catalog.View, h *holding) (verdict, error) {
+	if v := s.judge(view, h); v == stays || len(h.files) == 0 {
+		return v, nil
+	}
+	if err := s.SetAsideIfForeign(h.Group); err != nil {
+		return stays, fmt.Errorf("set aside a foreign file in the place of group %d: %w", h.Group, err)
+	}
+	h.files = s.FilesOf(h.Group)
+	return s.judge(view, h), nil
+}
+
 // judge decides on the files of one group. A replica makes its log before its files. So files
 // without a log are an earlier replica's, and the catalog must show that the group has gone on
 // without that replica.
@@ -139,7 +176,7 @@ func (s *Sweeper) judge(view *catalog.View, h *holding) verdict {
 	snapshot, hasSnapshot := s.Snapshots.Newest(h.Group)
 	switch {
 	case g.Deleted:
-		return outdated
+		return deleted
 	case h.hasLog && !isNamed && len(h.files) > 0 && h.Group < view.Recovery().FirstFree && !isImported:
 		return stray // a recovery has skipped its id, so no catalog will ever name it
 	case h.hasLog && len(h.files) > 0 && h.log.Err == nil && s.FileIndex(h.Group) > max(h.log.Last, snapshot.Index):
@@ -165,7 +202,7 @@ func (s *Sweeper) judge(view *catalog.View, h *holding) verdict {
 	case isMember || g.Wants(self):
 		return stays
 	}
-	return outdated
+	return movedAway
 }
 
 // setAside makes one folder for strays, and then removes them from their old places. A crash

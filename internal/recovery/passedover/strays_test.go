@@ -36,15 +36,25 @@ func newSweptNode(t *testing.T) *sweptNode {
 	n.snaps, err = snapshotstream.Open(snapshotstream.Config{Dir: n.dir})
 	check(t, err)
 	n.sweeper = &passedover.Sweeper{
-		Keeper:     passedover.New(t.Context(), n.dir, n.log, func() *catalog.View { return n.view }),
-		Snapshots:  n.snaps,
-		CommitLog:  n.log.Commit,
-		Keyspaces:  true,
-		FileIndex:  func(wire.GroupID) wire.Index { return fileIndex },
-		Kept:       func(aside.Folder, []wire.GroupID) {},
-		NotRemoved: func(_ wire.GroupID, err error) { t.Error(err) },
+		Keeper:            passedover.New(t.Context(), n.dir, n.log, func() *catalog.View { return n.view }),
+		Snapshots:         n.snaps,
+		CommitLog:         n.log.Commit,
+		Keyspaces:         true,
+		FileIndex:         func(wire.GroupID) wire.Index { return fileIndex },
+		SetAsideIfForeign: func(wire.GroupID) error { return nil },
+		Kept:              func(aside.Folder, []wire.GroupID) {},
+		NotRemoved:        func(_ wire.GroupID, err error) { t.Error(err) },
 	}
 	return n
+}
+
+// sweep is the node's start, after which each group that has moved away shows a quorum.
+func (n *sweptNode) sweep() error {
+	moved, err := n.sweeper.SweepAll()
+	for _, id := range moved {
+		n.sweeper.RemoveFormerFiles(id)
+	}
+	return err
 }
 
 // place makes the catalog know the group unused, whose only member has joined at index.
@@ -111,7 +121,7 @@ func TestFileWithoutALogGoesOnlyIfTheCatalogHasOutlivedIt(t *testing.T) {
 			n := newSweptNode(t)
 			c.edit(n)
 			n.write("keyspaces/9.tree", "keys")
-			check(t, n.sweeper.SweepAll())
+			check(t, n.sweep())
 			if got := n.fateOf("keyspaces/9.tree"); got != c.file {
 				t.Errorf("the file: %s, want %s", got, c.file)
 			}
@@ -119,7 +129,7 @@ func TestFileWithoutALogGoesOnlyIfTheCatalogHasOutlivedIt(t *testing.T) {
 			n = newSweptNode(t)
 			c.edit(n)
 			path := n.addSnapshot()
-			check(t, n.sweeper.SweepAll())
+			check(t, n.sweep())
 			if got := n.fateOf(path); got != c.snapshot {
 				t.Errorf("the snapshot: %s, want %s", got, c.snapshot)
 			}
@@ -132,11 +142,11 @@ func TestFileWithALogStaysUntilARecoveryHasSkippedItsID(t *testing.T) {
 	n.append(4, fileIndex, 10)
 	n.write("keyspaces/4.tree", "keys")
 	n.view.Groups = n.view.Groups[:4]
-	check(t, n.sweeper.SweepAll())
+	check(t, n.sweep())
 	n.expectFolders(0)
 
 	n.view.Groups[0].Recovery.FirstFree = 100
-	check(t, n.sweeper.SweepAll())
+	check(t, n.sweep())
 	_, hasLog := n.log.State(4)
 	if got := n.fateOf("keyspaces/4.tree"); got != "aside" || hasLog {
 		t.Errorf("the file: %s; the log has stayed: %v", got, hasLog)
@@ -152,7 +162,7 @@ func TestFileThatIsAheadOfItsLogIsKeptOnceAndStays(t *testing.T) {
 	n.append(4, fileIndex-1, 10)
 	n.write("keyspaces/3.tree", "keys")
 	n.write("keyspaces/4.tree", "keys")
-	check(t, errors.Join(n.sweeper.SweepAll(), n.sweeper.SweepAll()))
+	check(t, errors.Join(n.sweep(), n.sweep()))
 	n.expectFolders(1)
 	for path, want := range map[string]string{"keyspaces/3.tree": "stays", "keyspaces/4.tree": "aside and stays"} {
 		if got := n.fateOf(path); got != want {
@@ -169,7 +179,7 @@ func TestNewReplicaWaitsUntilAStrayIsSetAside(t *testing.T) {
 		n.write(path, "keys")
 	}
 	n.write(aside.Dir, "in the way")
-	if n.sweeper.MakeWay(unused) == nil || n.sweeper.SweepAll() == nil || n.fateOf(paths[0]) != "stays" {
+	if n.sweeper.MakeWay(unused) == nil || n.sweep() == nil || n.fateOf(paths[0]) != "stays" {
 		t.Fatal("the node goes on without a folder")
 	}
 
@@ -187,7 +197,7 @@ func TestProgramWithoutKeyspacesKeepsAFolderOfThatName(t *testing.T) {
 	n := newSweptNode(t)
 	n.sweeper.Keyspaces = false
 	n.write("keyspaces/9.tree", "the program's own")
-	check(t, errors.Join(n.sweeper.SweepAll(), n.sweeper.MakeWay(unused)))
+	check(t, errors.Join(n.sweep(), n.sweeper.MakeWay(unused)))
 	if got := n.fateOf("keyspaces/9.tree"); got != "stays" {
 		t.Errorf("the file: %s", got)
 	}

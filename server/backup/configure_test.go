@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/carry"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/s3test"
 
@@ -129,6 +130,30 @@ func TestLastSettingsThatTheCatalogLacksComeFromThePlace(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The nodes cannot read the encrypted catalogs, but the restore has recorded the settings.
+func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
+	key, err := age.GenerateX25519Identity()
+	check(t, err)
+	b := catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60, Recipients: []string{key.Recipient().String()}}
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.configure(b)
+		recorded := carry.ClusterMissing(property.WholeCluster, c.nodes[1].host.View())
+		c.killAll()
+		c.remove(filepath.Join(c.dir, "1"))
+		c.startAll()
+		c.expectLastSettings(c.source.URL, ops.LastSettings{Encrypted: true})
+		_, err := c.nodes[1].host.Group(0).Propose(t.Context(), catalog.SetMissing{Missing: recorded}.Append(nil))
+		check(t, err)
+
+		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, Encrypted: true, IsInherited: true}
+		c.expectLastSettings(c.source.URL, want)
+		got, err := handleShowLastSettings(c.nodes[1], t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
+		if err != nil || !got.LatestWasEncrypted {
+			t.Errorf("at a new place: %+v, %v", got, err)
+		}
+	})
 }
 
 func TestLastSettingsOfALostCluster(t *testing.T) {

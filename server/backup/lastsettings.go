@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/recovery/carry"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/storage"
@@ -32,7 +33,12 @@ func handleShowLastSettings(s *Shipper, ctx context.Context, q ops.BackupPlace) 
 	view := s.host.View()
 	last, err := s.lastSettingsFor(ctx, view, q)
 	latest, _ := lastRemembered(view, func(catalog.Backup) bool { return true })
-	last.LatestWasEncrypted = latest.Encrypted
+	inherited := carry.MissingBackup(view)
+	last.LatestWasEncrypted = latest.Encrypted || len(inherited.Recipients) > 0
+	if last.IsInherited && last.KeepSeconds == 0 {
+		// The catalogs that the lost cluster has saved there are encrypted.
+		last.KeepSeconds, last.EverySeconds = inherited.KeepSeconds, inherited.EverySeconds
+	}
 	return last, err
 }
 
@@ -80,14 +86,13 @@ func (s *Shipper) lastSettingsAt(ctx context.Context, t *target, lives map[wire.
 	view := s.host.View()
 	wentThere := func(b catalog.Backup) bool { return slices.Contains(life.series, b.Series) }
 	last, _ := lastRemembered(view, wentThere)
-	isPresent := wentThere(view.Backup()) && !isCopy(t.settings, view.Backup())
+	saved := savedSettings(ctx, t.bucket, life.id)
 	if last.KeepSeconds == 0 {
-		last = savedSettings(ctx, t.bucket, life.id)
-	} else if !isPresent {
-		// The place may be a copy, which was made before the retention of its series was shortened.
-		last.KeepSeconds = max(last.KeepSeconds, savedSettings(ctx, t.bucket, life.id).KeepSeconds)
+		last = saved
 	}
-	last.IsPresent = isPresent
+	// The place may be a copy, which was made before the retention of its series was shortened.
+	last.KeepSeconds = max(last.KeepSeconds, saved.KeepSeconds)
+	last.IsPresent = wentThere(view.Backup()) && !isCopy(t.settings, view.Backup())
 	last.GoesOn = goesOn
 	last.IsInherited = slices.ContainsFunc(view.Missing(), func(m catalog.Missing) bool {
 		return m.Name == property.Backup

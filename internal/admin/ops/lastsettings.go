@@ -35,7 +35,7 @@ type LastSettings struct {
 	// IsInherited says that this cluster was restored, and has yet to get its backup back.
 	IsInherited bool
 	// LatestWasEncrypted is about the cluster's latest backup at any place, also one that has
-	// stopped.
+	// stopped, or that a restore has left out.
 	LatestWasEncrypted bool
 }
 

@@ -3,6 +3,7 @@ package carry
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -90,6 +91,29 @@ func BackupArguments(b catalog.Backup) textutil.Command {
 		}
 	}
 	return words
+}
+
+// MissingBackup returns what v knows of the backup that a restore of the cluster has left out, or
+// the zero value. Those are the interval, the retention, and one word in place of the Recipients.
+// Every release has stored them only as BackupArguments.
+func MissingBackup(v *catalog.View) (b catalog.Backup) {
+	i := slices.IndexFunc(v.Missing(), func(m catalog.Missing) bool { return m.Name == property.Backup })
+	if i < 0 {
+		return b
+	}
+	words := strings.Fields(v.Missing()[i].Value)
+	for j := 1; j < len(words); j++ {
+		duration, _ := textutil.ParseDuration(words[j])
+		switch words[j-1] {
+		case "--keep":
+			b.KeepSeconds = int64(duration.Seconds())
+		case "--every":
+			b.EverySeconds = int64(duration.Seconds())
+		case "--encrypt-to":
+			b.Recipients = []string{words[j]}
+		}
+	}
+	return b
 }
 
 // withValue replaces the placeholder VALUE in command with value. If value is empty, the

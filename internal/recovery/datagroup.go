@@ -57,9 +57,9 @@ type ReplicaReport struct {
 	Link     linkwire.State `record:",optional"`
 	// LastCommand is an index after which the log has no command.
 	LastCommand wire.Index `record:",optional"`
-	// HasDamagedFiles says that the node still has the damaged file of an earlier replica. It is
-	// filled in only for a plan.
-	HasDamagedFiles bool `record:",optional"`
+	// HasUnusedFiles says that the node still has the file of an earlier replica, such as a damaged
+	// one. It is filled in only for a plan.
+	HasUnusedFiles bool `record:",optional"`
 	// HasLeft says that the group has removed the node, which keeps its replica because no member
 	// shows a quorum. That replica is no survivor. A node before version 0.9 takes it for one, and
 	// so may fail to recover the group, but never advises giving it up.

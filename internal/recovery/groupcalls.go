@@ -79,9 +79,9 @@ func (s *Survivor) serveDataGroups(server peerrpc.Server) {
 	replicasService.Serve(server, func(ctx context.Context, _ wire.NodeID, q replicasRequest) (replicaReports, error) {
 		reports := s.reportGroups(q.Groups)
 		if q.Describe && s.Keeper != nil {
-			damaged := s.Keeper.WithDamagedFiles()
+			unused := s.Keeper.WithUnusedFiles()
 			for i, id := range q.Groups {
-				reports[i].HasDamagedFiles = damaged[id]
+				reports[i].HasUnusedFiles = unused[id]
 			}
 		}
 		ctx, cancel := context.WithTimeout(ctx, describeTimeout)

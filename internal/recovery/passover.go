@@ -95,7 +95,7 @@ func (r *Report) hasEntry(index wire.Index, term wire.Term) bool {
 func (p *passing) isPassedOver(n wire.NodeID) bool {
 	a := p.answers[n]
 	hasData := a.HasReplica && (a.Report.Last > 0 || a.Report.Fault != "")
-	return a.HasDamagedFiles || (hasData && p.fateAt(n) != passedover.Continues)
+	return a.HasUnusedFiles || (hasData && p.fateAt(n) != passedover.Continues)
 }
 
 // wasCompared reports whether the plan has compared the replica of node n with the backup.

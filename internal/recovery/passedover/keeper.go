@@ -50,7 +50,7 @@ const (
 type Fate uint8
 
 const (
-	// Continues says that the replica is part of the recovered history. Only the damaged files of
+	// Continues says that the replica is part of the recovered history. Only the files of
 	// an earlier replica are passed over, if there are any.
 	Continues Fate = iota
 	// Ends says that the replica is removed.
@@ -193,7 +193,7 @@ func (k *Keeper) unkept(view *catalog.View, replicas []Replica) (due []holding, 
 			h.files = files[r.Group]
 		}
 		if r.Fate == Continues {
-			h.files = slices.DeleteFunc(slices.Clone(h.files), func(name string) bool { return !isDamaged(name) })
+			h.files = k.unusedAmong(r.Group, h.files)
 		} else {
 			h.log, h.hasLog = k.log.State(r.Group)
 		}
@@ -246,14 +246,21 @@ func (k *Keeper) keptLines() (map[string]bool, error) {
 	return lines, err
 }
 
-// WithDamagedFiles returns the groups of which the node keeps a damaged file.
-func (k *Keeper) WithDamagedFiles() map[wire.GroupID]bool {
+// WithUnusedFiles returns the groups of which the node keeps the file of an earlier replica.
+func (k *Keeper) WithUnusedFiles() map[wire.GroupID]bool {
 	files, _ := k.keyspaceFiles() // This only describes a plan. Keep does not overlook the error.
 	groups := map[wire.GroupID]bool{}
 	for id, names := range files {
-		groups[id] = slices.ContainsFunc(names, isDamaged)
+		groups[id] = len(k.unusedAmong(id, names)) > 0
 	}
 	return groups
+}
+
+// unusedAmong returns those of a keyspace's files that are an earlier replica's: the damaged ones,
+// and all if the node has no log of the group.
+func (k *Keeper) unusedAmong(id wire.GroupID, names []string) []string {
+	_, hasLog := k.log.State(id)
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return hasLog && !isDamaged(name) })
 }
 
 func isDamaged(name string) bool { return strings.Contains(name, damagedSuffix) }

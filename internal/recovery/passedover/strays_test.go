@@ -202,3 +202,18 @@ func TestProgramWithoutKeyspacesKeepsAFolderOfThatName(t *testing.T) {
 		t.Errorf("the file: %s", got)
 	}
 }
+
+func TestARecoveryKeepsAFileThatWaitsForItsGroupsQuorum(t *testing.T) {
+	n := newSweptNode(t)
+	n.place(2, fileIndex)
+	n.write("keyspaces/9.tree", "keys")
+	moved, err := n.sweeper.SweepAll()
+	if err != nil || !slices.Contains(moved, unused) || !n.sweeper.Keeper.WithUnusedFiles()[unused] {
+		t.Fatalf("the plan of a recovery does not hear of the file: %v, %v", moved, err)
+	}
+	_, err = n.sweeper.Keeper.Keep(t.Context(), []passedover.Replica{{Group: unused, Fate: passedover.Ends}})
+	check(t, err)
+	if got := n.fateOf("keyspaces/9.tree"); got != "aside and stays" {
+		t.Errorf("the file: %s", got)
+	}
+}

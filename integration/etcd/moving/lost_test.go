@@ -79,7 +79,7 @@ func TestLostSourceReturns(t *testing.T) {
 		}
 		w.target.admin("keyspace", "finish", name, "--yes", "--force")
 		w.source.restart(w.source.Members...)
-		w.source.revision()
+		w.source.fencedRevision()
 		w.requireFenced()
 	})
 }

@@ -288,7 +288,7 @@ func (r *replay) switchAndCheck(lastRound int) {
 	must(r.t, err)
 	leases := r.source.list(listLeases) // a fenced keyspace tells no client about its leases
 	result := r.switchOver()
-	if final := r.source.revision(); result.Final != final {
+	if final := r.source.fencedRevision(); result.Final != final {
 		r.t.Errorf("the switch names the final revision %d, and the source has %d", result.Final, final)
 	}
 

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/link/source"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/testutil/testenv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 )
 
 const rootPassword = "password of root"
@@ -111,6 +113,18 @@ func (s *site) revision() int64 {
 	var r *clientv3.GetResponse
 	s.retry("a read", func(ctx context.Context, c *clientv3.Client) (err error) {
 		r, err = c.Get(ctx, "any")
+		return err
+	})
+	return r.Header.Revision
+}
+
+// fencedRevision is revision for a source that may be a fenced keyspace, which lets only a link
+// read its present.
+func (s *site) fencedRevision() int64 {
+	s.t.Helper()
+	var r *clientv3.GetResponse
+	s.retry("a link's read", func(ctx context.Context, c *clientv3.Client) (err error) {
+		r, err = c.Get(metadata.AppendToOutgoingContext(ctx, source.LinkHeader, "true"), "any")
 		return err
 	})
 	return r.Header.Revision

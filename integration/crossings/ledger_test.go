@@ -34,6 +34,9 @@ type owedKey struct {
 	written, found string
 	// holders are the keyspaces that had it when any last served it.
 	holders []holder
+	// deleted are the keyspaces that had it when the operator chose to delete them. A replica that
+	// is cut off may serve one for a while longer.
+	deleted []holder
 }
 
 // holder is a keyspace of one site.
@@ -87,11 +90,21 @@ func (w *crossing) inject(fault func()) {
 // names the group's data, and never for one that merely follows advice.
 func (w *crossing) release(group flotilla.GroupID) {
 	for key, owed := range w.owed {
-		owed.holders = filtered(owed.holders, func(h holder) bool { return h != holder{w, group} })
-		if len(owed.holders) == 0 {
-			delete(w.owed, key)
-			w.judged[givenUpByCommand]++
+		if slices.Contains(owed.holders, holder{w, group}) {
+			owed.deleted = append(owed.deleted, holder{w, group})
 		}
+		w.setHolders(key, owed.holders)
+	}
+}
+
+// setHolders notes which keyspaces have a key, and gives it up if the operator has deleted them
+// all.
+func (w *crossing) setHolders(key string, holders []holder) {
+	owed := w.owed[key]
+	owed.holders = filtered(holders, func(h holder) bool { return !slices.Contains(owed.deleted, h) })
+	if len(owed.holders) == 0 {
+		delete(w.owed, key)
+		w.judged[givenUpByCommand]++
 	}
 }
 
@@ -101,7 +114,8 @@ func (w *crossing) unrecoverable() []string {
 	missing, served := maps.Clone(w.owed), w.servedKeys()
 	for key, owed := range w.owed {
 		if holders := served[key]; holders != nil {
-			owed.holders, owed.found = holders, fmt.Sprintf("group %d", holders[0].group)
+			owed.found = fmt.Sprintf("group %d", holders[0].group)
+			w.setHolders(key, holders)
 			w.judged[inKeyspace]++
 			delete(missing, key)
 		}

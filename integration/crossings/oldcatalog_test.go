@@ -6,9 +6,11 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 )
 
@@ -23,6 +25,12 @@ func (a *accidentSite) revertRootDisks(ids ...flotilla.NodeID) {
 	inFiles, served := maps.Clone(a.owed), a.servedKeys()
 	maps.DeleteFunc(inFiles, func(key string, _ *owedKey) bool { return served[key] == nil })
 	a.stop(ids...)
+	if slices.ContainsFunc(ids, a.hasImageOfAnotherFounding) {
+		// That is no earlier state of this root disk, and a known gap beside its keyspace files.
+		a.note("(as whole disks)")
+		a.revert(ids...)
+		return
+	}
 	a.inject(func() {
 		for _, id := range ids {
 			d := a.disks[id]
@@ -38,6 +46,14 @@ func (a *accidentSite) revertRootDisks(ids ...flotilla.NodeID) {
 	})
 	maps.Copy(a.owed, inFiles)
 	a.start(ids...)
+}
+
+// hasImageOfAnotherFounding reports whether the cluster of a stopped node was founded again since
+// its image was taken.
+func (a *accidentSite) hasImageOfAnotherFounding(id flotilla.NodeID) bool {
+	then, errThen := catalog.Inspect(filepath.Join(a.disks[id].image, "catalog.db"), 0)
+	now, errNow := catalog.Inspect(filepath.Join(a.disks[id].dir, "catalog.db"), 0)
+	return errThen == nil && errNow == nil && then.Founded() != now.Founded()
 }
 
 func hasImages(a *accidentSite) bool { return len(a.withImage()) > 0 }

@@ -127,8 +127,8 @@ type Host struct {
 	machineUsers sharing.Users
 	// sizedGroups has, as its keys, the groups whose machine here is Sized.
 	sizedGroups sync.Map
-	// formerFiles has the groups that have moved away, and of which the start has found files here
-	// without a log. The steward removes those like a replica.
+	// formerFiles has, as its keys, the groups that have moved to other nodes but whose files the
+	// start has found here without a log. The steward removes such files as it removes a replica.
 	formerFiles sync.Map
 	// initialStates has, by group, a copy of what the state machine held before its first command.
 	// An entry stays until it has been compared with those of the peers.

@@ -173,6 +173,13 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	for _, id := range destroy {
 		tasks = append(tasks, o.removalTask(id))
 	}
+	// The files of a group that has moved away wait for its quorum as a replica does. This task
+	// must come before the group's report below, which would remove them without asking.
+	for _, id := range o.Strays {
+		if g, found := o.View.FindGroup(id); found && !g.Deleted && !g.Members.Contains(o.Self) {
+			tasks = append(tasks, o.removalTask(id))
+		}
+	}
 
 	// Tell group 0 about the replicas that are gone, so that their groups may add this node again.
 	// Generation says which data directory of this node the report comes from.
@@ -246,8 +253,7 @@ func (o *Observation) repairTasks() (tasks []Task) {
 }
 
 // importTasks returns the tasks that cancel this node's interrupted imports, and that remove the
-// files which groups have left here: deleted ones, such as cancelled imports, and those that have
-// moved away.
+// files which deleted groups, such as cancelled imports, have left here.
 func (o *Observation) importTasks() (tasks []Task) {
 	if o.Importing == nil {
 		return nil
@@ -263,11 +269,6 @@ func (o *Observation) importTasks() (tasks []Task) {
 	}
 	for _, id := range placement.Leftovers(o.View, o.Strays) {
 		tasks = append(tasks, groupTask(id, "remove what is left of the replica here", RemoveReplica{}))
-	}
-	for _, id := range o.Strays {
-		if g, found := o.View.FindGroup(id); found && !g.Deleted && !g.Members.Contains(o.Self) {
-			tasks = append(tasks, o.removalTask(id))
-		}
 	}
 	return tasks
 }

@@ -109,6 +109,26 @@ func TestRunningImportsDelayOnlyLeftovers(t *testing.T) {
 	}
 }
 
+// The file of a group that has moved away may be its last one. Only the first of a group's tasks is
+// started, so that one must ask for a quorum, also while an import runs.
+func TestMovedFileWaitsForAQuorum(t *testing.T) {
+	moved := catalog.Group{ID: 1, Voters: []wire.NodeID{2, 3}}.Founded()
+	moved.Left = []catalog.Since{{Node: 1, Index: 4}}
+	for running := range 2 {
+		tasks := Decide(&Observation{
+			Self:           1,
+			View:           &catalog.View{Groups: []catalog.Group{moved}},
+			Strays:         []wire.GroupID{moved.ID},
+			Importing:      func(uint64) bool { return true },
+			RunningImports: running,
+		}).Tasks
+		want := []Action{ConfirmQuorum{}, RemoveReplica{}}
+		if len(tasks) == 0 || !reflect.DeepEqual(tasks[0].Actions, want) {
+			t.Errorf("%d running imports: the tasks are %#v, want %#v first", running, tasks, want)
+		}
+	}
+}
+
 // orphanNode has no replicas, and a snapshot of group 3.
 type orphanNode struct {
 	Engine

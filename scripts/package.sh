@@ -120,7 +120,7 @@ stage() {
 	describe completion zsh >"$share/zsh/site-functions/_flotilla"
 	describe completion fish >"$share/fish/vendor_completions.d/flotilla.fish"
 	manual "$share/doc/flotilla"
-	cp "$root"/deploy/{flotilla.yaml,notify-reload.conf,compose.yaml,prometheus/alerts.yaml,grafana/dashboard.json} "$share/flotilla"
+	cp "$root"/deploy/{flotilla.yaml,notify-reload.conf,compose.yaml,step-ca.tpl,prometheus/alerts.yaml,grafana/dashboard.json} "$share/flotilla"
 	cp -R "$root/deploy/helm" "$share/flotilla"
 	if [ "$os" = linux ]; then
 		mkdir -p "$tree/lib/systemd/system"

@@ -14,7 +14,7 @@ step_programs() {
 		return
 	fi
 	# The tags leave out the key stores and databases that the guide does not use.
-	local stores=noawskms,noazurekms,nocloudkms,nopkcs11,nosshagentkms,notpmkms,noyubikey
+	local stores=noawskms,noazurekms,nocloudkms,nopkcs11,notpmkms,noyubikey
 	local databases=nobadgerv1,nobbolt,nomysql,nopgx
 	go build -C "$module" -tags "$stores,$databases" -ldflags=-s -o "$dir/" tool
 }

@@ -13,8 +13,9 @@ step_programs() {
 		ln -sf "$(realpath "$STEP_BIN/step")" "$(realpath "$STEP_BIN/step-ca")" "$dir"
 		return
 	fi
-	# The tags leave out the key stores and databases that the guide does not use.
-	local stores=noawskms,noazurekms,nocloudkms,nopkcs11,notpmkms,noyubikey
+	# The tags leave out the key stores and databases that the guide does not use. These versions
+	# do not compile with noawskms, nocloudkms or nosshagentkms.
+	local stores=noazurekms,nopkcs11,notpmkms,noyubikey
 	local databases=nobadgerv1,nobbolt,nomysql,nopgx
 	go build -C "$module" -tags "$stores,$databases" -ldflags=-s -o "$dir/" tool
 }

@@ -72,6 +72,9 @@ func loseSlowState(c *testCluster, pause func(flotilla.NodeID)) *atomic.Int64 {
 		_, err := propose(c.hosts[1], 1, strings.Repeat("0", 1<<10)+"1")
 		check(c.t, err)
 	}
+	// The tests need node 3 to ask node 1 for the state first. If node 3 led group 0, its stop
+	// would raise the epoch. Node 1 would refuse its request as stale, and node 2 might serve it.
+	check(c.t, c.hosts[1].Group(0).TransferLeader(c.t.Context(), 1))
 	time.Sleep(afterCopiesGo)
 	c.close(3)
 	copies.Store(0)

@@ -153,7 +153,8 @@ func (h *Host) keyspaceName(id GroupID) string {
 // logOverdue is the callback steward.Config.Overdue. It reports a node that has been down for so
 // long that its replicas are replaced.
 func (h *Host) logOverdue(id NodeID) {
-	h.log.Warn("a node has been down for replace-after: its replicas grow again elsewhere, unless status says why not",
+	h.log.Warn("a node has been down for replace-after, or another has joined in its place: "+
+		"its replicas grow again elsewhere, unless status says why not",
 		"node", id,
 		"replace_after", h.catalog.View().ReplaceAfter())
 }

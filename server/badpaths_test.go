@@ -33,6 +33,8 @@ type pathCluster struct {
 	*realCluster
 	sim  *quictest.Network
 	dirs map[wire.NodeID]string
+	// edit, if set, changes the configuration of each node that starts.
+	edit func(*flotilla.Config)
 	// sockets counts those with which the nodes have dialled as clients. firewalled is a node that
 	// none of them reaches.
 	sockets, firewalled atomic.Uint64
@@ -66,8 +68,7 @@ func (c *pathCluster) start(ids ...wire.NodeID) {
 	for _, id := range ids {
 		n, serverReady := new(realNode), make(chan struct{})
 		n.socket = c.sim.Listen(c.t, c.peers[id])
-		var err error
-		n.host, err = flotilla.Open(c.t.Context(), flotilla.Config{
+		cfg := flotilla.Config{
 			Dir:            c.dirs[id],
 			NodeID:         id,
 			Cluster:        "harbour",
@@ -81,7 +82,12 @@ func (c *pathCluster) start(ids ...wire.NodeID) {
 				<-serverReady
 				n.server.ServeClientConn(qc)
 			},
-		})
+		}
+		if c.edit != nil {
+			c.edit(&cfg)
+		}
+		var err error
+		n.host, err = flotilla.Open(c.t.Context(), cfg)
 		orFatal(c.t, err)
 		n.server = New(n.host, Config{clientSocket: c.clientSocket})
 		close(serverReady)

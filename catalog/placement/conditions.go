@@ -33,8 +33,9 @@ type Conditions struct {
 	// ReachedByOthers are the nodes of Down to which another node is connected. They are alive, so
 	// they enter no further list, and are no sign of a shared outage.
 	ReachedByOthers []wire.NodeID
-	// Overdue are the nodes of Down that have been down for catalog.View.ReplaceAfter. Their voters
-	// and read replicas are replaced, unless Held exempts them.
+	// Overdue are the nodes of Down that have been down for catalog.View.ReplaceAfter, or are
+	// Absent while a node has joined in their place. Their voters and read replicas are replaced,
+	// unless Held exempts them.
 	Overdue []wire.NodeID
 	// Absent are the nodes of Down that have been down for longer than a restart takes. Like the
 	// Overdue nodes, they lose their votes in group 0.

@@ -19,7 +19,8 @@ import (
 // A node that stays unreachable goes through three stages:
 //   - It is down immediately.
 //   - It is absent after absentAfter, and then loses its vote in group 0.
-//   - It is overdue after the cluster's replace-after time, and then its voters are replaced.
+//   - It is overdue after the cluster's replace-after time, and then its voters are replaced. If
+//     another node has joined in its place (successors), it is overdue after absentAfter.
 //
 // If a third of the nodes or a whole zone are down together, they are in a shared outage. They are
 // exempt from replacement, because the cause is probably temporary. placement.Conditions.Held lists
@@ -53,6 +54,16 @@ type earlyReturn struct {
 // If this node cannot reach a quorum of group 0, it may itself be cut off, while the others are
 // fine. So such a period does not count as an absence of any other node.
 func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
+	return a.observe(v, alive, nil, now)
+}
+
+// observe is Observe, given the nodes that have a successor.
+func (a *Absences) observe(
+	v *catalog.View,
+	alive func(wire.NodeID) bool,
+	succeeded []wire.NodeID,
+	now time.Time,
+) placement.Conditions {
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	// Forget all absences if no node is down, or if the reachable nodes are no quorum of group 0.
@@ -76,7 +87,11 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 		if replaceAfter > 0 && now.Sub(a.down[n].since) >= min(replaceAfter, absentAfter) {
 			c.Absent = append(c.Absent, n)
 		}
-		if replaceAfter > 0 && now.Sub(a.down[n].countedFrom) >= replaceAfter {
+		overdueAfter := replaceAfter
+		if slices.Contains(succeeded, n) {
+			overdueAfter = min(replaceAfter, absentAfter)
+		}
+		if replaceAfter > 0 && now.Sub(a.down[n].countedFrom) >= overdueAfter {
 			c.Overdue = append(c.Overdue, n)
 		}
 	}

@@ -20,6 +20,7 @@
 //	agenda.go            the work queue of Decide: the groups that changed or are unfinished
 //	bulk.go              proposing the plans of a large cluster
 //	absences.go          which nodes are down, and for how long
+//	successors.go        which nodes have joined in the place of one that is down
 //	witnesses.go         asking the peers whether they reach a node that is down
 //	zone.go              registering this node's zone
 //	probation.go         which nodes keep failing, and get no leaderships until they stay up

@@ -55,8 +55,8 @@ const (
 	// copies the table of groups, so a larger table needs larger batches.
 	batchDelayPerGroup = 4 * time.Microsecond
 
-	// absentAfter is how long a node may be down before it loses its vote in group 0, unless
-	// replace-after is shorter.
+	// absentAfter is how long a node may be down before it loses its vote in group 0, and its
+	// replicas to a successor, unless replace-after is shorter.
 	absentAfter = time.Minute
 	// While a node is down, the peers are asked whether they reach it: at least witnessRounds times
 	// before it becomes absent, and at most once in minWitnessInterval. They have a peer timeout to

@@ -90,8 +90,8 @@ type Config struct {
 	KeepReplaced func(context.Context, wire.GroupID) error
 	// AdmitKeyspace returns an error if the disks have no space for another keyspace. May be nil.
 	AdmitKeyspace func(context.Context) error
-	// Overdue is called once a node has been down for catalog.View.ReplaceAfter, the time after
-	// which its replicas are rebuilt elsewhere. It must not block. May be nil.
+	// Overdue is called once a node has been down for so long that its replicas are rebuilt
+	// elsewhere (placement.Conditions.Overdue). It must not block. May be nil.
 	Overdue func(wire.NodeID)
 	// Full returns the nodes that had no space for a new replica when they were last asked, sorted.
 	// It must not block. May be nil.
@@ -154,10 +154,11 @@ type Steward struct {
 	waiting waitingList
 	// balancedVersion is the latest version of the topology for which a plan found nothing to move.
 	// conditions are the nodes' conditions at that time. absences tracks how long each node has
-	// been down. Only Run uses these three fields.
+	// been down, and successors which nodes have joined meanwhile. Only Run uses these fields.
 	balancedVersion uint64
 	conditions      placement.Conditions
 	absences        Absences
+	successors      successors
 	// queue holds the groups to examine. plannedThisTick limits a cluster with very many groups to
 	// one plan for each tick, and is always false in a smaller one. Only Run uses these two fields.
 	queue           *Agenda

@@ -45,7 +45,11 @@ func (s *Steward) ReachedByOthers() []wire.NodeID { return slices.Clone(s.witnes
 // observeAbsences returns which nodes are down, and for how long no node has reached them.
 func (s *Steward) observeAbsences(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) placement.Conditions {
 	reached := s.witnesses.get()
-	c := s.absences.Observe(v, func(n wire.NodeID) bool { return alive(n) || slices.Contains(reached, n) }, now)
+	reachedByAny := func(n wire.NodeID) bool { return alive(n) || slices.Contains(reached, n) }
+	// A peer's word that it reaches a node may be a round old.
+	linger := alivePeerTimeouts*s.cfg.Silence + minWitnessInterval
+	s.successors.observe(v, reachedByAny, linger, now)
+	c := s.absences.observe(v, reachedByAny, s.successors.succeeded(v, alive), now)
 	c.Down = placement.Down(v, alive)
 	for _, n := range c.Down {
 		if slices.Contains(reached, n) {

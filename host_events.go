@@ -158,3 +158,10 @@ func (h *Host) logOverdue(id NodeID) {
 		"node", id,
 		"replace_after", h.catalog.View().ReplaceAfter())
 }
+
+// logRemovalOfDead is the callback steward.Config.RemovesDead.
+func (h *Host) logRemovalOfDead(id NodeID) {
+	h.log.Warn("a dead member has held nothing for remove-after, and is being removed",
+		"node", id,
+		"next", "its certificate stays valid: revoke it if somebody else may get its disk")
+}

@@ -64,6 +64,7 @@ func (h *Host) newSteward() *steward.Steward {
 		AdmitKeyspace: h.keyspaces.AdmitKeyspace,
 		Full:          h.keyspaces.FullNodes,
 		Overdue:       h.logOverdue,
+		RemovesDead:   h.logRemovalOfDead,
 		Raised:        h.logRaised,
 		Upgraded:      func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
 		TopLevel: func(n catalog.Node) catalog.Level {

@@ -45,6 +45,9 @@ type Wishes struct {
 	// NoDetours keeps the nodes from carrying each other's datagrams around a broken path. It can
 	// be set only for the whole cluster.
 	NoDetours bool `record:",optional"`
+	// RemoveAfter is the number of seconds for which a dead member may hold nothing before it is
+	// removed from the cluster, or 0 for never. It can be set only for the whole cluster.
+	RemoveAfter uint64 `max:"seconds" record:",optional"`
 }
 
 const (
@@ -70,7 +73,8 @@ func (w Wishes) Equal(o Wishes) bool {
 		w.AuditWrites == o.AuditWrites &&
 		w.HistorySeconds == o.HistorySeconds &&
 		w.HistoryRevisions == o.HistoryRevisions &&
-		w.NoDetours == o.NoDetours
+		w.NoDetours == o.NoDetours &&
+		w.RemoveAfter == o.RemoveAfter
 }
 
 // Wishes returns the settings for the whole cluster.
@@ -243,5 +247,5 @@ func (w Wishes) hasKeyspaceOnly() bool { return w.ReadReplicas > 0 || w.AuditWri
 
 // hasClusterOnly reports whether w has a setting that applies only to the whole cluster.
 func (w Wishes) hasClusterOnly() bool {
-	return w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly || w.NoDetours
+	return w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly || w.NoDetours || w.RemoveAfter > 0
 }

@@ -22,8 +22,8 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 }
 
 // Set changes a setting of the cluster. The settings are compaction, replication, leader-zones,
-// replace-after, maintenance, balance and detours. docs/reference/settings.md describes their
-// values.
+// replace-after, remove-after, maintenance, balance and detours. docs/reference/settings.md
+// describes their values.
 //
 // Set returns ErrUsage for a wrong name or value, and ErrPrecondition for a value that the present
 // nodes cannot meet. Every node must run a version after 0.2. Once a setting has been changed,

@@ -154,8 +154,10 @@ func writeSnapshot(ctx context.Context, host *flotilla.Host, a protocol.Admin) (
 func readSettings(ctx context.Context, host *flotilla.Host, _ protocol.Admin) (wire.GroupID, string, error) {
 	text, err := settingsText(host.Admin().Settings(ctx))
 	// The longest settings that an earlier release has stored leave no room for a further one.
-	if len(text) > protocol.MaxTextBytes {
-		text = strings.Replace(text, "detours=on\n", "", 1)
+	for _, laterDefault := range []string{"remove-after=off\n", "detours=on\n"} {
+		if len(text) > protocol.MaxTextBytes {
+			text = strings.Replace(text, laterDefault, "", 1)
+		}
 	}
 	return 0, text, err
 }

@@ -3,6 +3,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
@@ -23,8 +25,8 @@ func (c *pathCluster) join(id wire.NodeID) {
 	c.start(id)
 }
 
-// await returns how long it has taken until done, and fails the test after limit.
-func (c *pathCluster) await(what string, limit time.Duration, done func() bool) time.Duration {
+// await waits until done, and fails the test after limit.
+func (c *pathCluster) await(what string, limit time.Duration, done func() bool) {
 	c.t.Helper()
 	began := time.Now()
 	for !done() {
@@ -33,13 +35,12 @@ func (c *pathCluster) await(what string, limit time.Duration, done func() bool) 
 		}
 		time.Sleep(250 * time.Millisecond)
 	}
-	return time.Since(began)
 }
 
 // awaitWhole waits as an autoscaling group does, for /readyz?whole at one node.
-func (c *pathCluster) awaitWhole(at wire.NodeID, limit time.Duration) time.Duration {
+func (c *pathCluster) awaitWhole(at wire.NodeID, limit time.Duration) {
 	c.t.Helper()
-	return c.await("the cluster is whole", limit, func() bool {
+	c.await("the cluster is whole", limit, func() bool {
 		answer := httptest.NewRecorder()
 		c.nodes[at].server.readyz(answer, httptest.NewRequest(http.MethodGet, "/readyz?whole", nil))
 		return answer.Code == http.StatusOK
@@ -49,6 +50,7 @@ func (c *pathCluster) awaitWhole(at wire.NodeID, limit time.Duration) time.Durat
 func TestMachinesReplaceEachOtherByTheProbeAlone(t *testing.T) {
 	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
 		c.startAll()
+		orFatal(t, c.nodes[1].host.Admin().Set(t.Context(), "remove-after", "20s"))
 		running := []wire.NodeID{1, 2, 3}
 		for _, round := range []struct{ gap, limit time.Duration }{
 			{0, 75 * time.Second},
@@ -58,11 +60,12 @@ func TestMachinesReplaceEachOtherByTheProbeAlone(t *testing.T) {
 			old, next := running[0], running[2]+1
 			running = append(running[1:], next)
 			c.nodes[old].kill()
+			killed := time.Now()
 			time.Sleep(round.gap) // the new machine boots
 			c.join(next)
-			took := c.awaitWhole(next, round.limit)
-			if round.gap+took < time.Minute {
-				t.Errorf("node %d is replaced after only %v", old, round.gap+took)
+			c.awaitWhole(next, round.limit)
+			if took := time.Since(killed); took < time.Minute {
+				t.Errorf("node %d is replaced after only %v", old, took)
 			}
 			for g := range c.nodes[next].host.View().Live() {
 				if !slices.Equal(g.Members.Voters, running) {
@@ -70,5 +73,44 @@ func TestMachinesReplaceEachOtherByTheProbeAlone(t *testing.T) {
 				}
 			}
 		}
+
+		c.await("the founders are removed", 90*time.Second, func() bool {
+			return slices.Equal(c.nodes[6].host.View().Members(), running)
+		})
+		time.Sleep(5 * time.Second) // the other nodes learn of it
+		c.wantCauses(6)
+	})
+}
+
+func TestDeadMemberIsRemovedAcrossAChangeOfLeader(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.startAll()
+		admin := c.nodes[2].host.Admin()
+		orFatal(t, admin.Set(t.Context(), "replace-after", "10s"))
+		orFatal(t, admin.Set(t.Context(), "remove-after", "30s"))
+		orFatal(t, admin.TransferLeader(t.Context(), wire.MetadataGroup, 2))
+		c.nodes[1].kill()
+		c.join(4)
+		c.awaitWhole(4, 30*time.Second)
+		isRemoved := func() bool {
+			n, _ := c.nodes[4].host.View().Topology.Find(1)
+			return n.State == catalog.NodeRemoved
+		}
+
+		time.Sleep(20 * time.Second) // most of remove-after
+		if isRemoved() {
+			t.Fatal("node 1 is removed early")
+		}
+		c.edit = func(cfg *flotilla.Config) { cfg.InitialCluster = nil }
+		c.nodes[2].kill()
+		c.start(2)
+		c.await("node 1 is removed", 20*time.Second, isRemoved)
+		c.awaitWhole(4, 10*time.Second)
+
+		c.start(1)
+		c.await("node 1 learns of its removal", 30*time.Second, func() bool {
+			return errors.Is(c.nodes[1].host.Err(), flotilla.ErrRemoved)
+		})
+		c.wantCauses(4)
 	})
 }

@@ -55,6 +55,9 @@ type Observation struct {
 	Balanced uint64
 	// Weighed is true if the nodes have reported their load since a Decision last evaluated it.
 	Weighed bool
+
+	// dueForRemoval are the dead members that have held nothing for the time of remove-after.
+	dueForRemoval []wire.NodeID
 }
 
 // Decision is what a node has to do now.
@@ -75,7 +78,10 @@ type Decision struct {
 // Decide returns everything that a node has to do to match the catalog. It has no side effects and
 // reads no clock. Steward.Run and the host simulator both carry out its tasks.
 func Decide(o *Observation) Decision {
-	d := Decision{Tasks: slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks()), Balanced: o.Balanced}
+	d := Decision{
+		Tasks:    slices.Concat(o.repairTasks(), o.importTasks(), o.replicaTasks(), o.deadMemberTasks()),
+		Balanced: o.Balanced,
+	}
 	// Keep examining the deleted groups that have left files here, until those are removed.
 	d.Waiting = placement.Leftovers(o.View, o.Strays)
 	for i := range o.Replicas {

@@ -1,6 +1,7 @@
 package steward
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -23,7 +24,7 @@ const (
 	maxReadReplicas = 9
 	maxMaintenance  = 8
 	// minReplaceAfter keeps a pause or a restart from being mistaken for a dead node.
-	// maxReplaceAfter is a year.
+	// maxReplaceAfter is a year. Both apply to remove-after too.
 	minReplaceAfter = 5 * time.Second
 	maxReplaceAfter = 365 * 24 * time.Hour
 )
@@ -58,6 +59,7 @@ var (
 		"replication":   {showReplication, setReplication},
 		"leader-zones":  {showLeaderZones, setLeaderZones},
 		"replace-after": {showReplaceAfter, setReplaceAfter},
+		"remove-after":  {showRemoveAfter, setRemoveAfter},
 		"maintenance":   {showMaintenance, setMaintenance},
 		"balance": boolSetting("balance", "load", "count", func(w *catalog.Wishes) *bool {
 			return &w.CountOnly
@@ -94,6 +96,7 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //	leader-zones   up to four zones whose nodes are to lead, with commas between them, or none
 //	replace-after  how long a node may be down before its replicas are rebuilt elsewhere,
 //	               such as 15m, or off
+//	remove-after   how long a dead member may hold nothing before it is removed, or off
 //	maintenance    the ids of up to eight nodes that are not replaced however long they are down,
 //	               or none
 //	balance        load, to even out measured work and bytes too, or count
@@ -180,8 +183,12 @@ func checkLength(v *catalog.View, g *catalog.Group, table map[string]setting) er
 	for name, s := range table {
 		size += len(name + "=" + s.show(v, g) + "\n")
 	}
+	// A reply that has no room for these defaults leaves them out.
 	if g.ID == wire.MetadataGroup && !g.Wishes.NoDetours {
-		size -= len("detours=on\n") // A reply that has no room for it leaves it out.
+		size -= len("detours=on\n")
+	}
+	if g.ID == wire.MetadataGroup && g.Wishes.RemoveAfter == 0 {
+		size -= len("remove-after=off\n")
 	}
 	if size > maxText {
 		return conflictError("all settings together would have %d bytes, and %d fit: list fewer leader zones, or fewer nodes in maintenance",
@@ -293,6 +300,11 @@ func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 		// catalog.Never, for off, becomes 0
 		after = time.Duration(seconds%catalog.Never) * time.Second
 	}
+	return showPeriod(after)
+}
+
+// showPeriod returns the text of replace-after or remove-after. 0 stands for off.
+func showPeriod(after time.Duration) string {
 	if after == 0 {
 		return wordOff
 	}
@@ -300,18 +312,37 @@ func showReplaceAfter(v *catalog.View, g *catalog.Group) string {
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(after.String())
 }
 
-func setReplaceAfter(_ *catalog.View, g *catalog.Group, value string) error {
+// parsePeriod returns the seconds in a value of replace-after or remove-after, and 0 for off.
+func parsePeriod(name, value string) (seconds uint64, _ error) {
 	if value == wordOff {
-		g.Wishes.ReplaceAfter = catalog.Never
-		return nil
+		return 0, nil
 	}
 	after, err := time.ParseDuration(value)
 	if err != nil || after < minReplaceAfter || after > maxReplaceAfter || after%time.Second != 0 {
-		return badRequest("replace-after %.40q: whole seconds from %v to %.0fh, such as 15m, or %s",
-			value, minReplaceAfter, maxReplaceAfter.Hours(), wordOff)
+		return 0, badRequest("%s %.40q: whole seconds from %v to %.0fh, such as 15m, or %s",
+			name, value, minReplaceAfter, maxReplaceAfter.Hours(), wordOff)
 	}
-	g.Wishes.ReplaceAfter = uint64(after / time.Second)
-	return nil
+	return uint64(after / time.Second), nil
+}
+
+func setReplaceAfter(_ *catalog.View, g *catalog.Group, value string) error {
+	seconds, err := parsePeriod("replace-after", value)
+	if err == nil {
+		g.Wishes.ReplaceAfter = cmp.Or(seconds, catalog.Never)
+	}
+	return err
+}
+
+func showRemoveAfter(_ *catalog.View, g *catalog.Group) string {
+	return showPeriod(time.Duration(g.Wishes.RemoveAfter) * time.Second)
+}
+
+func setRemoveAfter(_ *catalog.View, g *catalog.Group, value string) error {
+	seconds, err := parsePeriod("remove-after", value)
+	if err == nil {
+		g.Wishes.RemoveAfter = seconds
+	}
+	return err
 }
 
 func showMaintenance(_ *catalog.View, g *catalog.Group) string {

@@ -24,6 +24,8 @@ var settingMeanings = map[string]string{
 		minReplaceAfter,
 		maxReplaceAfter.Hours()/24,
 	),
+	"remove-after": "how long a dead member may hold nothing before it is [removed](placement.md#removing-dead-members), " +
+		"with the same values as `replace-after`",
 	"maintenance": fmt.Sprintf("the ids of up to %d nodes that are [not replaced](placement.md#stopping-nodes), however long they are down",
 		maxMaintenance),
 	"balance": "`load` to [even out work and size](placement.md#load-and-size) too, or `count` for the number of replicas alone",

@@ -93,6 +93,9 @@ type Config struct {
 	// Overdue is called once a node has been down for so long that its replicas are rebuilt
 	// elsewhere (placement.Conditions.Overdue). It must not block. May be nil.
 	Overdue func(wire.NodeID)
+	// RemovesDead is called when this node has begun to remove a dead member, because of the
+	// setting remove-after. It must not block. May be nil.
+	RemovesDead func(wire.NodeID)
 	// Full returns the nodes that had no space for a new replica when they were last asked, sorted.
 	// It must not block. May be nil.
 	Full func() []wire.NodeID
@@ -159,6 +162,8 @@ type Steward struct {
 	conditions      placement.Conditions
 	absences        Absences
 	successors      successors
+	// deadMembers tracks the members that are to be removed. Only Run uses it.
+	deadMembers deadMembers
 	// queue holds the groups to examine. plannedThisTick limits a cluster with very many groups to
 	// one plan for each tick, and is always false in a smaller one. Only Run uses these two fields.
 	queue           *Agenda
@@ -342,6 +347,7 @@ func (s *Steward) handleDroppedTombstones(v *catalog.View) {
 // old conditions, so a change resets it to 0, and Decide plans again.
 func (s *Steward) observeConditions(o *Observation) {
 	o.Conditions = s.observeAbsences(o.View, o.Alive, time.Now())
+	o.dueForRemoval = s.deadMembers.observe(o.View, &o.Conditions, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
 	}
@@ -418,6 +424,8 @@ func (s *Steward) perform(ctx context.Context, id wire.GroupID, a Action) (r cat
 		err = s.rebalance(ctx, a)
 	case ReplaceDisk:
 		err = s.cfg.Replace(ctx)
+	case removeDead:
+		err = s.removeDeadMember(ctx, a)
 	}
 	return r, err
 }

@@ -44,7 +44,8 @@ func (t *Task) Stops(r catalog.Result, err error) (bool, error) {
 }
 
 // TaskKey names what a task works on. That is one group, or the planning of where replicas should
-// be (taskPlan), or the replacement of this node's disk (taskReplace). Only one task runs per key.
+// be (taskPlan), or the replacement of this node's disk (taskReplace), or the removal of a dead
+// member (taskRemoveDead). Only one task runs per key.
 type TaskKey struct {
 	Group wire.GroupID
 	kind  taskKind
@@ -56,6 +57,7 @@ const (
 	taskGroup taskKind = iota
 	taskPlan
 	taskReplace
+	taskRemoveDead
 )
 
 // PlanKey returns the key of the task that proposes placements.

@@ -90,11 +90,11 @@ func (s *Steward) pollWitnesses(ctx context.Context) {
 }
 
 // askWitnesses makes one round about the nodes down. An answer counts as soon as it arrives, so a
-// peer that hangs delays no other.
-func (s *Steward) askWitnesses(ctx context.Context, down []wire.NodeID) {
+// peer that hangs delays no other. It returns those of the nodes that some peer reaches.
+func (s *Steward) askWitnesses(ctx context.Context, down []wire.NodeID) []wire.NodeID {
 	if len(down) == 0 {
 		s.witnesses.update(func([]wire.NodeID) []wire.NodeID { return nil })
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(s.cfg.Silence, minWitnessTimeout))
 	defer cancel()
@@ -121,4 +121,5 @@ func (s *Steward) askWitnesses(ctx context.Context, down []wire.NodeID) {
 	}
 	asking.Wait()
 	s.witnesses.update(func([]wire.NodeID) []wire.NodeID { return round.get() })
+	return round.get()
 }

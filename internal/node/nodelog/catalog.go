@@ -3,6 +3,7 @@ package nodelog
 import (
 	"log/slog"
 	"slices"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
@@ -26,7 +27,8 @@ func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
 			compaction = p.String()
 		}
 		log.Info("the cluster's settings have changed", "replication", now.Replication(), "leader_zones", w.LeaderZones,
-			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance, "compaction", compaction, "detours", !w.NoDetours)
+			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance, "compaction", compaction, "detours", !w.NoDetours,
+			"remove_after", time.Duration(w.RemoveAfter)*time.Second)
 	}
 	for _, n := range now.Topology.Nodes {
 		if was, _ := before.Topology.Find(n.ID); was.Zone != n.Zone {

@@ -38,7 +38,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Name:      "set",
 				ArgsUsage: "SETTING VALUE",
 				Usage: "change a setting; SETTING is compaction, replication, leader-zones, " +
-					"replace-after, maintenance, balance or detours",
+					"replace-after, remove-after, maintenance, balance or detours",
 				Flags:  connect.Flags(shell.YesFlag()),
 				Action: sh.Action(clusterSet),
 			},
@@ -72,10 +72,11 @@ func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 }
 
 // settingValue rewrites the value of a setting so that nodes of every version can parse it. That
-// matters only for the duration in replace-after. This program accepts days, like 2d, but nodes
-// know only Go's units, so 2d becomes 48h0m0s.
+// matters only for the durations in replace-after and remove-after. This program accepts days, like
+// 2d, but nodes know only Go's units, so 2d becomes 48h0m0s.
 func settingValue(name, value string) string {
-	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
+	isPeriod := name == "replace-after" || name == "remove-after"
+	if _, err := time.ParseDuration(value); err != nil && isPeriod {
 		if d, ok := textutil.ParseDuration(value); ok {
 			return d.String()
 		}

@@ -128,16 +128,36 @@ func TestCarriersSpeedUpBulkAndCloseWhenIdle(t *testing.T) {
 		alone = r.transfer(1, 5)
 		r.expectCarriers(0)
 	})
-	withCarriers(t, nil, func(t *testing.T, r *bulkRig) {
+	var opened, ended atomic.Int64
+	countEvents := func(c *Config) {
+		c.Events = func(e Event) {
+			switch e.Kind {
+			case EventCarriers:
+				opened.Add(1)
+			case EventCarriersEnded:
+				ended.Add(1)
+			}
+		}
+	}
+	withCarriers(t, countEvents, func(t *testing.T, r *bulkRig) {
+		expectReport := func(carriers int, wantEnded int64) {
+			t.Helper()
+			got := r.a.Stats().Paths[0].Carriers
+			if got != carriers || opened.Load() != 1 || ended.Load() != wantEnded {
+				t.Errorf("%d carriers are reported, with %d openings and %d ends", got, opened.Load(), ended.Load())
+			}
+		}
 		if took := r.transfer(5, 2) / 2; took > alone/2 {
 			t.Errorf("five groups take %v for what takes one group %v", took, alone)
 		}
 		if got := r.a.Stats().Envelopes; got != (EnvelopeStats{}) {
 			t.Errorf("a loss of 1 %% has begun a detour: %+v", got)
 		}
+		expectReport(5, 0)
 
 		after(32 * time.Second)
 		r.expectCarriers(0)
+		expectReport(0, 1)
 		r.transfer(carrier.Max+1, 1) // in the lane's own stream, and then on new carriers
 		r.expectCarriers(carrier.Max)
 		r.expectAllArrived()

@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-const receiptsPerRound = appendLanes + forwardLanes
+// receiptsPerRound includes the notice of the interval between beacons.
+const receiptsPerRound = appendLanes + forwardLanes + 1
 
 func TestMessagesTakeThePlaceOfBeacons(t *testing.T) {
 	simulated(t, func(t *testing.T, w *testNetwork) {

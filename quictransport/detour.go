@@ -76,16 +76,18 @@ func (p *peer) updateDetoursLocked() {
 // observePath passes on the figures of one tick.
 func (c *conn) observePath(now clock, s quic.ConnectionStats) {
 	// A frame is due every other beacon, and one that is lost takes round trips to come again.
-	due := max(3*c.t.limits.Beacon, c.t.limits.Silence/4) + 2*s.SmoothedRTT
+	due := max(3*c.t.limits.Beacon, 3*c.peerBeacon(), c.t.limits.Silence/4) + 2*s.SmoothedRTT
 	// A path may stop only the full packets of carriers, while the connection's small ones pass.
 	waited := max(now.since(clock(c.aliveAt.Load())), c.waitedForCarriers(now))
 	c.t.detours.Observe(c.peer, detour.Reading{
-		Sent:      s.PacketsSent,
-		Lost:      s.PacketsLost,
-		Received:  s.PacketsReceived,
-		RoundTrip: s.MinRTT,
-		IsStalled: waited > due,
-		IsCrowded: c.carriers.sender.MayCauseLoss(),
+		Sent:           s.PacketsSent,
+		Lost:           s.PacketsLost,
+		Received:       s.PacketsReceived,
+		RoundTrip:      s.MinRTT,
+		RoundTripTicks: int(s.SmoothedRTT / c.t.limits.Beacon),
+		EchoesBothWays: c.peerBeacon() > 0,
+		IsStalled:      waited > due,
+		IsCrowded:      c.carriers.sender.MayCauseLoss(),
 	})
 }
 

@@ -100,12 +100,14 @@ func TestConnectionSurvivesABrokenPath(t *testing.T) {
 
 				w.sim.Heal()
 				after(3 * time.Second)
-				a.expectDetours(t)
 				sent := a.Stats().Envelopes.Sent + b.Stats().Envelopes.Sent
 				slowestRequest(t, a, b, c.size, time.Second)
 				if more := a.Stats().Envelopes.Sent + b.Stats().Envelopes.Sent - sent; more > 0 {
 					t.Errorf("the mended path still has %d envelopes", more)
 				}
+				after(3 * time.Second) // the report outlasts the detour
+				a.expectDetours(t)
+				b.expectDetours(t)
 				if closed := a.Stats().Closed; len(closed) > 0 {
 					t.Errorf("connections have ended: %v", closed)
 				}
@@ -187,7 +189,7 @@ func TestDetourAroundANarrowPathOutlastsARestart(t *testing.T) {
 		}
 
 		w.sim.Heal()
-		after(3 * time.Second)
+		after(6 * time.Second)
 		nodes[0].expectDetours(t)
 	})
 }

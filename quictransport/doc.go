@@ -28,8 +28,8 @@
 //     (reverted or cloned directories), fence.go (epochs).
 //   - Lanes: control.go, appends.go, forward.go and serve.go (the two ends of a request),
 //     snapshot.go, receive.go, write.go, lane.go (small or bulk), appendorder.go.
-//   - Liveness: clock.go, progress.go (receipts), deadpeer.go (closed ports), tail.go (fast loss
-//     recovery), pathtest.go (why a dial fails).
+//   - Liveness: clock.go, heartbeat.go (the peer's own interval), progress.go (receipts),
+//     deadpeer.go (closed ports), tail.go (fast loss recovery), pathtest.go (why a dial fails).
 //   - Broken paths: detour.go, and the package internal/detour.
 //   - Bulk on a long path with loss: carriers.go, and the package internal/carrier.
 //   - Warnings: errorthrottle.go (repeated errors), socketerrors.go, buffer*.go (small UDP

@@ -32,24 +32,31 @@ const (
 	EventSmallBuffer EventKind = 7
 	// EventDetour: a third node carries the datagrams for Peer; Err names it.
 	EventDetour EventKind = 8
-	// EventDetourEnded: no third node does so any more.
+	// EventDetourEnded: no third node has had to do so for a while.
 	EventDetourEnded EventKind = 9
 	// EventSocketError: the socket has an error that ends no connection; Err says which, and what
 	// follows. It is emitted at most once an hour for each error.
 	EventSocketError EventKind = 10
+	// EventCarriers: this node has opened further connections to Peer, for the large values of
+	// several groups. PathStats.Carriers has their number.
+	EventCarriers EventKind = 11
+	// EventCarriersEnded: the last of them takes no more data, while the connection goes on.
+	EventCarriersEnded EventKind = 12
 )
 
 var eventText = [...]string{
-	EventConnected:   "connected",
-	EventClosed:      "closed",
-	EventRefused:     "refused",
-	EventDialFailed:  "dial failed",
-	EventGoodbye:     "goodbye",
-	EventStale:       "stale",
-	EventSmallBuffer: "small UDP buffer",
-	EventDetour:      "reached by a detour",
-	EventDetourEnded: "no longer reached by a detour",
-	EventSocketError: "socket error",
+	EventConnected:     "connected",
+	EventClosed:        "closed",
+	EventRefused:       "refused",
+	EventDialFailed:    "dial failed",
+	EventGoodbye:       "goodbye",
+	EventStale:         "stale",
+	EventSmallBuffer:   "small UDP buffer",
+	EventDetour:        "reached by a detour",
+	EventDetourEnded:   "no longer reached by a detour",
+	EventSocketError:   "socket error",
+	EventCarriers:      "gets large values over carriers",
+	EventCarriersEnded: "no longer gets large values over carriers",
 }
 
 // String returns the kind in words.

@@ -80,6 +80,8 @@ func (c *conn) handleNotice(n framing.Notice) {
 		c.confirmCarried(n)
 	case carrier.NoticeOffer:
 		c.carriers.isOffered.Store(true)
+	case noticeBeacon:
+		c.handleBeaconNotice(n)
 	case framing.NoticeGoodbye:
 		c.t.notifyGoodbye(c)
 		c.fail(ReasonShutdown, "goodbye heard")

@@ -155,10 +155,11 @@ type Limits struct {
 	// QUIC Retry. Default 50.
 	UnvalidatedPerSecond int
 	// Beacon is the interval at which an idle control lane sends an empty frame, to show that it
-	// works. Default 100 ms.
+	// works. Each node announces its own, so they may differ. Default 100 ms.
 	Beacon time.Duration
 	// Silence is how long a peer may be silent before its connection is closed and dialled again.
-	// It should be about the election timeout. Default 1 s.
+	// It should be about the election timeout. A peer with a longer Beacon gets at least three of
+	// its own. Default 1 s.
 	Silence time.Duration
 	// Dial bounds one attempt to connect. It must be longer than two round trips. Default 700 ms.
 	Dial time.Duration

@@ -47,6 +47,9 @@ type PathStats struct {
 	AdvisedSilence time.Duration
 	// HeavyLoss says that Loss is at least 5 %, and rests on enough packets to be believed.
 	HeavyLoss bool
+	// Carriers is the number of further connections over which this node sends the peer large
+	// values. They open only on a long path that loses packets.
+	Carriers int
 }
 
 // pathMeter turns QUIC's statistics, which cover a connection's whole life, into recent ones. Its
@@ -146,6 +149,7 @@ func (t *Transport) paths() (all []PathStats) {
 	for _, c := range *t.routes.Load() {
 		s := c.withCarriers(c.qc.ConnectionStats())
 		length := c.path.length(s, c.qc.RemoteAddr())
+		carriers, _ := c.carriers.sender.Count()
 		all = append(all, PathStats{
 			Peer:           c.peer,
 			RoundTrip:      s.SmoothedRTT,
@@ -153,6 +157,7 @@ func (t *Transport) paths() (all []PathStats) {
 			Loss:           c.path.loss(s),
 			AdvisedSilence: advisedSilence(length, t.limits.Silence),
 			HeavyLoss:      c.path.hasHeavyLoss(s),
+			Carriers:       carriers,
 		})
 	}
 	slices.SortFunc(all, func(a, b PathStats) int { return cmp.Compare(a.Peer, b.Peer) })

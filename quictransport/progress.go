@@ -130,6 +130,7 @@ func (c *conn) sendReceipts(now clock) {
 		receipt.Seq = p.read[receipt.Lane][receipt.Index].Load()
 		lane.box.AddNotice(receipt)
 	}
+	lane.box.AddNotice(c.beaconNotice())
 	if c.carriers.isPathLong.Load() {
 		lane.box.AddNotice(framing.Notice{Kind: carrier.NoticeOffer})
 	}

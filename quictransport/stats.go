@@ -59,7 +59,8 @@ type Stats struct {
 	Paths []PathStats
 	// BrokenPaths has the peers that run, but that the network keeps from connecting, sorted by id.
 	BrokenPaths []BrokenPath
-	// Detours has the connected peers that a third node links with this one, sorted by id.
+	// Detours has the connected peers that a third node links with this one, or has had to
+	// within the last few seconds, sorted by id.
 	Detours   []Detour
 	Envelopes EnvelopeStats
 	// SocketErrors counts the errors of the socket that have ended no connection, by their texts.

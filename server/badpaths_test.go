@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	mathrand "math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -189,7 +190,7 @@ func TestStatusNamesADetour(t *testing.T) {
 		c.wantCauses(3, "path_detour")
 
 		c.sim.Heal()
-		time.Sleep(5 * time.Second)
+		time.Sleep(7 * time.Second)
 		c.wantCauses(1)
 	})
 }
@@ -230,6 +231,20 @@ func TestStatusNamesHeavyLoss(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		c.wantCauses(1)
+	})
+}
+
+func TestStatusNamesALossyLinkAndNoDetour(t *testing.T) {
+	onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+		c.sim.AllowDetours()
+		c.startAll()
+		dice := mathrand.New(mathrand.NewPCG(1, 2))
+		c.sim.Disturb(func(from, to string, _ []byte) bool {
+			return (from == c.peers[1] || to == c.peers[1]) && dice.Float64() < 0.2
+		})
+		time.Sleep(45 * time.Second)
+		c.sim.Heal() // so that no report is lost
+		c.wantCauses(1, "path_lossy")
 	})
 }
 

@@ -25,7 +25,7 @@ const (
 	// NoticeReceived is a receipt. It tells, in Seq, how many bytes the sender of the notice has
 	// read from the lane that Lane and Index name, not counting the preface.
 	NoticeReceived NoticeKind = 5
-	// Kind 6 belongs to the transport's carriers.
+	// Kind 6 belongs to the transport's carriers, and kind 7 to its beacons.
 )
 
 // Notice is a message between two nodes that belongs to no group. A connection has several streams,

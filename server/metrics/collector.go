@@ -329,8 +329,10 @@ func sendPaths(s *quictransport.Stats, gauge, count sendFunc) {
 			path.RoundTrip.Seconds(), "peer", peer)
 		gauge("peer_loss_ratio", "Share of the recent packets to a connected peer that were found lost.",
 			path.Loss, "peer", peer)
-		gauge("peer_detour", "1 while the path to a connected peer is broken, and a third node carries its traffic.",
+		gauge("peer_detour", "1 while a third node bridges the broken path to a connected peer, and a few seconds longer.",
 			hasDetour[path.Peer], "peer", peer)
+		gauge("peer_carriers", "Further connections (carriers) that take large values to a peer, on a long path with loss.",
+			float64(path.Carriers), "peer", peer)
 	}
 
 	for kind, n := range map[string]uint64{

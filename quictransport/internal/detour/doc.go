@@ -9,17 +9,21 @@
 //  2. The envelopes go to the third node through which those of the peer arrive. While none do,
 //     they go to two nodes at a time, the nearest first.
 //  3. A node passes an envelope on only between two peers that it reaches directly.
-//  4. A detour that has lasted ends only when a run of probes has crossed the direct path.
+//  4. Beside a detour, the same probes go both ways. It is kept only while it loses clearly fewer
+//     of them, or while no datagram of QUIC arrives directly.
+//  5. Only such a detour is reported, and for a while longer, since its path may break again.
 //
 // All times are counted in ticks, which are the transport's beacons. So a process that was paused
 // takes nobody for silent.
 //
 // # Files
 //
-//	envelope.go  the datagram, and the keys of a hop that authenticate it
-//	last.go      the datagrams that are sent again when a detour begins
-//	path.go      what is known of the direct path to one peer, and what follows from it
-//	proof.go     the echoes that end a detour
-//	router.go    the peers, and what happens at a tick
-//	traffic.go   what happens to each datagram
+//	comparison.go  whether a detour does better than the direct path
+//	envelope.go    the datagram, and the keys of a hop that authenticate it
+//	last.go        the datagrams that are sent again when a detour begins
+//	path.go        what is known of the direct path to one peer, and what follows from it
+//	probes.go      the probes and their echoes
+//	report.go      the detours that operators are told of
+//	router.go      the peers, and what happens at a tick
+//	traffic.go     what happens to each datagram
 package detour

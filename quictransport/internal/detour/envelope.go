@@ -25,8 +25,8 @@ const (
 	sequenceBits = 56
 )
 
-// kind says what the receiver is to do with an envelope. Its first two bits are 0, as in no packet
-// of QUIC.
+// kind says what the receiver is to do with an envelope. Except for likeQUIC, its first two bits
+// are 0, as in no packet of QUIC.
 type kind uint8
 
 const (
@@ -37,10 +37,13 @@ const (
 	// asking is a bit of these two kinds. It says that the origin asks for a detour.
 	asking kind = 0x01
 
-	// A probe goes directly to the other end of a detour, and has the size of a full datagram. The
-	// echo repeats its number.
+	// A probe goes to the other end of a detour, directly or as the datagram of another envelope.
+	// It has the size of a full datagram. The echo repeats its number.
 	probe kind = 0x14
 	echo  kind = 0x15
+	// likeQUIC is a bit of these two kinds. It makes them begin as QUIC's packets do, so that a
+	// filter on the direct path treats both alike.
+	likeQUIC kind = 0x40
 )
 
 // envelope is a parsed envelope. Its datagram may be empty.
@@ -55,9 +58,16 @@ type envelope struct {
 // isEnvelope reports whether a datagram claims to be an envelope.
 func isEnvelope(b []byte) bool { return len(b) > 0 && kind(b[0]) >= passOn && kind(b[0]) <= echo }
 
-// parse reads an envelope, and does not check its tag. The result shares memory with b.
+// isQUIC reports whether a datagram begins as QUIC's packets do.
+func isQUIC(b []byte) bool { return len(b) > 0 && b[0]&(longHeader|byte(likeQUIC)) != 0 }
+
+// parse reads an envelope, and does not check its tag. The result shares memory with b. A
+// packet of QUIC may pass for a probe or an echo, but then names no hop that exists.
 func parse(b []byte) (e envelope, ok bool) {
-	if !isEnvelope(b) || len(b) < Overhead || len(b) > maxEnvelopeBytes {
+	if len(b) < Overhead || len(b) > maxEnvelopeBytes {
+		return e, false
+	}
+	if k := kind(b[0]); !isEnvelope(b) && k != probe|likeQUIC && k != echo|likeQUIC {
 		return e, false
 	}
 	return envelope{

@@ -16,15 +16,16 @@ type tick int64
 const (
 	// quiet is how long a peer may be silent, and how long one of its envelopes counts.
 	quiet = 3
-	// settleTime is how long a detour must work before it counts as more than a hiccup.
+	// settleTime is how long a detour must work before it spares the direct path.
 	settleTime = 10
-	// reportTime is how long it must work before it is reported. That is longer than the probes
-	// need to end a detour that a pause of the peer has begun.
-	reportTime = 25
-	// trialTime is how long a detour is sought for a path that loses packets.
+	// trialTime is how long a detour is sought for a path that is accused.
 	trialTime = 20
-	// relapseTime is how soon after a detour the next one shows that the path was not mended.
-	relapseTime = 30
+	// restTime is how long loss accuses no path after its detour was no better. The copies would
+	// burden a link that may be full, and hide the loss from the operator.
+	restTime = 100
+	// memoryTime is how long a comparison outlasts the envelopes. A path that breaks again within
+	// it adds to the same lead.
+	memoryTime = 30
 	// trustTime is how long after an echo the network's refusals are not believed. Anybody can
 	// forge those, and nobody an echo.
 	trustTime = 50
@@ -52,7 +53,7 @@ const (
 //     carry them.
 type path struct {
 	peer wire.NodeID
-	// heard says that a datagram has come directly since the last tick.
+	// heard says that a datagram of QUIC has come directly since the last tick.
 	heard    atomic.Bool
 	diverted atomic.Bool
 	last     lastDatagrams
@@ -64,32 +65,34 @@ type path struct {
 	addr   *net.UDPAddr
 	dialed []netip.AddrPort
 	hop    *Hop
+	// source is where the peer's latest direct probe or echo has come from. A peer with several
+	// addresses may send from another one than addr.
+	source netip.AddrPort
 	// reading is the latest one of the connection.
 	reading Reading
 
-	// heardAt is when a datagram last came directly, lostAt when the last connection ended,
-	// doubtedAt when the network last refused a datagram, and askedAt when the peer last asked for
-	// a detour.
-	heardAt, lostAt, doubtedAt, askedAt tick
+	// heardAt is when a datagram of QUIC last came directly, and reachedAt when an envelope did.
+	heardAt, reachedAt tick
+	// lostAt is when the last connection ended, doubtedAt when the network last refused a datagram,
+	// and askedAt when the peer last asked for a detour.
+	lostAt, doubtedAt, askedAt tick
 
 	// via has brought the peer's envelopes, the last at viaAt. Through one node or another, they
 	// have come from envelopesSince to envelopeAt.
 	via                               *path
 	viaAt, envelopesSince, envelopeAt tick
-	// reported is the third node of the detour that was last reported, or NoNode.
-	reported wire.NodeID
-	// wasBridged says that the path has not been sound since a detour was reported. It outlasts the
-	// connection, because a restart of the peer mends no path.
-	wasBridged bool
+	report                            report
 
 	lossScore int64
 	// heardInStall counts the ticks of the present stall in which the peer was heard.
 	heardInStall int
-	// accusedAt is when the path was last known to need a proof. probes is the number of the last
-	// probe, and echoAt the time of the last echo.
-	accusedAt, echoAt tick
-	probes            uint64
-	proof             proof
+	// accusedAt is when the path last seemed worse than a detour, and excusedAt when a detour last
+	// turned out to be no cure for its loss.
+	accusedAt, excusedAt tick
+	// probes is the number of the last probe, and echoAt the time of the last direct echo.
+	probes uint64
+	echoAt tick
+	ways   comparison
 
 	// sent counts the datagrams of the present tick while the path is diverted, and searchRound
 	// says which third nodes are tried in it.
@@ -106,6 +109,9 @@ func newPath(peer wire.NodeID, now tick) *path {
 		envelopeAt: longAgo,
 		echoAt:     longAgo,
 		accusedAt:  longAgo,
+		excusedAt:  longAgo,
+		reachedAt:  longAgo,
+		report:     report{neededAt: longAgo},
 	}
 }
 
@@ -115,7 +121,8 @@ func (p *path) isSound() bool { return p.hop != nil && !p.diverted.Load() }
 // canCarry reports whether the path may be one of the two legs of a detour. It need not be sound: a
 // path that is under suspicion and has no detour itself is better than none.
 func (p *path) canCarry(now tick) bool {
-	return p.isSound() || (p.hop != nil && !p.isSilent(now) && now-p.envelopeAt > quiet)
+	isReached := !p.isSilent(now) || now-p.reachedAt <= quiet
+	return p.isSound() || (p.hop != nil && isReached && now-p.envelopeAt > quiet)
 }
 
 func (p *path) isSilent(now tick) bool { return now-p.heardAt >= quiet && !p.heard.Load() }
@@ -137,12 +144,20 @@ func (p *path) asks(now tick) bool {
 		return now-p.lostAt >= quiet || now-p.heardAt >= quiet
 	}
 	isDoubted := now-p.doubtedAt <= quiet && now-p.echoAt > trustTime
-	lacksProof := now-p.accusedAt <= trialTime && !p.proof.isComplete()
-	return p.isSilent(now) || lacksProof || isDoubted
+	return p.isSilent(now) || p.isAccused(now) || isDoubted
 }
 
-// accuse makes the path need a new proof.
-func (p *path) accuse(now tick) { p.accusedAt, p.proof = now, proof{} }
+func (p *path) isAccused(now tick) bool { return now-p.accusedAt <= trialTime }
+
+// accuse asks for a detour until that has lost its lead. It leaves a trial alone that has begun, so
+// that no repeated suspicion can outweigh the probes.
+func (p *path) accuse(now tick) {
+	if !p.isAccused(now) {
+		p.ways.lead = max(p.ways.lead, headStart)
+		p.ways.hasSeenLoss = false
+	}
+	p.accusedAt = now
+}
 
 // observe takes the reading of one tick.
 func (p *path) observe(r Reading, now tick) {
@@ -155,7 +170,7 @@ func (p *path) observe(r Reading, now tick) {
 
 	// The count of lost packets falls when one of them arrives after all.
 	excess := lossWeight*(int64(r.Lost)-int64(before.Lost)) - int64(r.Sent-before.Sent)
-	if r.IsCrowded {
+	if r.IsCrowded || now-p.excusedAt <= restTime {
 		excess = min(excess, 0)
 	}
 	p.lossScore = max(0, p.lossScore+min(excess, maxLossStep))
@@ -187,13 +202,23 @@ func (p *path) advance(now tick) {
 	}
 	p.sent = 0
 
-	// Copies hide the loss, and a single datagram does not show that a path is mended. So from now
-	// on only the probes end this detour.
-	if p.hasHadDetourFor(settleTime, now) {
+	p.compare(now)
+}
+
+// compare lets the probes decide on the accusation. Nothing else can, because the copies hide the
+// loss from QUIC.
+func (p *path) compare(now tick) {
+	hasLost := p.ways.advance(now)
+	switch {
+	case hasLost && p.isAccused(now):
+		p.accusedAt = longAgo
+		if p.ways.hasSeenLoss {
+			p.excusedAt = now
+		}
+	case p.hasDetour(now) && (p.isAccused(now) || p.ways.isBetter):
 		p.accusedAt = now
-	}
-	if now-p.heardAt >= quiet {
-		p.proof = proof{}
+	case !p.isAccused(now) && now-p.envelopeAt > memoryTime:
+		p.ways = comparison{}
 	}
 }
 
@@ -201,11 +226,8 @@ func (p *path) advance(now tick) {
 // begins a detour.
 func (p *path) noteEnvelope(third *path, now tick) (begins bool) {
 	begins = !p.hasDetour(now)
-	if pause := now - p.envelopeAt; pause > quiet {
-		p.envelopesSince, p.proof = now, proof{}
-		if p.hop != nil && pause <= relapseTime {
-			p.accusedAt = now
-		}
+	if now-p.envelopeAt > quiet {
+		p.envelopesSince = now
 	}
 	p.envelopeAt = now
 	if begins || third == p.via || p.prefers(third, now) {
@@ -223,15 +245,14 @@ func (p *path) prefers(third *path, now tick) bool {
 	return third.peer < p.via.peer && now-p.envelopesSince > quiet
 }
 
-func (p *path) noteEcho(number uint64, now tick) {
-	p.echoAt = now
-	p.proof.add(number)
-}
-
 // Reading is what QUIC knows of a connection at one tick. The counts are those of its packets.
 type Reading struct {
 	Sent, Lost, Received uint64
-	RoundTrip            time.Duration
+	// RoundTrip is the shortest one, and RoundTripTicks the usual one in whole ticks.
+	RoundTrip      time.Duration
+	RoundTripTicks int
+	// EchoesBothWays says that the peer is later than release 0.8.
+	EchoesBothWays bool
 	// IsStalled says that the peer's next frame is overdue, or a chunk of one on a carrier.
 	IsStalled bool
 	// IsCrowded says that this node's carriers may cause the loss. They close if it lasts, and only

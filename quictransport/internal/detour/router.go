@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"flotilla/internal/sys/quicsock"
 	"flotilla/raft/wire"
 )
 
@@ -41,7 +40,11 @@ type Router struct {
 // index finds the path that a datagram belongs to.
 type index struct {
 	byAddr map[netip.AddrPort]*path
-	byHop  map[uint32]pathHop
+	// bySource has the paths by the addresses from which their probes and echoes come.
+	bySource map[netip.AddrPort]*path
+	// byHop has the ids in the envelopes that arrive, and isOwnHop those in the ones that leave.
+	byHop    map[uint32]pathHop
+	isOwnHop map[uint32]bool
 }
 
 type pathHop struct {
@@ -96,8 +99,11 @@ func (r *Router) Connected(peer wire.NodeID, addr *net.UDPAddr, hop *Hop) {
 	}
 	if p.hop != hop {
 		p.reading, p.lossScore, p.envelopesSince = Reading{}, 0, r.now
-		if p.wasBridged {
+		p.ways, p.accusedAt = comparison{}, longAgo
+		if p.report.wasBridged {
+			// The third node must not be stopped while the probes find out whether it is needed.
 			p.accuse(r.now)
+			p.ways.isBetter = true
 		}
 	}
 	if !p.hasDetour(r.now) {
@@ -141,7 +147,12 @@ func (r *Router) pathTo(peer wire.NodeID) *path {
 
 // reindex replaces the index. The caller holds mu.
 func (r *Router) reindex() {
-	next := &index{byAddr: map[netip.AddrPort]*path{}, byHop: map[uint32]pathHop{}}
+	next := &index{
+		byAddr:   map[netip.AddrPort]*path{},
+		bySource: map[netip.AddrPort]*path{},
+		byHop:    map[uint32]pathHop{},
+		isOwnHop: map[uint32]bool{},
+	}
 	for _, p := range r.paths {
 		for _, addr := range p.dialed {
 			// A node that runs may have the address of one that is gone.
@@ -151,6 +162,8 @@ func (r *Router) reindex() {
 		}
 		if p.hop != nil {
 			next.byHop[p.hop.in.id] = pathHop{p, p.hop}
+			next.isOwnHop[p.hop.out.id] = true
+			next.bySource[p.source] = p
 		}
 	}
 	r.index.Store(next)
@@ -190,13 +203,6 @@ func (r *Router) divert(p *path) {
 	p.diverted.Store(!r.isOff && (p.asks(r.now) || r.now-p.askedAt <= quiet))
 }
 
-// Detour is a path that a third node bridges.
-type Detour struct {
-	Peer wire.NodeID
-	// Via is the third node. It is NoNode in the result of Tick for a detour that has ended.
-	Via wire.NodeID
-}
-
 // Tick advances the time, and sends what is due. It returns the detours that have begun, changed or
 // ended. With isOff, this node neither uses detours nor carries any until the next tick.
 func (r *Router) Tick(isOff bool) (changes []Detour) {
@@ -210,39 +216,19 @@ func (r *Router) Tick(isOff bool) (changes []Detour) {
 	}
 
 	for _, p := range r.paths {
-		via := wire.NoNode
 		switch {
 		case p.hop == nil || !p.diverted.Load():
 			// Only a dial is worth copying to a peer that may be dead.
 		case p.hasDetour(r.now):
 			r.sendProbes(p)
-			if p.hasHadDetourFor(reportTime, r.now) || p.reported != wire.NoNode {
-				via = p.via.peer
-			}
 		default:
 			r.resendLast(p)
-			if r.now-p.envelopeAt <= relapseTime {
-				via = p.reported // It may only have a gap.
-			}
 		}
-		p.wasBridged = via != wire.NoNode || (p.wasBridged && !p.isSound())
-		if via != p.reported {
-			p.reported = via
-			changes = append(changes, Detour{p.peer, via})
+		if r.updateReport(p) {
+			changes = append(changes, Detour{p.peer, p.report.via})
 		}
 	}
 	return changes
-}
-
-// probePadding gives a probe the size of a full datagram, since the path may carry only small ones.
-var probePadding [quicsock.PacketBytes - Overhead]byte
-
-// sendProbes tests the direct path. The caller holds mu.
-func (r *Router) sendProbes(p *path) {
-	for range probesPerTick {
-		p.probes++
-		r.enqueue(addressed{p.hop.seal(probe, p.probes, probePadding[:]), p.addr})
-	}
 }
 
 // resendLast sends the last datagram again, in an envelope. The caller holds mu.
@@ -302,24 +288,6 @@ func (r *Router) search(p *path, isSuitable func(*path) bool) []*path {
 	return append(thirds, thirds...)[first:][:searchWidth]
 }
 
-// Detours returns the detours that have lasted, sorted by peer. A new one counts at once if its
-// path is silent or known to be broken, because its third node must not be stopped.
-func (r *Router) Detours() (all []Detour) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, p := range r.paths {
-		switch {
-		case p.hop == nil:
-		case p.hasDetour(r.now) && (p.isSilent(r.now) || p.wasBridged):
-			all = append(all, Detour{p.peer, p.via.peer})
-		case p.reported != wire.NoNode:
-			all = append(all, Detour{p.peer, p.reported})
-		}
-	}
-	slices.SortFunc(all, func(a, b Detour) int { return cmp.Compare(a.Peer, b.Peer) })
-	return all
-}
-
 // HasDetour reports whether datagrams of the peer arrive through a third node. Their address then
 // says nothing about where they come from.
 func (r *Router) HasDetour(peer wire.NodeID) bool {
@@ -329,7 +297,8 @@ func (r *Router) HasDetour(peer wire.NodeID) bool {
 	return p != nil && p.hasDetour(r.now)
 }
 
-// Counts are the numbers of envelopes so far, without the probes.
+// Counts are the numbers of envelopes so far. Only a third node counts probes, since it cannot tell
+// them from other datagrams.
 type Counts struct {
 	// Sent and Received count those of this node's own datagrams, and PassedOn those of others.
 	Sent, Received, PassedOn uint64

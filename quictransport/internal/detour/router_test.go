@@ -20,8 +20,9 @@ func TestDeadThirdNodeIsNotReportedForLong(t *testing.T) {
 		r.Tick(false)
 	}
 
-	for range reportTime {
+	for range settleTime {
 		third.heard.Store(true)
+		lossy.ways.isBetter = true
 		lossy.noteEnvelope(third, r.now)
 		tickWithLoss()
 	}
@@ -30,7 +31,7 @@ func TestDeadThirdNodeIsNotReportedForLong(t *testing.T) {
 	}
 
 	r.Disconnected(3)
-	for range relapseTime {
+	for range holdTime {
 		tickWithLoss()
 	}
 	if got := r.Detours(); len(got) != 0 {

@@ -3,6 +3,7 @@ package detour
 import (
 	"context"
 	"net"
+	"net/netip"
 	"slices"
 
 	"flotilla/internal/sys/quicsock"
@@ -20,11 +21,14 @@ const (
 
 // Outgoing implements quicsock.Diverter.
 func (r *Router) Outgoing(batch []byte, segment int, to *net.UDPAddr) quicsock.Diversion {
-	const quicBits = 0xc0 // one of them is set in each packet of QUIC
-	if len(batch) == 0 || batch[0]&quicBits == 0 || segment > quicsock.PacketBytes {
+	if !isQUIC(batch) || segment > quicsock.PacketBytes {
 		return quicsock.NotCopied
 	}
-	p := r.index.Load().byAddr[keyOf(to)]
+	index := r.index.Load()
+	if e, ok := parse(batch); ok && index.isOwnHop[e.hop] {
+		return quicsock.NotCopied // It is a probe or an echo, which tests the direct path.
+	}
+	p := index.byAddr[keyOf(to)]
 	if p == nil {
 		return quicsock.NotCopied
 	}
@@ -80,43 +84,61 @@ func (r *Router) planCopies(p *path, datagrams int) (plan copyPlan) {
 // Incoming implements quicsock.Diverter.
 func (r *Router) Incoming(b []byte, from *net.UDPAddr) (int, *net.UDPAddr) {
 	index := r.index.Load()
-	if !isEnvelope(b) {
-		if p := index.byAddr[keyOf(from)]; p != nil {
+	e, isWhole := parse(b)
+	sender, isKnown := pathHop{}, false
+	if isWhole {
+		sender, isKnown = index.byHop[e.hop]
+	}
+	if !isKnown && !isEnvelope(b) {
+		if p := index.pathFrom(keyOf(from)); p != nil && isQUIC(b) {
 			p.heard.Store(true)
 		}
 		return len(b), from
 	}
 
-	e, isWhole := parse(b)
-	sender, isKnown := index.byHop[e.hop]
-	if !isWhole || !isKnown || !sender.hop.accepts(e, b) {
+	if !isKnown || !sender.hop.accepts(e, b) {
 		r.dropped.Add(1)
 		return 0, from
 	}
-	sender.path.heard.Store(true)
-	if origin := r.open(e, sender); origin != nil {
+	if origin := r.open(e, sender, keyOf(from)); origin != nil {
 		return copy(b, e.datagram), origin
 	}
 	return 0, from
 }
 
-// open acts on an authentic envelope. It returns the address of the origin if QUIC is to get the
-// datagram, and otherwise nil.
-func (r *Router) open(e envelope, sender pathHop) (origin *net.UDPAddr) {
+// pathFrom returns the path of the peer that sends from an address, or nil.
+func (x *index) pathFrom(source netip.AddrPort) *path {
+	if p := x.byAddr[source]; p != nil {
+		return p
+	}
+	return x.bySource[source]
+}
+
+// open acts on an authentic envelope that has come from source. It returns the address of the
+// origin if QUIC is to get the datagram, and otherwise nil.
+func (r *Router) open(e envelope, sender pathHop, source netip.AddrPort) (origin *net.UDPAddr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	from, other := sender.path, r.paths[wire.NodeID(e.number)]
+	from.reachedAt = r.now
 	switch {
 	case r.isOff || from.hop != sender.hop:
 		r.dropped.Add(1)
-	case e.kind == probe:
-		r.enqueue(addressed{from.hop.seal(echo, e.number, nil), from.addr})
-	case e.kind == echo:
-		from.noteEcho(e.number, r.now)
+	case e.kind&^likeQUIC == probe || e.kind&^likeQUIC == echo:
+		if from.source != source {
+			from.source = source
+			r.reindex()
+		}
+		r.openDirect(e, from)
 	case other == nil || other == from:
 		r.dropped.Add(1)
 	case e.kind&^asking == deliver:
 		r.noteDelivery(other, from, e.kind&asking != 0)
+		if isEnvelope(e.datagram) {
+			r.openInner(e.datagram, other, from)
+			return nil
+		}
+		r.received.Add(1)
 		return other.addr
 	case from.canCarry(r.now) && other.canCarry(r.now):
 		r.passedOn.Add(1)
@@ -129,7 +151,6 @@ func (r *Router) open(e envelope, sender pathHop) (origin *net.UDPAddr) {
 
 // noteDelivery records that an envelope of p's peer has come through third. The caller holds mu.
 func (r *Router) noteDelivery(p, third *path, asks bool) {
-	r.received.Add(1)
 	if asks {
 		p.askedAt = r.now
 	}

@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
@@ -182,6 +183,19 @@ const bootstrapReminder = 5 * time.Second
 // cluster's id is derived from both, so such nodes refuse each other.
 const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and start that node with --start-empty ID:LABEL"
 
+// whyForeign says why listed nodes refuse this newly bootstrapped one as a node of another cluster.
+// It returns "" if none does. A founder that has lost its disk meets that refusal after a rotation
+// of the CA, and cannot tell it from a mistake in the list.
+func (h *Host) whyForeign() string {
+	foreign, _ := h.foreignAndReverted()
+	if len(foreign) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the cluster of %s was founded with another list or CA: "+
+		"if this node has lost its disk and the CA has been rotated, replace its initial cluster by --join",
+		phrase.Nodes(foreign).Long)
+}
+
 // HandleMessages passes Raft messages from the transport to the engine. It drops them in two cases:
 //   - The node is newly bootstrapped, and waits for the listed nodes.
 //   - The process was paused for long, and has not yet asked its peers whether it is still a member
@@ -260,6 +274,9 @@ func (h *Host) meetInitialMembers(ctx context.Context) (refused bool) {
 func (h *Host) remindOfFirstStart() {
 	if why := h.whyNotFounded(); why != "" {
 		h.alertLog.Error("this node founds no cluster, because " + why)
+	}
+	if why := h.whyForeign(); why != "" {
+		h.log.Warn(why)
 	}
 	if missing := h.neverConnected(); len(missing) > 0 {
 		h.log.Warn("the first start waits for every node of the initial cluster", "missing", missing,

@@ -149,6 +149,9 @@ func (h *Host) whyUnready() string {
 			fmt.Sprintf("the first start waits for %s, and all need the same list and CA (%s)",
 				phrase.Nodes(health.Awaited).Long, firstStartAdvice),
 		}
+		if foreign := h.whyForeign(); foreign != "" {
+			why = append(why, foreign)
+		}
 		for _, p := range h.transport.Peers() {
 			if slices.Contains(health.Awaited, p.ID) && p.LastError != nil {
 				why = append(why, fmt.Sprintf("node %d: %v", p.ID, p.LastError))

@@ -15,6 +15,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/quictransport/pki"
 )
 
 // wipe stops node id, and removes its data directory.
@@ -61,6 +63,43 @@ func TestWipedNodeJoinsWhileItRuns(t *testing.T) {
 		c.close(1)
 		if got := sum(t, c.hosts[3], 1); got != 7 {
 			t.Errorf("the sum is %d, want 7", got)
+		}
+	})
+}
+
+// The cluster's id is derived from the CA of its first start, so after a rotation the list no
+// longer leads a wiped founder back.
+func TestWipedFounderReturnsAfterARotationOfTheCA(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		add(t, c.hosts[1], 1, 5)
+		c.wipe(3)
+		c.closeAll()
+		var err error
+		c.ca, err = pki.CreateCA("test")
+		check(t, err)
+		c.open(1)
+		c.open(2)
+
+		logger, logged := logFrom(t, slog.LevelWarn)
+		c.change = func(cfg *flotilla.Config) { cfg.Logger = logger }
+		err = c.open(3).WaitReady(testenv.Context(t, 10*time.Second))
+		const cause = "the CA has been rotated, replace its initial cluster by "
+		if err == nil || !strings.Contains(err.Error(), cause+"Config.Join") {
+			t.Errorf("the wait ends with: %v", err)
+		}
+		if log := logged(); !strings.Contains(log, cause+"--join") {
+			t.Errorf("the log is:\n%s", log)
+		}
+
+		c.close(3)
+		c.change = func(cfg *flotilla.Config) {
+			cfg.InitialCluster = nil
+			cfg.Join = []string{c.addrs[1], c.addrs[2]}
+		}
+		c.reopenWiped(3)
+		if got := sum(t, c.hosts[3], 1); got != 5 {
+			t.Errorf("the sum is %d, want 5", got)
 		}
 	})
 }

@@ -30,7 +30,8 @@ func Foreign(id wire.NodeID) protocol.Finding {
 	return emit.About(id, findings.NodeForeign,
 		phrase.Of("node %d runs, but belongs to another cluster", id),
 		phrase.Next("rejoin", "after a restore, stop every node of the old cluster, and start one that was restored alone with --join and "+
-			"--start-empty ID:LABEL, which sets its data aside; at a first start, give all nodes the same list and CA, and that flag"))
+			"--start-empty ID:LABEL, which sets its data aside; at a first start, give all nodes the same list and CA, and that flag; "+
+			"if a node has lost its disk since the CA was rotated, replace its --initial-cluster by --join"))
 }
 
 // Reverted returns the finding for a member that has stopped taking part because its data directory

@@ -1,4 +1,4 @@
-{{- /* step-ca's template for every provisioner of a flotilla cluster. */ -}}
+{{- /* step-ca's template for every provisioner of a flotilla cluster: see docs/renewal.md. */ -}}
 {{- /* The provisioner's data gives the uri, and for a node its hosts. A request cannot change them. */ -}}
 {
   "subject": {{ toJson .Subject }},

@@ -21,7 +21,8 @@ var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 
 // The guide is run as a reader would run it: each page from top to bottom, in a shell, against real
 // nodes. Pages other than firstPages begin with the cluster that docs/install.md leaves.
-// docs/disasters.md needs a backup, so docs/backup.md is run as its beginning. The first line of a
+// docs/disasters.md needs a backup, so docs/backup.md is run as its beginning. docs/renewal.md
+// needs step-ca, so the tests in renewal_test.go run it, with the tag long. The first line of a
 // block says how it is run:
 //
 //	sh                         each command runs once, and must succeed
@@ -49,7 +50,7 @@ func TestManual(t *testing.T) {
 			switch {
 			case first && len(blocks) == 0:
 				t.Fatal("the page has no commands")
-			case page == "docs/backup.md",
+			case page == "docs/backup.md", page == "docs/renewal.md",
 				!slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
 				return
 			}

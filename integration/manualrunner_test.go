@@ -33,7 +33,7 @@ type pageRunner struct {
 
 // allowedTools are all that the runner's PATH has beside flotilla. So a block that lacks its mark
 // cannot run dpkg or kubectl on the developer's machine.
-const allowedTools = "cat cp curl date etcd etcdctl grep head jq ls mkdir mv openssl rm sed seq sleep tail tr"
+const allowedTools = "cat cp curl date env etcd etcdctl grep head jq ls mkdir mv openssl rm sed seq sleep tail tr"
 
 func newPageRunner(t *testing.T) *pageRunner {
 	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-manual-")
@@ -111,6 +111,9 @@ func (r *pageRunner) localize(text string) string {
 		r.address(oldEtcdPorts),
 		"site-a:7400",
 		r.address(oldEtcdPorts + 1),
+		// step-ca
+		"10.0.0.9:9000",
+		r.address(oldEtcdPorts),
 	}
 	for id := 1; id <= 9; id++ {
 		host := fmt.Sprint("10.0.0.", id)
@@ -134,7 +137,9 @@ func (r *pageRunner) localize(text string) string {
 // run runs a command to its end. The variables and functions that it sets stay for later commands.
 func (r *pageRunner) run(command string) (string, error) {
 	for _, address := range addressInText.FindAllString(command, -1) {
-		if !strings.HasSuffix(address, "127.0.0.1") {
+		// Such a URI is a name in a certificate, and is never dialled.
+		isRole := strings.HasPrefix(address, "flotilla://")
+		if !isRole && !strings.HasSuffix(address, "127.0.0.1") {
 			r.t.Fatalf("$ %s\n%s is not on this machine, so the block needs the mark unrun", command, address)
 		}
 	}
@@ -167,6 +172,7 @@ func (r *pageRunner) start(command string) *job {
 	})}
 	cmd.Stdout, cmd.Stderr = j, j
 	must(r.t, cmd.Start())
+	j.process = cmd.Process
 	r.t.Cleanup(func() {
 		j.kill()
 		if r.t.Failed() {
@@ -266,9 +272,10 @@ func curl(ctx context.Context, method, url string) (string, error) {
 
 // job is a command in the background, and what it has printed so far.
 type job struct {
-	kill func()
-	mu   sync.Mutex
-	text bytes.Buffer
+	kill    func()
+	process *os.Process
+	mu      sync.Mutex
+	text    bytes.Buffer
 }
 
 func (j *job) Write(p []byte) (int, error) {

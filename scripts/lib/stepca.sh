@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# step-ca and its client step, for the scripts and tests of automatic renewal to source.
+# step-ca and its client step, for the scripts and tests that follow docs/renewal.md to source.
 
 # step_programs DIR puts step-ca and step into DIR. It builds the versions that
 # integration/stepca/programs/go.mod pins, which downloads them and takes minutes the first time.

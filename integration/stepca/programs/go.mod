@@ -1,4 +1,4 @@
-// This module only builds step-ca and step, for the tests of automatic renewal.
+// This module only builds step-ca and step, for the tests of docs/renewal.md.
 module flotilla/integration/stepca/programs
 
 go 1.26.0

@@ -76,6 +76,8 @@ const (
 	kindSetAside       = 60
 	kindKeep           = 61
 	kindSwapWithPolicy = 62
+
+	kindReplaceNodeLate = 63
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the
@@ -124,6 +126,8 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetAside:       read[SetAside],
 	kindKeep:           read[Keep],
 	kindSwapWithPolicy: read[SwapWithPolicy],
+
+	kindReplaceNodeLate: read[ReplaceNodeLate],
 }
 
 // Change is one command of group 0, which changes the catalog. Only types of this package

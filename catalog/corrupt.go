@@ -67,18 +67,23 @@ type ReplaceNode struct{ AdmitNode }
 func (c ReplaceNode) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNode, &c) }
 
 func (c ReplaceNode) apply(s *pendingView, term wire.Term) Result {
+	return c.applyIfQuorumsHold(s, s.View, term)
+}
+
+// applyIfQuorumsHold applies c, unless a group of protected has no quorum without the node.
+func (c AdmitNode) applyIfQuorumsHold(s *pendingView, protected *View, term wire.Term) Result {
 	// Check the quorums only if the command would really replace the registered disk: c.Old is the
 	// registered generation, and c.Generation a new one. AdmitNode handles a repeated or outdated
 	// command. A group that lists the node's replica as lost is skipped, because all releases must
 	// decide alike. The proposer checks such a group if the replica is still on the disk.
 	if n, _ := s.Topology.Find(c.ID); n.Generation == c.Old && c.Old != c.Generation {
-		for g := range s.Live() {
+		for g := range protected.Live() {
 			if !slices.Contains(g.Lost, c.ID) && !s.DecidesWithout(g, c.ID, func(wire.NodeID) bool { return true }) {
 				return Result{RefusedQuorum, uint64(g.ID)}
 			}
 		}
 	}
-	return c.AdmitNode.apply(s, term)
+	return c.apply(s, term)
 }
 
 // withCorruptReplica returns g with the replica of member n marked as lost. The node must destroy

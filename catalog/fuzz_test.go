@@ -29,6 +29,7 @@ func someChanges() []Change {
 		SpendToken{Hash: [32]byte{1}, Now: 11, Node: 9},
 		ReplicaEnded{ID: 2, Node: 3, Generation: 4, Index: 6},
 		ReplaceNode{AdmitNode{ID: 2, Generation: 3, Old: 4, Addr: "a:1"}},
+		ReplaceNodeLate{AdmitNode{ID: 2, Generation: 3, Old: 4, Addr: "a:1"}},
 		ReplicaBroken{ID: 2, Node: 3, Generation: 4, Since: 6},
 		BeginImport{Kind: "queue", Node: 3, Token: 1 << 63},
 		EndImport{ID: 6, Token: 70000, Made: true},

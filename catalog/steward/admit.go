@@ -149,13 +149,18 @@ func (s *Steward) proposeAdmission(ctx context.Context, c catalog.AdmitNode) (ca
 	if err := s.confirmQuorum(ctx); err != nil {
 		return catalog.Result{}, s.tellToWait(c, err)
 	}
-	repeated := c.Old == c.Generation
-	if err := checkMajorities(s.cfg.Meta.View(), c.ID); err != nil && !repeated {
+	command, err := s.replacementCommand(s.cfg.Meta.View(), c, func(v *catalog.View) error {
+		if c.Old == c.Generation {
+			return nil // The node repeats a request that was granted.
+		}
+		return checkMajorities(v, c.ID)
+	})
+	if err != nil {
 		return catalog.Result{}, s.tellToWait(c, err)
 	}
 
-	// ReplaceNode counts again when it is applied, so two admissions cannot pass on one count.
-	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: c})
+	// The command counts again when it is applied, so two admissions cannot pass on one count.
+	r, err := s.propose(ctx, command)
 	if err == nil && r.Outcome == catalog.RefusedQuorum {
 		err = s.tellToWait(c, noMajorityError(s.cfg.Meta.View(), wire.GroupID(r.Value)))
 	}

@@ -22,6 +22,7 @@
 //	absences.go          which nodes are down, and for how long
 //	successors.go        which nodes have joined in the place of one that is down
 //	deadmembers.go       removing the dead members that hold nothing
+//	fragile.go           ending a new disk's wait for groups with fewer than three replicas
 //	witnesses.go         asking the peers whether they reach a node that is down
 //	zone.go              registering this node's zone
 //	probation.go         which nodes keep failing, and get no leaderships until they stay up

@@ -24,7 +24,8 @@ import (
 // it applies the command, against the replicas that the catalog lists as lost.
 //
 // A refusal with CodeOverloaded is one that may pass, so that the request is worth repeating. A
-// node that is not connected is listed as waiting meanwhile (waiting.go).
+// node that is not connected is listed as waiting meanwhile (waiting.go), and only such a
+// node's wait for a fragile group ends (fragile.go).
 func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceRequest) ([]byte, error) {
 	view := s.cfg.Meta.View()
 	n, known := view.Topology.Find(req.Node)
@@ -66,7 +67,9 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 		Version:    req.Version,
 	}
 	unconfirmed := s.askVoters(ctx, view, req.Node)
-	err := canReplace(view, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica, unconfirmed)
+	command, err := s.replacementCommand(view, admission, func(v *catalog.View) error {
+		return canReplace(v, req.Node, s.cfg.Self, s.alive(), s.cfg.Engine.Replica, unconfirmed)
+	})
 	if err == nil {
 		err = s.confirmQuorum(ctx)
 	}
@@ -74,7 +77,7 @@ func (s *Steward) replace(ctx context.Context, from wire.NodeID, req *replaceReq
 		s.noteWaiting(admission)
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Cause: err, Detail: err.Error()}
 	}
-	r, err := s.propose(ctx, catalog.ReplaceNode{AdmitNode: admission})
+	r, err := s.propose(ctx, command)
 	switch {
 	case err != nil:
 		return nil, err

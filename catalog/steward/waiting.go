@@ -17,8 +17,9 @@ import (
 // An empty data directory does not prove that a node's old one is lost: a volume may not be
 // mounted, or a path may be wrong. So a member admits a new directory in place of an old one only
 // if every group keeps its majority without the old one (ADR 0065). Otherwise the node waits and
-// keeps asking. This file has that rule, and the list of the nodes that wait, from which the status
-// and a recovery learn of them. The list is in memory, because group 0 may have no quorum.
+// keeps asking, for some groups only for a while (fragile.go). This file has that rule, and the
+// list of the nodes that wait, from which the status and a recovery learn of them. The list is in
+// memory, because group 0 may have no quorum.
 
 // waitingList has the last request of each node that this member has told to wait. Its zero value
 // is ready for use, and it is safe for concurrent use.
@@ -30,6 +31,8 @@ type waitingList struct {
 type waitingRequest struct {
 	admission catalog.AdmitNode
 	refusedAt time.Time
+	// heldSince is when only fragile groups were first found to need the old directory, or zero.
+	heldSince time.Time
 }
 
 // Waiting returns, sorted by node, the admissions that this member has lately refused because the
@@ -71,7 +74,13 @@ func (s *Steward) noteWaiting(c catalog.AdmitNode) {
 	if s.waiting.nodes == nil {
 		s.waiting.nodes = map[wire.NodeID]waitingRequest{}
 	}
-	s.waiting.nodes[c.ID] = waitingRequest{c, time.Now()}
+	r := s.waiting.nodes[c.ID]
+	// The time is that of the old directory, so a node that keeps getting new ones loses none.
+	if r.admission.Old != c.Old {
+		r.heldSince = time.Time{}
+	}
+	r.admission, r.refusedAt = c, time.Now()
+	s.waiting.nodes[c.ID] = r
 }
 
 // tellToWait lists the node of c as waiting, and returns the refusal, after which it asks again.

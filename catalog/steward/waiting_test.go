@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
@@ -151,6 +152,96 @@ func TestNodeIsListedOnlyWhileItWaits(t *testing.T) {
 		m.peers[1] = 5
 		if m.lists(1) {
 			t.Error("a node that is back on its directory is listed")
+		}
+	})
+}
+
+// newMemberWithFragileGroup is newMemberOfFive at level 9, where group 1 is a keyspace with as many
+// voters as its replication, and replace-after is a minute.
+func newMemberWithFragileGroup(voters ...wire.NodeID) *memberOfFive {
+	m := newMemberOfFive(voters...)
+	v := &m.meta.view
+	v.Upgraded, v.Finalized = true, level.Version09
+	v.Settings.Replication = 3
+	v.Groups[0].Wishes.ReplaceAfter = 60
+	v.Groups[1].Name, v.Groups[1].Wishes.Replication = "small", uint64(len(voters))
+	return m
+}
+
+// admitsAfter lets node 1 ask every ten seconds, and returns when it is admitted, or 0 for never.
+func (m *memberOfFive) admitsAfter(t *testing.T) time.Duration {
+	t.Helper()
+	for waited := time.Duration(0); waited < 5*time.Minute; waited += 10 * time.Second {
+		if m.admits(t, 1) {
+			return waited
+		}
+		time.Sleep(10 * time.Second)
+	}
+	return 0
+}
+
+func TestOnlyAFragileGroupEndsTheWaitAfterReplaceAfter(t *testing.T) {
+	type ids = []wire.NodeID
+	for name, row := range map[string]struct {
+		voters ids
+		edit   func(*catalog.View)
+		want   time.Duration
+	}{
+		"one replica":  {voters: ids{1}, want: time.Minute},
+		"two replicas": {voters: ids{1, 2}, want: time.Minute},
+		"the cluster's replication": {voters: ids{1}, want: time.Minute, edit: func(v *catalog.View) {
+			v.Settings.Replication, v.Groups[1].Wishes.Replication = 1, 0
+		}},
+		"it is to have three": {voters: ids{1, 2}, edit: func(v *catalog.View) { v.Groups[1].Wishes.Replication = 3 }},
+		"another group needs it": {voters: ids{1}, edit: func(v *catalog.View) {
+			v.Groups = append(v.Groups, catalog.Group{ID: 2, Voters: ids{1, 2, 3}, Lost: ids{2}}.Founded())
+		}},
+		"group 0 needs it": {voters: ids{1}, edit: func(v *catalog.View) {
+			v.Settings.Replication, v.Groups[0].Members.Voters = 1, ids{1, 5}
+		}},
+		"replace-after off": {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Wishes.ReplaceAfter = catalog.Never }},
+		"maintenance":       {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Wishes.Maintenance = ids{1} }},
+		"level 8":           {voters: ids{1}, edit: func(v *catalog.View) { v.Finalized = level.Version08 }},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			m := newMemberWithFragileGroup(row.voters...)
+			if row.edit != nil {
+				row.edit(&m.meta.view)
+			}
+			if got := m.admitsAfter(t); got != row.want {
+				t.Errorf("%s: admitted after %v, want %v", name, got, row.want)
+			}
+			if g := m.meta.View().Groups[1]; g.Hosted(1) != (row.want == 0) {
+				t.Errorf("%s: the lost voters are %v", name, g.Lost)
+			}
+		})
+	}
+}
+
+func TestWaitForAFragileGroupBeginsAgainOnceTheVolumeWasBack(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		m := newMemberWithFragileGroup(1)
+		m.admits(t, 1)
+		time.Sleep(20 * time.Second)
+		m.peers[1] = 5
+		m.forgetOutdatedRequests()
+		delete(m.peers, 1)
+		if got := m.admitsAfter(t); got != time.Minute {
+			t.Errorf("admitted after %v", got)
+		}
+	})
+}
+
+// Node 2 is admitted just before node 1's wait ends, and the two are a majority of group 2.
+func TestLateAdmissionCostsNoOtherGroupItsMajority(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		m := newMemberWithFragileGroup(1)
+		v := &m.meta.view
+		v.Groups = append(v.Groups, catalog.Group{ID: 2, Voters: []wire.NodeID{1, 2, 3}}.Founded())
+		overtaken := false
+		m.meta.beforePropose = func() { overtaken = m.admits(t, 2) }
+		if m.admitsAfter(t) != 0 || !overtaken {
+			t.Errorf("the lost voters are %v, want node 2", m.meta.View().Groups[2].Lost)
 		}
 	})
 }

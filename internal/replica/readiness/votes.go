@@ -107,6 +107,10 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *multiraft.GroupSta
 	self := view.Identity.NodeID
 	votes := g.Members.IsVoter(self)
 	switch {
+	case len(g.Lost) > 0 && 2*view.LostVoters(g) >= len(g.Members.Voters):
+		// The group has lost its majority for good. It rebuilds nothing before it is recovered, and
+		// the other groups need the node meanwhile.
+		return false
 	case votes && slices.Contains(g.Lost, self):
 		// The node is a voter whose replica is lost.
 		return true

@@ -123,7 +123,7 @@ func RecoveryStep(name, command string) (_ phrase.Step, isRecovery bool) {
 		text = mount + "start the nodes that are down; " + CutOffCaution +
 			"; only if all of that is lost for good, make sure that it is off, and run " + command
 	case RecoverLostReplicas:
-		text = "waiting does not help, because most voters have lost their disks: run " + command
+		text = "waiting does not help, because too many voters have lost their disks: run " + command
 	default:
 		return phrase.Step{}, false
 	}

@@ -1,0 +1,35 @@
+package catalog
+
+import "flotilla/raft/wire"
+
+// maxFragileVoters is the most voters that have no majority once one of them is lost.
+const maxFragileVoters = 2
+
+// WithoutFragile returns a copy of s that lacks the fragile groups. Those are the data groups whose
+// own replication cannot outlast one lost disk. A group that is to have three voters and has fewer
+// for now is not fragile, because nobody has accepted that risk for it.
+//
+// ReplaceNodeLate depends on the result, so it must never change between releases.
+func (s *View) WithoutFragile() *View {
+	var others []wire.GroupID
+	for g := range s.Live() {
+		fragile := g.ID != wire.MetadataGroup &&
+			s.ReplicationOf(g) <= maxFragileVoters &&
+			len(g.Members.Voters) <= maxFragileVoters
+		if !fragile {
+			others = append(others, g.ID)
+		}
+	}
+	return s.Only(others)
+}
+
+// ReplaceNodeLate is ReplaceNode for a node that has waited for replace-after. It is not refused
+// for the sake of a fragile group (WithoutFragile), which then has no quorum until it is recovered.
+type ReplaceNodeLate struct{ AdmitNode }
+
+// Append implements Change.
+func (c ReplaceNodeLate) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNodeLate, &c) }
+
+func (c ReplaceNodeLate) apply(s *pendingView, term wire.Term) Result {
+	return c.applyIfQuorumsHold(s, s.WithoutFragile(), term)
+}

@@ -1,0 +1,145 @@
+//go:build integration
+
+package disaster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/replica/aside"
+	"flotilla/internal/status/findings"
+	"flotilla/internal/testutil/testenv"
+)
+
+// withFragileKeyspace creates the keyspace small with the key "kept", sets replace-after to 20
+// seconds, and returns one of its voters and another node.
+func (s *site) withFragileKeyspace(replication int) (voter, other flotilla.NodeID) {
+	s.t.Helper()
+	s.Create("small")
+	admin := s.Node(1).Host.Admin()
+	testenv.Must(s.t, admin.Set(s.ctx, "replace-after", "20s"))
+	testenv.Must(s.t, admin.SetKeyspace(s.ctx, "small", "replication", fmt.Sprint(replication)))
+	s.until("fewer voters", func(context.Context) error {
+		g, _ := s.Node(1).Host.View().FindGroup(s.groupOf("small"))
+		if !g.Settled() || len(g.Voters) != replication {
+			return fmt.Errorf("%+v", g)
+		}
+		voter = g.Voters[0]
+		return nil
+	})
+	s.put(1, "small", "kept")
+	s.withKey()
+	return voter, voter%3 + 1
+}
+
+// awaitOnlySmallWaits waits until the node is ready, and only the keyspace small is unwell. The
+// status must name the command that recovers it.
+func (s *site) awaitOnlySmallWaits(node flotilla.NodeID) {
+	s.t.Helper()
+	s.until("only one keyspace waits", func(ctx context.Context) error {
+		s.reopenSuperseded()
+		host := s.Node(node).Host
+		if health := host.Health(); !host.Serving() || len(health.Rebuilding) > 0 {
+			return fmt.Errorf("the node is not ready: %+v", health)
+		}
+		st, err := s.surveyAt(ctx, node)
+		if err != nil {
+			return err
+		}
+		for _, g := range st.Groups {
+			if (g.State == protocol.GroupOK) == (g.ID == s.groupOf("small")) {
+				return fmt.Errorf("%+v", g)
+			}
+		}
+		if !slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
+			return f.Code == findings.GroupLeaderless.Code && strings.HasSuffix(f.Next, "`flotilla cluster recover`")
+		}) {
+			return fmt.Errorf("%+v", st.Findings)
+		}
+		return nil
+	})
+
+	ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
+	defer cancel()
+	if _, err := pb.NewKVClient(s.Dial(node, "small")).Put(ctx, &pb.PutRequest{Key: []byte("split")}); err == nil {
+		s.t.Error("the keyspace takes a write without its majority")
+	}
+}
+
+// With one replica the keys come from the backup, and with two from the other replica.
+func TestFragileKeyspaceHoldsANodeUpOnlyForReplaceAfter(t *testing.T) {
+	for replication := 1; replication <= 2; replication++ {
+		onSite(t, 3, 0, func(t *testing.T, s *site) {
+			var q disaster.Request
+			if replication == 1 {
+				testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: t.TempDir()}))
+			}
+			lost, other := s.withFragileKeyspace(replication)
+			time.Sleep(15 * time.Second) // the backup gets the key
+			s.unmount(lost)
+			s.awaitWaiting(other, 1)
+			s.awaitOnlySmallWaits(lost)
+
+			s.Kill(other)
+			s.put(lost, "default", "while another node reboots")
+			s.Restart(other)
+			s.awaitOnlySmallWaits(other)
+
+			if replication == 1 {
+				saved := disaster.NewBackup(s.Client(), disaster.BackupOptions{})
+				defer saved.Close()
+				q.Backup = saved
+			}
+			s.recover(q)
+			s.expectKey(lost, "small", "kept")
+			s.put(lost, "small", "later")
+			s.awaitWhole(other)
+		})
+	}
+}
+
+func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
+	onSite(t, 3, 0, func(t *testing.T, s *site) {
+		lost, _ := s.withFragileKeyspace(1)
+		s.unmount(lost)
+		s.awaitOnlySmallWaits(lost)
+
+		s.mount(lost)
+		dir := s.Node(lost).Dir
+		s.until("a folder that is set aside", func(context.Context) error {
+			s.reopenSuperseded()
+			folders, err := aside.List(dir)
+			if err == nil && len(folders) == 0 {
+				err = errors.New("there is none")
+			}
+			return err
+		})
+		s.awaitOnlySmallWaits(lost)
+	})
+}
+
+func TestOlderCopyIsHeldUpOnlyForReplaceAfter(t *testing.T) {
+	onSite(t, 3, 0, func(t *testing.T, s *site) {
+		lost, other := s.withFragileKeyspace(2)
+		s.takeImage(lost)
+		s.put(other, "small", "later")
+		time.Sleep(3 * time.Second) // the peers store how far the node has got
+		s.mount(lost)
+		s.awaitWaiting(other, 1)
+		s.awaitOnlySmallWaits(lost)
+
+		s.recover(disaster.Request{})
+		s.expectKey(lost, "small", "later")
+	})
+}

@@ -244,9 +244,12 @@ func (p *planner) quorumInDoubt(g *plannedGroup) bool {
 	return hasDead && margin <= 0 && margin+2*reachedByOthers > 0
 }
 
-// stalled reports whether the moving group g waits for nodes that are down: it has no majority, or
-// a node that is down is to become a voter.
+// stalled reports whether the moving group g waits for a recovery, or for nodes that are down: it
+// has no majority, or a node that is down is to become a voter.
 func (p *planner) stalled(g *plannedGroup) bool {
+	if len(g.Lost) > 0 && 2*p.v.LostVoters(g.Group) >= len(g.Members.Voters) {
+		return true
+	}
 	awaited := func(n wire.NodeID) bool {
 		node := p.nodeTable.find(n)
 		return node != nil && node.down && !g.Members.IsVoter(n)

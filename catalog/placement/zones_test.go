@@ -304,6 +304,18 @@ func TestMovesToANodeThatIsDownBlockNoOthers(t *testing.T) {
 	}
 }
 
+func TestGroupsThatHaveLostTheirOnlyDiskBlockNoOthers(t *testing.T) {
+	v := zonedCluster(3, "-----", 40)
+	for id := wire.GroupID(1); id <= 10; id++ {
+		v.Groups[id] = group(id, 1, ids{1})
+		v.Groups[id].Wishes.Replication, v.Groups[id].Lost = 1, ids{1}
+	}
+	converge(t, v, placement.Conditions{Down: ids{5}, Overdue: ids{5}})
+	if votesOn(v, 5) > 0 {
+		t.Errorf("the dead node is still wanted in %d groups", votesOn(v, 5))
+	}
+}
+
 func TestShrinkingKeepsTheVotersThatWork(t *testing.T) {
 	v := zonedCluster(5, "aabbc", 10)
 	v.Groups[0].Wishes.Replication = 3

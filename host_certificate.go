@@ -127,7 +127,7 @@ func (h *Host) watchExpiry() {
 		}
 
 		now := time.Now()
-		expiry := h.tls.Current().Expiry()
+		expiry := h.tls.Current().Due(now)
 		level := slog.LevelError
 		wait := expiryCheckInterval
 		if !now.After(expiry.At) {

@@ -92,7 +92,7 @@ func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer
 	// It may be busy, or refuse this client, and runs all the same.
 	var certified atomic.Uint64
 	bc, err := run.client.dialAny(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*bareConn, error) {
-		qc, err := run.client.dialQUIC(ctx, to)
+		qc, err := run.client.dialQUIC(ctx, to, run.client.tls)
 		if err != nil {
 			return nil, err
 		}

@@ -61,6 +61,8 @@ type conn struct {
 		calls  map[uint64]*call
 		lastID uint64
 		err    error
+		// isReplaced says that another connection has taken over, and this one is about to end.
+		isReplaced bool
 		// replies counts the replies received. repliesAtCheck and quietSince belong to
 		// Client.redirectSlowCalls, the goroutine that sets silent. quietSince is when it last
 		// found the connection making progress, and repliesAtCheck is the value of replies at that
@@ -198,6 +200,10 @@ func (c *conn) call(ctx context.Context, g wire.GroupID, q *protocol.Request) (_
 	if err := c.mu.err; err != nil {
 		c.mu.Unlock()
 		return protocol.Reply{}, false, err
+	}
+	if c.mu.isReplaced {
+		c.mu.Unlock()
+		return protocol.Reply{}, false, errReplaced
 	}
 
 	c.mu.lastID++

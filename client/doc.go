@@ -26,6 +26,7 @@
 //
 //	client.go, config.go  Client, Dial and Close; limits.go has the timeouts and bounds
 //	peer.go, conn.go      dialling one address; the calls on one connection
+//	move.go               replacing a connection before the client's certificate ends
 //	routes.go             the map of shards and leaders
 //	view.go, survey.go    one node's routes or status; the reports of all nodes
 //	canvass.go            asking all nodes in reach, before something is given up

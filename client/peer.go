@@ -3,6 +3,8 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -185,6 +187,8 @@ func (c *Client) dial(p *peer) {
 	defer func() {
 		if cn != nil && c.ctx.Err() != nil {
 			cn.fail(ErrClosed) // Close ran before this connection was recorded
+		} else if cn != nil {
+			c.scheduleMove(p, cn)
 		}
 	}()
 
@@ -225,6 +229,8 @@ type bareConn struct {
 	node    wire.NodeID
 	cluster string // the id of the node's cluster; empty if unknown
 	frame   []byte // the buffer of send
+	// shown is the client's certificate, if a new connection might show another. Else it is nil.
+	shown *x509.Certificate
 }
 
 // close ends the connection.
@@ -296,15 +302,21 @@ func (c *Client) dialAny(
 }
 
 func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*bareConn, error) {
-	qc, err := c.dialQUIC(ctx, addr)
+	var shown *x509.Certificate
+	qc, err := c.dialQUIC(ctx, addr, c.observedTLS(&shown))
 	if err != nil {
 		return nil, err
 	}
-	return c.greet(ctx, qc)
+	bc, err := c.greet(ctx, qc)
+	if err != nil {
+		return nil, err
+	}
+	bc.shown = shown
+	return bc, nil
 }
 
-func (c *Client) dialQUIC(ctx context.Context, addr *net.UDPAddr) (*quic.Conn, error) {
-	return c.transport.Dial(ctx, addr, c.tls, quicsock.Config(quic.Config{
+func (c *Client) dialQUIC(ctx context.Context, addr *net.UDPAddr, conf *tls.Config) (*quic.Conn, error) {
+	return c.transport.Dial(ctx, addr, conf, quicsock.Config(quic.Config{
 		MaxIdleTimeout: idleTimeout, KeepAlivePeriod: keepAlive, HandshakeIdleTimeout: dialTimeout,
 		MaxIncomingStreams: -1, MaxIncomingUniStreams: -1,
 	}))

@@ -60,6 +60,8 @@ type clientConn struct {
 	leaf   *x509.Certificate
 	serial string
 	rights pki.Rights
+	// recordedAt is when leaf was last recorded as in use. Only the reader of requests uses it.
+	recordedAt time.Time
 	// rejectOnce makes sure that a refusal of the connection is counted and logged once.
 	rejectOnce sync.Once
 }
@@ -248,6 +250,7 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // only if the connection must end.
 func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
+	c.recordCertificate()
 	// If this node is too old to know a command, say so before checking the rights. Otherwise the
 	// client would be told that it lacks a right, although a newer node might let it run the
 	// command.

@@ -27,6 +27,7 @@
 //	kvgroups.go      keeping commands of package kv away from other machines
 //	rights.go        what restricted certificates may do
 //	revoke.go        revoked certificates, and a node that is cut off
+//	clientcerts.go   client certificates that are due for renewal
 //	audit.go         the lines of the audit log
 //
 // The native protocol:

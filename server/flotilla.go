@@ -250,7 +250,7 @@ func (n node) Health() Health {
 	}
 	health := n.host.Health()
 	replicas := n.host.AwakeReplicas()
-	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
+	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Due(time.Now()), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
 		// If the health check of the replicas passes, also check that none of them has failed

@@ -15,6 +15,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/util/certlife"
 	"flotilla/raft/wire"
 )
 
@@ -49,8 +50,12 @@ func (s *Server) routes() http.Handler {
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
+		moveInTime(w, r)
 		if !isPublic(r) && !s.authorize(w, r, tokenHash) {
 			return
+		}
+		if leafOf(r.TLS) != nil {
+			s.recordCertificate(r.TLS, r.RemoteAddr, certlife.Connected(r.Context()))
 		}
 		// A node that has been out of contact with the cluster for too long refuses the requests
 		// that would show data.

@@ -53,10 +53,10 @@ func (n node) report() *protocol.Status {
 	reached := n.host.Reached()
 	health := n.host.Health()
 	disk := n.host.DiskUsage()
-	expiry := n.host.TLS().Current().Expiry()
+	credentials := n.host.TLS().Current()
 	transport := n.host.Stats().Transport
 	s := n.statusOf(hostStatus)
-	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now(), keyspaceNamesIn(view))
+	s.Findings = findingsOf(s.Node, health, disk.Free, credentials.Due(time.Now()), time.Now(), keyspaceNamesIn(view))
 	// Add the findings on the placement of replicas, on the network, on peers that keep failing,
 	// and on new replicas that are slow to catch up.
 	s.Findings = slices.Concat(
@@ -81,7 +81,7 @@ func (n node) report() *protocol.Status {
 	s.Findings = append(s.Findings, headroom.Findings(headroom.OfCluster(view, time.Now())...)...)
 	s.Verdict = survey.Verdict(s.Findings)
 	addNodeDetails(s, view, reached, &protocol.NodeReport{
-		CertificateExpires: expiry.At.UTC(),
+		CertificateExpires: credentials.Expiry().At.UTC(),
 		DiskUsedBytes:      disk.Total(),
 		DiskFreeBytes:      disk.Free,
 	})
@@ -363,7 +363,7 @@ func (f *nodeFindings) addReplicas(h *flotilla.Health, free int64, nameOf func(w
 // addCertificate reports a certificate that has expired, or soon will.
 func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 	renew := phrase.Next("renew_certificate",
-		fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, and send SIGHUP there", f.self),
+		fmt.Sprintf("issue a new one with `flotilla cert node` or at your CA service, copy it to node %d, and send SIGHUP there", f.self),
 		fmt.Sprint("node ", f.self))
 	// It is the CA's certificate that expires first, and not the node's own.
 	if expiry.Authority {

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/bundle"
+	"flotilla/internal/status/diagnose"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/fair"
 	"flotilla/raft/wire"
@@ -149,6 +150,9 @@ type Server struct {
 	contact *certauth.Contact
 	// bundle answers requests for a debug bundle. It is nil unless New has made the Server.
 	bundle *bundle.Source
+
+	// certificates remembers the client certificates in use that expire soon.
+	certificates diagnose.Certificates
 
 	// wholeChecks limits the rate of the surveys that /readyz?whole causes.
 	wholeChecks wholeChecks

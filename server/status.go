@@ -126,6 +126,7 @@ func (s *Server) report() *protocol.Status {
 	}
 
 	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node, st.Keyspaces), s.auditFindings(st.Node))
+	st.Findings = append(st.Findings, s.clientCertificateFindings(st.Node)...)
 	st.Verdict = survey.Verdict(st.Findings)
 	// Add the number and the latency of this node's writes in each recent second.
 	for _, x := range s.metrics.recentWrites.Before(time.Now()) {

@@ -199,6 +199,19 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'flotilla_certificate_expiry_seconds{instance="bad"}', values: 1900+0x30}
+      - {series: 'flotilla_certificate_warning_seconds{instance="bad"}', values: 1500+0x30}
+      - {series: 'flotilla_certificate_critical_seconds{instance="bad"}', values: 1700+0x30}
+      # Each scrape finds a certificate that is renewed before the next one.
+      - {series: 'flotilla_certificate_expiry_seconds{instance="renewed"}', values: 65+60x30}
+      - {series: 'flotilla_certificate_warning_seconds{instance="renewed"}', values: 20+60x30}
+      - {series: 'flotilla_certificate_critical_seconds{instance="renewed"}', values: 42+60x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname=~"FlotillaCertificateEnding.*",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 2}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_client_certificates_ending{cluster="bad",instance="1"}', values: 1+0x30}
       - {series: 'flotilla_client_certificates_ending{cluster="bad",instance="2"}', values: 2+0x30}
       - {series: 'flotilla_client_certificates_ending{cluster="renewed",instance="3"}', values: 1+0x20 0+0x9}

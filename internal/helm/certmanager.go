@@ -43,8 +43,8 @@ func (m certManager) ensure(ctx context.Context, c certificate) error {
 		"uris":           []string{c.uri()}, "usages": []string{"digital signature", "client auth"},
 		"subject":    map[string]any{"organizationalUnits": []string{"flotilla"}},
 		"privateKey": map[string]any{"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
-		// Renew at half of the validity. By default, cert-manager renews a certificate of 90 days
-		// with 30 days left, which is just when the nodes begin to warn.
+		// Renew at half of the validity. That leaves time for a failed renewal to be repeated
+		// before the nodes warn, in the last quarter.
 		"duration": r.Validity.String(), "renewBefore": (r.Validity / 2).String(),
 	}
 	if c.name.Role == pki.RoleNode {

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/internal/sys/httplimit"
 	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/util/certlife"
 )
 
 // The limits of the HTTP server.
@@ -49,6 +50,7 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 		WriteTimeout:      writeTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
+		ConnContext:       certlife.NoteConnection,
 		ErrorLog:          log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLogInterval}}, "", 0),
 	}
 	// HTTP may use at most an eighth of the process's file descriptors. httplimit.Apply enforces

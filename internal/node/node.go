@@ -228,6 +228,11 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		return err
 	}
 	n.Host, n.native = service.Host, service.Server
+	if cfg.EtcdListener == nil { // Otherwise the etcd port's server exports this gauge.
+		registry.MustRegister(prometheus.NewGaugeFunc(
+			prometheus.GaugeOpts{Name: diagnose.OverdueMetric, Help: diagnose.OverdueHelp},
+			func() float64 { return float64(n.native.OverdueCertificates()) }))
+	}
 	return nil
 }
 
@@ -243,6 +248,10 @@ func (n *Node) serveEtcd(cfg Config) error {
 		c.Wrote = n.native.Wrote
 		c.Read = n.native.Read
 		c.Refused = n.native.Refused
+	}
+
+	if n.native != nil {
+		c.OverdueElsewhere = n.native.OverdueCertificates
 	}
 
 	c.Links = n.Links()

@@ -80,7 +80,7 @@ var faultTable = [...]struct{ text, next string }{
 	},
 	FaultExpired: {
 		"certificate expired",
-		"issue a new one with `flotilla cert`, copy it here, send SIGHUP",
+		"issue a new one with `flotilla cert` or at your CA service, copy it here, send SIGHUP",
 	},
 	FaultNotYetValid: {
 		"certificate not valid yet",

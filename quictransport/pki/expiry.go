@@ -6,14 +6,16 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"flotilla/internal/util/certlife"
 )
 
-// WarnBefore is how long before credentials expire a warning about them begins. If a monthly
-// renewal works, they never come that close to their expiry.
-const WarnBefore = 30 * 24 * time.Hour
+// WarnBefore is the longest time for which the expiry of credentials is warned of. A certificate
+// that lives less than four times as long is warned of in the last quarter of its life.
+const WarnBefore = certlife.MaxWarning
 
 // renewCA is the advice for an operator whose CA expires.
-const renewCA = "make a new CA with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
+const renewCA = "make a new CA with `flotilla cert init` or at your CA service, add it to every ca.crt, issue new certificates, send SIGHUP"
 
 // Expiry says when a set of credentials expires (At), and whose they are (Holder).
 type Expiry struct {
@@ -22,30 +24,56 @@ type Expiry struct {
 	// Authority is true if the CA that signed the holder's certificate expires before the
 	// certificate does.
 	Authority bool
+	// Issued is when the life of the expiring certificate began. If it is zero, the life counts as
+	// long.
+	Issued time.Time
 }
+
+func (e Expiry) life() certlife.Life { return certlife.Life{Begins: e.Issued, Ends: e.At} }
 
 // Expiry returns the time at which others stop accepting c. That is when its certificate expires,
 // or earlier if its chain to a trusted CA expires first. A chain is valid until the first of its
 // certificates expires. If there are several chains, the one that lasts longest counts.
 func (c *Credentials) Expiry() Expiry {
-	var chainsEnd time.Time
+	return slices.MinFunc(c.Expiries(), func(a, b Expiry) int { return a.At.Compare(b.At) })
+}
+
+// Expiries returns the expiry of c's certificate, and then that of each CA in its chain.
+func (c *Credentials) Expiries() []Expiry {
+	var longest []*x509.Certificate
 	for _, chain := range c.verifiedChains {
-		if end := slices.MinFunc(chain, byEnd).NotAfter; end.After(chainsEnd) {
-			chainsEnd = end
+		if longest == nil || byEnd(slices.MinFunc(chain, byEnd), slices.MinFunc(longest, byEnd)) > 0 {
+			longest = chain
 		}
 	}
-	if !chainsEnd.IsZero() && chainsEnd.Before(c.Expires()) {
-		return Expiry{At: chainsEnd, Holder: c.Name, Authority: true}
+
+	leaf := certlife.Of(c.Certificate.Leaf)
+	all := []Expiry{{At: leaf.Ends, Holder: c.Name, Issued: leaf.Begins}}
+	for _, ca := range longest[min(1, len(longest)):] {
+		all = append(all, Expiry{At: ca.NotAfter, Holder: c.Name, Authority: true, Issued: ca.NotBefore})
 	}
-	return Expiry{At: c.Expires(), Holder: c.Name}
+	return all
+}
+
+// Due returns the expiry to warn of at the time now. It is the earliest of those whose warning has
+// begun, or c.Expiry() if none has. So a CA is warned of in time, although the short certificates
+// that it signs all end before it.
+func (c *Credentials) Due(now time.Time) Expiry {
+	due := slices.DeleteFunc(c.Expiries(), func(e Expiry) bool { return e.Warning(now) == "" })
+	if len(due) == 0 {
+		return c.Expiry()
+	}
+	// If a certificate ends together with its CA, name the CA, since a renewal would not help.
+	slices.Reverse(due)
+	return slices.MinFunc(due, func(a, b Expiry) int { return a.At.Compare(b.At) })
 }
 
 func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// Warning returns a sentence that says whose certificate expires, and when. It returns "" while the
-// expiry is more than WarnBefore away.
+// Warning returns a sentence that says whose certificate expires, and when. It returns "" before the
+// last quarter of the certificate's life, and while the expiry is more than WarnBefore away.
 func (e Expiry) Warning(now time.Time) string {
-	if e.At.Sub(now) > WarnBefore {
+	if now.Before(e.life().Warning()) {
 		return ""
 	}
 	what := "the certificate of " + e.Holder.holder()
@@ -114,7 +142,7 @@ func remoteChainError(err error, chain []*x509.Certificate) *Error {
 	e.Detail = "the one shown by " + who
 	switch e.Fault {
 	case FaultExpired:
-		e.advice = "issue a new certificate for " + who + " with `flotilla cert`, copy it there, send SIGHUP there"
+		e.advice = "issue a new certificate for " + who + " with `flotilla cert` or at your CA service, copy it there, send SIGHUP there"
 	case FaultNotYetValid:
 		e.advice = "check the clocks of this machine and of the one that issued the certificate of " + who
 	}

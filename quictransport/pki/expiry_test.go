@@ -38,7 +38,7 @@ func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
 }
 
 func TestExpiryWarning(t *testing.T) {
-	e := source(t, newCA(t), NodeName("alpha", 7), NodeValidity).Current().Expiry()
+	e := source(t, newCA(t), NodeName("alpha", 7), 5*WarnBefore).Current().Expiry()
 	for left, want := range map[time.Duration]string{
 		WarnBefore + time.Second: "",
 		WarnBefore:               "the certificate of node 7 expires",
@@ -47,6 +47,27 @@ func TestExpiryWarning(t *testing.T) {
 		if got, _, _ := strings.Cut(e.Warning(e.At.Add(-left)), " on "); got != want {
 			t.Errorf("%v before the end: %q, want %q", left, got, want)
 		}
+	}
+}
+
+func TestAShortCertificateIsWarnedOfInItsLastQuarter(t *testing.T) {
+	for _, life := range []time.Duration{2 * time.Minute, 24 * time.Hour, 7 * 24 * time.Hour, NodeValidity} {
+		e := source(t, newCA(t), NodeName("alpha", 7), life).Current().Expiry()
+		if early := e.Warning(e.At.Add(-life/4 - time.Second)); early != "" {
+			t.Errorf("a life of %v warns early: %s", life, early)
+		}
+		if e.Warning(e.At.Add(-life/4+time.Second)) == "" {
+			t.Errorf("a life of %v does not warn in its last quarter", life)
+		}
+	}
+}
+
+func TestACAIsWarnedOfAlthoughItsCertificatesEndFirst(t *testing.T) {
+	c := must(must(newCA(t).IssueNode("alpha", 7, nil, time.Hour)).Credentials())
+	c.CAs[0].NotBefore = time.Now().Add(-CAValidity)
+	c.CAs[0].NotAfter = time.Now().Add(WarnBefore / 2)
+	if c.Expiry().Authority || !c.Due(time.Now()).Authority {
+		t.Errorf("the first to expire is %+v, and due is %+v", c.Expiry(), c.Due(time.Now()))
 	}
 }
 

@@ -1,6 +1,10 @@
 package pki
 
-import "time"
+import (
+	"time"
+
+	"flotilla/internal/util/certlife"
+)
 
 // Limits and lifetimes, each with its reason.
 const (
@@ -12,7 +16,7 @@ const (
 	// backdate is how long before its issue a certificate becomes valid, so that it works
 	// immediately on machines whose clocks are behind the CA's. IssuedAt relies on it for the
 	// certificates of older versions too, so it never changes.
-	backdate = time.Hour
+	backdate = certlife.Backdate
 	// maxFile bounds what is read of one PEM file: a bundle of a hundred CAs fits.
 	maxFile = 256 << 10
 	// maxClusterName is the greatest length of a cluster's name. A certificate carries that name as

@@ -65,13 +65,23 @@ func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, rol
 
 // DialNode returns the configuration for dialling the node id with the given protocol. The
 // handshake fails if another node answers. If id is NoNode, any node of the cluster is accepted.
+//
+// The configuration may be kept. After a reload, its handshakes use the new credentials.
 func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
-	c := s.Current()
-	conf := c.baseConfig(protocol)
+	first := s.Current()
+	conf := first.baseConfig(protocol)
+	conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		pairs := conf.Certificates
+		if c := s.Current(); c != first {
+			pairs = []tls.Certificate{c.Certificate}
+		}
+		return chooseCertificate(request, pairs), nil
+	}
 	// The standard check needs a host name, but a node's identity does not depend on its address.
 	// So VerifyConnection, which runs on every handshake, checks the chain and the name instead.
 	conf.InsecureSkipVerify = true
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
+		c := s.Current()
 		name, err := c.verify(cs, x509.ExtKeyUsageServerAuth)
 		if err != nil {
 			return err
@@ -83,6 +93,17 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 		return matchName(name, want, "")
 	}
 	return conf
+}
+
+// chooseCertificate chooses among pairs as crypto/tls does among those of a configuration. The
+// empty certificate tells it to show none.
+func chooseCertificate(request *tls.CertificateRequestInfo, pairs []tls.Certificate) *tls.Certificate {
+	for i := range pairs {
+		if request.SupportsCertificate(&pairs[i]) == nil {
+			return &pairs[i]
+		}
+	}
+	return &tls.Certificate{}
 }
 
 // HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate. If

@@ -101,8 +101,12 @@ func (l *listener) countNewConn(c *conn) error {
 	return l.moveToScope(c, limitScope{sharesLimit: !c.rights.All(), keyspace: c.rights.Keyspace})
 }
 
-// disconnectAt arranges for the connection to be closed at time t, unless it has ended before.
+// disconnectAt arranges for the connection to be closed at time t, unless it has ended before. A
+// client with a certificate is moved to a new connection in time.
 func (c *conn) disconnectAt(t time.Time) {
+	if c.certificate != nil {
+		c.scheduleMove(t)
+	}
 	timer := time.AfterFunc(time.Until(t), c.disconnect)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }

@@ -10,8 +10,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/phrase"
-	"flotilla/quictransport/pki"
 )
 
 // serverCertificates are those that a node has at one moment.
@@ -97,11 +97,9 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// renewalOverdue reports whether a server certificate expires within the period pki.WarnBefore, and
-// is also in the last quarter of its lifetime. Without the second condition, a short-lived
-// certificate would always be overdue.
+// renewalOverdue reports whether a server certificate is overdue for renewal.
 func renewalOverdue(leaf *x509.Certificate) bool {
-	return time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4)
+	return time.Now().After(certlife.Of(leaf).Warning())
 }
 
 // Findings returns this server's warnings for the cluster's status. Each has a text, and advice for

@@ -16,14 +16,9 @@ import (
 	"flotilla/internal/util/phrase"
 )
 
-const (
-	// ownBackdate is how far package pki backdates the start of a certificate that it issues. That
-	// hour does not count as a part of the certificate's lifetime.
-	ownBackdate = time.Hour
-	// maxExpirySeries is the maximum number of keyspaces for which the metrics show when a client
-	// certificate expires. There is a limit because each of them takes a time series.
-	maxExpirySeries = 100
-)
+// maxExpirySeries is the maximum number of keyspaces for which the metrics show when a client
+// certificate expires. There is a limit because each of them takes a time series.
+const maxExpirySeries = 100
 
 // recordCertificate notes the client certificate (c.leaf) of a connection that has just been
 // checked, so that the node can warn before the certificate expires.
@@ -41,33 +36,14 @@ func (l *listener) recordCertificate(c *conn) {
 		return
 	}
 	host, _ := c.remote()
-	serial := c.leaf.SerialNumber.Text(16)
 	if c.refusal != nil {
 		// The client was rejected. If its certificate is already listed and has expired, this keeps
 		// it in the list while the client goes on trying.
-		l.certificates.Refused(serial, host)
+		l.certificates.Refused(c.leaf.SerialNumber.Text(16), host)
 		return
 	}
 
-	use := &diagnose.Use{
-		Name:      c.leaf.Subject.CommonName,
-		Serial:    serial,
-		Host:      host,
-		Issued:    c.leaf.NotBefore,
-		Ends:      c.expires,
-		Connected: time.Now(),
-	}
-	if use.Name == "" {
-		use.Name = c.leaf.Subject.String()
-	}
-
-	// If flotilla has issued the certificate, its lifetime began an hour after NotBefore. Keep
-	// NotBefore if that would put the beginning in the future.
-	issued := use.Issued.Add(ownBackdate)
-	if c.credential.kind == ownCertificate && !issued.After(use.Connected) {
-		use.Issued = issued
-	}
-	c.certificate = use
+	c.certificate = new(diagnose.NewUse(c.leaf, c.expires, host, time.Now()))
 }
 
 // certificateUse returns c.certificate with its keyspace filled in. That is the keyspace that c has
@@ -101,12 +77,14 @@ func (l *listener) expiringCertificates() []diagnose.Certificate {
 		}
 	}
 	l.mu.Unlock()
-	// Leave out the certificates of keyspaces that have been deleted.
 	view := l.view()
-	return slices.DeleteFunc(l.certificates.Expiring(open), func(c diagnose.Certificate) bool {
-		_, exists := view.Keyspace(c.Keyspace)
-		return !exists && c.Keyspace != ""
+	l.certificates.Forget(func(u *diagnose.Use) bool { return certauth.IsShutOut(view, u.Keyspace, u.Leaf) })
+	// A revocation closes the open connections, but the deletion of a keyspace does not.
+	open = slices.DeleteFunc(open, func(u diagnose.Use) bool {
+		_, exists := view.Keyspace(u.Keyspace)
+		return !exists && u.Keyspace != ""
 	})
+	return l.certificates.Expiring(open)
 }
 
 // overdueCertificates returns, for each keyspace, the overdue certificate that expires first,
@@ -170,9 +148,7 @@ func (s *Server) Collector() prometheus.Collector {
 		server: s,
 		slow: prometheus.NewDesc("flotilla_slow_requests_total",
 			"Requests of etcd clients that have exceeded --etcd-slow-request-threshold or timed out.", nil, nil),
-		ending: prometheus.NewDesc("flotilla_client_certificates_ending",
-			"Client certificates in use at the etcd port that are in the last quarter of their lifetime and expire within 30 days.",
-			nil, nil),
+		ending: prometheus.NewDesc(diagnose.OverdueMetric, diagnose.OverdueHelp, nil, nil),
 		expiry: prometheus.NewDesc("flotilla_client_certificate_expiry_seconds",
 			"Unix time at which a keyspace's first client certificate that is due for renewal expires, for the 100 earliest keyspaces.",
 			[]string{"keyspace"}, nil),
@@ -195,6 +171,9 @@ func (c *clientCollector) Describe(ch chan<- *prometheus.Desc) {
 func (c *clientCollector) Collect(ch chan<- prometheus.Metric) {
 	defer c.server.guard.Recover(guard.NoGroup, "the metrics", nil)
 	earliest, count := c.server.listener.overdueCertificates()
+	if elsewhere := c.server.cfg.OverdueElsewhere; elsewhere != nil {
+		count += elsewhere()
+	}
 	ch <- prometheus.MustNewConstMetric(c.slow, prometheus.CounterValue, float64(c.server.recorder.SlowRequests()))
 	ch <- prometheus.MustNewConstMetric(c.ending, prometheus.GaugeValue, float64(count))
 	for _, cert := range earliest[:min(len(earliest), maxExpirySeries)] {

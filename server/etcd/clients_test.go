@@ -138,7 +138,7 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 	})
 }
 
-func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
+func TestAClientsExpiringCertificateIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ca := etcdtest.NewAuthority(t, "theirs")
@@ -153,9 +153,9 @@ func TestAnIdleClientsExpiringCertificateIsReported(t *testing.T) {
 		old := connect()
 		wantNotice(t, c, "")
 		time.Sleep(16 * time.Second)
-		wantNotice(t, c, "a client of keyspace default uses node 1 with a certificate that expires")
-		// it comes back with the same certificate, and is not disconnected again
+		wantNotice(t, c, "") // It was sent away, and may have renewed its certificate.
 		wantError(t, tryPut(t.Context(), old, "k", "v"), nil)
+		wantNotice(t, c, "a client of keyspace default uses node 1 with a certificate that expires")
 		time.Sleep(time.Second)
 		got := reportOn(t, c, 1).Certificates
 		if len(got) != 1 || got[0].Name != "app" || !got[0].Overdue || got[0].Connections != 1 {

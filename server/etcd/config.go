@@ -63,6 +63,10 @@ type Config struct {
 	// They can be set to the methods of server.Server with the same names. They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
+	// OverdueElsewhere, if set, returns the number of client certificates that are due for renewal
+	// at the node's other ports, for the metrics. It can be set to
+	// server.Server.OverdueCertificates.
+	OverdueElsewhere func() int
 	// Logger logs slow requests, refused connections, and clients whose access is set up wrongly.
 	// If it is nil, nothing is logged.
 	Logger *slog.Logger

@@ -174,7 +174,8 @@
 //	clients.go        recording the busiest clients and the slow requests
 //	requestkind.go    the kind and the range of a request, for those records
 //	clientcerts.go    client certificates that expire soon: the finding and the metrics
-//	certrecheck.go    having a client reconnect, to see whether its certificate was renewed
+//	move.go           moving a client to a new connection before its certificate ends
+//	goaway.go         the frame of HTTP/2 that sends it away
 //	browse.go         the status page's browser of keys
 //	httpcaller.go     mapping its HTTP caller to a client of the etcd port
 //	audit.go          the lines of the audit log

@@ -179,6 +179,11 @@ func (l *listener) route(raw net.Conn) {
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw)))
 	}
 
+	if c.certificate != nil && string(c.peeked) == http2Start {
+		c.goAway = &goAwayConn{Conn: c.Conn}
+		c.Conn = c.goAway
+	}
+
 	err = l.endHandshake(c, err)
 	if c.refusal != nil {
 		c.auditRefusal(c.refusal)
@@ -198,10 +203,8 @@ func (l *listener) route(raw net.Conn) {
 		l.rejected.put(c)
 	case c.onlyGRPC():
 		// windowPings wraps the connection to delay the answers to an idle client's pings, which
-		// saves system calls. scheduleRecheck makes the client reconnect shortly before this node
-		// would warn that its certificate expires soon.
+		// saves system calls.
 		c.Conn = &windowPings{Conn: c.Conn}
-		c.scheduleRecheck()
 		l.grpc.put(c)
 	default:
 		l.http.put(c)
@@ -285,6 +288,8 @@ type conn struct {
 	expires time.Time
 	// certificate describes leaf for diagnoses. It is nil unless leaf was accepted.
 	certificate *diagnose.Use
+	// goAway can send the client away. It is nil without such a certificate, and for HTTP/1.
+	goAway *goAwayConn
 
 	// The following fields cache the keyspace, the host name and the token that the latest request
 	// has looked up. A request uses a cached value only if it asks for the same thing, so
@@ -305,6 +310,10 @@ type conn struct {
 	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
+	// watches counts the streams of watches in progress.
+	watches atomic.Int32
+	// isSentAway says that the client is to begin its further calls on a new connection.
+	isSentAway atomic.Bool
 	// wrote says that a write was answered on this connection. From then on, its serializable reads
 	// do not fall back on a replica that is cut off from the leader, and so might lack that write.
 	wrote atomic.Bool

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/status/headroom"
+	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/latency"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
@@ -43,6 +44,9 @@ type scrape struct {
 	// firstExpiry says when the certificate or its CA expires, whichever is sooner. Its field
 	// Authority is set if that is the CA.
 	firstExpiry pki.Expiry
+	// warning and alarm are the first times at which the certificate or a CA is overdue, and at
+	// which that is urgent.
+	warning, alarm time.Time
 	// underReplicated counts the cluster's groups that have fewer working voters than they should.
 	underReplicated int
 	level           level.Level
@@ -91,6 +95,15 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 		behind: countBehind(c.host.NodeID(), awake),
 		limits: headroom.OfCluster(view, time.Now()),
 	}
+	for i, e := range credentials.Expiries() {
+		life := certlife.Life{Begins: e.Issued, Ends: e.At}
+		if i == 0 || life.Warning().Before(r.warning) {
+			r.warning = life.Warning()
+		}
+		if i == 0 || life.Alarm().Before(r.alarm) {
+			r.alarm = life.Alarm()
+		}
+	}
 	r.collect(ch)
 }
 
@@ -123,6 +136,12 @@ func (r *scrape) collect(ch chan<- prometheus.Metric) {
 	gauge("upgrade_top_level", "The highest upgrade level that this node knows.", float64(level.Top))
 	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.",
 		float64(r.certificateExpiry.Unix()))
+	gauge("certificate_warning_seconds",
+		"Unix time from which the node's certificate or its CA is due for renewal: the last quarter of its lifetime, but at most 30 days.",
+		float64(r.warning.Unix()))
+	gauge("certificate_critical_seconds",
+		"Unix time from which that renewal is urgent: the last eighth of the lifetime, but at most three days.",
+		float64(r.alarm.Unix()))
 	if r.firstExpiry.Authority {
 		gauge(
 			"authority_expiry_seconds",

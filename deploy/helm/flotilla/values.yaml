@@ -59,7 +59,7 @@ controller:
   # How much history a resource keeps if neither it nor the cluster sets compaction: a duration, "10000 revisions", or off.
   # Kamaji needs it, because it switches the API server's own compaction off.
   compaction: 1h
-  # How long the resources' certificates are valid, such as 720h. The default is certificates.validityDays.
+  # How long the resources' certificates are valid, such as 30d. The default is certificates.validityDays.
   validity: ""
   # The HOST:PORT that tenants are told to dial, if it is not the Service. Add HOST to certificates.hosts.
   address: ""
@@ -103,7 +103,7 @@ certificates:
   # Below 21, the controller renews after a third of this time.
   validityDays: 90
   # The controller renews the release's certificates every week. Without it, or with another schedule here, a CronJob does.
-  # That must be more often than every validityDays - 30, or the nodes warn.
+  # That must happen within three quarters of validityDays, or the nodes may warn.
   renewSchedule: "17 3 * * 0"
   # With a name, this issuer of cert-manager makes and renews the certificates. It must sign URIs and put ca.crt into the Secrets,
   # as a CA issuer does. With the controller it must allow *.NAMESPACE.svc, for shards. Keyspace resources have CAs of their own.

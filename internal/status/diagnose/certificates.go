@@ -1,9 +1,19 @@
 package diagnose
 
 import (
+	"cmp"
+	"crypto/x509"
 	"slices"
 	"sync"
 	"time"
+
+	"flotilla/internal/util/certlife"
+)
+
+// OverdueMetric is the name of the gauge of overdue certificates, and OverdueHelp its description.
+const (
+	OverdueMetric = "flotilla_client_certificates_ending"
+	OverdueHelp   = "Client certificates in use at any port that are in the last quarter of their lifetime and expire within 30 days."
 )
 
 // Use records that one connection has presented a verified client certificate. Name is the
@@ -16,23 +26,38 @@ type Use struct {
 	Issued, Ends time.Time
 	// Connected is when the connection was opened.
 	Connected time.Time
+	// Leaf is the certificate itself, which may be revoked later.
+	Leaf *x509.Certificate
+}
+
+// NewUse describes a connection with the certificate leaf, which is accepted until ends.
+func NewUse(leaf *x509.Certificate, ends time.Time, host string, connected time.Time) Use {
+	return Use{
+		Name:      cmp.Or(leaf.Subject.CommonName, leaf.Subject.String()),
+		Serial:    leaf.SerialNumber.Text(16),
+		Host:      host,
+		Issued:    certlife.Of(leaf).Begins,
+		Ends:      ends,
+		Connected: connected,
+		Leaf:      leaf,
+	}
 }
 
 // expiresSoon reports whether ends is less than expiryHorizon (30 days) away. Only a certificate
 // that expires so soon is listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
-// WarningBegins returns the time from which the certificate is overdue for renewal. That is the
-// start of the last quarter of its lifetime, but at most expiryHorizon before it expires. Automatic
-// renewal usually comes after two thirds of the lifetime, so a certificate that is renewed in time
-// is never overdue.
-func (u *Use) WarningBegins() time.Time {
-	return u.Ends.Add(-min(u.Ends.Sub(u.Issued)/4, expiryHorizon))
+func (u *Use) life() certlife.Life { return certlife.Life{Begins: u.Issued, Ends: u.Ends} }
+
+// overdue reports whether the client should have renewed its certificate by now, and has not. A
+// connection from before the recheck does not show that. Its client was sent away, and shows its
+// present certificate on the next connection.
+func (u *Use) overdue() bool {
+	life := u.life()
+	return time.Now().After(life.Warning()) && !u.Connected.Before(life.Recheck())
 }
 
-func (u *Use) overdue() bool { return time.Now().After(u.WarningBegins()) }
-
-func (u *Use) certificate(connections int64) Certificate {
+func (u *Use) certificate(connections int64, overdue bool) Certificate {
 	return Certificate{
 		Keyspace:    u.Keyspace,
 		Name:        u.Name,
@@ -40,7 +65,7 @@ func (u *Use) certificate(connections int64) Certificate {
 		Host:        u.Host,
 		EndsUnixMS:  u.Ends.UnixMilli(),
 		Connections: connections,
-		Overdue:     u.overdue(),
+		Overdue:     overdue,
 	}
 }
 
@@ -70,6 +95,9 @@ type Certificates struct {
 type closedUse struct {
 	Use
 	lastSeen time.Time
+	// wasOverdue says that the certificate was used while it was overdue. One that was last used
+	// before that raises no warning, because its client may have renewed it, or have left.
+	wasOverdue bool
 	// renewedAt is when the host connected with a newer certificate of the same name, or zero.
 	// shared says that the old certificate has connected again after that, so that another client
 	// must be using it.
@@ -79,7 +107,7 @@ type closedUse struct {
 
 func (u *closedUse) renewed() bool { return !u.renewedAt.IsZero() }
 
-// Closed records a connection that has ended.
+// Closed records a connection that has ended, or a single request.
 func (c *Certificates) Closed(u Use) {
 	u.makePrintable()
 	c.mu.Lock()
@@ -93,6 +121,7 @@ func (c *Certificates) Closed(u Use) {
 	for _, old := range c.closed[u.Keyspace] {
 		if old.Serial == u.Serial && old.Host == u.Host && old.Ends.Equal(u.Ends) {
 			old.lastSeen = time.Now()
+			old.wasOverdue = old.wasOverdue || u.overdue()
 			if old.renewed() && u.Connected.After(old.renewedAt) {
 				old.shared = true
 			}
@@ -116,7 +145,8 @@ func (c *Certificates) remember(u Use) {
 		if c.closed == nil {
 			c.closed = map[string][]*closedUse{}
 		}
-		c.closed[u.Keyspace] = append(c.closed[u.Keyspace], &closedUse{Use: u, lastSeen: time.Now()})
+		remembered := &closedUse{Use: u, lastSeen: time.Now(), wasOverdue: u.overdue()}
+		c.closed[u.Keyspace] = append(c.closed[u.Keyspace], remembered)
 		c.count++
 	}
 }
@@ -132,6 +162,7 @@ func (c *Certificates) Refused(serial, host string) {
 		for _, old := range list {
 			if old.Serial == serial && old.Host == host && time.Until(old.Ends) <= 0 {
 				old.lastSeen = time.Now()
+				old.wasOverdue = true
 				old.shared = old.renewed()
 			}
 		}
@@ -152,7 +183,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 			c.recordRenewal(&u)
 		}
 		if soon {
-			list = append(list, u.certificate(1))
+			list = append(list, u.certificate(1, u.overdue()))
 		}
 	}
 
@@ -160,7 +191,7 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 		c.expire(keyspace)
 		for _, old := range c.closed[keyspace] {
 			if !old.renewed() || old.shared {
-				list = append(list, old.certificate(0))
+				list = append(list, old.certificate(0, old.wasOverdue))
 			}
 		}
 	}
@@ -181,12 +212,28 @@ func (c *Certificates) recordRenewal(u *Use) {
 	}
 }
 
-// expire forgets the keyspace's certificates that have not been seen for closedRetention.
+// Forget drops the remembered certificates for which gone returns true.
+func (c *Certificates) Forget(gone func(*Use) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for keyspace := range c.closed {
+		c.drop(keyspace, func(old *closedUse) bool { return gone(&old.Use) })
+	}
+}
+
+// expire forgets the keyspace's certificates that have not been seen for a while. A short-lived one
+// is forgotten sooner, so that the warning about a client that has left does not outlast the
+// certificate many times over.
 func (c *Certificates) expire(keyspace string) {
-	was := c.closed[keyspace]
-	left := slices.DeleteFunc(was, func(old *closedUse) bool {
-		return time.Since(old.lastSeen) > closedRetention
+	c.drop(keyspace, func(old *closedUse) bool {
+		retention := min(max(old.life().WarningPeriod(), minClosedRetention), closedRetention)
+		return time.Since(old.lastSeen) > retention
 	})
+}
+
+func (c *Certificates) drop(keyspace string, gone func(*closedUse) bool) {
+	was := c.closed[keyspace]
+	left := slices.DeleteFunc(was, gone)
 	c.count -= len(was) - len(left)
 	if len(left) == 0 {
 		delete(c.closed, keyspace)

@@ -62,6 +62,25 @@ func TestACertificateOfShortConnectionsIsListedUntilItIsRenewed(t *testing.T) {
 	})
 }
 
+func TestACertificateThatWasLastShownInTimeRaisesNoWarning(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		now := time.Now()
+		use := Use{Serial: "old", Issued: now.Add(-time.Minute), Ends: now.Add(2 * time.Minute), Connected: now}
+		c := new(Certificates)
+		time.Sleep(time.Minute)
+		c.Closed(use)
+		time.Sleep(30 * time.Second)
+		wantListed(t, c, "[old 0 false]")
+		wantListed(t, c, "[old 1 false]", use) // a connection that waits for its last call
+
+		use.Connected = time.Now()
+		c.Closed(use)
+		wantListed(t, c, "[old 0 true]")
+		time.Sleep(minClosedRetention + time.Second)
+		wantListed(t, c, "")
+	})
+}
+
 func TestAnExpiredCertificateIsListedWhileItsClientTries(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := new(Certificates)

@@ -204,6 +204,7 @@ func mergeCertificates(list []Certificate) (merged []Certificate) {
 	for _, c := range list {
 		if last := len(merged) - 1; last >= 0 && order(merged[last], c) == 0 {
 			merged[last].Connections += c.Connections
+			merged[last].Overdue = merged[last].Overdue || c.Overdue
 		} else {
 			merged = append(merged, c)
 		}

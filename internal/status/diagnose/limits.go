@@ -64,6 +64,9 @@ const (
 	// closedRetention is how long a certificate counts as in use after its last connection. It
 	// outlasts the alert's delay.
 	closedRetention = 15 * time.Minute
+	// minClosedRetention is that time for the shortest certificates. It outlasts the pause between
+	// two scrapes.
+	minClosedRetention = time.Minute
 	// maxClosed bounds the certificates without a connection at a node, and maxClosedPerKeyspace
 	// those of one keyspace.
 	maxClosed, maxClosedPerKeyspace = 1024, 16

@@ -56,6 +56,15 @@ func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 	return checkRevoked(view.FindRevocation, c)
 }
 
+// IsShutOut reports whether nobody needs to renew c, because it is revoked, or because the keyspace
+// that it was used for is deleted. keyspace is empty if there was none.
+func IsShutOut(view *catalog.View, keyspace string, c *x509.Certificate) bool {
+	if _, exists := view.Keyspace(keyspace); keyspace != "" && !exists {
+		return true
+	}
+	return CheckRevoked(view, c) != nil
+}
+
 // IsRevoked reports whether a revocation in list applies to c. It is for a client, which has no
 // catalog but can fetch the list from a node.
 func IsRevoked(list Revocations, c *x509.Certificate) bool {
@@ -82,11 +91,21 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 		// Revoking a keyspace revokes all certificates that were issued for it until then.
 		r, found := find(catalog.RevokedKeyspace, rights.Keyspace)
 		if found && pki.IssuedAt(c).Unix() <= int64(r.At) {
-			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older",
-				r.Name, date(r.At), c.SerialNumber.Text(16))
+			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older%s",
+				r.Name, date(r.At), c.SerialNumber.Text(16), backdatingNote(c))
 		}
 	}
 	return nil
+}
+
+// backdatingNote explains why a certificate of another CA may count as older than it is. It is
+// empty if the time at which c was issued is known.
+func backdatingNote(c *x509.Certificate) string {
+	if pki.IssuedAt(c).After(c.NotBefore) {
+		return ""
+	}
+	return fmt.Sprintf(", since it is valid from %s; if it was issued after the revocation, its CA has backdated it "+
+		"(step-ca does so by a minute): wait that long, and issue another", c.NotBefore.UTC().Format(time.RFC3339))
 }
 
 func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"time"
 
@@ -15,7 +16,6 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/quictransport/pki"
-	"flotilla/raft/wire"
 	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
@@ -59,6 +59,8 @@ type Connection struct {
 	Mode string
 	// Certificate is the one that the client shows.
 	Certificate *tls.Certificate
+	// authorities are the CAs in the client's ca.crt.
+	authorities []*x509.Certificate
 }
 
 // WithClient loads the client certificate, connects to the cluster, calls fn, and closes the
@@ -120,18 +122,20 @@ func WithEndpoints(
 		return err
 	}
 
-	credentials, err := pki.LoadClient(dir, "")
+	source, err := pki.OpenClient(dir, "")
 	if err != nil {
 		return err
 	}
+	WarnOfExpiry(sh, source.Current(), dir)
 
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	c.BaseCtx = ops.WithLeaderWait(ctx, max(c.Timeout, minLeaderWait))
 	timed, cancel := c.OperationContext()
 	defer cancel()
-	c.Certificate = &credentials.Certificate
-	conf := pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)
+	c.Certificate = &source.Current().Certificate
+	c.authorities = source.Current().CAs
+	conf := followRenewals(source)
 	return exit.OrInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: conf}))
 }
 

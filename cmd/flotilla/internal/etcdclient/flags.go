@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/server/etcd"
@@ -95,6 +96,9 @@ func WithKeyspace(
 
 	if err := loadOrRefuseCertificates(s, nodes, k.Name); err != nil {
 		return err
+	}
+	if nodes.Credentials != nil {
+		connect.WarnOfExpiry(sh, nodes.Credentials, s.Text("tls-dir"))
 	}
 	if err := checkHostNamesNoKeyspace(nodes, k.Name); err != nil {
 		return err

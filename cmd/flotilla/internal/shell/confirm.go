@@ -100,6 +100,13 @@ func (sh *Shell) Warn(warnings []string) {
 	}
 }
 
+// WarnOnce prints a warning on stderr, unless it has printed the same one before.
+func (sh *Shell) WarnOnce(warning string) {
+	if _, repeated := sh.warned.LoadOrStore(warning, true); !repeated {
+		sh.Warn([]string{warning})
+	}
+}
+
 // maxAnswer is the most bytes that are read of an answer, which is a line typed by a person.
 const maxAnswer = 256
 

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -32,6 +33,8 @@ type Shell struct {
 	// queues are the writers that Queue has returned. A long-running command puts them in front of
 	// Out and Err, so that its output never blocks.
 	queues []*logpipe.Writer
+	// warned has the warnings that WarnOnce has printed, as its keys.
+	warned sync.Map
 }
 
 // Progress returns a reporter of progress. It writes to stderr, because stdout has the result.

@@ -1,0 +1,75 @@
+package etcd
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/util/certlife"
+	"flotilla/internal/util/syncutil"
+)
+
+// This file moves a client to a new connection before its certificate ends.
+//
+// A node sees a client's certificate only in the TLS handshake, and closes the connection when that
+// certificate expires. etcd's Go client reads its files again for each handshake, but keeps a
+// connection for months. So although the files of a kube-apiserver were renewed in time, the node
+// would warn of the old certificate, and then cut off the writes under way.
+//
+// A move has two steps. The client is sent away, which means that it begins its further calls on a
+// new connection. Once the calls under way have ended, the node closes the old connection, and the
+// client resumes its watches and keep-alives on the new one. Package certlife says when.
+
+// idleTime is how long a connection that was sent away must have had no call before it is closed.
+// By then its last response has been sent, and the client has heard that it is to leave.
+const idleTime = time.Second
+
+// scheduleMove arranges that the client moves before the time ends, at which the node stops
+// accepting its certificate.
+func (c *conn) scheduleMove(ends time.Time) {
+	life := certlife.Of(c.leaf)
+	life.Ends = ends
+	if at, ok := life.Move(time.Now()); ok {
+		timer := time.AfterFunc(time.Until(at), c.move)
+		context.AfterFunc(c.ctx, func() { timer.Stop() })
+	}
+}
+
+// move sends the client away, and closes the connection when that fails no call.
+func (c *conn) move() {
+	if c.isSentAway.Swap(true) {
+		return
+	}
+	if c.goAway != nil {
+		c.goAway.send()
+	}
+
+	for {
+		ended := c.callsEnded.Load()
+		if syncutil.Sleep(c.ctx, idleTime) != nil {
+			return
+		}
+		// HTTP/1 can send a client away only in a response (filterRequests). To close such a
+		// connection between two requests could fail the next one, so only a watch is ended.
+		if c.goAway == nil && c.watches.Load() == 0 {
+			return
+		}
+		// If as many calls have begun by now as had ended before the sleep, none was in progress
+		// meanwhile.
+		if c.callsBegun.Load() == ended && !c.hasUnreadResponses() {
+			c.disconnect()
+			return
+		}
+	}
+}
+
+func (c *conn) hasUnreadResponses() bool {
+	return c.usage.unread.amount.Load()+c.usage.unreadLists.amount.Load() > 0
+}
+
+// resumes reports whether clients automatically resume a call of m on their next connection.
+// Closing the connection does not disturb such a call.
+func (m *method) resumes() bool {
+	return m.kind == watchKind || m.name == pb.Lease_LeaseKeepAlive_FullMethodName
+}

@@ -1,0 +1,153 @@
+package etcd_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/testutil/testenv"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestAClientWithRenewedFilesRaisesNoWarningAndLosesNoRequest(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		ca := etcdtest.NewAuthority(t, "theirs")
+		c.Trust("default", ca)
+		issue := func() *tls.Config {
+			return c.ForeignTLS(ca, "app", func(cert *x509.Certificate) {
+				cert.NotBefore, cert.NotAfter = time.Now(), time.Now().Add(40*time.Second)
+			})
+		}
+		conf := issue()
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &issue().Certificates[0], nil
+		}
+		conn := c.Dial(1, "default", etcdtest.WithTLS(conf))
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+
+		time.Sleep(26 * time.Second)
+		blocked, resume := blockMachine(c.Node(1), c.Create("default"))
+		go func() { // this put is in progress when the connection is due to be closed
+			<-blocked
+			time.Sleep(4 * time.Second)
+			resume()
+		}()
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+		time.Sleep(2 * time.Second)
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+		wantNotice(t, c, "")
+	})
+}
+
+// renewedOnce returns the configuration of a client whose certificate lasts 40 s, and whose files
+// get a long one at the time renewal.
+func renewedOnce(t *testing.T, c *etcdtest.Cluster, renewal time.Time) *tls.Config {
+	ca := etcdtest.NewAuthority(t, "theirs")
+	c.Trust("default", ca)
+	conf := c.ForeignTLS(ca, "app", func(cert *x509.Certificate) {
+		cert.NotBefore, cert.NotAfter = time.Now(), time.Now().Add(40*time.Second)
+	})
+	old, renewed := conf.Certificates[0], ca.Issue("app")
+	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if time.Now().Before(renewal) {
+			return &old, nil
+		}
+		return &renewed, nil
+	}
+	return conf
+}
+
+// postTo returns a function that puts a key through the JSON gateway.
+func postTo(c *etcdtest.Cluster, web *http.Client) func() error {
+	return func() error {
+		r, err := web.Post(c.URL(1)+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"aw=="}`))
+		if err != nil {
+			return err
+		}
+		defer r.Body.Close()
+		if body, err := io.ReadAll(r.Body); err != nil || r.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s %s: %v", r.Status, body, err)
+		}
+		return nil
+	}
+}
+
+func TestABusyClientMovesBeforeItsCertificateEnds(t *testing.T) {
+	for _, protocol := range []string{"gRPC", "HTTP1", "HTTP2"} {
+		for _, renewAfter := range []time.Duration{26 * time.Second, 36 * time.Second} {
+			t.Run(fmt.Sprint(protocol, " renewed after ", renewAfter), func(t *testing.T) {
+				testenv.Bubble(t, func(t *testing.T) { testBusyClient(t, protocol, renewAfter) })
+			})
+		}
+	}
+}
+
+func testBusyClient(t *testing.T, protocol string, renewAfter time.Duration) {
+	c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+	began := time.Now()
+	conf := renewedOnce(t, c, began.Add(renewAfter))
+	var put func() error
+	if protocol == "gRPC" {
+		conn := c.Dial(1, "default", etcdtest.WithTLS(conf))
+		put = func() error { return tryPut(t.Context(), conn, "k", "v") }
+	} else {
+		web := c.HTTPClient(conf)
+		web.Transport.(*http.Transport).ForceAttemptHTTP2 = protocol == "HTTP2"
+		put = postTo(c, web)
+	}
+
+	// The pauses are too short for the connection to count as idle.
+	for time.Since(began) < 38*time.Second {
+		wantError(t, put(), nil)
+		if renewAfter < 28*time.Second {
+			wantNotice(t, c, "")
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+
+	// This put is under way when the first certificate ends.
+	blocked, resume := blockMachine(c.Node(1), c.Create("default"))
+	var resumer sync.WaitGroup
+	defer resumer.Wait()
+	resumer.Go(func() {
+		<-blocked
+		time.Sleep(3 * time.Second)
+		resume()
+	})
+	wantError(t, put(), nil)
+	wantNotice(t, c, "")
+}
+
+func TestAWatchEndsEarlySoThatItsClientShowsItsCertificate(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		began := time.Now()
+		conf := renewedOnce(t, c, began)
+		conf.GetClientCertificate = nil
+
+		var watchers sync.WaitGroup
+		watchers.Go(func() {
+			stream := mustValue(pb.NewWatchClient(c.Dial(1, "default", etcdtest.WithTLS(conf))).Watch(t.Context()))
+			if _, err := stream.Recv(); err == nil {
+				t.Error("a stream without a watch has a response")
+			}
+		})
+		request := strings.NewReader(`{"create_request":{"key":"aw=="}}`)
+		r := mustValue(c.HTTPClient(conf.Clone()).Post(c.URL(1)+"/v3/watch", "application/json", request))
+		defer r.Body.Close()
+		_, _ = io.Copy(io.Discard, r.Body) // The end of the connection is an error.
+		watchers.Wait()
+		if took := time.Since(began); took < 27*time.Second || took > 32*time.Second {
+			t.Errorf("the watches ended after %v, want shortly before the warning at 30 s", took)
+		}
+	})
+}

@@ -226,11 +226,11 @@ var restrictedUsage = asn1.ObjectIdentifier{
 	1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600,
 }
 
-// IssuedAt returns when a certificate was issued. A restricted certificate comes from an Authority,
-// which lets the validity begin an hour before the time of issue, so IssuedAt adds that hour. For
-// any other certificate, it returns the beginning of the validity.
+// IssuedAt returns when a certificate was issued. An Authority gives a restricted certificate no
+// usage but its own, and lets the validity begin an hour before the time of issue, so IssuedAt adds
+// that hour. For any other certificate, it returns the beginning of the validity.
 func IssuedAt(cert *x509.Certificate) time.Time {
-	if slices.ContainsFunc(cert.UnknownExtKeyUsage, restrictedUsage.Equal) {
+	if len(cert.ExtKeyUsage) == 0 && slices.ContainsFunc(cert.UnknownExtKeyUsage, restrictedUsage.Equal) {
 		return cert.NotBefore.Add(backdate)
 	}
 	return cert.NotBefore

@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -32,6 +33,25 @@ func finalizedWith(t *testing.T, list ...catalog.Revocation) *catalog.View {
 	v, _, err := v.After(1, commands)
 	testenv.Must(t, err)
 	return &v
+}
+
+func TestOnlyFlotillasOwnCertificatesCountAsIssuedAnHourLater(t *testing.T) {
+	ca, err := pki.CreateCA("c")
+	testenv.Must(t, err)
+	b, err := ca.IssueClientWithRights("c", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}, time.Hour)
+	testenv.Must(t, err)
+	at := uint64(time.Now().Add(-time.Minute).Unix())
+	view := finalizedWith(t, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a", At: at, Until: 1 << 40})
+	if err := CheckRevoked(view, b.Certificate); err != nil {
+		t.Errorf("a certificate from after the revocation: %v", err)
+	}
+
+	// Another CA's template may have flotilla's usage beside clientAuth.
+	other := *b.Certificate
+	other.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
+	if err := CheckRevoked(view, &other); err == nil || !strings.Contains(err.Error(), "backdated") {
+		t.Errorf("a certificate of another CA that is valid from before the revocation: %v", err)
+	}
 }
 
 func TestAbridgedListKeepsWhatIsInUse(t *testing.T) {

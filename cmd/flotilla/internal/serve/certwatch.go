@@ -14,6 +14,10 @@ import (
 // certificatePollInterval is the time between two checks of the files of a node's certificates.
 const certificatePollInterval = 5 * time.Second
 
+// certificateRetry is the time after which refused files are tried again although they have not
+// changed.
+const certificateRetry = time.Minute
+
 // watchFiles returns a channel that is signalled when the files have changed and have then stayed
 // the same for one interval, so that a key and its certificate are reloaded together. It compares
 // contents, because a kubelet swaps a symlink above the files, and other tools preserve

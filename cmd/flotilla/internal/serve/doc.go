@@ -12,6 +12,7 @@
 //	headroom.go    how far the heap may grow while keyspaces compete
 //	sdnotify.go    reports to systemd
 //	certwatch.go   notices that the files of certificates have changed
+//	certwait.go    waits at the start until an expired certificate is renewed
 //	config.go      config print
 //	health.go      asks one node over HTTP whether it is ready
 //	dev.go         runs several nodes in one process

@@ -52,6 +52,7 @@ func Flags() []cli.Flag {
 		cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use; read only at the cluster's first start"),
 		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
+		cmdline.Toggle("tls-wait", "at the start, wait for the renewal of an expired certificate instead of exiting; the systemd unit sets it"),
 		cmdline.Text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
 		cmdline.Text("election-timeout", "1s", "how long a leader may be silent before it is replaced, a `DURATION`"),
 		cmdline.Text("memory", "auto",
@@ -106,6 +107,8 @@ type options struct {
 	http    httpOptions
 	etcd    etcdOptions
 	memory  nodeMemory
+	// waitsForRenewal says that a certificate which is not valid at this time does not end a start.
+	waitsForRenewal bool
 	// drain is how long a shutdown may take.
 	drain     time.Duration
 	logLevel  slog.Level
@@ -193,6 +196,7 @@ func readSnapshotsAndChecks(s *cmdline.Settings, o *options) {
 		o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
 	}
 
+	o.waitsForRenewal = s.On("tls-wait")
 	o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour)
 	if o.node.ScrubInterval == 0 {
 		// In Config, 0 means the default and a negative interval means never.

@@ -38,6 +38,12 @@ func (d *systemd) waiting() {
 	d.send("STATUS=" + d.status)
 }
 
+// waitingForRenewal reports that the node cannot start, because of the certificate's fault err.
+func (d *systemd) waitingForRenewal(err error) {
+	d.status = "waiting for a valid certificate: " + strings.ReplaceAll(err.Error(), "\n", "; ")
+	d.send("STATUS=" + d.status)
+}
+
 // ready reports that the node has started, which lets `systemctl start` return.
 func (d *systemd) ready(status string) {
 	d.started, d.status = true, status

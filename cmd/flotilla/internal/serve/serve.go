@@ -77,12 +77,6 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 	supervisor.waiting()
 	defer func() { err = supervisor.ended(err) }()
 
-	renewed := watchFiles(ctx, certificatePollInterval, certificateFiles(s, o.node.TLSDir)...)
-	n, err := startUnlessStopped(ctx, o, log)
-	if err != nil {
-		return err
-	}
-
 	served := servedNode{
 		sh:         sh,
 		settings:   s,
@@ -91,8 +85,10 @@ func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) 
 		level:      level,
 		supervisor: &supervisor,
 		signals:    signals,
-		renewed:    renewed,
-		node:       n,
+		renewed:    watchFiles(ctx, certificatePollInterval, certificateFiles(s, o.node.TLSDir)...),
+	}
+	if err := served.start(ctx); err != nil {
+		return err
 	}
 	return served.handleEvents(ctx)
 }
@@ -150,15 +146,14 @@ func (n *servedNode) handleEvents(ctx context.Context) error {
 
 // rejoin restarts a node that has lost its disk, or data that it needs, so that it joins the
 // cluster again. The process stays the same.
-func (n *servedNode) rejoin(ctx context.Context, reason error) (err error) {
+func (n *servedNode) rejoin(ctx context.Context, reason error) error {
 	n.log.Warn("the data on this disk is no longer usable, or the cluster knows this node with another disk: joining again",
 		"reason", reason)
 	n.supervisor.waiting()
 	if err := n.stop(); err != nil {
 		return err
 	}
-	n.node, err = startUnlessStopped(ctx, n.options, n.log)
-	return err
+	return n.start(ctx)
 }
 
 func (n *servedNode) stop() error { return stopNode(n.node, n.options.drain, n.signals, n.log) }
@@ -168,16 +163,23 @@ func (n *servedNode) stop() error { return stopNode(n.node, n.options.drain, n.s
 // ignores SIGPIPE. Commands that only print keep that default.
 func ignoreSIGPIPE() { signal.Ignore(syscall.SIGPIPE) }
 
-// startUnlessStopped calls startNode, and lets a signal interrupt it. That is needed because a
+// start sets n.node to a new node, and lets a signal interrupt that. That is needed because a
 // joining node may wait long for its cluster.
-func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node.Node, error) {
+func (n *servedNode) start(ctx context.Context) error {
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
-	n, err := startNode(ctx, o, log)
-	if err != nil && ctx.Err() != nil {
-		return nil, exit.New(exit.Interrupted, fmt.Errorf("stopped while starting: %w", err), "")
+	try := func() (err error) {
+		n.node, err = startNode(ctx, n.options, n.log)
+		return err
 	}
-	return n, err
+	err := try()
+	if n.options.waitsForRenewal {
+		err = n.awaitRenewal(ctx, err, try)
+	}
+	if err != nil && ctx.Err() != nil {
+		return exit.New(exit.Interrupted, fmt.Errorf("stopped while starting: %w", err), "")
+	}
+	return err
 }
 
 // certificateFiles returns the paths to watch for renewed certificates. dir is the directory with
@@ -196,7 +198,7 @@ func certificateFiles(s *cmdline.Settings, dir string) []string {
 // certificate may become valid.
 func reloadCertificates(n *node.Node) (retry <-chan time.Time) {
 	if n.ReloadCertificates() != nil {
-		return time.After(time.Minute)
+		return time.After(certificateRetry)
 	}
 	return nil
 }

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"flotilla/deploy/controller/internal/tenancy"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -49,12 +51,9 @@ func (o *options) flags() *flag.FlagSet {
 	f.Func("watch-namespaces", "`NAMESPACE[,...]` whose resources are served (default: all)", listInto(&o.Namespaces))
 	f.BoolVar(&o.DefaultCluster, "default-cluster", true, "take the resources that have no spec.cluster")
 	f.StringVar(&o.LimitsFile, "limits", "", "`FILE` in YAML or JSON that says what each namespace may have")
-	f.DurationVar(
-		&o.Validity,
-		"validity",
-		pki.NodeValidity,
-		"how long a tenant's certificate is valid; it is renewed after a third of that",
-	)
+	o.Validity = pki.NodeValidity
+	f.Var((*validity)(&o.Validity), "validity",
+		"how long a tenant's certificate is valid, a `duration` such as 90d; it is renewed after a third of that")
 	f.StringVar(&o.Compaction, "compaction", "1h", "`RETENTION` of new keyspaces if neither the resource nor the cluster sets one, or off")
 	f.StringVar(&o.Address, "address", "", "`HOST:PORT` that clients are told to dial (default: the release's Service)")
 	f.StringVar(&o.ServerCAFile, "server-ca", "", "`FILE` with further CAs that clients need to verify the nodes, as with --etcd-cert")
@@ -104,4 +103,20 @@ func (o *options) parse(args []string) error {
 		faults = append(faults, fmt.Errorf("--address %q: want HOST:PORT, without a scheme", o.Address))
 	}
 	return errors.Join(faults...)
+}
+
+// validity is the value of a flag that takes a duration, also in days and years.
+type validity time.Duration
+
+// String implements flag.Value.
+func (v *validity) String() string { return textutil.FormatDuration(time.Duration(*v)) }
+
+// Set implements flag.Value.
+func (v *validity) Set(text string) error {
+	d, ok := textutil.ParseDuration(text)
+	if !ok {
+		return errors.New("want a duration such as 12h, 90d or 1y")
+	}
+	*v = validity(d)
+	return nil
 }

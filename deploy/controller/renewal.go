@@ -32,12 +32,8 @@ const (
 type renewal struct{ release helm.Release }
 
 func (r *renewal) addFlags(f *flag.FlagSet) {
-	f.DurationVar(
-		&r.release.Validity,
-		"renew-validity",
-		0,
-		"renew the release's own certificates, with this validity; works only in a pod of the release",
-	)
+	f.Var((*validity)(&r.release.Validity), "renew-validity",
+		"renew the release's own certificates, to last for this `duration`; works only in a pod of the release")
 	f.Func("renew-hosts", "`HOST[,...]`: further names and addresses for the nodes' certificates",
 		listInto(&r.release.Hosts))
 	f.Func("renew-keyspaces", "`NAME[,...]` of the keyspaces that have a Secret of the release",

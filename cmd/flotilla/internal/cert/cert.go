@@ -15,6 +15,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 
@@ -32,7 +33,8 @@ func Command(sh *shell.Shell) *cli.Command {
 	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the CA's)")
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
 	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
-	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate is valid, a `DURATION`")
+	validity := cmdline.Text("validity", textutil.FormatDuration(pki.NodeValidity),
+		"how long the certificate is valid, a `DURATION` such as 12h, 90d or 10y; it ends with its CA at the latest")
 	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them; rights and hosts stay unless a flag changes them")
 	return &cli.Command{
 		Name:  "cert",
@@ -175,13 +177,14 @@ func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		return err
 	}
 
-	// Issue the certificate in memory. If it lacks hosts that the old one has, warn the user and
-	// ask before writing it.
+	// Issue the certificate in memory. If it lacks hosts that the old one has, or is shorter,
+	// warn the user and ask before writing it.
 	bundle, err := ca.IssueNode(cluster, id, hosts, ttl)
 	if err == nil {
 		err = sh.ConfirmAndRun(ctx, shell.Loss{
 			Question: "Replace it?",
-			Rights:   lostHosts(old, bundle), Yes: yes,
+			Rights:   append(lostHosts(old, bundle), lostValidity(old, bundle, ttl)...),
+			Yes:      yes,
 		}, func() error { return writeBundle(s, bundle, dir) })
 	}
 	if err != nil {
@@ -214,6 +217,8 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 
 	bundle, err := ca.IssueClientWithRights(cluster, rights, ttl)
 	if err == nil {
+		old, _ := readReplaced(s, pki.ClientFile, pki.ClientKeyFile) // readClientRights has checked it.
+		changes = append(changes, lostValidity(old, bundle, ttl)...)
 		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error {
 			return writeBundle(s, bundle, dir)
 		})

@@ -21,6 +21,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/textutil"
 
 	"github.com/urfave/cli/v2"
@@ -111,24 +112,24 @@ func revocationOfSerial(serial string) catalog.Revocation {
 	return catalog.Revocation{Kind: catalog.RevokedSerial, Name: strings.TrimLeft(digits, "0")}
 }
 
-// readRevocationFile is revocationInFile with errors for the command line.
+// readRevocationFile returns a revocation for the certificate in a PEM file.
 func readRevocationFile(path string) (catalog.Revocation, error) {
 	if err := refuseDirectory(path); err != nil {
 		return catalog.Revocation{}, err
 	}
-	r, err := revocationInFile(path)
+	leaf, err := leafInFile(path)
 	if err != nil {
 		return catalog.Revocation{}, invalidRevocation("%s: %v", path, err)
 	}
-	return r, nil
+	return certauth.RevocationOf(leaf), nil
 }
 
-// revocationInFile returns a revocation for the certificate in a PEM file. Besides any CAs, the
-// file must hold exactly one certificate.
-func revocationInFile(path string) (catalog.Revocation, error) {
+// leafInFile returns the certificate in a PEM file. Besides any CAs, the file must hold exactly one
+// certificate.
+func leafInFile(path string) (*x509.Certificate, error) {
 	text, err := textutil.ReadFile(path, shell.MaxCAFileBytes)
 	if err != nil {
-		return catalog.Revocation{}, err
+		return nil, err
 	}
 	var leaves []*x509.Certificate
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
@@ -137,9 +138,9 @@ func revocationInFile(path string) (catalog.Revocation, error) {
 		}
 	}
 	if len(leaves) != 1 {
-		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is not a CA's, found %d", len(leaves))
+		return nil, fmt.Errorf("want one certificate in PEM that is not a CA's, found %d", len(leaves))
 	}
-	return certauth.RevocationOf(leaves[0]), nil
+	return leaves[0], nil
 }
 
 func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -148,7 +149,10 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		return err
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		for _, r := range all {
+		for i, r := range all {
+			if mayBeRenewed(c, s.Args[i], r) {
+				sh.WarnOnce(connect.RenewalEscapes)
+			}
 			if r.Kind != catalog.RevokedKeyspace {
 				continue
 			}
@@ -160,6 +164,18 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		}
 		return changeRevocations(c, sh, s.Args, all, true, c.Revoke)
 	})
+}
+
+// mayBeRenewed reports whether another CA may renew a certificate that r revokes. arg is the
+// argument that named r. Only a file shows who has issued the certificate.
+func mayBeRenewed(c connect.Connection, arg string, r catalog.Revocation) bool {
+	// A pipe cannot be read a second time.
+	if info, err := os.Stat(arg); err == nil && info.Mode().IsRegular() {
+		if leaf, err := leafInFile(arg); err == nil {
+			return !certlife.IsFromFlotilla(leaf)
+		}
+	}
+	return r.Kind == catalog.RevokedForeign || c.RenewalWarnings() != nil
 }
 
 func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

@@ -12,6 +12,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/certlife"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -187,6 +189,28 @@ func lostHosts(old *oldCertificate, b *pki.Bundle) []string {
 		"clients can no longer dial this node as " + strings.Join(lost, ", ") +
 			"; without --host, a renewal keeps all hosts",
 	}
+}
+
+// lostValidity returns a warning if the new certificate in b, which was issued for the time ttl, is
+// valid for less time than the old one was, or ends before it. Otherwise it returns nil.
+func lostValidity(old *oldCertificate, b *pki.Bundle, ttl time.Duration) []string {
+	if old == nil {
+		return nil
+	}
+	was := old.NotAfter.Sub(old.NotBefore) - certlife.Backdate
+	oldEnd, newEnd := old.NotAfter.Format(time.RFC3339), b.Certificate.NotAfter.UTC().Format(time.RFC3339)
+	switch {
+	case ttl+time.Second < was: // A certificate's times are whole seconds.
+		if was > 30*24*time.Hour { // Its CA may have cut it short by an odd amount.
+			was = was.Round(24 * time.Hour)
+		}
+		return []string{fmt.Sprintf("this shortens the validity from %s to %s, so the new certificate ends on %s: "+
+			"to keep it long, give --validity %[1]s", textutil.FormatDuration(was), textutil.FormatDuration(ttl), newEnd)}
+	case b.Certificate.NotAfter.Before(old.NotAfter):
+		return []string{fmt.Sprintf("this shortens the validity: the old certificate ends on %s, and the new one on %s",
+			oldEnd, newEnd)}
+	}
+	return nil
 }
 
 // certSummary is what the certificate commands print about a certificate.

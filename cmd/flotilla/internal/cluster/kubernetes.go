@@ -13,6 +13,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/helm"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 
 	"github.com/urfave/cli/v2"
@@ -41,7 +42,8 @@ func KubernetesCommand(sh *shell.Shell) *cli.Command {
 				cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
 				cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
 				cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces to create, each with a certificate"),
-				cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate is valid, a `DURATION`"),
+				cmdline.Text("validity", textutil.FormatDuration(pki.NodeValidity),
+					"how long a certificate is valid, a `DURATION` such as 12h, 90d or 10y"),
 				cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
 				cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 			),

@@ -342,6 +342,9 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		// loss.Deletions says how much data each keyspace holds. If a keyspace follows a source,
 		// loss.Costs says what becomes of that source.
 		loss.Deletions, loss.Costs = c.Content(names...)
+		if revoke {
+			loss.Rights = c.RenewalWarnings()
+		}
 		// Scripts written for release 0.3 treat any output on stderr as an error. With --yes and
 		// JSON output the caller is such a script, so do not print the deletions.
 		if yes && c.Mode == "json" {

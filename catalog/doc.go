@@ -44,7 +44,7 @@
 //	token.go               join tokens
 //	tombstone.go           deleted groups
 //	corrupt.go             corrupt replicas and disks
-//	fragile.go             the groups that cannot outlast one lost disk, and replacing a disk despite them
+//	fragile.go             groups that cannot outlast one lost disk
 //	recovery.go            a lost majority of group 0
 //	keyspace.go            names; import.go: imports
 //	swap.go                replacing a keyspace by its successor

@@ -29,7 +29,7 @@ func (c *Client) observedTLS(shown **x509.Certificate) *tls.Config {
 		conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			pair, err := get(request)
 			if err == nil && pair != nil && len(pair.Certificate) > 0 {
-				*shown, _ = x509.ParseCertificate(pair.Certificate[0]) // The node reports a bad one.
+				*shown, _ = x509.ParseCertificate(pair.Certificate[0]) // The node refuses junk.
 			}
 			return pair, err
 		}

@@ -19,7 +19,7 @@ var mayStartUnguarded = []string{
 	"repair.Repairer.serveState", "backup.Shipper.whileFollowed", "backup.download.try",
 	"backup.Shipper.Abandon", "backup.listingJobs[T].park", "backup.comparisons.keepIndexes", "keyspaces.askUntil",
 	"keyspaces.tempFiles.store", "etcd.conn.disconnectAt", "etcd.call.recvRequest",
-	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleRecheck",
+	"etcd.grpcReceiver.recvFrom", "etcd.conn.disconnectIfStarving", "etcd.conn.scheduleMove",
 	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run",
 	"etcd.issuedTokens.keep", "keyspaces.Snapshot.remindHolder",
 	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.detectStall", "etcd.webSocket.Read",

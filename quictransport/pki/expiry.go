@@ -70,8 +70,8 @@ func (c *Credentials) Due(now time.Time) Expiry {
 
 func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// Warning returns a sentence that says whose certificate expires, and when. It returns "" before the
-// last quarter of the certificate's life, and while the expiry is more than WarnBefore away.
+// Warning returns a sentence that says whose certificate expires, and when. It returns "" before
+// the last quarter of the certificate's life, and while the expiry is more than WarnBefore away.
 func (e Expiry) Warning(now time.Time) string {
 	if now.Before(e.life().Warning()) {
 		return ""

@@ -79,7 +79,7 @@ var layout = cmdline.Layout{
 
 // nodeFlags groups the flags that configure a node.
 var nodeFlags = []cmdline.Group{
-	{Title: "The node", Names: "node-id data listen advertise tls-dir tls-wait zone config"},
+	{Title: "The node", Names: "node-id data listen advertise tls-dir zone config"},
 	{Title: "The first start", Names: "bootstrap initial-cluster join join-token-file cluster"},
 	{Title: "etcd clients", Names: "etcd-listen etcd-advertise etcd-passwords etcd-unsafe-plaintext"},
 	{
@@ -91,7 +91,7 @@ var nodeFlags = []cmdline.Group{
 	{Title: "Logs", Detail: cmdline.Named, Names: "log-level log-format audit-log"},
 	{
 		Title: "Memory and timing", Detail: cmdline.OnRequest,
-		Names: "memory heartbeat election-timeout drain-timeout cut-off-after etcd-watch-progress-interval",
+		Names: "memory heartbeat election-timeout drain-timeout cut-off-after tls-wait etcd-watch-progress-interval",
 	},
 	{
 		Title: "Limits of the etcd port", Detail: cmdline.OnRequest,

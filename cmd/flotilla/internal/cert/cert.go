@@ -217,7 +217,7 @@ func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 
 	bundle, err := ca.IssueClientWithRights(cluster, rights, ttl)
 	if err == nil {
-		old, _ := readReplaced(s, pki.ClientFile, pki.ClientKeyFile) // readClientRights has checked it.
+		old, _ := readReplaced(s, pki.ClientFile, pki.ClientKeyFile) // checked above
 		changes = append(changes, lostValidity(old, bundle, ttl)...)
 		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error {
 			return writeBundle(s, bundle, dir)

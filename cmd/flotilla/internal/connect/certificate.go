@@ -25,10 +25,10 @@ func WarnOfExpiry(sh *shell.Shell, credentials *pki.Credentials, dir string) {
 	sh.WarnOnce(fmt.Sprintf("%s expires on %s: %s", what, expiry.At.UTC().Format(time.RFC3339), next))
 }
 
-// followRenewals returns the configuration for dialling any node. It reads the files again when the
+// FollowRenewals returns the configuration for dialling any node. It reads the files again when the
 // certificate nears its end, so that a command may run for longer than a short certificate lasts.
-func followRenewals(source *pki.Source) *tls.Config {
-	conf := source.DialNode(pki.ClientProtocol, wire.NoNode)
+func FollowRenewals(source *pki.Source, protocol string) *tls.Config {
+	conf := source.DialNode(protocol, wire.NoNode)
 	current := conf.GetClientCertificate
 	conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		if time.Now().After(certlife.Of(source.Current().Certificate.Leaf).Recheck()) {

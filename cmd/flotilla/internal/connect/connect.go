@@ -135,7 +135,7 @@ func WithEndpoints(
 	defer cancel()
 	c.Certificate = &source.Current().Certificate
 	c.authorities = source.Current().CAs
-	conf := followRenewals(source)
+	conf := FollowRenewals(source, pki.ClientProtocol)
 	return exit.OrInterrupted(ctx, fn(timed, c, client.Config{Endpoints: endpoints, TLS: conf}))
 }
 

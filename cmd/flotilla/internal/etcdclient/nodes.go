@@ -19,7 +19,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
-	"flotilla/raft/wire"
 
 	"google.golang.org/grpc"
 )
@@ -43,6 +42,8 @@ const maxCABundleBytes = 4 << 20
 // A command calls ReadNodes, then LoadCertificates if NeedTLS says so, and then Endpoints.
 type Nodes struct {
 	ports []port
+	// source can read Credentials again, after a renewal.
+	source *pki.Source
 	// Credentials is nil until LoadCertificates is called. If the credentials are valid for only
 	// one keyspace, OnlyKeyspace is its name.
 	Credentials  *pki.Credentials
@@ -188,10 +189,11 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 			"no certificate to show")
 	}
 
-	n.Credentials, err = pki.LoadClient(dir, "")
+	n.source, err = pki.OpenClient(dir, "")
 	if err != nil {
 		return err
 	}
+	n.Credentials = n.source.Current()
 
 	// Refuse here if --keyspace differs from the keyspace of the certificate. The node would not
 	// refuse: it serves the certificate's keyspace whatever name is dialled.
@@ -221,8 +223,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 // client's own cluster, as flotilla's own protocol does. With --etcd-ca it also accepts a
 // certificate from one of those CAs for the host that is dialled.
 func (n *Nodes) tlsConfig(e *Endpoint) *tls.Config {
-	// "h2" asks for HTTP/2, and NoNode accepts any node id.
-	conf := pki.NewSource(n.Credentials).DialNode("h2", wire.NoNode)
+	// "h2" asks for HTTP/2.
+	conf := connect.FollowRenewals(n.source, "h2")
 	// A client with --etcd-ca may have the credentials of another cluster, and then needs to be
 	// shown the certificate of --etcd-cert.
 	if n.etcdCAs == nil {

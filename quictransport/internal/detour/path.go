@@ -16,6 +16,9 @@ type tick int64
 const (
 	// quiet is how long a peer may be silent, and how long one of its envelopes counts.
 	quiet = 3
+	// deafTime is for how long QUIC's datagrams must have come only by the detour to show that it
+	// is needed. On a path that merely loses packets, a shorter gap is common.
+	deafTime = 8
 	// settleTime is how long a detour must work before it spares the direct path.
 	settleTime = 10
 	// trialTime is how long a detour is sought for a path that is accused.
@@ -72,7 +75,8 @@ type path struct {
 	reading Reading
 
 	// heardAt is when a datagram of QUIC last came directly, and reachedAt when an envelope did.
-	heardAt, reachedAt tick
+	// deliveredAt is when one last came through a third node, even one that cannot carry a detour.
+	heardAt, reachedAt, deliveredAt tick
 	// lostAt is when the last connection ended, doubtedAt when the network last refused a datagram,
 	// and askedAt when the peer last asked for a detour.
 	lostAt, doubtedAt, askedAt tick
@@ -101,17 +105,18 @@ type path struct {
 
 func newPath(peer wire.NodeID, now tick) *path {
 	return &path{
-		peer:       peer,
-		heardAt:    now,
-		lostAt:     now,
-		doubtedAt:  longAgo,
-		askedAt:    longAgo,
-		envelopeAt: longAgo,
-		echoAt:     longAgo,
-		accusedAt:  longAgo,
-		excusedAt:  longAgo,
-		reachedAt:  longAgo,
-		report:     report{neededAt: longAgo},
+		peer:        peer,
+		heardAt:     now,
+		lostAt:      now,
+		doubtedAt:   longAgo,
+		askedAt:     longAgo,
+		envelopeAt:  longAgo,
+		echoAt:      longAgo,
+		accusedAt:   longAgo,
+		excusedAt:   longAgo,
+		reachedAt:   longAgo,
+		deliveredAt: longAgo,
+		report:      report{neededAt: longAgo},
 	}
 }
 
@@ -126,6 +131,9 @@ func (p *path) canCarry(now tick) bool {
 }
 
 func (p *path) isSilent(now tick) bool { return now-p.heardAt >= quiet && !p.heard.Load() }
+
+// isDeaf reports whether the peer runs, and has long been heard only through a third node.
+func (p *path) isDeaf(now tick) bool { return p.isSilent(now) && p.envelopeAt-p.heardAt >= deafTime }
 
 // hasDetour reports whether a detour works.
 func (p *path) hasDetour(now tick) bool {
@@ -163,8 +171,9 @@ func (p *path) accuse(now tick) {
 func (p *path) observe(r Reading, now tick) {
 	before := p.reading
 	p.reading = r
-	// A peer with several addresses may send from one that is not known here.
-	if r.Received > before.Received && now-p.envelopeAt > quiet {
+	// A peer with several addresses may send from one that is not known here. But QUIC also counts
+	// what a third node has delivered, and on a busy machine it may do so much later.
+	if r.Received > before.Received && now-p.deliveredAt > memoryTime {
 		p.heard.Store(true)
 	}
 

@@ -16,19 +16,23 @@ var probePadding [quicsock.PacketBytes - Overhead]byte
 func (r *Router) sendProbes(p *path) {
 	roundTrips := tick(p.reading.RoundTripTicks + p.via.reading.RoundTripTicks)
 	dueAt := r.now + min(minPatience+2*roundTrips, maxPatience)
+	directKind := probe
+	if p.reading.EchoesBothWays {
+		directKind |= likeQUIC
+	}
+	// A detour that alone brings the peer's datagrams needs no probes, which would only burden its
+	// third node. Release 0.8 would not echo them. In both cases it counts as losing none.
+	probesDetour := p.reading.EchoesBothWays && !p.isDeaf(r.now)
+
 	for range pairsPerTick {
 		p.probes++
-		sent := pair{number: p.probes, dueAt: dueAt}
-		if p.reading.EchoesBothWays {
-			// The direct probe goes first, so that a full queue of this node favours no detour.
-			r.enqueue(addressed{p.hop.seal(probe|likeQUIC, p.probes, probePadding[:]), p.addr})
+		// The direct probe goes first, so that a full queue of this node favours no detour.
+		r.enqueue(addressed{p.hop.seal(directKind, p.probes, probePadding[:]), p.addr})
+		if probesDetour {
 			r.sendThrough(p.via, p, p.hop.seal(probe, p.probes, probePadding[:]))
-		} else {
-			// Release 0.8 echoes only a plain probe that comes directly. Its detour gets the
-			// benefit of the doubt.
-			r.enqueue(addressed{p.hop.seal(probe, p.probes, probePadding[:]), p.addr})
-			sent.isEchoed[byDetour] = true
 		}
+		sent := pair{number: p.probes, dueAt: dueAt}
+		sent.isEchoed[byDetour] = !probesDetour
 		p.ways.waiting = append(p.ways.waiting, sent)
 	}
 }

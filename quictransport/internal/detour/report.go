@@ -9,9 +9,6 @@ import (
 
 // These are in ticks.
 const (
-	// deafTime is for how long QUIC's datagrams must have come only by the detour to show that it
-	// is needed. On a path that merely loses packets, a shorter gap is common.
-	deafTime = 8
 	// holdTime is how long a detour is still reported after it was last needed, because the path
 	// may break again. If it has done so within flapTime, the report is held for that long.
 	holdTime = 30
@@ -43,8 +40,7 @@ type report struct {
 // needsDetour reports whether a detour works, and does clearly better than the direct path. Probes
 // are not enough to tell, because a firewall may pass them and stop QUIC.
 func (p *path) needsDetour(now tick) bool {
-	isDeaf := p.isSilent(now) && p.envelopeAt-p.heardAt >= deafTime
-	return p.hop != nil && p.hasDetour(now) && (p.ways.isBetter || isDeaf)
+	return p.hop != nil && p.hasDetour(now) && (p.ways.isBetter || p.isDeaf(now))
 }
 
 // updateReport runs at each tick. It reports whether the third node of p.report has changed. The

@@ -151,6 +151,7 @@ func (r *Router) open(e envelope, sender pathHop, source netip.AddrPort) (origin
 
 // noteDelivery records that an envelope of p's peer has come through third. The caller holds mu.
 func (r *Router) noteDelivery(p, third *path, asks bool) {
+	p.deliveredAt = r.now
 	if asks {
 		p.askedAt = r.now
 	}

@@ -73,7 +73,7 @@ short) run -parallel 8 "${@:2}" ;;
 long)
 	ready
 	[ -d "$FLOTILLA_PROGRAMS/root/recent" ] || (umask 022 && unpack_recent_patroni) || cannot "Debian 13's Patroni could not be fetched"
-	run -v -parallel 8 -timeout 1h -tags programs,long,manual -long "${@:2}"
+	run -v -parallel 8 -timeout 1h -tags programs,long,manual -skip TestYear -long "${@:2}"
 	;;
 *)
 	usage >&2

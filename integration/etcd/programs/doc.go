@@ -4,4 +4,7 @@
 //
 // With -subject=etcd the tests take etcd for a keyspace, which shows that they expect only what
 // etcd does.
+//
+// TestYear, in the files year*_test.go, plays a year of a cluster on such hosts. It also needs
+// step-ca and kube-apiserver, so it has the tag "manual" too, and scripts/year.sh runs it.
 package programs

@@ -25,6 +25,7 @@ import (
 var (
 	subject = flag.String("subject", "flotilla", "the server that the programs use: flotilla or etcd")
 	long    = flag.Bool("long", false, "also run Patroni with its default timings, beside etcd")
+	spoil   = flag.Bool("spoil", false, "give TestYear faults that its judges must find")
 )
 
 // Inside a sandbox, its files and the unpacked packages have these fixed paths, which every user
@@ -90,9 +91,11 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 		os.Args[0],
 		"-test.run",
 		pattern,
+		"-test.short="+strconv.FormatBool(testing.Short()),
 		"-subject",
 		*subject,
 		"-long="+strconv.FormatBool(*long),
+		"-spoil="+strconv.FormatBool(*spoil),
 	)
 	// Linux shares the processors by session, and Patroni must keep its deadlines beside a build.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
@@ -101,8 +104,10 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 		cmd.Env = append(cmd.Env, "ETCD_BIN="+path(t, rig.Etcd))
 	}
 
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v; data and logs are in %s\n%s", err, dir, out)
+	output := t.Output()
+	cmd.Stdout, cmd.Stderr = output, output
+	if err := cmd.Run(); err != nil {
+		t.Fatalf("%v; data and logs are in %s", err, dir)
 	}
 	raw, err := os.ReadFile(filepath.Join(dir, "result"))
 	if err == nil {

@@ -2,12 +2,12 @@
 #
 #   docker compose up --no-start node1 node2 node3 cli
 #   docker compose run --rm cert init --out ca
-#   docker compose run --rm cert client --ca ca --out client
-#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --out /node$n/tls; done
+#   docker compose run --rm cert client --ca ca --validity 10y --out client
+#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --validity 10y --out /node$n/tls; done
 #   docker compose run --rm cert token --out /node1/tls
 #   docker compose up -d
 #   docker compose run --rm cli keyspace create team-a --timeout 1m
-#   docker compose run --rm cert client --ca ca --keyspace team-a --out team-a
+#   docker compose run --rm cert client --ca ca --keyspace team-a --validity 10y --out team-a
 #   docker cp "$(docker compose ps -aq cli):/data/team-a" .
 #   export ETCDCTL_ENDPOINTS=https://127.0.0.1:2379,https://127.0.0.1:22379,https://127.0.0.1:32379
 #   export ETCDCTL_CACERT=team-a/ca.crt ETCDCTL_CERT=team-a/client.crt ETCDCTL_KEY=team-a/client.key
@@ -16,11 +16,12 @@
 # The first command gives the volumes their owner. The status page is at http://127.0.0.1:7480/. It asks for the token that
 # `cert token` has printed, and prints again. Node 1 does not start without that token, so also run it for volumes from version 0.2.
 #
-# Certificates last 90 days. To renew them, without a restart:
+# Without --validity a certificate ends after 90 days. These end with their CA, so revoke one whose key has leaked (docs/security.md).
+# To issue them again, without a restart:
 #
-#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --out /node$n/tls --force; done
-#   docker compose run --rm cert client --ca ca --out client --force
-#   docker compose run --rm cert client --ca ca --keyspace team-a --out team-a --force
+#   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --validity 10y --out /node$n/tls --force; done
+#   docker compose run --rm cert client --ca ca --validity 10y --out client --force
+#   docker compose run --rm cert client --ca ca --keyspace team-a --validity 10y --out team-a --force
 #   docker compose up --no-start cli
 #   docker cp "$(docker compose ps -aq cli):/data/team-a" .
 #

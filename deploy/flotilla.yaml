@@ -4,6 +4,7 @@
 # For another place, add it to ReadWritePaths with `systemctl edit flotilla`.
 data: /var/lib/flotilla
 # Holds ca.crt, node.crt and node.key, owned by the user flotilla.
+# The node does not renew its certificate. Issue it with a long --validity, or use a CA service (docs/renewal.md).
 tls-dir: /etc/flotilla/tls
 
 #node-id: 1

@@ -62,6 +62,20 @@ func TestEveryPageIsInTheContents(t *testing.T) {
 	}
 }
 
+var issuing = regexp.MustCompile(`cert (?:node|client) --ca .*`)
+
+// Whoever copies a command without --validity gets a node or a tenant that stops after 90 days.
+func TestGuideChoosesEveryValidity(t *testing.T) {
+	for _, path := range glob(t, "README.md", "docs/*.md", "deploy/*.yaml") {
+		text := notRead.ReplaceAllString(read(t, path), "")
+		for _, command := range issuing.FindAllString(text, -1) {
+			if !strings.Contains(command, "--validity") {
+				t.Errorf("%s: %q needs --validity", path, command)
+			}
+		}
+	}
+}
+
 // release matches a number like that of a release. It also takes the unit of a measurement, so that
 // those can be distinguished.
 var release = regexp.MustCompile(`(?:[\s(]v?0\.[1-6]|(?i:before|since|from)\s(?:version\s)?0\.7)(\.?\d|(?: to [\d.]+)?\s?(?:%|(?:[mµ]?s|cores?|[KMG]iB)\b))?`)

@@ -174,7 +174,7 @@ func (r connectFacts) withCertificate() []ops.Snippet {
 	return []ops.Snippet{
 		{
 			Title: "First, issue a certificate",
-			Text:  fmt.Sprintf("flotilla cert client --ca ca --keyspace %s --out %s", r.keyspace, dir),
+			Text:  fmt.Sprintf("flotilla cert client --ca ca --keyspace %s --validity 10y --out %s", r.keyspace, dir),
 			Note:  strings.Join(notes, " "),
 		},
 		r.etcdctl(fmt.Sprintf(" --cacert %s --cert %s --key %s", ca, cert, key), ""),

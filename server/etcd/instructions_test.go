@@ -66,7 +66,7 @@ func TestSnippetsFitThePort(t *testing.T) {
 		},
 		"TLS": {
 			connectFacts{keyspace: "a", endpoints: secure, tls: true, open: true},
-			[]string{"--keyspace a --out a\n", "--endpoints 'https://[::1]:2379' --cacert a/ca.crt --cert a/client.crt --key a/client.key ", "--etcd-keyfile=a/client.key"},
+			[]string{"--keyspace a --validity 10y --out a\n", "--endpoints 'https://[::1]:2379' --cacert a/ca.crt --cert a/client.crt --key a/client.key ", "--etcd-keyfile=a/client.key"},
 			[]string{"@a"},
 		},
 		"TLS with passwords": {

@@ -145,8 +145,8 @@ var examples = map[string][]string{
 	},
 
 	"cert init":    {"flotilla cert init --out ca"},
-	"cert node":    {"flotilla cert node --ca ca --node-id 1 --host 10.0.0.1,node1.example.com --out tls-1"},
-	"cert client":  {"flotilla cert client --ca ca --out admin", "flotilla cert client --ca ca --keyspace team-a --out team-a"},
+	"cert node":    {"flotilla cert node --ca ca --node-id 1 --host 10.0.0.1,node1.example.com --validity 10y --out tls-1"},
+	"cert client":  {"flotilla cert client --ca ca --validity 10y --out admin", "flotilla cert client --ca ca --keyspace team-a --validity 10y --out team-a"},
 	"cert token":   {"flotilla cert token --out tls-1"},
 	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
 

@@ -228,10 +228,6 @@ func (c *call) serve(m *method) (err error) {
 		c.conn.callsBegun.Add(1)
 		defer c.conn.callsEnded.Add(1)
 	}
-	if m.kind == watchKind {
-		c.conn.watches.Add(1)
-		defer c.conn.watches.Add(-1)
-	}
 
 	c.readOnly = c.conn.rights.ReadOnly
 	// A read-only certificate allows no writes, except the few that a standby cluster needs.

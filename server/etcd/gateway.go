@@ -67,6 +67,10 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		c.window = &t.window
 		defer t.window.close()
 	}
+	if r.ProtoMajor == 1 && m.kind == watchKind {
+		t.finish(c.serveUntilMove(m))
+		return
+	}
 	t.finish(c.serve(m))
 }
 

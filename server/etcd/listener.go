@@ -310,8 +310,8 @@ type conn struct {
 	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
-	// watches counts the streams of watches in progress.
-	watches atomic.Int32
+	// endWatch ends the latest watch of a connection of HTTP/1, which has one call at a time.
+	endWatch atomic.Pointer[context.CancelFunc]
 	// isSentAway says that the client is to begin its further calls on a new connection.
 	isSentAway atomic.Bool
 	// wrote says that a write was answered on this connection. From then on, its serializable reads

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/syncutil"
@@ -41,18 +43,19 @@ func (c *conn) move() {
 	if c.isSentAway.Swap(true) {
 		return
 	}
-	if c.goAway != nil {
-		c.goAway.send()
+	// HTTP/1 can send a client away only in a response (filterRequests). To close such a
+	// connection between two requests could fail the next one, so only a watch is ended.
+	if c.goAway == nil {
+		if end := c.endWatch.Load(); end != nil {
+			(*end)()
+		}
+		return
 	}
 
+	c.goAway.send()
 	for {
 		ended := c.callsEnded.Load()
 		if syncutil.Sleep(c.ctx, idleTime) != nil {
-			return
-		}
-		// HTTP/1 can send a client away only in a response (filterRequests). To close such a
-		// connection between two requests could fail the next one, so only a watch is ended.
-		if c.goAway == nil && c.watches.Load() == 0 {
 			return
 		}
 		// If as many calls have begun by now as had ended before the sleep, none was in progress
@@ -62,6 +65,24 @@ func (c *conn) move() {
 			return
 		}
 	}
+}
+
+// serveUntilMove is like serve, for a watch over HTTP/1. When the client is sent away, the response
+// ends without an error. Patroni then watches again, whereas it logs a cut as a failure.
+func (c *call) serveUntilMove(m *method) error {
+	ctx, end := context.WithCancel(c.ctx)
+	defer end()
+	c.ctx = ctx
+	c.conn.endWatch.Store(&end)
+	if c.conn.isSentAway.Load() {
+		end()
+	}
+
+	err := c.serve(m)
+	if ctx.Err() != nil && status.Code(err) == codes.Canceled {
+		return nil
+	}
+	return err
 }
 
 func (c *conn) hasUnreadResponses() bool {

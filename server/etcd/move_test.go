@@ -142,9 +142,14 @@ func TestAWatchEndsEarlySoThatItsClientShowsItsCertificate(t *testing.T) {
 			}
 		})
 		request := strings.NewReader(`{"create_request":{"key":"aw=="}}`)
-		r := mustValue(c.HTTPClient(conf.Clone()).Post(c.URL(1)+"/v3/watch", "application/json", request))
+		http1 := c.HTTPClient(conf.Clone())
+		http1.Transport.(*http.Transport).ForceAttemptHTTP2 = false
+		r := mustValue(http1.Post(c.URL(1)+"/v3/watch", "application/json", request))
 		defer r.Body.Close()
-		_, _ = io.Copy(io.Discard, r.Body) // The end of the connection is an error.
+		answers, err := io.ReadAll(r.Body)
+		if err != nil || strings.Contains(string(answers), "error") {
+			t.Errorf("the watch over HTTP has ended with %v after %s", err, answers)
+		}
 		watchers.Wait()
 		if took := time.Since(began); took < 27*time.Second || took > 32*time.Second {
 			t.Errorf("the watches ended after %v, want shortly before the warning at 30 s", took)

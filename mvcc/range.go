@@ -121,7 +121,7 @@ type rangeStats struct {
 	count, candidates int64
 	hits              []hit       // the first candidates
 	responseSize      encodedSize // the size of a response with the candidates up to the limit
-	smallest, largest int64       // the sizes of the candidates' pairs
+	smallest, largest int64       // the sizes of the candidates' pairs, as the limit counts them
 	keyBytes          int64       // the total size of the candidates' keys
 }
 
@@ -174,18 +174,18 @@ func (d *draft) addCandidate(r *rangeRequest, stats *rangeStats, h hit) {
 		d.work += lookupSteps + boolToInt(r.target == byValue)*h.valueSteps()
 	}
 
-	size := h.size
+	size, counted := h.size, h.size
 	if r.keysOnly {
-		size = int64(len(d.keyPair(r, h)))
+		size, counted = d.keyPairSize(r, h)
 	}
 
-	stats.smallest = min(stats.smallest, size)
-	stats.largest = max(stats.largest, size)
+	stats.smallest = min(stats.smallest, counted)
+	stats.largest = max(stats.largest, counted)
 	stats.keyBytes += int64(len(h.key))
 	switch {
 	case stats.more(r): // beyond the limit, so not in the response
 	case r.keysOnly:
-		stats.responseSize.addField(int(size))
+		stats.responseSize.addKeyPair(size, counted)
 	default:
 		stats.responseSize.addPair(size)
 	}
@@ -226,9 +226,7 @@ func (d *draft) longRange(r *rangeRequest, stats *rangeStats) error {
 		d.appendManyPairs(etcdfield.RangeResponseKvs, int(answered.candidates), hits, d.peekRecord)
 		return nil
 	}
-	for h := range hits {
-		d.out = mvccwire.AppendBytes(d.out, etcdfield.RangeResponseKvs, d.keyPair(r, h))
-	}
+	d.appendKeyPairs(hits)
 	return nil
 }
 
@@ -252,27 +250,49 @@ func (d *draft) appendHits(r *rangeRequest, hits []hit) error {
 	if !r.keysOnly {
 		return d.appendPairs(etcdfield.RangeResponseKvs, hits)
 	}
-	return d.appendList(etcdfield.RangeResponseKvs, func(yield func([]byte) bool) {
-		for i := range hits {
-			if !yield(d.keyPair(r, hits[i])) {
-				return
-			}
-		}
-	})
+	var e encodedSize
+	for _, h := range hits {
+		e.addKeyPair(d.keyPairSize(r, h))
+	}
+	build, err := d.reserveResponse(e)
+	if build {
+		d.appendKeyPairs(slices.Values(hits))
+	}
+	return err
+}
+
+// appendKeyPairs appends the pairs of hits without their values. reserveResponse must have made
+// room for them.
+func (d *draft) appendKeyPairs(hits iter.Seq[hit]) {
+	for h := range hits {
+		d.out = mvccwire.AppendBytes(d.out, etcdfield.RangeResponseKvs, d.keyPair(h))
+	}
 }
 
 // keyPair returns the pair of h without its value. The result is in the buffer d.pair, and valid
 // until the next use of that.
-func (d *draft) keyPair(r *rangeRequest, h hit) []byte {
+//
+// The pair has the lease, as in etcd up to 3.6. Vitess tells a lock from a file by that field.
+func (d *draft) keyPair(h hit) []byte {
 	kv := mvccwire.KeyValue{
 		Key:            h.key,
 		CreateRevision: h.created,
 		ModRevision:    h.revision,
 		Version:        h.count,
-	}
-	if r.target == byValue { // etcd reports the lease of a key without its value only in this case
-		kv.Lease = h.lease
+		Lease:          h.lease,
 	}
 	d.pair = kv.Append(d.pair[:0])
 	return d.pair
+}
+
+// keyPairSize returns the size of h's keyPair, and how much of that counts towards the limit of the
+// response. In a command, the lease counts only in a sort by value. Releases up to 0.8 leave it out
+// of all other responses, and their replicas must refuse the same commands as this one.
+func (d *draft) keyPairSize(r *rangeRequest, h hit) (size, counted int64) {
+	size = int64(len(d.keyPair(h)))
+	if d.isQuery || r.target == byValue {
+		return size, size
+	}
+	lease := mvccwire.AppendInt(d.pair[:0], etcdfield.KeyValueLease, h.lease)
+	return size, size - int64(len(lease))
 }

@@ -52,10 +52,16 @@ type responseBuilder struct {
 	out      []byte
 	outLimit int // the greatest length that the response may have
 	skipped  int // bytes that belong to the response, but were left out
+	// exempt is how many bytes of the response, skipped or not, do not count towards outLimit. They
+	// are the leases of keys without values, and the framing that those add (see keyPairSize).
+	exempt int
 }
 
 // length returns the length of the current response, had nothing been left out.
 func (d *draft) length() int { return len(d.out) + d.skipped }
+
+// countedLength returns how much of the current response counts towards its limit.
+func (d *draft) countedLength() int { return d.length() - d.exempt }
 
 // beginResponse starts a response of at most limit bytes. It leaves room for the head, which
 // endResponse fills in.
@@ -63,6 +69,7 @@ func (d *draft) beginResponse(limit int) {
 	d.out = append(d.out, make([]byte, mvccwire.AnswerHead)...)
 	d.outLimit = limit
 	d.skipped = 0
+	d.exempt = 0
 }
 
 // endResponse returns the current response. If err is a mvccwire.Refusal, the one-byte code of a
@@ -90,6 +97,7 @@ func (d *draft) endResponse(err error) []byte {
 type encodedSize struct {
 	bytes   int64 // as they are encoded
 	counted int64 // as they count towards the limit
+	exempt  int64 // the part of bytes that goes to responseBuilder.exempt
 }
 
 // fieldBytes returns the encoded length of a protobuf field with size bytes of content: one byte
@@ -110,12 +118,19 @@ func (e *encodedSize) addField(size int) {
 	e.counted = e.bytes
 }
 
+// addKeyPair adds a pair without its value. It counts towards the limit with the size counted.
+func (e *encodedSize) addKeyPair(size, counted int64) {
+	e.bytes += fieldBytes(size)
+	e.counted += fieldBytes(counted)
+	e.exempt = e.bytes - e.counted
+}
+
 // noPairs is the size of an empty list of stored pairs.
 var noPairs = encodedSize{counted: responseTail}
 
 // checkLimit returns an error if items of the size e would take the response over its limit.
 func (d *draft) checkLimit(e encodedSize) error {
-	if e.counted > 0 && e.counted > int64(d.outLimit-d.length()) {
+	if e.counted > 0 && e.counted > int64(d.outLimit-d.countedLength()) {
 		return mvccwire.ErrAnswerTooLarge
 	}
 	return nil
@@ -129,11 +144,18 @@ func (d *draft) reserveResponse(e encodedSize) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
 	}
-	if d.skipped == 0 && d.makeRoom(e.bytes) {
-		return true, nil
+	if d.skipped > 0 || !d.makeRoom(e.bytes) {
+		d.skip(e)
+		return false, nil
 	}
+	d.exempt += int(e.exempt)
+	return true, nil
+}
+
+// skip accounts for items of the size e that are left out of the response.
+func (d *draft) skip(e encodedSize) {
 	d.skipped += int(e.bytes)
-	return false, nil
+	d.exempt += int(e.exempt)
 }
 
 // makeRoom reports whether the buffer can take that many more bytes, and grows it if need be.

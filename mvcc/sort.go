@@ -92,7 +92,7 @@ func (d *draft) reserveFullSort(stats *rangeStats, bytesPerHit int64) (build boo
 		return false, err
 	}
 	if d.skipped > 0 || !d.reserveScratch(stats.candidates*bytesPerHit) {
-		d.skipped += int(stats.responseSize.bytes)
+		d.skip(stats.responseSize)
 		return false, nil
 	}
 	return true, nil

@@ -132,7 +132,8 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		// start is where the operation's response begins in d.out. Its size is measured with
 		// d.length(), which also counts the bytes that were left out of d.out for lack of memory.
 		// field becomes the protobuf field of ResponseOp for this kind of response.
-		start, lengthBefore, field := len(d.out), d.length(), 0
+		start, field := len(d.out), 0
+		lengthBefore, countedBefore := d.length(), d.countedLength()
 		switch op := op.(type) {
 		case *rangeRequest:
 			field, err = etcdfield.ResponseOpResponseRange, d.rangeKeys(op, d.countKeys)
@@ -146,7 +147,7 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		if err != nil {
 			return err
 		}
-		d.wrap(start, d.length()-lengthBefore, field)
+		d.wrap(start, d.length()-lengthBefore, d.countedLength()-countedBefore, field)
 	}
 	return nil
 }
@@ -155,7 +156,10 @@ func (d *draft) execute(t *txnRequest) (err error) {
 // into a ResponseOp of the transaction. field is the field of ResponseOp that holds it. wrap
 // inserts the protobuf framing and a header before the response. As in etcd, the header has only
 // the revision, and the header of a nested transaction is empty.
-func (d *draft) wrap(start, size, field int) {
+//
+// counted is the part of size that counts towards the limit. The framing has lengths in it, and so
+// may be longer than it would be for counted bytes. That excess does not count either.
+func (d *draft) wrap(start, size, counted, field int) {
 	// Build the framing from the inside out. The buffers are on the stack, to avoid allocations.
 	var buffers [4][32]byte
 	var revision []byte
@@ -166,4 +170,7 @@ func (d *draft) wrap(start, size, field int) {
 	response := append(mvccwire.AppendLength(buffers[2][:0], field, len(header)+size), header...)
 	op := append(mvccwire.AppendLength(buffers[3][:0], etcdfield.TxnResponseResponses, len(response)+size), response...)
 	d.out = slices.Insert(d.out, start, op...)
+
+	countedFraming := int(fieldBytes(fieldBytes(int64(len(header)+counted)))) - counted
+	d.exempt += len(op) - countedFraming
 }

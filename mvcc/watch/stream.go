@@ -6,13 +6,14 @@ import "maps"
 // answer to a progress request.
 const NoID = -1
 
-// The reasons for refusing a watch. They are etcd's texts, because clients compare them. etcd
-// reports a negative start revision as compacted.
+// The reasons for refusing a watch. They are etcd's texts, because clients compare them.
 const (
-	reasonNegative  = "etcdserver: mvcc: required revision has been compacted"
 	reasonEmpty     = "mvcc: watcher range is empty"
 	reasonDuplicate = "mvcc: duplicate watch ID provided on the WatchStream"
 )
+
+// neverCompacted is the compact revision of a keyspace before its first compaction.
+const neverCompacted = -1
 
 // Position is the current revision and the compact revision of a keyspace, as far as the caller
 // knows them. Revision may be higher or lower than the last revision that the Hub has published.
@@ -88,11 +89,18 @@ func (s *Stream) Memory() int64 { return s.memory }
 
 // Create begins a watch or refuses it, and queues the answer.
 func (s *Stream) Create(r Request, now Position) {
+	// A negative start is answered as by etcd 3.4 and 3.5, since later versions refuse them all.
+	// Those two take -1 for the compact revision of a store that was never compacted. So a watch
+	// from -1 works there, and gets only new events. Any other is canceled as compacted.
+	if now.Compacted <= 0 {
+		now.Compacted = neverCompacted
+		if r.Start == neverCompacted {
+			r.Start = 0
+		}
+	}
+
 	key, end := r.keys()
 	switch {
-	case r.Start < 0:
-		s.Refuse(reasonNegative, now)
-		return
 	case !end.above([]byte(key)):
 		// The range is empty, because its end is not above its first key.
 		s.Refuse(reasonEmpty, now)

@@ -40,9 +40,20 @@ func expect(t *testing.T, s *Stream, want ...string) {
 	}
 }
 
+func TestNegativeStart(t *testing.T) {
+	s := NewHub(5).Open(1<<20, func() {})
+	s.Create(Request{Start: -1}, Position{Compacted: -1})
+	s.Create(Request{Start: -2}, Position{Compacted: -1})
+	s.Create(Request{Start: -1}, Position{Compacted: 3})
+	expect(t, s, "0@5 created", "1@5 created", "1@0 canceled -1", "2@5 created", "2@0 canceled 3")
+	if _, behind := s.Behind(); behind || s.hub.Watches() != 1 {
+		t.Errorf("%d watches, behind: %t; want one that is live", s.hub.Watches(), behind)
+	}
+}
+
 func TestIDsAndRefusals(t *testing.T) {
 	s := NewHub(5).Open(1<<20, func() {})
-	for _, r := range []Request{{ID: 1}, {}, {}, {ID: 2}, {Start: -1}, {Key: key, End: key}, {Start: 2}} {
+	for _, r := range []Request{{ID: 1}, {}, {}, {ID: 2}, {Key: key, End: key}, {Start: 2}} {
 		s.Create(r, Position{Compacted: 3})
 	}
 
@@ -53,7 +64,6 @@ func TestIDsAndRefusals(t *testing.T) {
 		"0@5 created",
 		"2@5 created",
 		"-1@5 "+reasonDuplicate,
-		"-1@5 "+reasonNegative,
 		"-1@5 "+reasonEmpty,
 		"3@5 created",
 		"3@0 canceled 3",

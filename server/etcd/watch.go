@@ -259,12 +259,12 @@ func (w *watchCall) prepareCreate(wanted watch.Request) func() {
 
 // positionFor returns the keyspace's position for a new watch.
 //
-// A watch with Start 0 begins at the current revision, and needs a new linearizable read to find
-// it. A watch that names its start revision, as a resumed one does, misses no event even if the
-// position is a little old. So it reuses a recent read. That matters when a client resumes its
+// A watch with Start 0 or -1 begins at the current revision, and needs a new linearizable read to
+// find it. A watch that names its start revision, as a resumed one does, misses no event even if
+// the position is a little old. So it reuses a recent read. That matters when a client resumes its
 // watches one after the other, since each read would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
-	if r.Start == 0 || time.Since(w.lastPositionAt) > positionTTL {
+	if r.Start <= 0 || time.Since(w.lastPositionAt) > positionTTL {
 		w.lastPosition = w.latestPosition()
 		w.lastPositionAt = time.Now()
 	}
@@ -287,9 +287,8 @@ func (w *watchCall) afterOwnWrites(p watch.Position) watch.Position {
 // it is created. While Auth is off, the watches that are resumed within positionTTL share
 // one check.
 func (w *watchCall) mayWatch(r watch.Request) error {
-	// Skip the check for a negative start, which Stream.Create refuses anyway. Also skip it for a
-	// resumed watch if Auth was off a moment ago.
-	if r.Start < 0 || (r.Start > 0 && time.Since(w.authOffAt) < positionTTL) {
+	// Skip the check for a resumed watch if Auth was off a moment ago.
+	if r.Start > 0 && time.Since(w.authOffAt) < positionTTL {
 		return nil
 	}
 	if len(r.Key) == 0 {

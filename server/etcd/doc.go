@@ -105,6 +105,7 @@
 //	httpreply.go      writing the messages of a call to an HTTP response
 //	gateway.go        the JSON gateway
 //	jsonslices.go     writing a large message as JSON in little memory
+//	oldjson.go        reading the JSON that only etcd 3.4 and 3.5 take
 //	websocket.go      the gateway over a WebSocket
 //
 // A call:

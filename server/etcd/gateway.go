@@ -18,7 +18,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/util/budget"
@@ -171,8 +170,16 @@ func (t *jsonTransport) toProtobuf(text []byte, readErr error, admit admitFunc) 
 		return nil, err
 	}
 	m := t.method.request.ProtoReflect().New().Interface()
-	options := protojson.UnmarshalOptions{DiscardUnknown: true, RecursionLimit: maxDepth}
-	err := cmp.Or(readErr, options.Unmarshal(text, m))
+	err := cmp.Or(readErr, strictJSON.Unmarshal(text, m))
+	if err != nil && readErr == nil {
+		if err := admit(0, jsonCopies*int64(len(text))); err != nil {
+			return nil, err
+		}
+		// If the second parser fails too, the error of the first is the more helpful one.
+		if parseOldJSON(text, m) == nil {
+			err = nil
+		}
+	}
 	if err != nil {
 		if t.method.secret { // the request holds a password, which the error could quote
 			err = errors.New("flotilla: the body is not the JSON of this request")

@@ -8,11 +8,12 @@
 #   scripts/etcd.sh placement [FLAG]... zones and a dead node under 1,000 keyspaces, a new replication, a skewed load; 15 minutes
 #   scripts/etcd.sh backup [FLAG]...    what the continuous backup costs and loses, and how long a restore takes; 6 minutes
 #   scripts/etcd.sh bench [ARG]...      measures beside etcd and at scale; -h lists the scenarios
-# FLOTILLA_BIN, ETCD_BIN, ETCDCTL_BIN and ETCDUTL_BIN name programs that need no building.
+# The flag -releases 3.4,3.5,3.6,3.7 compares with older etcds too. 3.4 is Debian's, which scripts/programs.sh --ready fetches.
+# FLOTILLA_BIN, ETCD_BIN, ETCD35_BIN, ETCD36_BIN, ETCDCTL_BIN and ETCDUTL_BIN name programs that need no building.
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 module=$(dirname "$0")/../integration/etcd
-usage() { sed -n '2,12s/^# //p' "$0"; }
+usage() { sed -n '2,13s/^# //p' "$0"; }
 case "${1:-short}" in
 --help | -h) usage ;;
 short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs "${@:2}" ;;
@@ -20,14 +21,14 @@ short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs
 common) exec go test -C "$module" -count=1 -v -tags long ./common "${@:2}" ;;
 long)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 3h -tags long -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 3h -tags long -parallel 3 . -releases 3.7 -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"
 	;;
 failover)
 	exec go test -C "$module" -count=1 -v -timeout 1h ./failover -groups 10 -kills 100 -freezes 20 -partitions 20 -blips 20 -restarts 10 -pause 1s "${@:2}"
 	;;
 heavy)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 1h -tags long . -run '^TestHeavyTenant$' -heavy-keys 1000000 -heavy-mib 1536 "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 1h -tags long . -releases 3.7 -run '^TestHeavyTenant$' -heavy-keys 1000000 -heavy-mib 1536 "${@:2}"
 	;;
 placement)
 	export TMPDIR=${TMPDIR:-/tmp}

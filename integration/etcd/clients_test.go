@@ -249,9 +249,10 @@ func TestOrdering(t *testing.T) {
 }
 
 // TestServicesSameAsEtcd compares Lock, Election and health, with etcd's own messages.
-func TestServicesSameAsEtcd(t *testing.T) {
-	t.Parallel()
-	p, name := startPair(t), []byte("name")
+func TestServicesSameAsEtcd(t *testing.T) { besideEachRelease(t, compareServices) }
+
+func compareServices(t *testing.T, r release) {
+	p, name := startPair(t, r), []byte("name")
 	p.vagueCodes = true // etcd's Lock and Election lose the code of an inner error
 	call[*grpc_health_v1.HealthCheckResponse](
 		p, grpc_health_v1.Health_Check_FullMethodName, &grpc_health_v1.HealthCheckRequest{},

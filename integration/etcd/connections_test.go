@@ -54,9 +54,10 @@ func (s *side) exchange(t *testing.T, text string, answers int) (e exchange) {
 
 // TestConnectionsSameAsEtcd compares HTTP behaviour, malformed calls and half-closed streams, at
 // each of four nodes.
-func TestConnectionsSameAsEtcd(t *testing.T) {
-	t.Parallel()
-	p := startPairOf(t, 4)
+func TestConnectionsSameAsEtcd(t *testing.T) { besideEachRelease(t, compareConnections) }
+
+func compareConnections(t *testing.T, r release) {
+	p := startPairOf(t, r, 4)
 	call[*pb.LeaseGrantResponse](p, pb.Lease_LeaseGrant_FullMethodName, &pb.LeaseGrantRequest{ID: 7, TTL: 3000})
 	for node := range 4 {
 		p.moveTo(node)
@@ -76,11 +77,12 @@ func (p *pair) compareExchanges() {
 	moreMethods := func(a *httpResponse) {
 		a.Header.Set("Allow", strings.TrimSuffix(a.Header.Get("Allow"), ", HEAD, OPTIONS"))
 	}
-	for _, c := range []struct {
+	type rawCase struct {
 		name, text string
 		answers    int
 		normalize  func(*httpResponse)
-	}{
+	}
+	cases := []rawCase{
 		{"a put", rawPost("/v3/kv/put", key), 1, nil},
 		{"a refused put", rawPost("/v3/kv/put", `{}`), 1, nil},
 		{"Connection: close", rawPost("/v3/kv/range", key, "Connection: close"), 1, nil},
@@ -98,9 +100,7 @@ func (p *pair) compareExchanges() {
 		{"a keep-alive", rawPost("/v3/lease/keepalive", `{"ID":7}`), 1, nil},
 		{"a keep-alive of no lease", rawPost("/v3/lease/keepalive", `{"ID":8}`), 1, nil},
 		{"broken JSON", rawPost("/v3/kv/put", `{"key":`), 1, anyBody},
-		{"an unknown call", rawPost("/v3/kv/none", key), 1, nil},
 		{"an old prefix", rawPost("/v3alpha/kv/range", key), 1, nil},
-		{"GET of a call", "GET /v3/kv/range HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 		{"the API v2", "GET /v2/keys HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 		{"/version", "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, anyBody},
 		{"/health", "GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, anyType},
@@ -108,7 +108,14 @@ func (p *pair) compareExchanges() {
 		{"POST of /health", rawPost("/health", ""), 1, moreMethods},
 		{"/livez", "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
 		{"/readyz", "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
-	} {
+	}
+	if p.release >= etcd36 { // TestWhereReleasesDiffer has the answers of 3.5
+		cases = append(cases,
+			rawCase{"an unknown call", rawPost("/v3/kv/none", key), 1, nil},
+			rawCase{"GET of a call", "GET /v3/kv/range HTTP/1.1\r\nHost: localhost\r\n\r\n", 1, nil},
+		)
+	}
+	for _, c := range cases {
 		want := p.etcd.exchange(p.t, c.text, c.answers)
 		got := p.subject.exchange(p.t, c.text, c.answers)
 		if c.normalize != nil {

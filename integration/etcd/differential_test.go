@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -49,8 +50,9 @@ func frequentSnapshots() []string {
 
 // TestSameAsEtcd plays random operations to a keyspace and to etcd: every answer, event and error
 // is the same, and so are headers, trailers, HTTP statuses and whether connections stay open.
-func TestSameAsEtcd(t *testing.T) {
-	t.Parallel()
+func TestSameAsEtcd(t *testing.T) { besideEachRelease(t, compareRandomRuns) }
+
+func compareRandomRuns(t *testing.T, r release) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		for i, s := range []setting{{4, true}, {4, false}, {1, true}, {1, false}} {
 			// two settings still have each value of both fields
@@ -59,8 +61,8 @@ func TestSameAsEtcd(t *testing.T) {
 			}
 			t.Run(fmt.Sprintf("seed=%d,nodes=%d,users=%t", seed, s.nodes, s.users), func(t *testing.T) {
 				t.Parallel()
-				random := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), revision: 1}
-				g := &randomRun{pair: startPairOf(t, s.nodes, frequentSnapshots()...), random: random}
+				random := &requests{Rand: rand.New(rand.NewPCG(seed, uint64(i))), release: r, revision: 1}
+				g := &randomRun{pair: startPairOf(t, r, s.nodes, frequentSnapshots()...), random: random}
 				if s.users {
 					g.startUsers()
 				}
@@ -141,7 +143,7 @@ func (g *randomRun) step() {
 	switch r, n := g.random, g.random.IntN(200); {
 	case n < 110:
 		g.write()
-	case n < 150:
+	case n < 150, n < 162 && g.release < etcd37: // RangeStream is new in 3.7
 		compareCall[*pb.RangeResponse](g, pb.KV_Range_FullMethodName, "/v3/kv/range", r.anyRange())
 	case n < 162:
 		q := oneOf(r, r.plainRange, r.plainRange, r.anyRange)()
@@ -168,7 +170,9 @@ func (g *randomRun) step() {
 // compareCall compares a call, mostly over gRPC and else over the JSON gateway. It reports whether
 // etcd accepted the call.
 func compareCall[R proto.Message](g *randomRun, method, path string, request proto.Message) bool {
-	if !g.random.oneIn(4) {
+	defer g.actAs(g.senderOf(request))()
+	// dropLeasesAs37 does not read JSON
+	if !g.random.oneIn(4) || (g.release == etcd37 && losesLeasesAt37(request)) {
 		_, err := call[R](g.pair, method, request)
 		return err == nil
 	}
@@ -189,7 +193,8 @@ func (g *randomRun) json(request proto.Message) string {
 func (g *randomRun) compareState(after any) {
 	defer g.actAs(rootUser)()
 	before := g.differences
-	all, err := compareBoth(g.pair, after, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
+	request := []any{"all keys after", after}
+	all, err := compareBoth(g.pair, request, func(ctx context.Context, s *side) (*pb.RangeResponse, error) {
 		return pb.NewKVClient(s.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	})
 	must(g.t, err)
@@ -264,10 +269,14 @@ func (g *randomRun) hash() {
 	if slices.Contains(g.compactions, q.Revision) {
 		return
 	}
+	defer g.actAs(g.senderOf(q))()
 	compareBoth(g.pair, q, func(ctx context.Context, s *side) (*pb.HashKVResponse, error) {
 		h, err := pb.NewMaintenanceClient(s.conn).HashKV(ctx, q)
 		if err == nil && g.compactionPending {
 			h.Hash = 0
+		}
+		if err == nil && s == g.etcd && g.release == etcd35 { // the field is new in 3.6
+			h.HashRevision = cmp.Or(q.Revision, h.Header.Revision)
 		}
 		return h, err
 	})
@@ -289,9 +298,11 @@ func (g *randomRun) underAlarm() {
 		}
 	}
 	alarm(pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_GET)
+	g.random.noSpace = true
 	for range 6 {
 		oneOf(g.random, g.write, g.write, g.lease)()
 	}
+	g.random.noSpace = false
 	alarm(pb.AlarmRequest_DEACTIVATE, pb.AlarmRequest_GET, pb.AlarmRequest_DEACTIVATE)
 }
 
@@ -343,7 +354,7 @@ func (g *randomRun) control(q *pb.WatchRequest) *pb.WatchResponse {
 func (g *randomRun) watch(q *pb.WatchCreateRequest) {
 	switch created := g.control(createWatch(q)); {
 	case created.Canceled:
-	case q.StartRevision > 0 && q.StartRevision < g.random.compacted:
+	case q.StartRevision != 0 && q.StartRevision < g.random.compacted:
 		g.control(nil)
 		g.control(cancelWatch(created.WatchId)) // etcd reports no progress until then
 	default:
@@ -395,9 +406,10 @@ func (g *randomRun) compareEvents() {
 
 // TestLargeSameAsEtcd compares requests at the limit of size, and answers that take several
 // messages.
-func TestLargeSameAsEtcd(t *testing.T) {
-	t.Parallel()
-	g := &randomRun{pair: startPair(t), random: &requests{revision: 1}}
+func TestLargeSameAsEtcd(t *testing.T) { besideEachRelease(t, compareLarge) }
+
+func compareLarge(t *testing.T, r release) {
+	g := &randomRun{pair: startPair(t, r), random: &requests{release: r, revision: 1}}
 	g.openWatches()
 	g.watch(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
 	for batch := range 24 {
@@ -428,7 +440,9 @@ func TestLargeSameAsEtcd(t *testing.T) {
 		} {
 			q.Key, q.RangeEnd = []byte("k"), []byte{0}
 			call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, q)
-			call[*pb.RangeStreamResponse](g.pair, pb.KV_RangeStream_FullMethodName, q)
+			if r >= etcd37 {
+				call[*pb.RangeStreamResponse](g.pair, pb.KV_RangeStream_FullMethodName, q)
+			}
 		}
 	}
 	read()

@@ -30,9 +30,10 @@ func transcript(t *testing.T, c *rig.Cluster, line string) string {
 	return string(out)
 }
 
-func TestEtcdctlSameAsEtcd(t *testing.T) {
-	t.Parallel()
-	p := startPair(t)
+func TestEtcdctlSameAsEtcd(t *testing.T) { besideEachRelease(t, compareEtcdctl) }
+
+func compareEtcdctl(t *testing.T, r release) {
+	p := startPair(t, r)
 	call[*pb.LeaseGrantResponse](p, pb.Lease_LeaseGrant_FullMethodName, &pb.LeaseGrantRequest{ID: 0xab, TTL: 3000})
 	compare := func(fails bool, lines ...string) {
 		for _, line := range lines {
@@ -45,8 +46,12 @@ func TestEtcdctlSameAsEtcd(t *testing.T) {
 	}
 	compare(false,
 		"put k1 c", "put k2 a --lease ab", "put k3 < b", "put k1 d --prev-kv", "put k2 e --ignore-lease",
-		"put k3 --ignore-value --lease ab",
-		"get k1 --rev 2", "get k1 k3 --consistency s", "get k --prefix --stream",
+		"put k3 --ignore-value --lease ab")
+	if r >= etcd37 {
+		compare(false, "get k --prefix --stream")
+	}
+	compare(false,
+		"get k1 --rev 2", "get k1 k3 --consistency s",
 		"get k2 --from-key --keys-only --limit 1",
 		"get k --prefix --sort-by VALUE", "get k --prefix --sort-by MODIFY --order DESCEND --max-mod-rev 6 --limit 1",
 		"get k --prefix --sort-by CREATE --min-create-rev 3 --max-create-rev 4 --min-mod-rev 7",

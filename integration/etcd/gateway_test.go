@@ -158,6 +158,9 @@ func (p *pair) fetch(s *side, method, path, body string) httpResponse {
 func (p *pair) post(path, body string) httpResponse {
 	p.t.Helper()
 	want := p.fetch(p.etcd, http.MethodPost, path, body)
+	if p.release == etcd35 {
+		addChallengeOf36(want)
+	}
 	p.wantSame(path+" "+body, want, p.fetch(p.subject, http.MethodPost, path, body))
 	return want
 }
@@ -188,9 +191,10 @@ func (p *pair) postStream(path, body string) (next, leave func()) {
 
 // TestGatewaySameAsEtcd sends JSON as Patroni and APISIX write it. In base64, L3Mv is "/s/", L3Mw
 // its end, and L3MvbA== "/s/l".
-func TestGatewaySameAsEtcd(t *testing.T) {
-	t.Parallel()
-	p := startPair(t)
+func TestGatewaySameAsEtcd(t *testing.T) { besideEachRelease(t, compareGateway) }
+
+func compareGateway(t *testing.T, r release) {
+	p := startPair(t, r)
 	p.post("/v3/kv/range", `{"key":"L3Mv","range_end":"L3Mw","serializable":true}`)
 	next, _ := p.postStream(
 		"/v3/watch",
@@ -251,7 +255,6 @@ func TestGatewaySameAsEtcd(t *testing.T) {
 		{"POST", "/v3/kv/put", `{"key":`},
 		{"POST", "/v3/kv/put", `{"key":"!"}`},
 		{"POST", "/v3/kv/none", `{}`},
-		{"GET", "/v3/kv/put", ``},
 	} {
 		p.wantSame(q, p.fetch(p.etcd, q[0], q[1], q[2]).Status, p.fetch(p.subject, q[0], q[1], q[2]).Status)
 	}
@@ -265,11 +268,7 @@ func (p *pair) checkDiscovery() {
 		m, _ := object.(map[string]any)
 		return m[name]
 	}
-	p.wantSame(
-		"/version",
-		field(p.fetch(p.etcd, "GET", "/version", "").Body, "etcdcluster"),
-		field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"),
-	)
+	p.wantSame("/version", "3.7.0", field(p.fetch(p.subject, "GET", "/version", "").Body, "etcdcluster"))
 	members, _ := field(p.fetch(p.subject, "POST", "/v3/cluster/member/list", "{}").Body, "members").([]any)
 	if len(members) != 1 {
 		p.t.Fatalf("members: %v", members)

@@ -24,8 +24,20 @@ func TestMain(m *testing.M) {
 	if *name == rig.Etcd.Name {
 		subject = rig.Etcd
 	}
+	var err error
+	releases, err = chooseReleases()
+	if err != nil {
+		log.Fatal(err)
+	}
+
 	// no test's deadline includes a build
-	for _, p := range []*rig.Program{subject, rig.Etcd, rig.Etcdctl, rig.Etcdutl} {
+	programs := []*rig.Program{subject, rig.Etcd, rig.Etcdctl, rig.Etcdutl}
+	for _, r := range releases {
+		if r != etcd34 { // which is not built, and may be missing
+			programs = append(programs, builds[r])
+		}
+	}
+	for _, p := range programs {
 		if _, err := p.Path(); err != nil {
 			log.Fatal(err)
 		}

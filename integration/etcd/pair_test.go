@@ -26,6 +26,7 @@ import (
 type pair struct {
 	t             *testing.T
 	etcd, subject *side
+	release       release        // of etcd
 	where         string         // for messages
 	outcomes      map[string]int // by the text of etcd's error
 	differences   int
@@ -39,15 +40,16 @@ type pair struct {
 var maxDifferences = flag.Int("differences", 8, "differences from etcd at which a test ends")
 
 // startPair starts one node of each server.
-func startPair(t *testing.T, subjectFlags ...string) *pair {
-	return startPairOf(t, 1, subjectFlags...)
+func startPair(t *testing.T, r release) *pair {
+	return startPairOf(t, r, 1)
 }
 
 // startPairOf starts the given number of nodes of the subject, and as many of etcd up to three. A
 // keyspace has three replicas.
-func startPairOf(t *testing.T, nodes int, subjectFlags ...string) *pair {
-	p := &pair{t: t, outcomes: map[string]int{}, caller: rootUser}
-	p.etcd, p.subject = startSide(t, rig.Etcd, nodes), startSide(t, subject, nodes, subjectFlags...)
+func startPairOf(t *testing.T, r release, nodes int, subjectFlags ...string) *pair {
+	p := &pair{t: t, release: r, outcomes: map[string]int{}, caller: rootUser}
+	p.etcd = startSide(t, rig.Options{Server: rig.Etcd, Build: builds[r], Nodes: nodes})
+	p.subject = startSide(t, rig.Options{Server: subject, Nodes: nodes, Flags: subjectFlags})
 	p.moveTo(0)
 	return p
 }
@@ -104,6 +106,9 @@ func compareBoth[R proto.Message](p *pair, request any, ask func(context.Context
 
 	p.etcd.normalize(want)
 	p.subject.normalize(got)
+	if p.release == etcd37 && subject == rig.Flotilla {
+		dropLeasesAs37(request, got)
+	}
 	if !proto.Equal(want, got) {
 		p.wantSame(request, prototext.Format(want), prototext.Format(got))
 	}

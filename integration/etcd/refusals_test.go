@@ -21,10 +21,12 @@ var agedTokens = flag.Bool("aged-tokens", false, "let TestRefusalsSameAsEtcd wai
 // TestRefusalsSameAsEtcd compares the errors for callers who have no valid token, or too few
 // rights. The keyspace is closed, so the node refuses most of them itself. In TestSameAsEtcd every
 // caller reaches the keyspace.
-func TestRefusalsSameAsEtcd(t *testing.T) {
-	t.Parallel()
+func TestRefusalsSameAsEtcd(t *testing.T) { besideEachRelease(t, compareClosed) }
+
+func compareClosed(t *testing.T, r release) {
 	onlyFlotilla(t)
-	g := &randomRun{pair: startPair(t), random: &requests{Rand: rand.New(rand.NewPCG(1, 1)), revision: 1}}
+	random := &requests{Rand: rand.New(rand.NewPCG(1, 1)), release: r, revision: 1}
+	g := &randomRun{pair: startPair(t, r), random: random}
 	if *agedTokens {
 		g.etcd.node.AddFlags("--auth-token-ttl", "300")
 		g.restartEtcd()
@@ -77,15 +79,17 @@ func (g *randomRun) compareRefusals(user string, why error) {
 		{pb.Auth_UserList_FullMethodName, "auth/user/list", &pb.AuthUserListRequest{}},
 		{pb.Auth_RoleAdd_FullMethodName, "auth/role/add", &pb.AuthRoleAddRequest{Name: "new"}},
 	} {
+		if g.senderOf(c.request) != user {
+			continue
+		}
 		_, _ = call[*emptypb.Empty](g.pair, c.method, c.request) // call reports any difference
 		g.post("/v3/"+c.path, g.json(c.request))
 	}
 
-	_, _ = call[*pb.LeaseKeepAliveResponse](
-		g.pair,
-		pb.Lease_LeaseKeepAlive_FullMethodName,
-		&pb.LeaseKeepAliveRequest{ID: 7},
-	)
+	renewal := &pb.LeaseKeepAliveRequest{ID: 7}
+	if g.senderOf(renewal) == user {
+		_, _ = call[*pb.LeaseKeepAliveResponse](g.pair, pb.Lease_LeaseKeepAlive_FullMethodName, renewal)
+	}
 	create := createWatch(&pb.WatchCreateRequest{Key: read.Key})
 	_, _ = compareBoth(g.pair, create, func(ctx context.Context, s *side) (r *pb.WatchResponse, _ error) {
 		w, err := openWatchStream(ctx, s.conn)
@@ -112,7 +116,7 @@ func (p *pair) restartEtcd() {
 func TestHashAtACompactionIsThatOfARestartedEtcd(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
-	p := startPair(t)
+	p := startPair(t, etcd37)
 	for _, s := range p.sides() {
 		client := connect(t, rig.Default, s.Endpoints()...)
 		put(t, client, "key", "old")

@@ -13,11 +13,13 @@ import (
 // they often collide.
 type requests struct {
 	*rand.Rand
-	revision, compacted int64 // of the store
+	release             release // of the etcd that gets the requests
+	revision, compacted int64   // of the store
 	// noEmptyRanges leaves out ranges that end at or before their first key. Whether etcd permits
 	// one to a user depends on how the user's rights are cut into permissions. A keyspace asks for
 	// the right to that key.
 	noEmptyRanges bool
+	noSpace       bool // the alarm NOSPACE is raised
 }
 
 // keys are twelve, because etcd's sort keeps ties in the order of their keys only up to
@@ -108,7 +110,8 @@ func (r *requests) plainRange() *pb.RangeRequest {
 func (r *requests) anyRange() *pb.RangeRequest {
 	q := r.plainRange()
 	if r.oneIn(2) {
-		q.SortOrder, q.SortTarget = pb.RangeRequest_SortOrder(r.enum(3)), pb.RangeRequest_SortTarget(r.enum(5))
+		q.SortOrder = pb.RangeRequest_SortOrder(r.sortOption(3))
+		q.SortTarget = pb.RangeRequest_SortTarget(r.sortOption(5))
 	}
 	for _, bound := range []*int64{&q.MinModRevision, &q.MaxModRevision, &q.MinCreateRevision, &q.MaxCreateRevision} {
 		*bound = rarely(r, 9, r.someRevision())
@@ -168,7 +171,7 @@ func (r *requests) txn(depth int) *pb.TxnRequest {
 			q.Compare = append(q.Compare, &pb.Compare{Key: []byte("a")})
 		}
 	}
-	if crashesEtcd(q) {
+	if crashesEtcd(q) || r.differsAtRelease(q) {
 		return r.txn(depth)
 	}
 	return q
@@ -205,17 +208,12 @@ func crashesEtcd(q *pb.TxnRequest) bool {
 // putsAfterDelete returns the puts of q that follow a delete, in any branch.
 func putsAfterDelete(q *pb.TxnRequest) (puts []*pb.PutRequest) {
 	var deletes bool
-	var walk func(*pb.TxnRequest)
-	walk = func(q *pb.TxnRequest) {
-		for _, op := range slices.Concat(q.GetSuccess(), q.GetFailure()) {
-			deletes = deletes || op.GetRequestDeleteRange() != nil
-			if put := op.GetRequestPut(); deletes && put != nil {
-				puts = append(puts, put)
-			}
-			walk(op.GetRequestTxn())
+	for _, op := range allOps(q) {
+		deletes = deletes || op.GetRequestDeleteRange() != nil
+		if put := op.GetRequestPut(); deletes && put != nil {
+			puts = append(puts, put)
 		}
 	}
-	walk(q)
 	return puts
 }
 
@@ -229,7 +227,7 @@ func (r *requests) grant() *pb.LeaseGrantRequest {
 
 func (r *requests) watch() *pb.WatchCreateRequest {
 	q := &pb.WatchCreateRequest{
-		StartRevision: rarely(r, 2, r.someRevision()), WatchId: rarely(r, 3, r.Int64N(12)),
+		StartRevision: r.watchStart(), WatchId: rarely(r, 3, r.Int64N(12)),
 		PrevKv: r.oneIn(2), Fragment: r.oneIn(4), ProgressNotify: r.oneIn(4),
 	}
 	q.Key, q.RangeEnd = r.span()

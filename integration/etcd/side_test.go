@@ -29,20 +29,17 @@ type side struct {
 	issued string
 }
 
-func startSide(t *testing.T, server *rig.Program, nodes int, flags ...string) *side {
-	if server == rig.Etcd {
+func startSide(t *testing.T, o rig.Options) *side {
+	if o.Server == rig.Etcd {
 		// An election would leave the outcome of a write unknown, so on a busy machine etcd must be
 		// slow to start one.
-		nodes = min(nodes, 3)
-		flags = append(flags, "--bcrypt-cost", "4", "--auth-token-ttl", "86400")
-		if nodes > 1 {
-			flags = append(flags, "--election-timeout", "3000")
+		o.Nodes = min(o.Nodes, 3)
+		o.Flags = append(o.Flags, "--bcrypt-cost", "4", "--auth-token-ttl", "86400")
+		if o.Nodes > 1 {
+			o.Flags = append(o.Flags, "--election-timeout", "3000")
 		}
 	}
-	return &side{
-		Cluster: start(t, rig.Options{Server: server, Nodes: nodes, Flags: flags}),
-		tokens:  map[string]string{},
-	}
+	return &side{Cluster: start(t, o), tokens: map[string]string{}}
 }
 
 // as adds the token of user, if there is one.

@@ -327,7 +327,7 @@ func (g *randomRun) askAuth() {
 			&pb.AuthUserGetRequest{Name: cmp.Or(g.someUser(), "unknown")},
 		)
 	case 3, 4, 5:
-		compareAuthCall[*pb.AuthRoleGetResponse](g, "RoleGet", "role/get", &pb.AuthRoleGetRequest{Role: g.someRole()})
+		compareAuthCall[*pb.AuthRoleGetResponse](g, "RoleGet", "role/get", &pb.AuthRoleGetRequest{Role: g.roleToGet()})
 	case 6:
 		compareAuthCall[*pb.AuthUserListResponse](g, "UserList", "user/list", &pb.AuthUserListRequest{})
 	case 7:
@@ -341,6 +341,9 @@ func (g *randomRun) askAuth() {
 
 // askMaintenance compares who may make the calls whose answers differ between any two servers.
 func (g *randomRun) askMaintenance() {
+	if g.release == etcd35 { // it lets everybody make some of them, and refuses the rest in other words
+		defer g.actAs(rootUser)()
+	}
 	method := oneOf(
 		g.random,
 		pb.Maintenance_Status_FullMethodName,
@@ -376,7 +379,7 @@ func (g *randomRun) watchAsCaller() {
 	etcd, subject, watches := g.etcd.watches, g.subject.watches, g.watches
 	g.openStreams()
 	for range 4 {
-		g.watch(g.random.watch())
+		g.watch(g.callersWatch())
 	}
 	back := g.actAs(rootUser)
 	g.write()
@@ -388,7 +391,7 @@ func (g *randomRun) watchAsCaller() {
 
 // watchOverJSON compares whether the gateway lets the caller watch.
 func (g *randomRun) watchOverJSON() {
-	created, leave := g.postStream("/v3/watch", g.json(createWatch(g.random.watch())))
+	created, leave := g.postStream("/v3/watch", g.json(createWatch(g.callersWatch())))
 	created()
 	leave()
 }

@@ -1,4 +1,4 @@
-// This module only builds a release of etcd, for the trial of rolling upgrades in ../../moving.
+// This module only builds a release of etcd, for the comparison in ../.. and the trials in ../../moving.
 module flotilla/integration/etcd/releases/3.6
 
 go 1.26.0

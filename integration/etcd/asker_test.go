@@ -149,8 +149,8 @@ func send(method string, request proto.Message) question {
 	}
 }
 
-// txnOf returns a transaction without comparisons.
-func txnOf(requests ...proto.Message) *pb.TxnRequest {
+// txnWith returns a transaction without comparisons.
+func txnWith(requests ...proto.Message) *pb.TxnRequest {
 	q := &pb.TxnRequest{}
 	for _, request := range requests {
 		op := &pb.RequestOp{}
@@ -173,7 +173,7 @@ func leaseOfLock(target pb.RangeRequest_SortTarget) question {
 		q := &pb.RangeRequest{Key: []byte("lock"), KeysOnly: true, SortTarget: target}
 		alone, err := pb.NewKVClient(a.conn).Range(a.context(), q)
 		must(a.t, err)
-		txn, err := pb.NewKVClient(a.conn).Txn(a.context(), txnOf(q, &pb.PutRequest{Key: []byte("a")}))
+		txn, err := pb.NewKVClient(a.conn).Txn(a.context(), txnWith(q, &pb.PutRequest{Key: []byte("a")}))
 		must(a.t, err)
 		inside := txn.Responses[0].GetResponseRange()
 		return fmt.Sprintf("alone %d, in a transaction %d", alone.Kvs[0].Lease, inside.Kvs[0].Lease)
@@ -247,7 +247,7 @@ func withoutSpace(ask question) question {
 // membersWithRefusedPut asks how many members have carried out a transaction that was refused.
 func (a *asker) membersWithRefusedPut() string {
 	key := []byte("refused")
-	q := txnOf(&pb.RangeRequest{Key: key, Revision: 1 << 40}, &pb.PutRequest{Key: key})
+	q := txnWith(&pb.RangeRequest{Key: key, Revision: 1 << 40}, &pb.PutRequest{Key: key})
 	if outcome := send("KV/Txn", q)(a); outcome != futureRevision {
 		return outcome
 	}

@@ -67,21 +67,21 @@ var withoutAuth = []difference{
 		"3.4 3.5":          accepted,
 		"3.6 3.7 keyspace": "InvalidArgument: etcdserver: invalid sort option",
 	}},
-	{"a transaction with a bad read, then a bad put", send("KV/Txn", txnOf(
+	{"a transaction with a bad read, then a bad put", send("KV/Txn", txnWith(
 		&pb.RangeRequest{Key: []byte("lock"), Revision: 1 << 40},
 		&pb.PutRequest{Key: []byte("a"), Lease: 404},
 	)), answers{
 		"3.4 3.5":          "NotFound: etcdserver: requested lease not found",
 		"3.6 3.7 keyspace": futureRevision,
 	}},
-	{"a transaction's put with `ignore_value`", send("KV/Txn", txnOf(
+	{"a transaction's put with `ignore_value`", send("KV/Txn", txnWith(
 		&pb.PutRequest{Key: []byte("none"), IgnoreValue: true, Lease: 404},
 	)), answers{
 		"3.4 3.5 3.6":  "InvalidArgument: etcdserver: key not found",
 		"3.7 keyspace": "NotFound: etcdserver: requested lease not found",
 	}},
 	{"a put in a nested transaction", withoutSpace(
-		send("KV/Txn", txnOf(txnOf(&pb.PutRequest{Key: []byte("a")}))),
+		send("KV/Txn", txnWith(txnWith(&pb.PutRequest{Key: []byte("a")}))),
 	), answers{
 		"3.4 3.5":          accepted,
 		"3.6 3.7 keyspace": "ResourceExhausted: etcdserver: mvcc: database space exceeded",
@@ -152,7 +152,7 @@ var withAuth = []difference{
 		"3.4 3.5 keyspace": accepted,
 		"3.6 3.7":          noUser,
 	}},
-	{"a transaction that names no key", as(nobody, send("KV/Txn", txnOf())), answers{
+	{"a transaction that names no key", as(nobody, send("KV/Txn", txnWith())), answers{
 		"3.4 3.5 3.6 3.7": accepted,
 		"keyspace":        noUser,
 	}},
@@ -163,9 +163,9 @@ var withAuth = []difference{
 	{"without the right to the keys", as("alice",
 		send("Lease/LeaseKeepAlive", &pb.LeaseKeepAliveRequest{ID: 7}),
 		send("Lease/LeaseLeases", &pb.LeaseLeasesRequest{}),
-		send("KV/Txn", txnOf(txnOf(&pb.RangeRequest{Key: []byte("lock")}))),
-		send("KV/Txn", txnOf(&pb.PutRequest{Key: []byte("a"), Lease: 7})),
-		send("KV/Txn", txnOf(&pb.PutRequest{Key: []byte("w"), PrevKv: true})),
+		send("KV/Txn", txnWith(txnWith(&pb.RangeRequest{Key: []byte("lock")}))),
+		send("KV/Txn", txnWith(&pb.PutRequest{Key: []byte("a"), Lease: 7})),
+		send("KV/Txn", txnWith(&pb.PutRequest{Key: []byte("w"), PrevKv: true})),
 	), answers{"3.4 3.5": accepted, "3.6 3.7 keyspace": noRight}},
 	{"without the right to the keys", as("alice", (*asker).watchFromAOnwards), answers{
 		"3.4 3.5":          "created",

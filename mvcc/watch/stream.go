@@ -135,6 +135,7 @@ func (s *Stream) Create(r Request, now Position) {
 	if r.Start == 0 {
 		w.next = s.current(now) + 1
 	}
+	w.lastEvent = w.next - 1
 
 	s.watches[w.id] = w
 	s.peakWatches = max(s.peakWatches, len(s.watches))

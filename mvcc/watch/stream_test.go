@@ -51,6 +51,22 @@ func TestNegativeStart(t *testing.T) {
 	}
 }
 
+func TestOnlyAWatchThatCouldNotResumeIsToldOfProgress(t *testing.T) {
+	h := NewHub(5)
+	s := h.Open(1<<20, func() {})
+	s.Create(Request{Key: key}, Position{})
+	s.Create(Request{Key: []byte("quiet")}, Position{})
+	s.Create(Request{Key: []byte("future"), Start: 99}, Position{})
+	h.Publish(put(6, 1))
+	h.Publish(put(7, 1))
+	s.Take()
+
+	s.PrepareResumption(Position{Revision: 7, Compacted: 5})
+	expect(t, s)
+	s.PrepareResumption(Position{Revision: 7, Compacted: 7})
+	expect(t, s, "1@7")
+}
+
 func TestIDsAndRefusals(t *testing.T) {
 	s := NewHub(5).Open(1<<20, func() {})
 	for _, r := range []Request{{ID: 1}, {}, {}, {ID: 2}, {Key: key, End: key}, {Start: 2}} {

@@ -51,6 +51,7 @@ func (l *listener) recordCertificate(c *conn) {
 func (c *conn) certificateUse(scope limitScope) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = scope.keyspace
+	use.CannotMove = c.isHeldByCall()
 	if k := c.lastKeyspace.Load(); k != nil {
 		use.Keyspace = k.name
 	}

@@ -99,7 +99,7 @@ func (s *Server) filterRequests(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		if r.Context().Value(http.LocalAddrContextKey).(connAddr).conn.isSentAway.Load() {
+		if r.Context().Value(http.LocalAddrContextKey).(connAddr).conn.isSentAway() {
 			w.Header().Set("Connection", "close")
 		}
 		if s.fromWebPage(r) {

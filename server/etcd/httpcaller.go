@@ -52,7 +52,7 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	peer, _ := netip.ParseAddrPort(r.RemoteAddr) // an unknown address is not on loopback
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
 	l := s.listener
-	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg)}
+	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg), sentAway: make(chan struct{})}
 	// A call normally selects its keyspace by its host header, and lastHost caches the last such
 	// choice. These calls have no host header, so a preset lastHost selects the keyspace.
 	c.lastHost.Store(&hostChoice{keyspace: keyspace})

@@ -169,6 +169,7 @@ func (l *listener) route(raw net.Conn) {
 		listener: l,
 		peeked:   make([]byte, len(http2Start)),
 		usage:    connUsage(l.cfg),
+		sentAway: make(chan struct{}),
 	}
 	c.ctx, c.disconnect = context.WithCancel(context.Background())
 	err := l.authenticateConn(c)
@@ -310,10 +311,11 @@ type conn struct {
 	unreadReplies, longLived atomic.Int32
 	// callsBegun and callsEnded count the calls that would fail if the connection were closed.
 	callsBegun, callsEnded atomic.Uint32
-	// endWatch ends the latest watch of a connection of HTTP/1, which has one call at a time.
-	endWatch atomic.Pointer[context.CancelFunc]
-	// isSentAway says that the client is to begin its further calls on a new connection.
-	isSentAway atomic.Bool
+	// sentAway is closed once the client is to begin its further calls on a new connection.
+	// begunBeforeMove is what callsBegun was at that moment. isMoving lets that happen only once.
+	sentAway        chan struct{}
+	isMoving        atomic.Bool
+	begunBeforeMove atomic.Uint32
 	// wrote says that a write was answered on this connection. From then on, its serializable reads
 	// do not fall back on a replica that is cut off from the leader, and so might lack that write.
 	wrote atomic.Bool

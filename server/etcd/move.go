@@ -40,15 +40,15 @@ func (c *conn) scheduleMove(ends time.Time) {
 
 // move sends the client away, and closes the connection when that fails no call.
 func (c *conn) move() {
-	if c.isSentAway.Swap(true) {
+	if c.isMoving.Swap(true) {
 		return
 	}
+	c.begunBeforeMove.Store(c.callsBegun.Load())
+	close(c.sentAway)
 	// HTTP/1 can send a client away only in a response (filterRequests). To close such a
-	// connection between two requests could fail the next one, so only a watch is ended.
+	// connection between two requests could fail the next one, so only a watch is ended
+	// (serveUntilMove).
 	if c.goAway == nil {
-		if end := c.endWatch.Load(); end != nil {
-			(*end)()
-		}
 		return
 	}
 
@@ -67,16 +67,35 @@ func (c *conn) move() {
 	}
 }
 
+func (c *conn) isSentAway() bool {
+	select {
+	case <-c.sentAway:
+		return true
+	default:
+		return false
+	}
+}
+
+// isHeldByCall reports whether a call from before the move keeps the connection in use.
+func (c *conn) isHeldByCall() bool {
+	return c.isSentAway() && int32(c.begunBeforeMove.Load()-c.callsEnded.Load()) > 0
+}
+
 // serveUntilMove is like serve, for a watch over HTTP/1. When the client is sent away, the response
 // ends without an error. Patroni then watches again, whereas it logs a cut as a failure.
 func (c *call) serveUntilMove(m *method) error {
 	ctx, end := context.WithCancel(c.ctx)
 	defer end()
 	c.ctx = ctx
-	c.conn.endWatch.Store(&end)
-	if c.conn.isSentAway.Load() {
-		end()
-	}
+	c.server.running.Go(func() {
+		select {
+		case <-c.conn.sentAway:
+			// A watch that has only just begun gets its first responses meanwhile.
+			_ = syncutil.Sleep(ctx, idleTime)
+			end()
+		case <-ctx.Done():
+		}
+	})
 
 	err := c.serve(m)
 	if ctx.Err() != nil && status.Code(err) == codes.Canceled {

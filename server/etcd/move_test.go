@@ -127,6 +127,50 @@ func testBusyClient(t *testing.T, protocol string, renewAfter time.Duration) {
 	wantNotice(t, c, "")
 }
 
+func TestAQuietWatchCanResumeAfterItsMove(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		conn := c.Dial(1, "default", etcdtest.WithTLS(renewedOnce(t, c, time.Now().Add(time.Second))))
+		stream := mustValue(pb.NewWatchClient(conn).Watch(t.Context()))
+		create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("quiet")}}
+		testenv.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: create}))
+		heard := mustValue(stream.Recv()).Header.Revision
+
+		kv := pb.NewKVClient(conn)
+		var latest int64
+		for range 3 {
+			latest = mustValue(kv.Put(t.Context(), &pb.PutRequest{Key: []byte("other")})).Header.Revision
+		}
+		mustValue(kv.Compact(t.Context(), &pb.CompactionRequest{Revision: latest}))
+		for r, err := stream.Recv(); err == nil; r, err = stream.Recv() {
+			heard = r.Header.Revision
+		}
+		if heard != latest {
+			t.Errorf("the client resumes after revision %d, and %d is compacted", heard, latest)
+		}
+	})
+}
+
+func TestACallThatCannotMoveIsWarnedOf(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		web := c.HTTPClient(renewedOnce(t, c, time.Now().Add(time.Hour)))
+		var observer sync.WaitGroup
+		defer observer.Wait()
+		observer.Go(func() {
+			r, err := web.Post(c.URL(1)+"/v3/election/observe", "application/json", strings.NewReader(`{"name":"YQ=="}`))
+			if err == nil {
+				defer r.Body.Close()
+				_, _ = io.Copy(io.Discard, r.Body) // The end of the certificate cuts it off.
+			}
+		})
+		time.Sleep(25 * time.Second)
+		wantNotice(t, c, "")
+		time.Sleep(7 * time.Second) // the last quarter has begun
+		wantNotice(t, c, "client_certificate")
+	})
+}
+
 func TestAWatchEndsEarlySoThatItsClientShowsItsCertificate(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})

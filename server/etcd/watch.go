@@ -366,6 +366,7 @@ func (w *watchCall) run() error {
 	// The jitter makes streams that began together drift apart.
 	progress := time.NewTicker(interval + rand.N(interval/10+1))
 	defer progress.Stop()
+	sentAway := w.conn.sentAway
 
 	for {
 		select {
@@ -383,6 +384,10 @@ func (w *watchCall) run() error {
 		case <-progress.C:
 			// Tick queues progress notifications for the idle watches that have asked for them.
 			w.change(w.stream.Tick)
+		case <-sentAway:
+			sentAway = nil
+			position := w.feed.Position(w.ctx)
+			w.change(func() { w.stream.PrepareResumption(position) })
 		case <-w.ctx.Done():
 			return w.ctx.Err()
 		}

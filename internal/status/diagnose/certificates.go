@@ -26,6 +26,8 @@ type Use struct {
 	Issued, Ends time.Time
 	// Connected is when the connection was opened.
 	Connected time.Time
+	// CannotMove says that a long call keeps the connection open although it was sent away.
+	CannotMove bool
 	// Leaf is the certificate itself, which may be revoked later.
 	Leaf *x509.Certificate
 }
@@ -51,10 +53,12 @@ func (u *Use) life() certlife.Life { return certlife.Life{Begins: u.Issued, Ends
 
 // overdue reports whether the client should have renewed its certificate by now, and has not. A
 // connection from before the recheck does not show that. Its client was sent away, and shows its
-// present certificate on the next connection.
+// present certificate on the next connection. If it cannot move, its call fails when the
+// certificate ends, and it may never show another one.
 func (u *Use) overdue() bool {
 	life := u.life()
-	return time.Now().After(life.Warning()) && !u.Connected.Before(life.Recheck())
+	isTelling := u.CannotMove || !u.Connected.Before(life.Recheck())
+	return isTelling && time.Now().After(life.Warning())
 }
 
 func (u *Use) certificate(connections int64, overdue bool) Certificate {
@@ -174,7 +178,10 @@ func (c *Certificates) Refused(serial, host string) {
 func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	latest := latestEnds(open)
 	for _, u := range open {
+		// A client that shows a later certificate beside this one has renewed it.
+		u.CannotMove = u.CannotMove && !latest[u.holder()].After(u.Ends)
 		soon := expiresSoon(u.Ends)
 		// A certificate that does not expire soon is not listed, but it may be the renewal of a
 		// remembered one.
@@ -196,6 +203,22 @@ func (c *Certificates) Expiring(open []Use) (list []Certificate) {
 		}
 	}
 	return mergeCertificates(list)
+}
+
+// holder is a client, as far as a node can tell clients apart.
+type holder struct{ name, host string }
+
+func (u *Use) holder() holder { return holder{u.Name, u.Host} }
+
+// latestEnds returns when the latest certificate of each holder ends.
+func latestEnds(uses []Use) map[holder]time.Time {
+	latest := map[holder]time.Time{}
+	for _, u := range uses {
+		if u.Ends.After(latest[u.holder()]) {
+			latest[u.holder()] = u.Ends
+		}
+	}
+	return latest
 }
 
 // recordRenewal marks each remembered certificate as renewed if u replaces it: u has the same name

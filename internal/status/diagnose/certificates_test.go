@@ -46,6 +46,18 @@ func TestOnlyTheLastQuarterOfACertificateIsOverdue(t *testing.T) {
 	})
 }
 
+func TestAConnectionThatCannotMoveIsOverdueUnlessItsClientHasRenewed(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := new(Certificates)
+		old := connect("old", 90*day, day)
+		old.Connected = old.Issued
+		wantListed(t, c, "[old 1 false]", old)
+		old.CannotMove = true
+		wantListed(t, c, "[old 1 true]", old)
+		wantListed(t, c, "[old 1 false]", old, connect("new", 90*day, 90*day))
+	})
+}
+
 func TestACertificateOfShortConnectionsIsListedUntilItIsRenewed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := new(Certificates)

@@ -5,18 +5,22 @@ import "flotilla/raft/wire"
 // maxFragileVoters is the most voters that have no majority once one of them is lost.
 const maxFragileVoters = 2
 
-// WithoutFragile returns a copy of s that lacks the fragile groups. Those are the data groups whose
-// own replication cannot outlast one lost disk. A group that is to have three voters and has fewer
-// for now is not fragile, because nobody has accepted that risk for it.
+// IsFragile reports whether g is a data group whose own replication cannot outlast one lost disk. A
+// group that is to have three voters and has fewer for now is not fragile, because nobody has
+// accepted that risk for it.
 //
 // ReplaceNodeLate depends on the result, so it must never change between releases.
+func (s *View) IsFragile(g *Group) bool {
+	return g.ID != wire.MetadataGroup &&
+		s.ReplicationOf(g) <= maxFragileVoters &&
+		len(g.Members.Voters) <= maxFragileVoters
+}
+
+// WithoutFragile returns a copy of s that lacks the fragile groups.
 func (s *View) WithoutFragile() *View {
 	var others []wire.GroupID
 	for g := range s.Live() {
-		fragile := g.ID != wire.MetadataGroup &&
-			s.ReplicationOf(g) <= maxFragileVoters &&
-			len(g.Members.Voters) <= maxFragileVoters
-		if !fragile {
+		if !s.IsFragile(g) {
 			others = append(others, g.ID)
 		}
 	}
@@ -24,7 +28,7 @@ func (s *View) WithoutFragile() *View {
 }
 
 // ReplaceNodeLate is ReplaceNode for a node that has waited for replace-after. It is not refused
-// for the sake of a fragile group (WithoutFragile), which then has no quorum until it is recovered.
+// for the sake of a fragile group (IsFragile), which then has no quorum until it is recovered.
 type ReplaceNodeLate struct{ AdmitNode }
 
 // Append implements Change.

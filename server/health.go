@@ -166,6 +166,9 @@ func blocksStop(st *protocol.Status, g *protocol.GroupStatus, stopping wire.Node
 	case survey.MajorityRemoved(st, g):
 		// A majority of the voters was removed from the cluster. Waiting does not repair that.
 		return false
+	case hasNothingLeft(g):
+		// The disks of all its voters were given up. No stop can cost it anything.
+		return false
 	case slices.ContainsFunc(g.Replicas, leftClosed):
 		// The operator has taken a replica out of service with the flag --leave-closed. Setting
 		// that flag needs a restart, so the operator restarts one node after the other with it. The
@@ -173,6 +176,14 @@ func blocksStop(st *protocol.Status, g *protocol.GroupStatus, stopping wire.Node
 		return false
 	}
 	return true
+}
+
+// hasNothingLeft reports whether g has no leader, and all its replicas are known to be empty.
+func hasNothingLeft(g *protocol.GroupStatus) bool {
+	mayHaveState := func(r protocol.ReplicaStatus) bool { return r.State != protocol.ReplicaEmpty }
+	return g.State == protocol.GroupLeaderless &&
+		len(g.Replicas) >= len(g.Voters) &&
+		!slices.ContainsFunc(g.Replicas, mayHaveState)
 }
 
 // voterDown reports whether some node that is down is still a voter in a group. A node whose

@@ -46,6 +46,25 @@ func TestOnlyTheVotesOfOtherNodesAreMissed(t *testing.T) {
 	want("the majority was removed", wire.NoNode, true)
 }
 
+func TestAGroupThatAwaitsARecoveryHoldsUpAStopOnlyIfAReplicaIsLeft(t *testing.T) {
+	st := &protocol.Status{
+		Nodes: []protocol.NodeStatus{{ID: 1, Reached: true}, {ID: 2, Reached: true}},
+		Groups: []protocol.GroupStatus{{
+			ID:       1,
+			State:    protocol.GroupLeaderless,
+			Voters:   []wire.NodeID{1, 2},
+			Replicas: []protocol.ReplicaStatus{{Node: 1, State: protocol.ReplicaEmpty}, {Node: 2}},
+		}},
+	}
+	for _, other := range []string{protocol.ReplicaOK, protocol.ReplicaUnknown, protocol.ReplicaEmpty} {
+		st.Groups[0].Replicas[1].State = other
+		err := whyNotWhole(st, wire.NoNode)
+		if (err == nil) != (other == protocol.ReplicaEmpty) {
+			t.Errorf("with the other replica %s: %v", other, err)
+		}
+	}
+}
+
 // reportingHost is a node without peers, whose reports a test makes.
 type reportingHost struct {
 	*fakeHost

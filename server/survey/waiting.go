@@ -81,9 +81,26 @@ func (m *merger) adviseWaiting() {
 		isAboutDirectory := f.Code == findings.DiskAwaited.Code || f.Code == findings.NodeReverted.Code
 		if isAboutDirectory && slices.Contains(waiting, emit.Subject(*f)) {
 			emit.SetNext(f, m.waitingStep(waiting))
+			f.Text += m.endOfWait(emit.Subject(*f))
 		}
 	}
 	m.adviseLastServed()
+}
+
+// endOfWait returns the clause which says that the cluster may give up the directory of a waiting
+// node by itself, or "" if it will not.
+func (m *merger) endOfWait(id wire.NodeID) string {
+	v := m.catalog
+	if v.Level() < level.Version09 || v.ReplaceAfter() == 0 || slices.Contains(v.Wishes().Maintenance, id) {
+		return ""
+	}
+	for g := range v.Live() {
+		if v.IsFragile(g) && g.Members.IsVoter(id) {
+			return "; groups with a replication of 1 or 2 give the directory up after replace-after, " +
+				"unless the node is in maintenance"
+		}
+	}
+	return ""
 }
 
 // ofNoContact are the findings that a node makes if it reaches no member.

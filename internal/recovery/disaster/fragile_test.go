@@ -89,6 +89,11 @@ func TestFragileKeyspaceHoldsANodeUpOnlyForReplaceAfter(t *testing.T) {
 			time.Sleep(15 * time.Second) // the backup gets the key
 			s.unmount(lost)
 			s.awaitWaiting(other, 1)
+			st, err := s.surveyAt(s.ctx, other)
+			testenv.Must(t, err)
+			if !strings.Contains(fmt.Sprint(st.Findings), "give the directory up after replace-after") {
+				t.Errorf("status does not say that the wait ends: %+v", st.Findings)
+			}
 			s.awaitOnlySmallWaits(lost)
 
 			s.Kill(other)
@@ -115,7 +120,18 @@ func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 		s.unmount(lost)
 		s.awaitOnlySmallWaits(lost)
 
+		// The directory is the keyspace's only voter, so it needs no peer to commit.
 		s.mount(lost)
+		ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
+		defer cancel()
+		kv := pb.NewKVClient(s.Dial(lost, "small"))
+		for ctx.Err() == nil {
+			if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("split")}); err == nil {
+				t.Fatal("a directory that was given up has acknowledged a write")
+			}
+			time.Sleep(100 * time.Millisecond) // between tries
+		}
+
 		dir := s.Node(lost).Dir
 		s.until("a folder that is set aside", func(context.Context) error {
 			s.reopenSuperseded()

@@ -107,7 +107,7 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *multiraft.GroupSta
 	self := view.Identity.NodeID
 	votes := g.Members.IsVoter(self)
 	switch {
-	case len(g.Lost) > 0 && 2*view.LostVoters(g) >= len(g.Members.Voters):
+	case len(g.Lost) > 0 && view.IsFragile(g) && view.LostVoters(g) > 0:
 		// The group has lost its majority for good. It rebuilds nothing before it is recovered, and
 		// the other groups need the node meanwhile.
 		return false

@@ -30,8 +30,8 @@ type Config struct {
 	// Endpoints are addresses, host:port, of one or more nodes. The others are learned.
 	Endpoints []string
 	// TLS holds the client's certificate and checks the nodes'; required. The application protocol
-	// is set by Dial. With GetClientCertificate, which pki.Source.DialNode sets, the client moves
-	// to a renewed certificate before the old one ends.
+	// is set by Dial. With GetClientCertificate, which pki.Source.DialNodeAcrossReloads sets, the
+	// client moves to a renewed certificate before the old one ends.
 	TLS *tls.Config
 	// Conn is the socket to use; nil opens one on any port. The client closes it, and so does a
 	// Dial that fails.

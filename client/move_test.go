@@ -22,7 +22,7 @@ func TestAConnectionMovesToTheRenewedCertificateAndEndsNoCall(t *testing.T) {
 		}
 		source, renewed := pki.NewSource(issue(40*time.Second)), issue(time.Hour)
 		cfg := s.config(1)
-		cfg.TLS = source.DialNode(protocol.ALPN, wire.NoNode)
+		cfg.TLS = source.DialNodeAcrossReloads(protocol.ALPN, wire.NoNode)
 		c := must(Dial(s.ctxWithTimeout(time.Second), cfg))
 		defer c.Close()
 		old := c.peer(addressOf(1)).connected()

@@ -426,7 +426,7 @@ func httpAddress(listener, peer string) string {
 // asClient returns the configuration with which a node dials others as a client. The configuration
 // includes a new socket, which the client closes.
 func (n node) asClient(addrs []string) (cfg client.Config, err error) {
-	cfg = client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNode(protocol.ALPN, wire.NoNode)}
+	cfg = client.Config{Endpoints: addrs, TLS: n.host.TLS().DialNodeAcrossReloads(protocol.ALPN, wire.NoNode)}
 	if n.clientSocket != nil {
 		cfg.Conn = n.clientSocket()
 		return cfg, nil

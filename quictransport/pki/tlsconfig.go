@@ -65,23 +65,32 @@ func (c *Credentials) serverConfig(auth tls.ClientAuthType, protocol string, rol
 
 // DialNode returns the configuration for dialling the node id with the given protocol. The
 // handshake fails if another node answers. If id is NoNode, any node of the cluster is accepted.
-//
-// The configuration may be kept. After a reload, its handshakes use the new credentials.
 func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
-	first := s.Current()
-	conf := first.baseConfig(protocol)
+	c := s.Current()
+	return dialNode(protocol, id, func() *Credentials { return c })
+}
+
+// DialNodeAcrossReloads is like DialNode, for a configuration that is kept. Each handshake uses the
+// current credentials, so a client shows its renewed certificate after Reload.
+func (s *Source) DialNodeAcrossReloads(protocol string, id wire.NodeID) *tls.Config {
+	conf := dialNode(protocol, id, s.Current)
 	conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		pairs := conf.Certificates
-		if c := s.Current(); c != first {
-			pairs = []tls.Certificate{c.Certificate}
+		pair := &s.Current().Certificate
+		if request.SupportsCertificate(pair) != nil {
+			return &tls.Certificate{}, nil // Show none, as crypto/tls does in this case.
 		}
-		return chooseCertificate(request, pairs), nil
+		return pair, nil
 	}
+	return conf
+}
+
+func dialNode(protocol string, id wire.NodeID, credentials func() *Credentials) *tls.Config {
+	conf := credentials().baseConfig(protocol)
 	// The standard check needs a host name, but a node's identity does not depend on its address.
 	// So VerifyConnection, which runs on every handshake, checks the chain and the name instead.
 	conf.InsecureSkipVerify = true
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
-		c := s.Current()
+		c := credentials()
 		name, err := c.verify(cs, x509.ExtKeyUsageServerAuth)
 		if err != nil {
 			return err
@@ -93,17 +102,6 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 		return matchName(name, want, "")
 	}
 	return conf
-}
-
-// chooseCertificate chooses among pairs as crypto/tls does among those of a configuration. The
-// empty certificate tells it to show none.
-func chooseCertificate(request *tls.CertificateRequestInfo, pairs []tls.Certificate) *tls.Certificate {
-	for i := range pairs {
-		if request.SupportsCertificate(&pairs[i]) == nil {
-			return &pairs[i]
-		}
-	}
-	return &tls.Certificate{}
 }
 
 // HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate. If

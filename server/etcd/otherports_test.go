@@ -37,7 +37,7 @@ func TestTheNativePortWarnsOnlyOfACertificateThatIsNotRenewed(t *testing.T) {
 		}
 
 		source := pki.NewSource(issue(40 * time.Second))
-		renewing := dial(source.DialNode(protocol.ALPN, wire.NoNode))
+		renewing := dial(source.DialNodeAcrossReloads(protocol.ALPN, wire.NoNode))
 		for second := range 45 {
 			if second == 26 {
 				wantError(t, source.Swap(issue(time.Hour)), nil)

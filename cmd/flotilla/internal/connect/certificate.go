@@ -28,7 +28,7 @@ func WarnOfExpiry(sh *shell.Shell, credentials *pki.Credentials, dir string) {
 // FollowRenewals returns the configuration for dialling any node. It reads the files again when the
 // certificate nears its end, so that a command may run for longer than a short certificate lasts.
 func FollowRenewals(source *pki.Source, protocol string) *tls.Config {
-	conf := source.DialNode(protocol, wire.NoNode)
+	conf := source.DialNodeAcrossReloads(protocol, wire.NoNode)
 	current := conf.GetClientCertificate
 	conf.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		if time.Now().After(certlife.Of(source.Current().Certificate.Leaf).Recheck()) {

@@ -11,7 +11,8 @@ import (
 // RenewalEscapes is the warning of a command that shuts out a holder whose certificates another CA
 // may renew. flotilla refuses only those that exist, and cannot stop that CA.
 const RenewalEscapes = "another CA signs these certificates, and one that it renews escapes the revocation: " +
-	"first stop the renewals there, and revoke what it has renewed meanwhile; " +
+	"first stop the renewals there, then revoke what it has renewed meanwhile with `flotilla cert revoke`, " +
+	"for a tenant with `flotilla cert revoke keyspace:NAME`; " +
 	"see: flotilla explain docs/renewal.md#shut-a-holder-out"
 
 // RenewalWarnings returns RenewalEscapes if anything but `flotilla cert` signs for the cluster, and

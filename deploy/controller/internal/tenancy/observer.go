@@ -230,7 +230,7 @@ func (o *observer) connect(ctx context.Context) error {
 }
 
 func (o *observer) clientConfig() client.Config {
-	return client.Config{Endpoints: o.cfg.Endpoints, TLS: o.cfg.Credentials.DialNode(pki.ClientProtocol, wire.NoNode)}
+	return client.Config{Endpoints: o.cfg.Endpoints, TLS: o.cfg.Credentials.DialNodeAcrossReloads(pki.ClientProtocol, wire.NoNode)}
 }
 
 func (o *observer) close() {

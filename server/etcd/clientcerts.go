@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"cmp"
+	"crypto/x509"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/phrase"
 )
 
@@ -46,23 +48,54 @@ func (l *listener) recordCertificate(c *conn) {
 	c.certificate = new(diagnose.NewUse(c.leaf, c.expires, host, time.Now()))
 }
 
-// certificateUse returns c.certificate with its keyspace filled in. That is the keyspace that c has
-// used last. If c has used none, it is scope.keyspace, against whose limits c is counted.
-func (c *conn) certificateUse(scope limitScope) diagnose.Use {
+// foreignCAs returns the CAs on which a foreign certificate depends: those that keyspaces trust,
+// and the intermediates that the client has sent. The nodes themselves warn of the cluster's CA.
+func (c *conn) foreignCAs() (cas []*x509.Certificate) {
+	result := c.trustResult.Load()
+	if c.credential.kind != foreignCertificate || result == nil {
+		return nil
+	}
+	for _, signer := range result.signers {
+		cas = append(cas, signer.cert)
+	}
+	for _, sent := range c.credential.chain[1:] {
+		// One that ends before the connection does is no part of the verified chain.
+		isNeeded := !sent.NotAfter.Before(result.expires) && !selfSigned(sent)
+		if isNeeded && !slices.ContainsFunc(cas, sent.Equal) {
+			cas = append(cas, sent)
+		}
+	}
+	return cas
+}
+
+// certificateUses returns c.certificate with its keyspace filled in, and then a use for each of its
+// foreign CAs that is overdue. A CA is judged by its own life, since short certificates all end
+// before it. The keyspace is the one that c has used last. If c has used none, it is
+// scope.keyspace, against whose limits c is counted.
+func (c *conn) certificateUses(scope limitScope) []diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = scope.keyspace
 	use.CannotMove = c.isHeldByCall()
 	if k := c.lastKeyspace.Load(); k != nil {
 		use.Keyspace = k.name
 	}
-	return use
+
+	uses := []diagnose.Use{use}
+	for _, ca := range c.foreignCAs() {
+		if time.Now().After(certlife.Of(ca).Warning()) {
+			uses = append(uses, use.OfCA(ca))
+		}
+	}
+	return uses
 }
 
 // recordClosed remembers the certificate of a connection that has closed. It skips a revoked
 // certificate, which nobody needs to renew.
 func (l *listener) recordClosed(c *conn, scope limitScope) {
 	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
-		l.certificates.Closed(c.certificateUse(scope))
+		for _, use := range c.certificateUses(scope) {
+			l.certificates.Closed(use)
+		}
 	}
 }
 
@@ -74,7 +107,7 @@ func (l *listener) expiringCertificates() []diagnose.Certificate {
 	open := make([]diagnose.Use, 0, len(l.admitted))
 	for c, scope := range l.admitted {
 		if c.certificate != nil {
-			open = append(open, c.certificateUse(scope))
+			open = append(open, c.certificateUses(scope)...)
 		}
 	}
 	l.mu.Unlock()
@@ -123,7 +156,7 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 	next := phrase.Next("renew", renew)
 	if first.Keyspace != "" {
 		owner = phrase.Of("keyspace %s", first.Keyspace)
-		next = phrase.Next("renew_in_keyspace", renew+"; `flotilla keyspace show {keyspace}` names the client").
+		next = phrase.Next("renew_in_keyspace", renew+"; `flotilla keyspace show {keyspace}` names the client, or its CA").
 			For(first.Keyspace)
 	}
 	if time.Until(ends) <= 0 {

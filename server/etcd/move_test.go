@@ -1,6 +1,7 @@
 package etcd_test
 
 import (
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -168,6 +169,36 @@ func TestACallThatCannotMoveIsWarnedOf(t *testing.T) {
 		wantNotice(t, c, "")
 		time.Sleep(7 * time.Second) // the last quarter has begun
 		wantNotice(t, c, "client_certificate")
+	})
+}
+
+func TestATenantsCAIsWarnedOfAlthoughItsCertificatesEndBeforeIt(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		root := etcdtest.NewAuthority(t, "root")
+		c.Trust("default", root)
+		const day = 24 * time.Hour
+		old := root.Issue("old", func(ca *x509.Certificate) {
+			ca.IsCA, ca.BasicConstraintsValid, ca.KeyUsage = true, true, x509.KeyUsageCertSign
+			ca.NotBefore, ca.NotAfter = time.Now().Add(-1000*day), time.Now().Add(20*day)
+		})
+
+		conf := c.ForeignTLS(root, "app", func(leaf *x509.Certificate) {
+			leaf.NotBefore, leaf.NotAfter = time.Now(), time.Now().Add(day)
+		})
+		wantError(t, tryPut(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(conf.Clone())), "k", "v"), nil)
+		wantNotice(t, c, "")
+
+		pair := conf.Certificates[0]
+		template := *pair.Leaf
+		template.AuthorityKeyId = nil
+		der := mustValue(x509.CreateCertificate(rand.Reader, &template, old.Leaf, template.PublicKey, old.PrivateKey))
+		conf.Certificates = []tls.Certificate{{Certificate: [][]byte{der, old.Leaf.Raw}, PrivateKey: pair.PrivateKey}}
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &conf.Certificates[0], nil
+		}
+		wantError(t, tryPut(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(conf)), "k", "v"), nil)
+		wantNotice(t, c, "serial "+old.Leaf.SerialNumber.Text(16))
 	})
 }
 

@@ -45,6 +45,15 @@ func NewUse(leaf *x509.Certificate, ends time.Time, host string, connected time.
 	}
 }
 
+// OfCA returns the use of ca, on which the certificate of u depends. The client needs that CA for
+// as long as it is connected, so the age of the connection does not count.
+func (u *Use) OfCA(ca *x509.Certificate) Use {
+	use := NewUse(ca, ca.NotAfter, u.Host, time.Now())
+	use.Name = "the CA " + use.Name
+	use.Keyspace, use.Leaf = u.Keyspace, u.Leaf
+	return use
+}
+
 // expiresSoon reports whether ends is less than expiryHorizon (30 days) away. Only a certificate
 // that expires so soon is listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }

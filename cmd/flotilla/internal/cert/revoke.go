@@ -150,7 +150,7 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		for i, r := range all {
-			if mayBeRenewed(c, s.Args[i], r) {
+			if mayBeRenewed(ctx, c, s.Args[i], r) {
 				sh.WarnOnce(connect.RenewalEscapes)
 			}
 			if r.Kind != catalog.RevokedKeyspace {
@@ -168,14 +168,17 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 
 // mayBeRenewed reports whether another CA may renew a certificate that r revokes. arg is the
 // argument that named r. Only a file shows who has issued the certificate.
-func mayBeRenewed(c connect.Connection, arg string, r catalog.Revocation) bool {
+func mayBeRenewed(ctx context.Context, c connect.Connection, arg string, r catalog.Revocation) bool {
 	// A pipe cannot be read a second time.
 	if info, err := os.Stat(arg); err == nil && info.Mode().IsRegular() {
 		if leaf, err := leafInFile(arg); err == nil {
 			return !certlife.IsFromFlotilla(leaf)
 		}
 	}
-	return r.Kind == catalog.RevokedForeign || c.RenewalWarnings() != nil
+	if r.Kind == catalog.RevokedKeyspace {
+		return c.RenewalWarnings(ctx, r.Name) != nil
+	}
+	return r.Kind == catalog.RevokedForeign || c.RenewalWarnings(ctx) != nil
 }
 
 func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

@@ -183,7 +183,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	wait := s.On("wait")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		loss := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
-		loss.Rights = c.RenewalWarnings()
+		loss.Rights = c.RenewalWarnings(ctx)
 		remove := c.RemoveNode
 		message := fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
 		var rule canvass.Rule

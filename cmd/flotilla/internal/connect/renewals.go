@@ -1,9 +1,12 @@
 package connect
 
 import (
+	"context"
 	"crypto/x509"
 	"slices"
 
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/certlife"
 	"flotilla/quictransport/pki"
 )
@@ -18,10 +21,37 @@ const RenewalEscapes = "another CA signs these certificates, and one that it ren
 // RenewalWarnings returns RenewalEscapes if anything but `flotilla cert` signs for the cluster, and
 // otherwise nothing. That shows in a CA that `flotilla cert init` has not made, or in the client's
 // own certificate, if a service has signed it with the key of such a CA.
-func (c Connection) RenewalWarnings() []string {
+//
+// The named keyspaces may also accept the certificates of another cluster, as a standby's do. That
+// cluster's CAs then count too.
+func (c Connection) RenewalWarnings(ctx context.Context, keyspaces ...string) []string {
+	authorities := slices.Clone(c.authorities)
+	for _, issuer := range c.IssuersOf(ctx, keyspaces...) {
+		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil {
+			authorities = append(authorities, ca)
+		}
+	}
+
 	isOther := func(ca *x509.Certificate) bool { return (&pki.Authority{Certificate: ca}).Cluster() == "" }
-	if slices.ContainsFunc(c.authorities, isOther) || !certlife.IsFromFlotilla(c.Certificate.Leaf) {
+	if slices.ContainsFunc(authorities, isOther) || !certlife.IsFromFlotilla(c.Certificate.Leaf) {
 		return []string{RenewalEscapes}
 	}
 	return nil
+}
+
+// IssuersOf returns the CAs of the other clusters whose certificates the keyspaces accept. It
+// returns none if the call fails, as it does at a node of an older version.
+func (c Connection) IssuersOf(ctx context.Context, keyspaces ...string) (issuers []catalog.Issuer) {
+	if len(keyspaces) == 0 {
+		return nil
+	}
+	var asked ops.Declaration
+	for _, name := range keyspaces {
+		asked.Keyspaces = append(asked.Keyspaces, ops.DeclaredKeyspace{Name: name})
+	}
+	described, _ := ops.Describe.Call(ctx, c.Client, asked)
+	for _, k := range described.Keyspaces {
+		issuers = append(issuers, k.Issuers...)
+	}
+	return issuers
 }

@@ -34,7 +34,7 @@ func TestRenewalsAreWarnedOfOnlyWhereAnotherCASigns(t *testing.T) {
 		"during a rotation": {Connection{Certificate: &own.Certificate, authorities: append(own.CAs, other)}, 1},
 		"another signer":    {Connection{Certificate: &tls.Certificate{Leaf: other}, authorities: own.CAs}, 1},
 	} {
-		if got := row.c.RenewalWarnings(); len(got) != row.want {
+		if got := row.c.RenewalWarnings(t.Context()); len(got) != row.want {
 			t.Errorf("%s: %q", name, got)
 		}
 	}

@@ -346,7 +346,7 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		var fingerprints [][sha256.Size]byte
 		for _, selector := range s.Args[1:] {
 			named, err := selectCAs(sh, selector, access.Authorities, func() []catalog.Issuer {
-				return issuersOf(ctx, c, name)
+				return c.IssuersOf(ctx, name)
 			})
 			if err != nil {
 				return err
@@ -418,19 +418,9 @@ func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
-// issuersOf returns the CAs of the other clusters whose certificates a keyspace accepts. It returns
-// none if the call fails, as it does at a node of an older version.
-func issuersOf(ctx context.Context, c connect.Connection, name string) (issuers []catalog.Issuer) {
-	d, _ := ops.Describe.Call(ctx, c.Client, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: name}}})
-	for _, k := range d.Keyspaces {
-		issuers = append(issuers, k.Issuers...)
-	}
-	return issuers
-}
-
-// issuingClusters returns the names of the clusters whose CAs issuersOf returns.
+// issuingClusters returns the names of the clusters whose certificates a keyspace accepts.
 func issuingClusters(ctx context.Context, c connect.Connection, name string) (clusters []string) {
-	for _, issuer := range issuersOf(ctx, c, name) {
+	for _, issuer := range c.IssuersOf(ctx, name) {
 		clusters = append(clusters, issuer.Cluster)
 	}
 	return slices.Compact(clusters)

@@ -343,7 +343,9 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		// loss.Costs says what becomes of that source.
 		loss.Deletions, loss.Costs = c.Content(names...)
 		if revoke {
-			loss.Rights = c.RenewalWarnings()
+			asking, cancel := c.OperationContext()
+			loss.Rights = c.RenewalWarnings(asking, names...)
+			cancel()
 		}
 		// Scripts written for release 0.3 treat any output on stderr as an error. With --yes and
 		// JSON output the caller is such a script, so do not print the deletions, and put the

@@ -35,5 +35,11 @@ type ReplaceNodeLate struct{ AdmitNode }
 func (c ReplaceNodeLate) Append(dst []byte) []byte { return appendChange(dst, kindReplaceNodeLate, &c) }
 
 func (c ReplaceNodeLate) apply(s *pendingView, term wire.Term) Result {
-	return c.applyIfQuorumsHold(s, s.WithoutFragile(), term)
+	result := c.applyIfQuorumsHold(s, s.WithoutFragile(), term)
+	if result.Outcome == Done {
+		n, _ := s.Topology.Find(c.ID)
+		n.GivenUp = c.Old
+		s.Topology.put(n)
+	}
+	return result
 }

@@ -92,12 +92,14 @@ func (t *Transport) givenUpError(id wire.NodeID, generation wire.Generation) *Cl
 }
 
 func (t *Transport) givenUpErrorLocked(id wire.NodeID, generation wire.Generation) *CloseError {
-	if !slices.Contains(t.givenUp, wire.Directory{Node: id, Generation: generation}) {
+	directory := wire.Directory{Node: id, Generation: generation}
+	byCatalog := t.cfg.IsGivenUp != nil && t.cfg.IsGivenUp(directory)
+	if !byCatalog && !slices.Contains(t.givenUp, directory) {
 		return nil
 	}
 	return &CloseError{
 		Reason: ReasonGivenUp,
-		Text:   fmt.Sprintf("a recovery has gone on without that data directory of node %d", id),
+		Text:   fmt.Sprintf("the cluster has gone on without that data directory of node %d", id),
 	}
 }
 

@@ -22,8 +22,11 @@ func (d *Verdict) Note(peer wire.NodeID) { d.refusers.Store(peer, true) }
 // Retract forgets a refusal by peer.
 func (d *Verdict) Retract(peer wire.NodeID) { d.refusers.Delete(peer) }
 
-// Reached reports whether more than half of the other nodes in v refuse self.
+// Reached reports whether more than half of the other nodes in v refuse self, or several that are a
+// majority of group 0. The latter decide even if half of the members are dead.
 func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	refusingVoters := 0
 	others, refusing := 0, 0
 	for _, n := range v.Topology.Nodes {
 		if n.ID == self || n.State == catalog.NodeRemoved {
@@ -32,9 +35,12 @@ func (d *Verdict) Reached(self wire.NodeID, v *catalog.View) bool {
 		others++
 		if _, refuses := d.refusers.Load(n.ID); refuses {
 			refusing++
+			if slices.Contains(meta.Members.Voters, n.ID) {
+				refusingVoters++
+			}
 		}
 	}
-	return 2*refusing > others
+	return 2*refusing > others || (refusingVoters > 1 && 2*refusingVoters > len(meta.Members.Voters))
 }
 
 // Unopposed reports whether this node, self, should believe a refusal although only a minority

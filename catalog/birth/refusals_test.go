@@ -21,6 +21,10 @@ func TestRefusalsCountOnlyFromAMajority(t *testing.T) {
 
 	two := &catalog.View{}
 	two.Topology.Nodes = five.Topology.Nodes[:2]
+	withVoters := func(voters ...wire.NodeID) *catalog.View {
+		meta := catalog.Group{ID: wire.MetadataGroup, Voters: voters}.Founded()
+		return &catalog.View{Topology: five.Topology, Groups: []catalog.Group{meta}}
+	}
 	for _, c := range []struct {
 		name string
 		view *catalog.View
@@ -33,6 +37,9 @@ func TestRefusalsCountOnlyFromAMajority(t *testing.T) {
 		{"three of four", five, []wire.NodeID{2, 3, 4}, true},
 		{"unknown nodes", five, []wire.NodeID{7, 8, 9, 10}, false},
 		{"two and one that was removed", five, []wire.NodeID{2, 3, 6}, false},
+		{"two of group 0's three voters", withVoters(1, 2, 3), []wire.NodeID{2, 3}, true},
+		{"one of them and another", withVoters(1, 2, 3), []wire.NodeID{2, 4}, false},
+		{"its only voter", withVoters(2), []wire.NodeID{2}, false},
 		{"the only other one", two, []wire.NodeID{2}, true},
 	} {
 		var d Verdict

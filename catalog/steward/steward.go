@@ -347,6 +347,7 @@ func (s *Steward) handleDroppedTombstones(v *catalog.View) {
 // old conditions, so a change resets it to 0, and Decide plans again.
 func (s *Steward) observeConditions(o *Observation) {
 	o.Conditions = s.observeAbsences(o.View, o.Alive, time.Now())
+	s.forgetOutdatedRequests()
 	o.dueForRemoval = s.deadMembers.observe(o.View, &o.Conditions, time.Now())
 	if s.cfg.Incarnations != nil {
 		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())

@@ -45,13 +45,16 @@ func (s *Steward) Waiting() (admissions []catalog.AdmitNode) {
 	s.waiting.mu.Lock()
 	defer s.waiting.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(s.waiting.nodes)) {
-		admissions = append(admissions, s.waiting.nodes[id].admission)
+		if r := s.waiting.nodes[id]; time.Since(r.refusedAt) <= waitingLife {
+			admissions = append(admissions, r.admission)
+		}
 	}
 	return admissions
 }
 
-// forgetOutdatedRequests drops the nodes that have stopped asking, were admitted or removed, or are
-// connected from their registered directory.
+// forgetOutdatedRequests drops the nodes that were admitted or removed, or are connected from their
+// registered directory. One that has only stopped asking keeps the time that it has waited, because
+// an autoscaling group may discard each machine that is not ready soon.
 func (s *Steward) forgetOutdatedRequests() {
 	s.waiting.mu.Lock()
 	defer s.waiting.mu.Unlock()
@@ -63,7 +66,7 @@ func (s *Steward) forgetOutdatedRequests() {
 		n, _ := view.Topology.Find(id)
 		_, connected := peers[id]
 		settled := n.Generation != r.admission.Old || n.State == catalog.NodeRemoved
-		return connected || settled || time.Since(r.refusedAt) > waitingLife
+		return connected || settled
 	})
 }
 

@@ -232,6 +232,20 @@ func TestWaitForAFragileGroupBeginsAgainOnceTheVolumeWasBack(t *testing.T) {
 	})
 }
 
+func TestWaitForAFragileGroupGoesOnWhileTheMachineIsReplaced(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		m := newMemberWithFragileGroup(1)
+		m.admits(t, 1)
+		time.Sleep(time.Minute)
+		if len(m.Waiting()) != 0 {
+			t.Error("a node that has stopped asking is listed as waiting")
+		}
+		if !m.admits(t, 1) {
+			t.Error("the next machine waits anew")
+		}
+	})
+}
+
 // Node 2 is admitted just before node 1's wait ends, and the two are a majority of group 2.
 func TestLateAdmissionCostsNoOtherGroupItsMajority(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {

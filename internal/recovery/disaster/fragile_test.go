@@ -116,11 +116,13 @@ func TestFragileKeyspaceHoldsANodeUpOnlyForReplaceAfter(t *testing.T) {
 
 func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
-		lost, _ := s.withFragileKeyspace(1)
+		lost, other := s.withFragileKeyspace(1)
 		s.unmount(lost)
 		s.awaitOnlySmallWaits(lost)
 
-		// The directory is the keyspace's only voter, so it needs no peer to commit.
+		// The directory is the keyspace's only voter, so it needs no peer to commit. The word of
+		// one must stop it.
+		s.Kill(other)
 		s.mount(lost)
 		ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
 		defer cancel()
@@ -132,6 +134,7 @@ func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 			time.Sleep(100 * time.Millisecond) // between tries
 		}
 
+		s.Restart(other)
 		dir := s.Node(lost).Dir
 		s.until("a folder that is set aside", func(context.Context) error {
 			s.reopenSuperseded()

@@ -59,7 +59,7 @@ type Rejoiner interface {
 //     process (HandleEvent).
 //   - Most peers refuse this process, because they have another data directory on record for this
 //     node (watchRefusals).
-//   - A peer says that a recovery has given this directory up (HandleEvent).
+//   - A peer says that the cluster has given this directory up (HandleEvent).
 //
 // watchStarts waits for that mark. It then takes the node out of the cluster, and either has it
 // rejoin or stops it with an error.
@@ -99,7 +99,7 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 	case e.Said() == quictransport.ReasonGivenUp:
 		// One peer's word must be enough. The directories that were given up may be a majority,
 		// which would accept each other and go on as a second cluster.
-		d.Starts.Revert(fmt.Sprintf("node %d says that a recovery has given it up", e.Peer))
+		d.Starts.Revert(fmt.Sprintf("node %d says that the cluster has given it up", e.Peer))
 	case e.Kind == quictransport.EventConnected:
 		d.replaced.Retract(e.Peer)
 	case e.Said() == quictransport.ReasonClone && len(d.Node.Accepting()) == 0:
@@ -115,29 +115,20 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 // peers that accept this process are no quorum of group 0. Nodes that return to their earlier
 // directories together do accept each other.
 func (d *Directory) watchRefusals(ctx context.Context) {
-	for d.Starts.Err() == nil && ticks.Sleep(ctx, d.ElectionTimeout) == nil {
-		d.SettleRefusals(ctx)
-	}
-}
-
-// SettleRefusals returns at once unless most peers refuse this directory. It then waits until they
-// accept it, or until that has lasted long enough to mark the directory as reverted.
-func (d *Directory) SettleRefusals(ctx context.Context) {
-	for waited := 0; d.isRefused(); waited++ {
-		if waited == refusedElections {
-			d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
-			return
-		}
+	// refused counts the election timeouts in a row in which most peers have refused this
+	// directory.
+	for refused := 0; refused <= refusedElections; {
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
 			return
 		}
+		refused++
+		view, accepting := d.View(), d.Node.Accepting()
+		unopposed := len(accepting) == 0 || d.replaced.Unopposed(d.Self, view, accepting)
+		if !d.replaced.Reached(d.Self, view) || !unopposed {
+			refused = 0
+		}
 	}
-}
-
-func (d *Directory) isRefused() bool {
-	view, accepting := d.View(), d.Node.Accepting()
-	unopposed := len(accepting) == 0 || d.replaced.Unopposed(d.Self, view, accepting)
-	return d.replaced.Reached(d.Self, view) && unopposed
+	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
 }
 
 // watchStarts waits until the data directory is marked as reverted. The node then stops talking to

@@ -103,5 +103,5 @@ func (h *Host) storeGivenUp(directories []wire.Directory) error {
 // isGivenUp reports whether the cluster has stopped waiting for a directory after replace-after.
 func (h *Host) isGivenUp(d wire.Directory) bool {
 	n, _ := h.catalog.View().Topology.Find(d.Node)
-	return n.GivenUp != 0 && n.GivenUp == d.Generation
+	return n.HasGivenUp(d.Generation)
 }

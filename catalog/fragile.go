@@ -1,9 +1,19 @@
 package catalog
 
-import "flotilla/raft/wire"
+import (
+	"slices"
+	"strconv"
+	"strings"
 
-// maxFragileVoters is the most voters that have no majority once one of them is lost.
-const maxFragileVoters = 2
+	"flotilla/raft/wire"
+)
+
+const (
+	// maxFragileVoters is the most voters that have no majority once one of them is lost.
+	maxFragileVoters = 2
+	// maxGivenUp is how many directories Node.GivenUp keeps. That many fit into maxText.
+	maxGivenUp = 30
+)
 
 // IsFragile reports whether g is a data group whose own replication cannot outlast one lost disk. A
 // group that is to have three voters and has fewer for now is not fragile, because nobody has
@@ -38,8 +48,17 @@ func (c ReplaceNodeLate) apply(s *pendingView, term wire.Term) Result {
 	result := c.applyIfQuorumsHold(s, s.WithoutFragile(), term)
 	if result.Outcome == Done {
 		n, _ := s.Topology.Find(c.ID)
-		n.GivenUp = c.Old
+		list := append(strings.Fields(n.GivenUp), givenUpText(c.Old))
+		n.GivenUp = strings.Join(list[max(len(list)-maxGivenUp, 0):], " ")
 		s.Topology.put(n)
 	}
 	return result
 }
+
+// HasGivenUp reports whether ReplaceNodeLate has replaced that directory of n. Such a directory may
+// be the only voter of a group, so it must stop at the word of one peer.
+func (n Node) HasGivenUp(directory wire.Generation) bool {
+	return slices.Contains(strings.Fields(n.GivenUp), givenUpText(directory))
+}
+
+func givenUpText(directory wire.Generation) string { return strconv.FormatUint(uint64(directory), 16) }

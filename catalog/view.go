@@ -86,9 +86,9 @@ type Node struct {
 	TopLevel Level `record:"-"`
 	// Zone is a name that nodes share if they may fail together. It may be empty.
 	Zone string `max:"name" record:",optional"`
-	// GivenUp is the last directory that ReplaceNodeLate has replaced, or 0. It may be the only
-	// voter of a group, so it must stop at the word of one peer.
-	GivenUp wire.Generation `record:",optional"`
+	// GivenUp lists the directories that ReplaceNodeLate has replaced; see HasGivenUp. It is a
+	// text, so that a Node stays comparable.
+	GivenUp string `max:"text" record:",optional"`
 }
 
 // Topology is the list of the cluster's nodes, sorted by id. Version rises by one with each change.

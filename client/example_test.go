@@ -21,7 +21,7 @@ func Example() {
 
 	c, err := client.Dial(ctx, client.Config{
 		Endpoints: []string{"127.0.0.1:7400"},
-		TLS:       certs.DialNodeAcrossReloads(pki.ClientProtocol, 0), // 0 accepts any node of the cluster
+		TLS:       certs.DialNodeAcrossReloads(pki.ClientProtocol, 0), // 0 accepts any node
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -85,6 +85,21 @@ func (f *realCluster) credentials(id wire.NodeID, days time.Duration) *pki.Crede
 	return c
 }
 
+// overdueCredentials returns credentials that were issued years ago, and end in 12 days.
+func (f *realCluster) overdueCredentials(id wire.NodeID) *pki.Credentials {
+	ends := time.Now().AddDate(0, 0, 12)
+	var bundle *pki.Bundle
+	// The clock of a bubble begins in the year 2000.
+	testenv.Bubble(f.t, func(t *testing.T) {
+		var err error
+		bundle, err = f.ca.IssueNode("harbour", id, nil, time.Until(ends))
+		orFatal(t, err)
+	})
+	c, err := bundle.Credentials()
+	orFatal(f.t, err)
+	return c
+}
+
 func (f *realCluster) start(cfg Config, ids ...wire.NodeID) {
 	cfg.Version.Version = "devel"
 	election := 300 * time.Millisecond
@@ -170,7 +185,7 @@ func (f *realCluster) await(id wire.NodeID, verdict string, texts ...string) {
 // not need node 5.
 func (f *realCluster) degrade() {
 	n := f.nodes[2]
-	orFatal(f.t, n.host.TLS().Swap(f.credentials(2, 12)))
+	orFatal(f.t, n.host.TLS().Swap(f.overdueCredentials(2)))
 	n.broken.Store(true)
 	defer n.broken.Store(false)
 

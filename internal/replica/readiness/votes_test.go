@@ -21,7 +21,7 @@ func TestMissingVotes(t *testing.T) {
 	}{
 		"founder":              {group: catalog.Group{Members: all}},
 		"lost":                 {group: catalog.Group{Members: all, Lost: []wire.NodeID{1}}, missing: true},
-		"the majority is lost": {group: catalog.Group{Members: all, Lost: []wire.NodeID{1, 2}}},
+		"the majority is lost": {group: catalog.Group{Members: all, Lost: []wire.NodeID{1, 2}}, missing: true},
 		"another is lost":      {group: catalog.Group{Members: all, Lost: []wire.NodeID{2}}},
 		"removed":              {group: catalog.Group{Members: voters(2, 3)}, missing: true},
 		"replaces a dead node": {group: catalog.Group{Members: voters(2, 3)}, newHere: true},

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -69,11 +70,20 @@ func (s *site) awaitOnlySmallWaits(node flotilla.NodeID) {
 		}
 		return nil
 	})
+	s.expectNoWriteToSmall(node)
+}
 
+// expectNoWriteToSmall tries for five seconds to write at the node.
+func (s *site) expectNoWriteToSmall(node flotilla.NodeID) {
+	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
 	defer cancel()
-	if _, err := pb.NewKVClient(s.Dial(node, "small")).Put(ctx, &pb.PutRequest{Key: []byte("split")}); err == nil {
-		s.t.Error("the keyspace takes a write without its majority")
+	kv := pb.NewKVClient(s.Dial(node, "small"))
+	for ctx.Err() == nil {
+		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("split")}); err == nil {
+			s.t.Fatalf("node %d has acknowledged a write that the cluster will never have", node)
+		}
+		time.Sleep(100 * time.Millisecond) // between tries
 	}
 }
 
@@ -124,15 +134,7 @@ func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 		// one must stop it.
 		s.Kill(other)
 		s.mount(lost)
-		ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
-		defer cancel()
-		kv := pb.NewKVClient(s.Dial(lost, "small"))
-		for ctx.Err() == nil {
-			if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("split")}); err == nil {
-				t.Fatal("a directory that was given up has acknowledged a write")
-			}
-			time.Sleep(100 * time.Millisecond) // between tries
-		}
+		s.expectNoWriteToSmall(lost)
 
 		s.Restart(other)
 		dir := s.Node(lost).Dir
@@ -145,6 +147,26 @@ func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 			return err
 		})
 		s.awaitOnlySmallWaits(lost)
+	})
+}
+
+// The directory was replaced in the ordinary way, so the peers only know the node by another one.
+func TestImageOfAnOnlyVoterServesNothingWhileMostPeersRefuseIt(t *testing.T) {
+	onSite(t, 3, 0, func(t *testing.T, s *site) {
+		voter, other := s.withFragileKeyspace(1)
+		s.takeImage(voter)
+		testenv.Must(t, s.Node(other).Host.Admin().SetKeyspace(s.ctx, "small", "replication", "3"))
+		s.until("three voters", func(context.Context) error {
+			if g, _ := s.Node(other).Host.View().FindGroup(s.groupOf("small")); len(g.Members.Voters) < 3 {
+				return fmt.Errorf("%+v", g)
+			}
+			return nil
+		})
+		s.swapDirectories([]flotilla.NodeID{voter}, os.RemoveAll)
+		s.awaitWhole(other)
+
+		s.mount(voter)
+		s.expectNoWriteToSmall(voter)
 	})
 }
 

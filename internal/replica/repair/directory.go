@@ -115,20 +115,29 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 // peers that accept this process are no quorum of group 0. Nodes that return to their earlier
 // directories together do accept each other.
 func (d *Directory) watchRefusals(ctx context.Context) {
-	// refused counts the election timeouts in a row in which most peers have refused this
-	// directory.
-	for refused := 0; refused <= refusedElections; {
+	for d.Starts.Err() == nil && ticks.Sleep(ctx, d.ElectionTimeout) == nil {
+		d.SettleRefusals(ctx)
+	}
+}
+
+// SettleRefusals returns at once unless most peers refuse this directory. It then waits until they
+// accept it, or until that has lasted long enough to mark the directory as reverted.
+func (d *Directory) SettleRefusals(ctx context.Context) {
+	for waited := 0; d.isRefused(); waited++ {
+		if waited == refusedElections {
+			d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
+			return
+		}
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
 			return
 		}
-		refused++
-		view, accepting := d.View(), d.Node.Accepting()
-		unopposed := len(accepting) == 0 || d.replaced.Unopposed(d.Self, view, accepting)
-		if !d.replaced.Reached(d.Self, view) || !unopposed {
-			refused = 0
-		}
 	}
-	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
+}
+
+func (d *Directory) isRefused() bool {
+	view, accepting := d.View(), d.Node.Accepting()
+	unopposed := len(accepting) == 0 || d.replaced.Unopposed(d.Self, view, accepting)
+	return d.replaced.Reached(d.Self, view) && unopposed
 }
 
 // watchStarts waits until the data directory is marked as reverted. The node then stops talking to

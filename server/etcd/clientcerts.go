@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/x509"
 	"slices"
@@ -56,7 +57,14 @@ func (c *conn) foreignCAs() (cas []*x509.Certificate) {
 		return nil
 	}
 	for _, signer := range result.signers {
-		cas = append(cas, signer.cert)
+		// A CA that was issued again with the same key goes on in its later certificate.
+		isLater := func(other *trustedCA) bool {
+			return other.cert.NotAfter.After(signer.cert.NotAfter) &&
+				bytes.Equal(other.cert.RawSubjectPublicKeyInfo, signer.cert.RawSubjectPublicKeyInfo)
+		}
+		if !slices.ContainsFunc(result.signers, isLater) {
+			cas = append(cas, signer.cert)
+		}
 	}
 	for _, sent := range c.credential.chain[1:] {
 		// One that ends before the connection does is no part of the verified chain.

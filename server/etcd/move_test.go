@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"io"
 	"net/http"
@@ -199,6 +200,37 @@ func TestATenantsCAIsWarnedOfAlthoughItsCertificatesEndBeforeIt(t *testing.T) {
 		}
 		wantError(t, tryPut(t.Context(), c.Dial(1, "default", etcdtest.WithTLS(conf)), "k", "v"), nil)
 		wantNotice(t, c, "serial "+old.Leaf.SerialNumber.Text(16))
+	})
+}
+
+func TestARootThatWasIssuedAgainIsNotWarnedOf(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		pair := etcdtest.NewAuthority(t, "any").Issue("root")
+		root := &x509.Certificate{
+			Subject: pair.Leaf.Subject, NotBefore: time.Now().AddDate(-10, 0, 0),
+			IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		}
+		sign := func(cert *x509.Certificate, days int) []byte {
+			cert.NotAfter = time.Now().AddDate(0, 0, days)
+			return mustValue(x509.CreateCertificate(rand.Reader, cert, root, pair.Leaf.PublicKey, pair.PrivateKey))
+		}
+		trust := func(days int) {
+			c.Trust("default", &etcdtest.Authority{Certificate: mustValue(x509.ParseCertificate(sign(root, days)))})
+		}
+		leaf := sign(&x509.Certificate{Subject: pkix.Name{CommonName: "app"}, NotBefore: time.Now()}, 1)
+		conf := c.AnonymousTLS()
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &tls.Certificate{Certificate: [][]byte{leaf}, PrivateKey: pair.PrivateKey}, nil
+		}
+
+		trust(20)
+		conn := c.Dial(1, "default", etcdtest.WithTLS(conf))
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+		wantNotice(t, c, "client_certificate")
+		trust(1000)
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+		wantNotice(t, c, "")
 	})
 }
 

@@ -348,12 +348,9 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			cancel()
 		}
 		// Scripts written for release 0.3 treat any output on stderr as an error. With --yes and
-		// JSON output the caller is such a script, so do not print the deletions, and put the
-		// warnings into the result.
-		var warnings []string
+		// JSON output the caller is such a script, so do not print the deletions.
 		if yes && c.Mode == "json" {
-			warnings = loss.Rights
-			loss.Deletions, loss.Rights = nil, nil
+			loss.Deletions = nil
 		}
 
 		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
@@ -368,9 +365,6 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
 				ctx, said := remarks.Collect(canvass.Checked(ctx))
-				for _, warning := range warnings {
-					remarks.Add(ctx, warning)
-				}
 				err := remove(c.Client, ctx, r.Name)
 				r.Warning = said.String()
 				if err == nil {

@@ -51,6 +51,8 @@ var (
 	)
 	// vacancyWords are Patroni's for a connection that no machine has taken. It then tries another.
 	vacancyWords = regexp.MustCompile(`No route to host|connect timeout=`)
+	// silenceWords are gRPC's for a connection whose other end has vanished.
+	silenceWords = regexp.MustCompile(`read: no route to host|keepalive ping failed`)
 )
 
 // request calls send and records its outcome. It reports whether the request was acknowledged.
@@ -78,8 +80,9 @@ func (l *ledger) noteDeath() {
 	l.deaths = append(l.deaths, time.Now())
 }
 
-// causeOf classifies a failure. The caller holds l.mu.
-func (l *ledger) causeOf(f failure) cause {
+// causeOf classifies a failure. lastLost is when the client's last request that a death has failed
+// has ended. The caller holds l.mu.
+func (l *ledger) causeOf(f failure, lastLost time.Time) cause {
 	isDuring := func(death time.Time) bool {
 		return f.ended.After(death) && f.began.Sub(death).Abs() < deathNoticed+f.uncertainty
 	}
@@ -87,6 +90,10 @@ func (l *ledger) causeOf(f failure) cause {
 	case certificateWords.MatchString(f.text):
 		return byCertificateError
 	case slices.ContainsFunc(l.deaths, isDuring):
+		return byDeath
+	case silenceWords.MatchString(f.text) && f.began.Sub(lastLost).Abs() < deathNoticed:
+		// The last request has timed out before the client has given up its connection to the dead
+		// machine, and this one has taken the same connection.
 		return byDeath
 	case vacancyWords.MatchString(f.text):
 		return byVacancy
@@ -102,8 +109,12 @@ func (y *year) judgeRequests() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	byCause := map[cause][]failure{}
+	lastLost := map[string]time.Time{}
 	for _, f := range l.failures {
-		c := l.causeOf(f)
+		c := l.causeOf(f, lastLost[f.client])
+		if c == byDeath {
+			lastLost[f.client] = f.ended
+		}
 		byCause[c] = append(byCause[c], f)
 	}
 

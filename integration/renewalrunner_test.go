@@ -84,7 +84,7 @@ func newRenewalRunner(t *testing.T, validity string) *renewalRunner {
 		r.page = strings.ReplaceAll(r.page, pageValidity, validity)
 	}
 
-	for _, section := range strings.Split(r.page, "\n## ") {
+	for section := range strings.SplitSeq(r.page, "\n## ") {
 		heading, _, _ := strings.Cut(section, "\n")
 		if blocks := blocksToRun(t, renewalPage, section); len(blocks) > 0 {
 			r.sections[heading] = blocks

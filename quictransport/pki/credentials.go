@@ -55,6 +55,11 @@ func load(dir string, want Name) (*Credentials, error) {
 		key:  filepath.Join(dir, keyFile),
 		ca:   filepath.Join(dir, CAFile),
 	}
+	read := func() (*Credentials, error) { return readCredentials(o, want) }
+	return readRenewed(read, o.cert, o.key, o.ca)
+}
+
+func readCredentials(o sourceFiles, want Name) (*Credentials, error) {
 	cas, err := readCertificates(o.ca)
 	if err != nil {
 		return nil, err

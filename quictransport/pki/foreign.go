@@ -118,7 +118,7 @@ func (s *ServerCertificate) Current() *tls.Certificate { return s.current.Load()
 func (s *ServerCertificate) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	cert, err := readKeyPair(s.certFile, s.keyFile, "server", x509.ExtKeyUsageServerAuth)
+	cert, err := loadKeyPair(s.certFile, s.keyFile, "server", x509.ExtKeyUsageServerAuth)
 	if err == nil {
 		s.current.Store(cert)
 	}
@@ -128,7 +128,7 @@ func (s *ServerCertificate) Reload() error {
 // LoadClientCertificate reads and checks a client's certificate, which any CA may have issued, and
 // its key. certFile holds the certificate, followed by its intermediates.
 func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
-	cert, err := readKeyPair(certFile, keyFile, "client", x509.ExtKeyUsageClientAuth)
+	cert, err := loadKeyPair(certFile, keyFile, "client", x509.ExtKeyUsageClientAuth)
 	return cert, withForeignAdvice(err, "client")
 }
 
@@ -143,8 +143,13 @@ func withForeignAdvice(err error, side string) error {
 	return err
 }
 
-// readKeyPair reads a certificate chain and its key, and checks that the certificate is valid now
+// loadKeyPair reads a certificate chain and its key, and checks that the certificate is valid now
 // and allows usage. side is "server" or "client", for errors.
+func loadKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.Certificate, error) {
+	read := func() (*tls.Certificate, error) { return readKeyPair(certFile, keyFile, side, usage) }
+	return readRenewed(read, certFile, keyFile)
+}
+
 func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.Certificate, error) {
 	chain, err := readCertificates(certFile)
 	if err != nil {

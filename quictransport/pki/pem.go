@@ -115,7 +115,7 @@ func notFound(wanted string, data []byte, blocks []*pem.Block) error {
 	case len(blocks) > 0:
 		found = fmt.Sprintf(": the file holds %.40q", blocks[0].Type)
 	case len(data) == 0:
-		found = ": the file is empty"
+		return fmt.Errorf("no %s in PEM form found: %w", wanted, errEmptyFile)
 	case strings.HasPrefix(string(data), "LS0tLS1CRUdJ"): // "-----BEGI" in base64
 		found = ": the file is base64-encoded, decode it with `base64 -d`"
 	case data[0] == 0x30 && strings.ContainsRune(string(data), 0x02):

@@ -152,6 +152,7 @@ func TestLoadFaults(t *testing.T) {
 		t.Run(r.name, func(t *testing.T) {
 			dir := nodeDir(t, ca)
 			check(t, r.damage(dir))
+			makeOld(t, dir)
 			_, err := LoadNode(dir, "alpha", 1)
 			if !errors.Is(err, &Error{Fault: r.want}) {
 				t.Fatalf("got %v, want fault %q", err, r.want)
@@ -214,6 +215,7 @@ func TestReload(t *testing.T) {
 	check(t, err)
 	before := s.Current()
 	check(t, reissue(ca, dir, "alpha", 1, NodeValidity, NodeFile))
+	makeOld(t, dir)
 	if err := s.Reload(); !errors.Is(err, &Error{Fault: FaultKeyMismatch}) {
 		t.Fatalf("half a renewal: %v", err)
 	}

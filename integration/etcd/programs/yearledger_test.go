@@ -17,7 +17,13 @@ type ledger struct {
 	mu        sync.Mutex
 	succeeded int
 	failures  []failure
-	deaths    []time.Time
+	deaths    []death
+}
+
+// A death is the end of the machine that had this address.
+type death struct {
+	address string
+	at      time.Time
 }
 
 // A failure is a request that has ended with an error.
@@ -40,9 +46,14 @@ const (
 	byUnknown          cause = "nothing that is known"
 )
 
-// deathNoticed is how long before or after a machine's death a request may have been sent to it.
-// One that had waited longer by then has another cause.
-const deathNoticed = 3 * time.Second
+const (
+	// deathNoticed is how long before or after a machine's death a request may have been sent to
+	// it. One that had waited longer by then has another cause.
+	deathNoticed = 3 * time.Second
+	// silenceNoticed is how long a client may keep a connection to a dead machine: it pings after
+	// 30 s, and waits 20 s for the answer.
+	silenceNoticed = time.Minute
+)
 
 var (
 	// certificateWords are those of a refusal, which not even a death excuses.
@@ -51,8 +62,9 @@ var (
 	)
 	// vacancyWords are Patroni's for a connection that no machine has taken. It then tries another.
 	vacancyWords = regexp.MustCompile(`No route to host|connect timeout=`)
-	// silenceWords are gRPC's for a connection whose other end has vanished.
-	silenceWords = regexp.MustCompile(`read: no route to host|keepalive ping failed`)
+	// silenceWords are gRPC's for a connection whose other end has vanished. They name its address
+	// if the kernel has noticed that first.
+	silenceWords = regexp.MustCompile(`([0-9.]+):2379: read: no route to host|keepalive ping failed`)
 )
 
 // request calls send and records its outcome. It reports whether the request was acknowledged.
@@ -74,26 +86,34 @@ func (l *ledger) noteFailure(f failure) {
 	l.failures = append(l.failures, f)
 }
 
-func (l *ledger) noteDeath() {
+func (l *ledger) noteDeath(address string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.deaths = append(l.deaths, time.Now())
+	l.deaths = append(l.deaths, death{address, time.Now()})
 }
 
-// causeOf classifies a failure. lastLost is when the client's last request that a death has failed
-// has ended. The caller holds l.mu.
-func (l *ledger) causeOf(f failure, lastLost time.Time) cause {
-	isDuring := func(death time.Time) bool {
-		return f.ended.After(death) && f.began.Sub(death).Abs() < deathNoticed+f.uncertainty
+// explains reports whether the request was under way at the death, or has taken a connection to the
+// dead machine that its client had not given up yet.
+func (d death) explains(f failure) bool {
+	if !f.ended.After(d.at) {
+		return false
 	}
+	if f.began.Sub(d.at).Abs() < deathNoticed+f.uncertainty {
+		return true
+	}
+	silence := silenceWords.FindStringSubmatch(f.text)
+	if silence == nil || f.ended.Sub(d.at) > silenceNoticed {
+		return false
+	}
+	return silence[1] == "" || silence[1] == d.address
+}
+
+// causeOf classifies a failure. The caller holds l.mu.
+func (l *ledger) causeOf(f failure) cause {
 	switch {
 	case certificateWords.MatchString(f.text):
 		return byCertificateError
-	case slices.ContainsFunc(l.deaths, isDuring):
-		return byDeath
-	case silenceWords.MatchString(f.text) && f.began.Sub(lastLost).Abs() < deathNoticed:
-		// The last request has timed out before the client has given up its connection to the dead
-		// machine, and this one has taken the same connection.
+	case slices.ContainsFunc(l.deaths, func(d death) bool { return d.explains(f) }):
 		return byDeath
 	case vacancyWords.MatchString(f.text):
 		return byVacancy
@@ -109,12 +129,8 @@ func (y *year) judgeRequests() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	byCause := map[cause][]failure{}
-	lastLost := map[string]time.Time{}
 	for _, f := range l.failures {
-		c := l.causeOf(f, lastLost[f.client])
-		if c == byDeath {
-			lastLost[f.client] = f.ended
-		}
+		c := l.causeOf(f)
 		byCause[c] = append(byCause[c], f)
 	}
 

@@ -85,7 +85,7 @@ func (y *year) forgetNeighbours() {
 func (y *year) destroy(m *machine) {
 	y.say("%s is destroyed", m.name)
 	y.ca.retire(m.certificate)
-	y.ledger.noteDeath()
+	y.ledger.noteDeath(m.ip)
 	m.signal(syscall.SIGKILL)
 	y.until(m.name+" has no process", func() error {
 		if pids := y.run("ip", "netns", "pids", m.name); pids != "" {

@@ -19,8 +19,8 @@ import (
 type successors struct {
 	// view is the catalog at the last call of observe.
 	view *catalog.View
-	// joinedAt has the time of the join for each pair of which the predecessor has not proved to be
-	// alive since.
+	// joinedAt says when the successor of each pair has joined. A join makes a pair with every
+	// member. The pair is dropped as soon as that member proves to be alive.
 	joinedAt map[succession]time.Time
 }
 

@@ -175,7 +175,7 @@ func (m *memberOfFive) admitsAfter(t *testing.T) time.Duration {
 		if m.admits(t, 1) {
 			return waited
 		}
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // between two requests of the node
 	}
 	return 0
 }
@@ -222,7 +222,7 @@ func TestWaitForAFragileGroupBeginsAgainOnceTheVolumeWasBack(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		m := newMemberWithFragileGroup(1)
 		m.admits(t, 1)
-		time.Sleep(20 * time.Second)
+		time.Sleep(20 * time.Second) // part of replace-after passes
 		m.peers[1] = 5
 		m.forgetOutdatedRequests()
 		delete(m.peers, 1)
@@ -236,7 +236,7 @@ func TestWaitForAFragileGroupGoesOnWhileTheMachineIsReplaced(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		m := newMemberWithFragileGroup(1)
 		m.admits(t, 1)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // the node has stopped asking
 		if len(m.Waiting()) != 0 {
 			t.Error("a node that has stopped asking is listed as waiting")
 		}

@@ -6,11 +6,10 @@ package detour
 const (
 	pairsPerTick = 2
 
-	// onlyByDetour is added for a pair of which only that probe was echoed, onlyDirect for the
-	// opposite, and alike for any other.
+	// What a pair adds to the lead depends on which of its probes were echoed.
 	onlyByDetour = 10
 	onlyDirect   = -30
-	alike        = -2
+	alike        = -2 // both, or neither
 
 	// headStart is the lead with which a detour begins if its path is accused.
 	headStart = 40

@@ -46,7 +46,7 @@ func TestACommandWarnsOnceOfItsOverdueCertificate(t *testing.T) {
 		var stderr strings.Builder
 		sh := &shell.Shell{Err: &stderr}
 		for _, want := range []int{0, 0, 1, 1} {
-			time.Sleep(61 * time.Minute)
+			time.Sleep(61 * time.Minute) // the third time enters the last quarter of the life
 			WarnOfExpiry(sh, credentials, "pipeline")
 			if got := strings.Count(stderr.String(), "the certificate in pipeline expires"); got != want {
 				t.Errorf("%d warnings, want %d: %q", got, want, &stderr)

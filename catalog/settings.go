@@ -48,11 +48,21 @@ type Wishes struct {
 	// RemoveAfter is the number of seconds for which a dead member may hold nothing before it is
 	// removed from the cluster, or 0 for never. It can be set only for the whole cluster.
 	RemoveAfter uint64 `max:"seconds" record:",optional"`
+	// WriteRate is the number of bytes a second that the clients of a keyspace may write, at all
+	// nodes together, or Never for no limit.
+	WriteRate uint64 `max:"number" record:",optional"`
+	// MaxTxnOps is the most operations that a transaction may have. It can be set only for a
+	// keyspace, and overrides the limit of each node.
+	MaxTxnOps uint64 `max:"number" record:",optional"`
+	// MaxRequestBytes is the size of the largest request. It can be set only for a keyspace, and
+	// overrides the limit of each node.
+	MaxRequestBytes uint64 `max:"number" record:",optional"`
 }
 
 const (
-	// Never is a special number of seconds. As Wishes.ReplaceAfter, it means that no node is ever
-	// replaced. As Wishes.HistorySeconds, it means that all history is kept.
+	// Never is a special value of a setting. As Wishes.ReplaceAfter, it means that no node is ever
+	// replaced. As Wishes.HistorySeconds, it means that all history is kept. As Wishes.WriteRate,
+	// it means that no write is slowed, whatever rate the cluster has.
 	Never = 1<<32 - 1
 	// defaultReplaceAfter is the default of ReplaceAfter. It is long enough for a reboot, and for a
 	// slow start after it.
@@ -74,7 +84,10 @@ func (w Wishes) Equal(o Wishes) bool {
 		w.HistorySeconds == o.HistorySeconds &&
 		w.HistoryRevisions == o.HistoryRevisions &&
 		w.NoDetours == o.NoDetours &&
-		w.RemoveAfter == o.RemoveAfter
+		w.RemoveAfter == o.RemoveAfter &&
+		w.WriteRate == o.WriteRate &&
+		w.MaxTxnOps == o.MaxTxnOps &&
+		w.MaxRequestBytes == o.MaxRequestBytes
 }
 
 // Wishes returns the settings for the whole cluster.
@@ -89,6 +102,33 @@ func (s *View) Wishes() Wishes {
 func (s *View) AuditsWrites(id wire.GroupID) bool {
 	i, found := s.searchGroup(id)
 	return found && s.Groups[i].Wishes.AuditWrites
+}
+
+// WriteRateOf returns how many bytes a second the clients of keyspace id may write, or 0 for no
+// limit. That is the keyspace's own setting, or else the cluster's.
+func (s *View) WriteRateOf(id wire.GroupID) uint64 {
+	for _, holder := range [...]wire.GroupID{id, wire.MetadataGroup} {
+		i, found := s.searchGroup(holder)
+		if !found {
+			continue
+		}
+		if rate := s.Groups[i].Wishes.WriteRate; rate == Never {
+			return 0
+		} else if rate > 0 {
+			return rate
+		}
+	}
+	return 0
+}
+
+// RequestLimitsOf returns the limits that keyspace id has on the size of a request and on the
+// operations of a transaction. Each is 0 if the keyspace has none of its own.
+func (s *View) RequestLimitsOf(id wire.GroupID) (bytes, txnOps uint64) {
+	i, found := s.searchGroup(id)
+	if !found {
+		return 0, 0
+	}
+	return s.Groups[i].Wishes.MaxRequestBytes, s.Groups[i].Wishes.MaxTxnOps
 }
 
 // Replication returns how many voters a data group is to have unless it has a setting of its own.
@@ -243,7 +283,9 @@ func (s *View) validGroupSettings(g *Group) error {
 }
 
 // hasKeyspaceOnly reports whether w has a setting that applies only to a keyspace.
-func (w Wishes) hasKeyspaceOnly() bool { return w.ReadReplicas > 0 || w.AuditWrites }
+func (w Wishes) hasKeyspaceOnly() bool {
+	return w.ReadReplicas > 0 || w.AuditWrites || w.MaxTxnOps > 0 || w.MaxRequestBytes > 0
+}
 
 // hasClusterOnly reports whether w has a setting that applies only to the whole cluster.
 func (w Wishes) hasClusterOnly() bool {

@@ -21,9 +21,7 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	return parseSettings(r.Text), nil
 }
 
-// Set changes a setting of the cluster. The settings are compaction, replication, leader-zones,
-// replace-after, remove-after, maintenance, balance and detours. docs/reference/settings.md
-// describes their values.
+// Set changes a setting of the cluster. docs/reference/settings.md has the names and values.
 //
 // Set returns ErrUsage for a wrong name or value, and ErrPrecondition for a value that the present
 // nodes cannot meet. Every node must run a version after 0.2. Once a setting has been changed,
@@ -54,8 +52,7 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 	return parseSettings(r.Text), nil
 }
 
-// SetKeyspace is like Set, for one keyspace. A keyspace has the settings compaction, replication,
-// leader-zones, read-replicas and audit-writes.
+// SetKeyspace is like Set, for one keyspace.
 func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	text, err := settingText(ops.SetKeyspace.Action, name, value)
 	if err != nil {

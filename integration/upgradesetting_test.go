@@ -24,7 +24,8 @@ func buildWithNovelSetting(t *testing.T) string {
 		}
 	}
 	dir, replaced := t.TempDir(), map[string]string{}
-	const novelSetting = `"novel": boolSetting("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }),`
+	const novelSetting = `{Name: "novel", Scope: Keyspace,
+		value: boolValue("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel })},`
 	for file, edits := range map[string]map[string]string{
 		"../internal/format/level/table.go": {
 			`3:  "DeleteRange",`: "",
@@ -34,8 +35,8 @@ func buildWithNovelSetting(t *testing.T) string {
 			"AuditWrites bool": "AuditWrites, Novel bool",
 			"== o.AuditWrites": "== o.AuditWrites && w.Novel == o.Novel",
 		},
-		"../catalog/steward/settings.go": {
-			`"audit-writes": `: novelSetting + `"audit-writes": `,
+		"../internal/tenant/settings/table.go": {
+			"var table = []*Setting{": "var table = []*Setting{" + novelSetting,
 		},
 	} {
 		content, err := os.ReadFile(file)

@@ -3,8 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +11,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -152,26 +151,11 @@ func writeSnapshot(ctx context.Context, host *flotilla.Host, a protocol.Admin) (
 }
 
 func readSettings(ctx context.Context, host *flotilla.Host, _ protocol.Admin) (wire.GroupID, string, error) {
-	text, err := settingsText(host.Admin().Settings(ctx))
-	// The longest settings that an earlier release has stored leave no room for a further one.
-	for _, laterDefault := range []string{"remove-after=off\n", "detours=on\n"} {
-		if len(text) > protocol.MaxTextBytes {
-			text = strings.Replace(text, laterDefault, "", 1)
-		}
-	}
-	return 0, text, err
+	values, err := host.Admin().Settings(ctx)
+	return 0, settings.Text(settings.Cluster, values), err
 }
 
 func changeSetting(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 	name, value, _ := strings.Cut(a.Text, "=")
 	return 0, "", host.Admin().Set(ctx, name, value)
-}
-
-// settingsText formats settings as sorted lines of NAME=VALUE. It passes err through.
-func settingsText(settings map[string]string, err error) (string, error) {
-	var text strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		text.WriteString(name + "=" + settings[name] + "\n")
-	}
-	return text.String(), err
 }

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/remarks"
 	"flotilla/internal/status/serving"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -85,8 +86,8 @@ func setQuota(ctx context.Context, t *task) error {
 }
 
 func readKeyspaceSettings(ctx context.Context, t *task) (wire.GroupID, string, error) {
-	text, err := settingsText(t.host().Admin().KeyspaceSettings(ctx, t.keyspace.Name))
-	return 0, text, err
+	values, err := t.host().Admin().KeyspaceSettings(ctx, t.keyspace.Name)
+	return 0, settings.Text(settings.Keyspace, values), err
 }
 
 // changeKeyspaceSetting changes one setting of a keyspace. The payload is NAME=VALUE.

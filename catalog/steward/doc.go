@@ -45,7 +45,7 @@
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations
 //	binding.go             keeping clients with their keyspace when trust changes
-//	settings.go            settings; dryrun.go: the checks of a change alone
+//	settings.go            reading and changing settings; dryrun.go: the checks of a change alone
 //	upgrade.go             raising the upgrade level
 //	machineversion.go      raising the version of the program's own machines
 //	levelcheck.go          refusing what needs a higher level

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/tenant/settings"
 )
 
 // A group with a replication of 1 or 2 has no majority without any one of its disks. If it kept a
@@ -31,7 +32,7 @@ func (s *Steward) replacementCommand(
 	}
 	if time.Since(s.noteHeldByFragile(c)) < v.ReplaceAfter() {
 		return nil, fmt.Errorf("%w; with a replication below 3, that directory is given up after %s (replace-after)",
-			needed, showPeriod(v.ReplaceAfter()))
+			needed, settings.Cluster.Find("replace-after").Show(v, new(catalog.Group)))
 	}
 	return late, nil
 }

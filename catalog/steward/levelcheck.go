@@ -5,6 +5,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -91,9 +92,7 @@ func (s *Steward) validateLevel(c catalog.Change) error {
 	return nil
 }
 
-// requireSetting returns an error if the setting name needs a higher upgrade level than the
-// cluster has.
-func requireSetting(v *catalog.View, name string) error {
-	needed, _ := level.OfSetting(name)
-	return v.Require(needed, "the setting "+name)
+// requireSetting returns an error if s needs a higher upgrade level than the cluster has.
+func requireSetting(v *catalog.View, s *settings.Setting) error {
+	return v.Require(s.Level(), "the setting "+s.Name)
 }

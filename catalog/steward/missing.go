@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -55,11 +56,9 @@ func (a *Admin) SettleMissing(ctx context.Context, keyspace string, names ...str
 // SettingOf returns the value that the named setting has in the keyspace's settings w, as the text
 // that Admin.SetKeyspace takes. It is empty if there is no such setting.
 func SettingOf(w catalog.Wishes, name string) string {
-	s, found := keyspaceSettings[name]
-	if !found {
+	s := settings.Keyspace.Find(name)
+	if s == nil {
 		return ""
 	}
-	// show formats the setting of a group, so make up a group. Any id but that of group 0 makes
-	// show treat it as a keyspace.
-	return s.show(&catalog.View{}, &catalog.Group{ID: wire.MetadataGroup + 1, Wishes: w})
+	return s.ShowIn(w)
 }

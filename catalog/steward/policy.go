@@ -3,11 +3,11 @@ package steward
 import (
 	"context"
 	"crypto/x509"
-	"maps"
 	"slices"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -41,9 +41,9 @@ func (a *Admin) admitPolicy(ctx context.Context, name string, p catalog.Policy) 
 // attainable returns those of a keyspace's settings that SetKeyspace would accept.
 func attainable(v *catalog.View, wanted catalog.Wishes) catalog.Wishes {
 	g := catalog.Group{ID: wire.MaxNumber, Name: "successor"}
-	for _, name := range slices.Sorted(maps.Keys(keyspaceSettings)) {
-		next, value := g, SettingOf(wanted, name)
-		if value != SettingOf(catalog.Wishes{}, name) && keyspaceSettings[name].set(v, &next, value) == nil {
+	for _, s := range settings.Keyspace.All() {
+		next, value := g, s.ShowIn(wanted)
+		if value != s.Default() && s.Level() <= v.Level() && s.Set(v, &next, value) == nil {
 			g = next
 		}
 	}

@@ -2,7 +2,6 @@ package steward
 
 import (
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -26,73 +25,6 @@ func fiveNodes() *catalog.View {
 		catalog.Group{ID: 1, Name: "k", Voters: all[:3]}.Founded(),
 	}
 	return v
-}
-
-func TestValuesOfSettings(t *testing.T) {
-	const wrong, unmet = "bad", "conflict"
-	for _, c := range []struct {
-		keyspace          bool
-		name, value, want string
-	}{
-		{false, "replication", "5", "5"},
-		{false, "replication", "6", unmet},
-		{false, "replication", "0", wrong},
-		{false, "replication", "default", wrong},
-		{true, "replication", "default", "default"},
-		{true, "read-replicas", "2", "2"},
-		{true, "read-replicas", "3", unmet},
-		{true, "read-replicas", "-1", wrong},
-		{false, "leader-zones", "z2, z1,z2", "z1,z2"},
-		{false, "leader-zones", "none", "none"},
-		{false, "leader-zones", "", wrong},
-		{false, "leader-zones", "z9", unmet},
-		{false, "leader-zones", "z1,z2,z3,z4,z5", wrong},
-		{true, "leader-zones", "none", wrong},
-		{false, "replace-after", "90m", "1h30m"},
-		{false, "replace-after", "10h", "10h"},
-		{false, "replace-after", "610s", "10m10s"},
-		{false, "replace-after", "off", "off"},
-		{false, "replace-after", "15", wrong},
-		{false, "replace-after", "0", wrong},
-		{false, "remove-after", "90m", "1h30m"},
-		{false, "remove-after", "off", "off"},
-		{false, "remove-after", "0", wrong},
-		{false, "remove-after", "1s", wrong},
-		{false, "maintenance", "4,2,04", "2,4"},
-		{false, "maintenance", "9", unmet},
-		{false, "maintenance", "all", wrong},
-	} {
-		v := fiveNodes()
-		g, s := v.Groups[0], clusterSettings[c.name]
-		if c.keyspace {
-			g, s = v.Groups[1], keyspaceSettings[c.name]
-		}
-		got := ""
-		if err := s.set(v, &g, c.value); err != nil {
-			got = map[wire.Code]string{wire.CodeBadRequest: wrong, wire.CodeConflict: unmet}[wire.CodeOf(err)]
-		} else {
-			got = s.show(v, &g)
-		}
-		if got != c.want {
-			t.Errorf("%s %q gives %q, want %q", c.name, c.value, got, c.want)
-		}
-	}
-}
-
-func TestLongestSettingsFitAReply(t *testing.T) {
-	v := fiveNodes()
-	v.Groups[0].Wishes = catalog.Wishes{
-		Replication: maxReplication, CountOnly: true, ReplaceAfter: uint64(maxReplaceAfter/time.Second) - 1,
-		LeaderZones: slices.Repeat([]string{strings.Repeat("z", 63)}, catalog.MaxLeaderZones),
-		Maintenance: slices.Repeat([]wire.NodeID{wire.MaxNodeID}, maxMaintenance),
-	}
-	if err := checkLength(v, &v.Groups[0], clusterSettings); err != nil {
-		t.Errorf("what a cluster may have before its upgrade: %v", err)
-	}
-	v.Groups[0].Wishes.HistoryRevisions = 1_000_000
-	if checkLength(v, &v.Groups[0], clusterSettings) == nil {
-		t.Error("settings that exceed a reply are accepted")
-	}
 }
 
 func TestNodeIsOverdueOnlyAfterAnUnbrokenAbsence(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -83,15 +84,9 @@ func TestOnlyACommandThatTakesEffectRaisesTheLevel(t *testing.T) {
 
 func TestNewSettingWaitsForTheOperator(t *testing.T) {
 	s, m := atLevel2(t)
-	set := func() error {
-		return s.Admin().set(
-			t.Context(),
-			wire.MetadataGroup,
-			map[string]setting{"novel": clusterSettings["balance"]},
-			"novel",
-			"count",
-		)
-	}
+	novel := *settings.Cluster.Find("balance")
+	novel.Name = "novel"
+	set := func() error { return s.Admin().set(t.Context(), wire.MetadataGroup, &novel, "count") }
 	err := set()
 	if wire.CodeOf(err) != wire.CodeConflict ||
 		!strings.Contains(fmt.Sprint(err), level.FinalizeCommand) ||
@@ -102,16 +97,6 @@ func TestNewSettingWaitsForTheOperator(t *testing.T) {
 	err = errors.Join(s.Admin().FinalizeUpgrade(t.Context()), set())
 	if err != nil || !m.View().Wishes().CountOnly {
 		t.Errorf("after the upgrade: %v, %+v", err, m.View().Wishes())
-	}
-}
-
-func TestEverySettingNamesItsLevel(t *testing.T) {
-	for _, table := range []map[string]setting{clusterSettings, keyspaceSettings} {
-		for name := range table {
-			if _, listed := level.OfSetting(name); !listed {
-				t.Errorf("the setting %s has no level in internal/format/level/table.go", name)
-			}
-		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package keyspaces
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"math/bits"
@@ -15,7 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/tenant/retention"
+	"flotilla/internal/tenant/settings"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -214,7 +213,10 @@ func (e *events) recordGroupChange(g *catalog.Group, was, now *catalog.View) {
 	case !existed:
 		e.record(g.Name, "created", "created as group %d", g.ID)
 	default:
-		e.recordSettingsChange(g, &old)
+		e.recordAccessAndVoters(g, &old)
+		if !g.Wishes.Equal(old.Wishes) {
+			e.record(g.Name, "settings", "settings changed: %s", settings.Changes(was, now, g.ID))
+		}
 	}
 }
 
@@ -234,8 +236,8 @@ func (e *events) noLongerKept(name string) {
 	}
 }
 
-// recordSettingsChange records how a keyspace that has kept its group differs from old.
-func (e *events) recordSettingsChange(g, old *catalog.Group) {
+// recordAccessAndVoters records how those of a keyspace that has kept its group differ from old.
+func (e *events) recordAccessAndVoters(g, old *catalog.Group) {
 	if !slices.Equal(g.Members.Voters, old.Members.Voters) {
 		e.record(g.Name, "voters", "the voters are now on nodes %s, and were on %s",
 			idList(g.Members.Voters), idList(old.Members.Voters))
@@ -245,24 +247,6 @@ func (e *events) recordSettingsChange(g, old *catalog.Group) {
 	}
 	if !reflect.DeepEqual(g.Access.Authorities, old.Access.Authorities) {
 		e.record(g.Name, "access", "the trusted CAs have changed, and are now %d", len(g.Access.Authorities))
-	}
-
-	// Wishes are the group's settings. The two for its history together make the setting
-	// "compaction".
-	settings := g.Wishes
-	ageChanged := settings.HistorySeconds != old.Wishes.HistorySeconds
-	revisionsChanged := settings.HistoryRevisions != old.Wishes.HistoryRevisions
-	if ageChanged || revisionsChanged {
-		p, set := retention.Stored(settings)
-		e.record(g.Name, "settings", "settings changed: compaction %s", ifElse(set, p.String(), "default"))
-		// Undo this change in the copy, so that the comparison below finds only other changes.
-		settings.HistorySeconds = old.Wishes.HistorySeconds
-		settings.HistoryRevisions = old.Wishes.HistoryRevisions
-	}
-	if !settings.Equal(old.Wishes) {
-		e.record(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
-			ifElse(settings.Replication > 0, fmt.Sprint(settings.Replication), "default"),
-			cmp.Or(strings.Join(settings.LeaderZones, ","), "default"), settings.ReadReplicas)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/settings"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -118,6 +119,7 @@ func (c *comparison) planPolicy(ctx context.Context, local localCluster, pairs [
 			k.Quota = ""
 		}
 		if p.here != nil {
+			c.addLeftOutDefaults(k.Settings)
 			c.keepPlacement(k.Settings, p.here.Settings)
 		}
 		file.Keyspaces = append(file.Keyspaces, k)
@@ -155,6 +157,17 @@ func (pp *policyPlan) canTrust(local localCluster, p pair, ca *x509.Certificate)
 func canTakeQuota(p pair) bool {
 	return p.there.Quota > p.here.Quota ||
 		(p.here.link.State != linkwire.Copying && max(p.there.Size, p.here.Size) <= p.there.Quota)
+}
+
+// addLeftOutDefaults completes the settings of an original with the defaults that the source leaves
+// out of its description. A setting above the source's upgrade level stays out: nobody can set it
+// there, so the copy keeps a value of its own.
+func (c *comparison) addLeftOutDefaults(wanted map[string]string) {
+	for _, s := range settings.Keyspace.All() {
+		if _, told := wanted[s.Name]; !told && s.Level() <= c.there.Description.Level {
+			wanted[s.Name] = s.Default()
+		}
+	}
 }
 
 // keepPlacement keeps the copy's own settings of replicas and zones if the source is too small to
@@ -199,9 +212,9 @@ func clusterReplication(s *ops.Site) uint64 {
 	return n
 }
 
-func settingOf(settings []ops.Setting, name string) string {
-	if i := slices.IndexFunc(settings, func(s ops.Setting) bool { return s.Name == name }); i >= 0 {
-		return settings[i].Value
+func settingOf(list []ops.Setting, name string) string {
+	if i := slices.IndexFunc(list, func(s ops.Setting) bool { return s.Name == name }); i >= 0 {
+		return list[i].Value
 	}
 	return ""
 }

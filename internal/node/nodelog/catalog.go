@@ -3,12 +3,13 @@ package nodelog
 import (
 	"log/slog"
 	"slices"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/tenant/settings"
+	"flotilla/raft/wire"
 )
 
 // CatalogChanged compares two states of the catalog, and logs those differences that matter to an
@@ -26,9 +27,10 @@ func logSettingsAndZones(log *slog.Logger, before, now *catalog.View) {
 		if p, set := retention.Stored(w); set {
 			compaction = p.String()
 		}
+		// changed_settings covers every setting. The other attributes stay for readers of the log.
 		log.Info("the cluster's settings have changed", "replication", now.Replication(), "leader_zones", w.LeaderZones,
 			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance, "compaction", compaction, "detours", !w.NoDetours,
-			"remove_after", time.Duration(w.RemoveAfter)*time.Second)
+			"changed_settings", settings.Changes(before, now, wire.MetadataGroup))
 	}
 	for _, n := range now.Topology.Nodes {
 		if was, _ := before.Topology.Find(n.ID); was.Zone != n.Zone {

@@ -297,6 +297,9 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 			ReadReplicas:     1,
 			LeaderZones:      []string{"z"},
 			HistoryRevisions: 9,
+			WriteRate:        catalog.Never,
+			MaxTxnOps:        1024,
+			MaxRequestBytes:  3 << 20,
 		},
 	}
 	var all []string

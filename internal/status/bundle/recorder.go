@@ -31,6 +31,7 @@ var textAttributes = []string{
 	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace",
 	"listen", "method", "next", "path", "reason",
 	"spent", "state", "url", "version", "why", "zone", "compaction", "leader_zones", "oldest_version", "problem",
+	"changed_settings",
 }
 
 // stackArguments matches the argument values that a stack trace shows for a call. They are removed,

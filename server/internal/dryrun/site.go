@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -79,6 +80,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	r := dryRun{admin: host.Admin(), now: v, after: v}
 	for i, k := range all {
 		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})
+		all[i].Settings = slices.DeleteFunc(all[i].Settings, isLeftOutOfSite)
 		all[i].Quota = sizes[k.Group].Quota
 		all[i].Size = sizes[k.Group].Bytes
 	}
@@ -103,4 +105,12 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		}
 	}
 	return s, nil
+}
+
+// isLeftOutOfSite reports whether a keyspace's setting has its default, and is newer than release
+// 0.8. A standby warns of each setting that it does not know, so it is told only of those that an
+// operator has set. A standby that knows the setting infers the default from the source's level.
+func isLeftOutOfSite(shown ops.Setting) bool {
+	s := settings.Keyspace.Find(shown.Name)
+	return s.Level() > level.Version08 && shown.Value == s.Default()
 }

@@ -16,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/settings"
 	"flotilla/internal/util/textutil"
 	"flotilla/server/survey"
 
@@ -37,10 +38,9 @@ func Command(sh *shell.Shell) *cli.Command {
 			{
 				Name:      "set",
 				ArgsUsage: "SETTING VALUE",
-				Usage: "change a setting; SETTING is compaction, replication, leader-zones, " +
-					"replace-after, remove-after, maintenance, balance or detours",
-				Flags:  connect.Flags(shell.YesFlag()),
-				Action: sh.Action(clusterSet),
+				Usage:     "change a setting; SETTING is " + settings.Cluster.Choices(),
+				Flags:     connect.Flags(shell.YesFlag()),
+				Action:    sh.Action(clusterSet),
 			},
 			{
 				Name:   "confirm",
@@ -63,11 +63,11 @@ func Command(sh *shell.Shell) *cli.Command {
 
 func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		settings, err := c.Settings(ctx)
+		values, err := c.Settings(ctx)
 		if err != nil {
 			return err
 		}
-		return connect.ShowSettings(sh, c.Mode, settings, s.Args)
+		return connect.ShowSettings(sh, c.Mode, values, s.Args)
 	})
 }
 
@@ -92,7 +92,7 @@ func clusterSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		}
 		return sh.ShowDone(
 			c.Mode,
-			fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)),
+			fmt.Sprintf("%s is %s%s", name, value, connect.SettingHint(name)),
 			map[string]string{name: value},
 		)
 	})

@@ -7,15 +7,16 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/tenant/settings"
 )
 
 // ShowSettings prints the settings of a cluster or a keyspace in the output format mode. args are
 // the command's remaining arguments. If there is one, it is the name of the only setting to print.
-func ShowSettings(sh *shell.Shell, mode string, settings map[string]string, args []string) error {
-	names := slices.Sorted(maps.Keys(settings))
+func ShowSettings(sh *shell.Shell, mode string, values map[string]string, args []string) error {
+	names := slices.Sorted(maps.Keys(values))
 	if len(args) > 0 {
 		name := args[0]
-		value, found := settings[name]
+		value, found := values[name]
 		if !found {
 			// Usagef takes the hint, and returns a function that formats the error.
 			usageError := cmdline.Usagef("there are %s", strings.Join(names, ", "))
@@ -25,17 +26,16 @@ func ShowSettings(sh *shell.Shell, mode string, settings map[string]string, args
 	}
 	t := shell.NewTable("setting", "value")
 	for _, name := range names {
-		t.Row(name, settings[name])
+		t.Row(name, values[name])
 	}
-	return sh.Show(mode, t.String(), settings)
+	return sh.Show(mode, t.String(), values)
 }
 
-// SettingHint returns the advice that is printed after the setting name was changed. It names the
-// command that shows the effect: compaction affects a keyspace's history, and for any other setting
-// the advice is to watch replicas and leaders move.
+// SettingHint returns the end of the sentence that is printed after the setting name was changed.
+// It names the command that shows the effect, and is empty if there is none.
 func SettingHint(name string) string {
-	if name == "compaction" {
-		return "'keyspace show' says what history is kept"
+	if s := settings.Anywhere.Find(name); s != nil && s.Hint != "" {
+		return "; " + s.Hint
 	}
-	return "'status' shows what moves"
+	return ""
 }

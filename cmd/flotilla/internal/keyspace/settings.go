@@ -8,6 +8,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/tenant/settings"
 
 	"github.com/urfave/cli/v2"
 )
@@ -28,7 +29,7 @@ func settingCommands(sh *shell.Shell) []*cli.Command {
 		},
 		{
 			Name: "set", ArgsUsage: "NAME SETTING VALUE",
-			Usage: "change a setting of a keyspace; SETTING is quota, compaction, replication, leader-zones, read-replicas or audit-writes",
+			Usage: "change a setting of a keyspace; SETTING is quota, " + settings.Keyspace.Choices(),
 			Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(keyspaceSet),
 		},
 	}
@@ -40,11 +41,11 @@ func keyspaceGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if len(s.Args) > 1 && s.Args[1] == "quota" {
 			return showQuota(ctx, sh, c, keyspace)
 		}
-		settings, err := c.KeyspaceSettings(ctx, keyspace)
+		values, err := c.KeyspaceSettings(ctx, keyspace)
 		if err != nil {
 			return err
 		}
-		return connect.ShowSettings(sh, c.Mode, settings, s.Args[1:])
+		return connect.ShowSettings(sh, c.Mode, values, s.Args[1:])
 	})
 }
 
@@ -75,7 +76,7 @@ func keyspaceSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := c.ChangeSetting(sh, keyspace, name, value, yes); err != nil {
 			return err
 		}
-		message := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, connect.SettingHint(name))
+		message := fmt.Sprintf("%s of keyspace %s is %s%s", name, keyspace, value, connect.SettingHint(name))
 		return sh.ShowDone(c.Mode, message, map[string]string{"name": keyspace, name: value})
 	})
 }

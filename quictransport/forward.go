@@ -53,10 +53,12 @@ type forwardLaneSet struct {
 type forwardLane struct {
 	queuedLane
 	items int // the number of items in box
-	// lastFrameSeq is the number of the last frame that was written. sent keeps the latest frames
-	// by their numbers, for resend.
-	lastFrameSeq uint64
-	sent         framing.Ring
+	// lastFrame is the last frame that was written. sent keeps the latest frames by their numbers,
+	// for resend.
+	lastFrame framePosition
+	sent      framing.Ring
+	// expiry belongs to the transport's ticker, and needs no mutex.
+	expiry sentExpiry
 }
 
 func (set *forwardLaneSet) init() {
@@ -259,10 +261,11 @@ func (c *conn) writeForwards(index int) {
 			frame := out.Sealed(i, c.t.cfg.Fence.Stamp())
 			count, elements := out.Elements(i)
 			set.mu.Lock()
-			lane.lastFrameSeq++
+			lane.lastFrame.seq++
+			lane.lastFrame.end += uint64(len(frame))
 			// Keep the frame before writing it, because the peer's refusal may arrive before the
 			// write returns.
-			lane.sent.Keep(lane.lastFrameSeq, count, elements)
+			lane.sent.Keep(lane.lastFrame.seq, count, elements)
 			set.mu.Unlock()
 			if !c.write(&lane.queuedLane, frame) {
 				return

@@ -57,6 +57,17 @@ func (r *Ring) Take(seq uint64) (count int, elements []byte, ok bool) {
 	return count, elements, count > 0
 }
 
+// DropThrough forgets the frames up to and including the number seq. If none is left, the ring also
+// lets go of the buffers that it keeps for reuse.
+func (r *Ring) DropThrough(seq uint64) {
+	for ; r.oldest < r.next && r.oldest <= seq; r.oldest++ {
+		r.drop(r.oldest)
+	}
+	if r.oldest == r.next {
+		clear(r.slots[:])
+	}
+}
+
 func (r *Ring) slot(seq uint64) *resendSlot { return &r.slots[seq%resendFrames] }
 
 func (r *Ring) drop(seq uint64) {

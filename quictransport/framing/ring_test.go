@@ -41,3 +41,25 @@ func TestResendRing(t *testing.T) {
 		t.Errorf("a frame above the bound: kept %v, %d bytes", ok, r.bytes)
 	}
 }
+
+func TestRingDropsOldFramesAndThenItsBuffers(t *testing.T) {
+	var r Ring
+	for seq := uint64(1); seq <= 3; seq++ {
+		r.Keep(seq, 1, []byte("frame"))
+	}
+	r.DropThrough(2)
+	if _, _, ok := r.Take(2); ok || r.bytes != len("frame") {
+		t.Errorf("a dropped frame is kept: %v, and the ring has %d bytes", ok, r.bytes)
+	}
+
+	r.DropThrough(1 << 60)
+	for i, slot := range r.slots {
+		if slot.elements != nil {
+			t.Errorf("slot %d of an empty ring has a buffer", i)
+		}
+	}
+	r.Keep(4, 1, []byte("next"))
+	if _, elements, _ := r.Take(4); string(elements) != "next" {
+		t.Errorf("the next frame is %q", elements)
+	}
+}

@@ -22,8 +22,8 @@ const (
 
 // headroom decides by how much the heap may grow between two collections.
 type headroom struct {
-	bytes                   uint64
-	pollsLeft, extraPercent int
+	bytes     uint64
+	pollsLeft int
 }
 
 func newHeadroom(m nodeMemory) *headroom {
@@ -31,20 +31,16 @@ func newHeadroom(m nodeMemory) *headroom {
 	return &headroom{bytes: uint64(min(spare/headroomShare, maxHeadroom))}
 }
 
-// update takes one poll, at which live is the size of the live heap. It returns the collector's new
-// percentage, or 0 if that stays as it is.
+// update takes one poll, at which live is the size of the live heap. It returns the collector's
+// percentage with the headroom, or 0 while none is wanted.
 func (h *headroom) update(isWanted bool, live uint64) (percent int) {
 	h.pollsLeft = max(h.pollsLeft-1, 0)
 	if isWanted {
 		h.pollsLeft = headroomPolls
 	}
-	extra := 0
-	if h.pollsLeft > 0 {
-		extra = int(100*h.bytes/max(live, minLiveBytes)) / gcPercentStep * gcPercentStep
-	}
-	if extra == h.extraPercent {
+	if h.pollsLeft == 0 {
 		return 0
 	}
-	h.extraPercent = extra
+	extra := int(100*h.bytes/max(live, minLiveBytes)) / gcPercentStep * gcPercentStep
 	return usualGCPercent + extra
 }

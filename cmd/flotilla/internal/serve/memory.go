@@ -80,31 +80,58 @@ const (
 	secondReleasePolls = 100
 )
 
-// manageHeap runs until ctx ends. It gives the heap headroom under contention, unless the operator
-// has set GOGC. And it returns unused memory to the operating system whenever the process is idle,
-// since the Go runtime would keep about twice the live heap. That is done here and not in the
-// library, because the heap of a program that embeds the library is that program's affair.
+// manageHeap runs until ctx ends. It sets how far the heap may grow, unless the operator has set
+// GOGC. And it returns unused memory to the operating system whenever the process is idle, since
+// the Go runtime would keep about twice the live heap. That is done here and not in the library,
+// because the heap of a program that embeds the library is that program's affair.
 func (m nodeMemory) manageHeap(ctx context.Context) {
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
-	mayHaveHeadroom := os.Getenv("GOGC") == ""
-	room := newHeadroom(m)
+	maySetGrowth := os.Getenv("GOGC") == ""
+	growth := heapGrowth{headroom: newHeadroom(m), percent: usualGCPercent}
 	var idle idleDetector
 	for ticks.Sleep(ctx, heapPollInterval) == nil {
 		metrics.Read(heap)
-		percent := room.update(mayHaveHeadroom && runtimeutil.WasHeadroomWanted(), heap[1].Value.Uint64())
-		if percent != 0 {
-			debug.SetGCPercent(percent)
+		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
+		if maySetGrowth {
+			growth.update(allocated, live)
 		}
-		if percent != 0 && room.pollsLeft == 0 {
-			debug.FreeOSMemory() // The runtime would take minutes to give the headroom back.
-		}
-		if idle.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
+		if idle.due(allocated, live) {
 			// FreeOSMemory runs a second garbage collection. Two are needed, because a sync.Pool
 			// keeps its contents through the first.
 			runtime.GC()
 			debug.FreeOSMemory()
 		}
 	}
+}
+
+// heapGrowth sets how far the heap may grow between two collections. Go's memory limit holds
+// whatever it sets.
+type heapGrowth struct {
+	headroom *headroom
+	thrift   thrift
+	// percent is the collector's present percentage.
+	percent int
+}
+
+// update takes one sample of the heap, as idleDetector.due does. Headroom comes before thrift.
+func (g *heapGrowth) update(allocated, live uint64) {
+	withHeadroom := g.headroom.update(runtimeutil.WasHeadroomWanted(), live)
+	isThrifty := g.thrift.update(allocated, live, runtime.GOMAXPROCS(0))
+	percent := usualGCPercent
+	if withHeadroom != 0 {
+		percent = withHeadroom
+	} else if isThrifty {
+		percent = thriftyGCPercent
+	}
+	if percent == g.percent {
+		return
+	}
+
+	debug.SetGCPercent(percent)
+	if g.percent > usualGCPercent && withHeadroom == 0 {
+		debug.FreeOSMemory() // The runtime would take minutes to give the headroom back.
+	}
+	g.percent = percent
 }
 
 // idleDetector decides when to release memory.

@@ -37,7 +37,7 @@ func TestMemoryIsReturnedAfterWork(t *testing.T) {
 }
 
 func TestSmallNodeGetsLessHeadroom(t *testing.T) {
-	for memory, want := range map[int64]int{minMemory / 2: 0, minMemory: 0, 2 * minMemory: 200} {
+	for memory, want := range map[int64]int{minMemory / 2: 100, minMemory: 100, 2 * minMemory: 200} {
 		if got := newHeadroom(nodeMemory{bytes: memory}).update(true, 32<<20); got != want {
 			t.Errorf("with %d bytes the collector's percentage is %d, want %d", memory, got, want)
 		}
@@ -55,10 +55,10 @@ func TestHeadroomLastsAsLongAsTheContention(t *testing.T) {
 	}{
 		{"no contention", 3, false, 32, 0},
 		{"contention", 1, true, 32, 300},
-		{"more of it", 20, true, 31, 0},
+		{"more of it", 20, true, 31, 300},
 		{"a larger heap", 1, true, 128, 150},
-		{"a pause", headroomPolls - 1, false, 128, 0},
-		{"its end", 1, false, 128, 100},
+		{"a pause", headroomPolls - 1, false, 128, 150},
+		{"its end", 1, false, 128, 0},
 		{"a tiny heap", 1, true, 1, 500},
 	} {
 		for range step.polls {
@@ -67,6 +67,56 @@ func TestHeadroomLastsAsLongAsTheContention(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestThriftGivesWayWhenAllocationRises(t *testing.T) {
+	var saver thrift
+	var allocated uint64
+	for _, step := range []struct {
+		name                string
+		polls, processors   int
+		liveMiB, perPollMiB uint64
+		want                bool
+	}{
+		{"a small heap", 5, 2, 40, 1, false},
+		{"a large heap", 20, 2, 120, 10, true},
+		{"a burst", 1, 2, 120, 21, false},
+		{"its end", 1, 2, 120, 10, true},
+		{"a heavy load", 20, 2, 120, 100, false},
+		{"a pause in it", 5, 2, 120, 0, false},
+		{"its end", 20, 2, 120, 0, true},
+		{"a heavy load beside a huge heap", 20, 2, 4000, 100, false},
+		{"the same on many processors", 20, 16, 4000, 100, true},
+	} {
+		for poll := range step.polls {
+			allocated += step.perPollMiB << 20
+			if got := saver.update(allocated, step.liveMiB<<20, step.processors); got != step.want {
+				t.Fatalf("%s: at poll %d, thrifty: %v", step.name, poll, got)
+			}
+		}
+	}
+}
+
+// The collector belongs to the process, so this test must not run in parallel with others.
+func TestHeadroomComesBeforeThrift(t *testing.T) {
+	before := debug.SetGCPercent(usualGCPercent)
+	defer debug.SetGCPercent(before)
+	growth := heapGrowth{headroom: newHeadroom(nodeMemory{bytes: 1 << 30}), percent: usualGCPercent}
+	wantAfter := func(polls int, want uint64) {
+		t.Helper()
+		for range polls {
+			growth.update(0, 128<<20)
+		}
+		if got := readRuntimeMetric("/gc/gogc:percent"); got != want {
+			t.Errorf("the collector's percentage is %d, want %d", got, want)
+		}
+	}
+
+	runtimeutil.WasHeadroomWanted() // Forget the wishes of earlier tests.
+	wantAfter(1, thriftyGCPercent)
+	runtimeutil.WantHeadroom()
+	wantAfter(headroomPolls, 150)
+	wantAfter(1, thriftyGCPercent)
 }
 
 func readRuntimeMetric(name string) uint64 {
@@ -82,6 +132,7 @@ func TestHeapGetsHeadroomAndGivesItBack(t *testing.T) {
 	defer debug.SetGCPercent(before)
 	for gogc, getsHeadroom := range map[string]bool{"": true, "100": false} {
 		t.Setenv("GOGC", gogc)
+		debug.SetGCPercent(usualGCPercent)
 		testenv.Bubble(t, func(t *testing.T) {
 			go nodeMemory{bytes: 1 << 30}.manageHeap(t.Context())
 			runtimeutil.WantHeadroom()
@@ -92,7 +143,7 @@ func TestHeapGetsHeadroomAndGivesItBack(t *testing.T) {
 
 			released := readRuntimeMetric(releases)
 			time.Sleep(4 * heapPollInterval)
-			if got := readRuntimeMetric(percent); got != usualGCPercent {
+			if got := readRuntimeMetric(percent); got > usualGCPercent {
 				t.Errorf("with GOGC=%q, the percentage is %d after the contention", gogc, got)
 			}
 			if getsHeadroom && readRuntimeMetric(releases) == released {

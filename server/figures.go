@@ -38,6 +38,8 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		for i := range st.Keyspaces {
 			k := &st.Keyspaces[i]
 			k.Stage, k.FormerName, k.Expires = "", "", time.Time{}
+			k.Usage.Refused.Queue += k.Usage.Refused.Rate
+			k.Usage.Refused.Rate = 0
 		}
 	}
 	if v < protocol.VersionSeen {

@@ -197,3 +197,18 @@ func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
 		t.Error(e)
 	}
 }
+
+func TestOlderClientsGetRefusalsByRateAsThoseOfTheQueue(t *testing.T) {
+	refused := protocol.Refusals{Queue: 1, Rate: 2}
+	st := protocol.Status{
+		Keyspaces: []protocol.KeyspaceStatus{{Name: "a", Usage: protocol.KeyspaceUsage{Refused: refused}}},
+	}
+	for v, want := range map[protocol.Version]protocol.Refusals{
+		protocol.VersionSeen:   {Queue: 3},
+		protocol.VersionStages: refused,
+	} {
+		if got := forVersion(st, v).Keyspaces[0].Usage.Refused; got != want {
+			t.Errorf("version %d gets %+v", v, got)
+		}
+	}
+}

@@ -132,6 +132,7 @@ const limitHints = {
   connections: "`--etcd-keyspace-connections`", requests: "`--etcd-keyspace-requests`", streams: "`--etcd-keyspace-streams`",
   watches: "`--etcd-keyspace-watches`", bytes: "`--etcd-keyspace-bytes`", size: "one request or answer was too large",
   memory: "its share of `--memory`", space: "its quota, or disk space", queue: "waited too long in a queue",
+  rate: "its setting `write-rate`",
 };
 
 function backupFacts(k, g) {

@@ -90,7 +90,7 @@ func replies() []Reply {
 			Usage: KeyspaceUsage{
 				Connections: 9,
 				Recent:      Load{1, 2, 3, 4, 5, 6, 7, 8, 9},
-				Refused:     Refusals{1, 2, 3, 4, 5, 6, 7, 8, 9},
+				Refused:     Refusals{1, 2, 3, 4, 5, 6, 7, 8, 9, 10},
 			},
 			Backup:  &KeyspaceBackup{5, 1.5, time.UnixMilli(1 << 40), "the bucket is full", time.Time{}},
 			History: &KeyspaceHistory{[]Load{{}, {Reads: 1}}, []KeyspaceEvent{{1 << 40, "created", "made"}}},

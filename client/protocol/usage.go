@@ -83,6 +83,9 @@ type Refusals struct {
 	Space int64 `json:"space,omitzero"`
 	// Queue counts requests that waited too long for their turn, or found their queue full.
 	Queue int64 `json:"queue,omitzero"`
+	// Rate counts writes that the keyspace's write rate has held back for too long, or for which it
+	// had no room to wait. Before protocol version VersionStages they are sent as part of Queue.
+	Rate int64 `json:"rate,omitzero" record:",optional"`
 }
 
 // ByLimit yields each counter of r under the name that it has in JSON.
@@ -97,13 +100,14 @@ func (r *Refusals) ByLimit() iter.Seq2[string, *int64] {
 			yield("size", &r.Size) &&
 			yield("memory", &r.Memory) &&
 			yield("space", &r.Space) &&
-			yield("queue", &r.Queue)
+			yield("queue", &r.Queue) &&
+			yield("rate", &r.Rate)
 	}
 }
 
 // Sum returns the refusals of all limits.
 func (r Refusals) Sum() int64 {
-	return r.Connections + r.Requests + r.Streams + r.Watches + r.Bytes + r.Size + r.Memory + r.Space + r.Queue
+	return r.Connections + r.Requests + r.Streams + r.Watches + r.Bytes + r.Size + r.Memory + r.Space + r.Queue + r.Rate
 }
 
 // Add adds the refusals of another node.
@@ -118,6 +122,7 @@ func (r *Refusals) Add(o Refusals) {
 		Memory:      r.Memory + o.Memory,
 		Space:       r.Space + o.Space,
 		Queue:       r.Queue + o.Queue,
+		Rate:        r.Rate + o.Rate,
 	}
 }
 

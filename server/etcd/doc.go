@@ -120,6 +120,8 @@
 //	notices.go        reporting clients whose access is set up wrongly
 //	keyspace.go       what the server keeps of each keyspace
 //	write.go          proposing a command
+//	writerate.go      holding writes back for the keyspace's write rate
+//	writekind.go      which writes are about locks and leases
 //	read.go           running a query
 //	retry.go          trying again after a failure that has had no effect
 //	ownwrites.go      letting a client read what it has written at the same node

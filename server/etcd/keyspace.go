@@ -9,6 +9,7 @@ import (
 	"flotilla/internal/link"
 	"flotilla/internal/status/diagnose"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/tenant/pace"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -39,6 +40,8 @@ type keyspace struct {
 	usage
 	// tenant has the keyspace's memory and its share of the processors.
 	tenant *keyspaces.Tenant
+	// pacer holds the clients' writes to the keyspace's write rate.
+	pacer *pace.Pacer
 	// traffic counts requests for the metrics, and clients records who makes them.
 	traffic traffic
 	clients *diagnose.Table
@@ -98,6 +101,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		k.tokens.learnedQuota = s.learnedTokens.child(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)
 		k.ctx, k.end = context.WithCancelCause(s.ctx)
+		k.pacer = s.node.NewPacer(k.ctx, id)
 		s.keyspaces[id] = k
 	}
 	return k, nil

@@ -133,7 +133,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		guard:         node.Guard(),
 		propose:       node.Propose,
 		methods:       methodsByName(),
-		usage:         nodeUsage(cfg.Limits),
+		usage:         nodeUsage(cfg.Limits, node.Tenant(anonymousGroup).Memory.MaxReservation()),
 		keyspaces:     map[flotilla.GroupID]*keyspace{},
 		placeholders:  map[flotilla.GroupID]placeholdersByRights{},
 		administrable: node.Host().Administrable,

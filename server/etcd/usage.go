@@ -41,6 +41,10 @@ type usage struct {
 	// watches counts the watches, each with a weight for what it costs. stalled counts the bytes
 	// that are held for watch streams whose clients do not read.
 	watches, stalled gauge
+	// paced counts the writes that wait for their keyspace's write rate, and pacedMemory what they
+	// hold of the memory budget. They count in requests and requestBytes too. Their own limits are
+	// lower, so that they leave room for the calls that never wait for the rate.
+	paced, pacedMemory gauge
 	// scans bounds how many scans run at the same time. Serializable ones wait for no peer, so
 	// staleScans keeps them from using the room that scans has gained for waiting.
 	scans      *fair.WideningGate
@@ -50,8 +54,9 @@ type usage struct {
 	writes *fair.Gate
 }
 
-// nodeUsage returns the usage of the whole node.
-func nodeUsage(l Limits) usage {
+// nodeUsage returns the usage of the whole node. largestShare is the most that one keyspace may
+// hold of its memory budget. The waiting writes of all busy keyspaces get half of that.
+func nodeUsage(l Limits, largestShare int64) usage {
 	return usage{
 		requests:     gauge{limit: l.Calls},
 		streams:      gauge{limit: l.Calls},
@@ -60,6 +65,8 @@ func nodeUsage(l Limits) usage {
 		unread:       gauge{limit: l.Bytes},
 		stalled:      gauge{limit: l.Bytes},
 		unreadLists:  gauge{limit: l.Bytes},
+		paced:        gauge{limit: pacedPart(l.Calls)},
+		pacedMemory:  gauge{limit: int(min(int64(pacedMemoryFor(l.Bytes)), largestShare))},
 	}
 }
 
@@ -80,6 +87,8 @@ func (s *Server) keyspaceUsage() usage {
 		stalled:      all.stalled.child(l.KeyspaceBytes),
 		unreadLists:  all.unreadLists.child(l.KeyspaceBytes),
 		lookups:      all.requests.child(l.KeyspaceRequests),
+		paced:        all.paced.child(pacedPart(l.KeyspaceRequests)),
+		pacedMemory:  all.pacedMemory.child(min(pacedMemoryFor(l.KeyspaceBytes), all.pacedMemory.limit/2)),
 		scans:        fair.NewWideningGate(maxScans),
 		staleScans:   fair.NewGate(maxScans),
 		writes:       writes,
@@ -98,6 +107,8 @@ func connUsage(cfg *Config) usage {
 		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())},
 		unread:       gauge{limit: half(l.KeyspaceBytes)},
 		unreadLists:  gauge{limit: half(l.KeyspaceBytes)},
+		paced:        gauge{limit: pacedPart(half(l.KeyspaceRequests))},
+		pacedMemory:  gauge{limit: pacedMemoryFor(half(l.KeyspaceBytes))},
 	}
 }
 

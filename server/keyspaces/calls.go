@@ -7,6 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/internal/tenant/pace"
 	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
@@ -58,6 +59,10 @@ var (
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
 	// Versions before 0.5 lack it.
 	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
+
+	// creditService asks a keyspace's leader for credit of its write rate. Versions before 0.9 lack
+	// it.
+	creditService = peerrpc.NewService("keyspace.credit", recordOf[creditRequest](), recordOf[pace.Grant]())
 
 	// renewService renews leases (keep-alives) at the keyspace's leader.
 	renewService = peerrpc.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
@@ -152,4 +157,23 @@ func callReplica[Q, R any](
 		}
 	}
 	return reply, err
+}
+
+// callLeader calls a service at the leader of g, which may be this node.
+func callLeader[Q, R any](
+	ctx context.Context,
+	host *flotilla.Host,
+	g *flotilla.Group,
+	service peerrpc.Service[Q, R],
+	request Q,
+) (none R, _ error) {
+	switch replica, here := host.Replica(g.ID()); {
+	case !here || replica.Err != nil:
+		// Without a working replica this node does not know the leader, so ask any member of
+		// the group.
+		return service.CallMember(ctx, g, request)
+	case replica.Leader != 0:
+		return service.Call(ctx, host, replica.Leader, request)
+	}
+	return none, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: g.ID()}
 }

@@ -7,6 +7,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/tenant/pace"
 	"flotilla/internal/testutil/peerrpctest"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
@@ -44,6 +45,8 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		historyRequest{group: 7, from: 4, ranges: encodeRanges([]watch.Range{{Key: "a", End: "b", From: 5}}, 4)},
 		"080710043a080a01611201621805", []byte{8, 4}, "0804")
 
+	peerrpctest.Golden(t, creditService, "keyspace.credit",
+		creditRequest{7, pace.Request{Wanted: 1, Lacking: 2}}, "93070102", pace.Grant{Credit: 3, Lacking: 4}, "920304")
 	peerrpctest.Golden(t, renewService, "keyspace.renew",
 		renewRequest{7, [][]byte{{1, 2}}}, "920791c4020102", renewReply{[][]byte{{3}, nil}}, "9192c40103c0")
 	for reply, left := range map[string]*uint64{"": nil, "00": new(uint64(0)), "ce3b9aca00": new(uint64(1e9))} {

@@ -42,11 +42,12 @@ type permitRequest struct {
 	Message []byte
 }
 
-// Diagnose says why a keyspace is full or slow. The result has two parts, which are gathered in
+// Diagnose says why a keyspace is full or slow. The result has three parts, which are gathered in
 // parallel:
 //   - Callers says what the keyspace's clients do. Each node records the requests of its own
 //     clients, so every node of the cluster is asked.
 //   - Space says what the keyspace's size consists of. It comes from one replica (bestReplica).
+//   - WriteRate says whether its writes wait for their rate.
 //
 // Diagnose needs no quorum and wakes no sleeping group. If q.Keys is set, the replica also reads
 // its file to find the largest key prefixes. Otherwise the result names no key.
@@ -61,6 +62,10 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Query) (d ops.Diagnosis)
 		defer n.guard.Recover(q.Group, "the diagnosis", nil)
 		// diskSpace.nodes lists all nodes of the cluster that are not removed.
 		d.Callers = diagnose.Gather(ctx, n.host, n.diskSpace.nodes(), q)
+	})
+	wg.Go(func() {
+		defer n.guard.Recover(q.Group, "the diagnosis", nil)
+		d.WriteRate = n.diagnoseWriteRate(ctx, q.Group)
 	})
 	d.Space = n.space(ctx, q)
 	wg.Wait()

@@ -203,27 +203,15 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 
 // askLeader has the leader of g carry out the keep-alives, and returns a response for each. The
 // leader may be this node.
-func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, err error) {
+func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) ([][]byte, error) {
 	ctx, cancel := context.WithTimeout(l.node.ctx, renewTimeout)
 	defer cancel()
 	host := l.node.host
-	replica, here := host.Replica(g.ID())
-	if replica.Leader == host.NodeID() {
+	if replica, _ := host.Replica(g.ID()); replica.Leader == host.NodeID() {
 		return l.extend(ctx, g.ID(), commands)
 	}
 
-	request := renewRequest{g.ID(), commands}
-	reply := renewReply{}
-	switch {
-	case !here || replica.Err != nil:
-		// Without a working replica this node does not know the leader, so ask any member of
-		// the group.
-		reply, err = renewService.CallMember(ctx, g, request)
-	case replica.Leader != 0:
-		reply, err = renewService.Call(ctx, host, replica.Leader, request)
-	default:
-		err = &flotilla.Error{Code: flotilla.CodeNoLeader, Group: g.ID()}
-	}
+	reply, err := callLeader(ctx, host, g, renewService, renewRequest{g.ID(), commands})
 	return reply.Answers, err
 }
 

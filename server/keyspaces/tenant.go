@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/cluster/peek"
 	"flotilla/internal/sys/runtimeutil"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/tenant/pace"
 	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
 	"flotilla/server/internal/activity"
@@ -34,6 +35,8 @@ type Tenant struct {
 	Memory *budget.Account
 	Share  *fair.Share
 	Meter  *activity.Meter
+	// bucket has the credit of the keyspace's write rate. It is used while this node leads.
+	bucket pace.Bucket
 }
 
 // tenants holds the Tenant of each keyspace, and the node's resources that they share. budget hands

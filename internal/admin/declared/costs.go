@@ -78,6 +78,7 @@ var costlySettings = map[string]struct {
 	"replace-after": {isOff, replaceAfterCost},
 	"audit-writes":  {isOff, auditWritesCost},
 	"detours":       {isOff, detoursCost},
+	"write-rate":    {isNotOff, costFromNodes},
 }
 
 func isAnyValue(string) bool     { return true }
@@ -99,6 +100,9 @@ func settingCost(c Change, before, after map[string]string) string {
 	}
 	return ""
 }
+
+// costFromNodes is for a setting whose costs the nodes put into its ops.Trial.
+func costFromNodes(Change) string { return "" }
 
 func replicationCost(c Change) string {
 	from, _ := strconv.Atoi(c.From)

@@ -291,10 +291,15 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 		change := Change{Keyspace: keyspace, Field: t.Name, From: current[t.Name], To: t.Value}
 		p.addSetting(change, t)
 
+		warnings := &p.costs
 		if p.exists(keyspace) {
-			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.plannedSettings))
+			warnings.add(keyspace, settingCost(change, p.plan.State.Settings, p.plannedSettings))
 		} else {
-			p.notices.add(keyspace, newSettingRisk(change, p.plannedSettings))
+			warnings = &p.notices
+			warnings.add(keyspace, newSettingRisk(change, p.plannedSettings))
+		}
+		for _, cost := range t.Costs {
+			warnings.add(keyspace, cost)
 		}
 		if t.Name == "compaction" {
 			p.notices.add(keyspace, retention.Ambiguity(strings.TrimSpace(written[t.Name])))

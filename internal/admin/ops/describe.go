@@ -90,6 +90,8 @@ type Trial struct {
 	// Early is for a setting of a keyspace. It says that the value does not depend on the declared
 	// settings of the cluster, so it can be set before them.
 	Early bool
+	// Costs say what the change gives up, where only the nodes can tell.
+	Costs []string `record:",optional"`
 }
 
 // DescribedKeyspace is the current state of a keyspace, with the checks of its declared values. If

@@ -23,6 +23,20 @@ var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
 type Diagnosis struct {
 	Space   Space           `json:"space"`
 	Callers diagnose.Report `json:"callers"`
+	// WriteRate is zero if the keyspace has none.
+	WriteRate WriteRate `json:"write_rate,omitzero" record:",optional"`
+}
+
+// WriteRate says how a keyspace fares under its setting write-rate, at all reachable nodes.
+type WriteRate struct {
+	// Limit is the rate in bytes a second. FromCluster says that the keyspace has none of its own.
+	Limit       int64 `json:"bytes_per_second"`
+	FromCluster bool  `json:"from_cluster"`
+	// Bytes is what has counted against the rate in the last ten seconds. Waits counts the writes
+	// that were held back in that time, and WaitUS is the sum of their waits in microseconds.
+	Bytes  int64 `json:"last_10s_bytes"`
+	Waits  int64 `json:"last_10s_waits"`
+	WaitUS int64 `json:"last_10s_wait_us"`
 }
 
 // Space says what the size of a keyspace consists of, at one replica.

@@ -3,6 +3,24 @@ package mutant
 // serviceFaults are the faults of the key-value machine, the client and the server.
 var serviceFaults = []Mutant{
 	{
+		Name: "rate-second-burst", Breaks: "a new leader grants a keyspace's burst of writes again",
+		Killer: "internal/tenant/pace TestElectionGivesNoSecondBurst",
+		Edits: []Edit{{
+			"internal/tenant/pace/bucket.go",
+			"min(q.Lacking, Burst), 0)",
+			"mutant.If(FAULT, 0, min(q.Lacking, Burst)), 0)",
+		}},
+	},
+	{
+		Name: "rate-fills-the-keyspace", Breaks: "writes that wait for their rate take the room of reads and leases",
+		Killer: "server/etcd TestOnlyWritesWaitForTheRate",
+		Edits: []Edit{{
+			"server/etcd/writerate.go",
+			"if k.paced.amount.Load() == 0 ||",
+			"if FAULT || k.paced.amount.Load() == 0 ||",
+		}},
+	},
+	{
 		Name: "drop-sessions", Breaks: "leaves the sessions out of a snapshot",
 		Killer: "kv TestSnapshotGoesOnAlike",
 		Edits: []Edit{{

@@ -44,6 +44,7 @@ const (
 	Memory      Limit = "memory"
 	Space       Limit = "space"
 	Queue       Limit = "queue"
+	Rate        Limit = "rate"
 )
 
 // Meter counts the requests, bytes and refusals of one keyspace's clients. Its history is a series
@@ -56,6 +57,7 @@ type Meter struct {
 
 	reads, writes            timings
 	received, sent, refusals atomic.Int64
+	rate                     rateCounts
 	// inUse says that the sampler visits the meter.
 	inUse   atomic.Bool
 	sampler *Sampler
@@ -208,6 +210,7 @@ func (m *Meter) sample() bool {
 	defer m.mu.Unlock()
 	now, was := m.Total(), m.sampled
 	m.sampled, m.idle = now, m.idle+1
+	m.rate.sample()
 	if now != was {
 		m.idle = 0
 	}

@@ -6,6 +6,7 @@
 //	dryrun.go    answers ops.Describe, a page at a time
 //	settings.go  tries settings, and finds an order in which they can be set
 //	sizes.go     reads quotas and sizes, which only the replicas of a keyspace know
+//	writerate.go says whose writes a lower write rate would hold back
 //	past.go      says which unused names once had data
 //	site.go      describes the whole cluster for its standby
 package dryrun
@@ -95,6 +96,7 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	}
 	// Add the quotas and sizes, which are not in the catalog, by asking the replicas.
 	fillSizes(ctx, host, d.Keyspaces)
+	r.addRateCosts(ctx, host, &d)
 	return d, nil
 }
 

@@ -99,7 +99,7 @@ var nodeFlags = []cmdline.Group{
 	},
 	{
 		Title: "Limits of each keyspace", Detail: cmdline.OnRequest,
-		Names: "etcd-keyspace-connections etcd-keyspace-writes etcd-busy-write-time etcd-keyspace-requests etcd-keyspace-streams etcd-keyspace-watches etcd-keyspace-bytes",
+		Names: "etcd-keyspace-connections etcd-busy-write-time etcd-keyspace-requests etcd-keyspace-streams etcd-keyspace-watches etcd-keyspace-bytes",
 	},
 	{
 		Title: "Snapshots and checks", Detail: cmdline.OnRequest,
@@ -112,7 +112,7 @@ var nodeFlags = []cmdline.Group{
 	{Title: "Debugging and emergencies", Detail: cmdline.OnRequest, Names: "debug leave-closed start-empty"},
 	{
 		Title: "Superseded by cluster set", Detail: cmdline.OnRequest,
-		Names: "replication etcd-auto-compaction-mode etcd-auto-compaction-retention",
+		Names: "replication etcd-auto-compaction-mode etcd-auto-compaction-retention etcd-keyspace-writes",
 	},
 	{Title: "The plain store of kv", Detail: cmdline.OnRequest, Names: "groups"},
 }

@@ -16,6 +16,7 @@
 //	usage.go         show and top
 //	callers.go       the clients, slow requests and expiring certificates in show
 //	space.go         why a keyspace is full, for show; compact
+//	writerate.go     whether a keyspace's writes wait for their rate, for show
 //	follow.go        follow and compare; link.go shows the link
 //	switch.go        switch and finish
 //	failover.go      switch and finish with --all

@@ -135,6 +135,7 @@ var refusalReasons = map[string]string{
 	"memory": "out of memory",
 	"space":  "quota or disk full",
 	"queue":  "queue full or timed out",
+	"rate":   "above the write rate",
 }
 
 // refusalsByLimit returns text like "37 (too many streams), 2 (quota or disk full)", or "-".
@@ -255,11 +256,12 @@ func topTable(keyspaces []protocol.KeyspaceStatus) *shell.Table {
 // shownKeyspace is the JSON form of keyspace show.
 type shownKeyspace struct {
 	protocol.KeyspaceStatus
-	Leader   wire.NodeID              `json:"leader,string"`
-	Replicas []protocol.ReplicaStatus `json:"replicas"`
-	Space    shownSpace               `json:"space"`
-	Callers  diagnose.Report          `json:"callers,omitzero"`
-	Connect  []ops.Snippet            `json:"connect,omitzero"`
+	Leader    wire.NodeID              `json:"leader,string"`
+	Replicas  []protocol.ReplicaStatus `json:"replicas"`
+	Space     shownSpace               `json:"space"`
+	WriteRate ops.WriteRate            `json:"write_rate,omitzero"`
+	Callers   diagnose.Report          `json:"callers,omitzero"`
+	Connect   []ops.Snippet            `json:"connect,omitzero"`
 }
 
 // keyspaceShow prints all that is known about one keyspace, in sections. A section with nothing to
@@ -297,9 +299,10 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 		declared := declarationFor(c, k, space)
 		parts := []string{
-			keyspaceFacts(sh, k, space, backupUnknown(c, k)).String(),
+			keyspaceFacts(sh, k, space, diagnosis.WriteRate, backupUnknown(c, k)).String(),
 			leaderAdvice(k),
 			obstacleAdvice(k, declared),
+			writeRateAdvice(name, diagnosis.WriteRate),
 			linkSection(k, link),
 			space.prefixSection(),
 			space.advice(k, declared),
@@ -331,6 +334,7 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			Leader:         group.Leader,
 			Replicas:       group.Replicas,
 			Space:          space,
+			WriteRate:      diagnosis.WriteRate,
 			Callers:        diagnosis.Callers,
 			Connect:        snippets,
 		})
@@ -409,7 +413,13 @@ func declarationFor(c connect.Connection, k protocol.KeyspaceStatus, space shown
 }
 
 // keyspaceFacts returns the first table of keyspace show.
-func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *shell.Table {
+func keyspaceFacts(
+	sh *shell.Shell,
+	k protocol.KeyspaceStatus,
+	space shownSpace,
+	rate ops.WriteRate,
+	backupUnknown bool,
+) *shell.Table {
 	t := &shell.Table{}
 	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
 	t.Row("state", stateText(sh, k))
@@ -434,6 +444,7 @@ func keyspaceFacts(sh *shell.Shell, k protocol.KeyspaceStatus, space shownSpace,
 
 	t.Row("watches", k.Watches)
 	t.Row("connections", k.Usage.Connections)
+	addWriteRate(t, k, rate)
 	t.Row("refused", refusalsByLimit(k.Usage.Refused))
 	switch b := k.Backup; {
 	case b != nil:

@@ -20,6 +20,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		&shell.Shell{},
 		full,
 		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}},
+		ops.WriteRate{},
 		false,
 	)
 	facts := retaining.String()
@@ -27,6 +28,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		&shell.Shell{},
 		full,
 		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}},
+		ops.WriteRate{},
 		false,
 	)
 	for want, got := range map[string]string{
@@ -70,6 +72,7 @@ func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
 		&shell.Shell{},
 		protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}},
 		shownSpace{},
+		ops.WriteRate{},
 		false,
 	)
 	got := facts.String()
@@ -93,7 +96,7 @@ func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
 		k := protocol.KeyspaceStatus{Name: "a", State: protocol.GroupShort}
 		for _, got := range []*shell.Table{
 			Table(sh, []protocol.KeyspaceStatus{k}),
-			keyspaceFacts(sh, k, shownSpace{}, false),
+			keyspaceFacts(sh, k, shownSpace{}, ops.WriteRate{}, false),
 		} {
 			if !slices.Contains(strings.Fields(got.String()), want) {
 				t.Errorf("terminal %t: want %q in\n%s", terminal, want, got)

@@ -45,7 +45,7 @@ func etcdFlags() []cli.Flag {
 		),
 		cmdline.Text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections),
 			"at most `N` connections per keyspace"),
-		cmdline.Text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit"),
+		cmdline.Text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit; use the setting write-rate instead"),
 		cmdline.Text("etcd-busy-write-time", fair.DefaultWriteTime.String(),
 			"while keyspaces compete for the CPUs, hold busy ones back so that their writes take this `DURATION`; "+
 				"more gives them a higher rate, and less gives quiet keyspaces quicker answers"),

@@ -143,7 +143,7 @@ func TestBusyFollowsTheDisk(t *testing.T) {
 			t.Error("10 ms are not late on a fast disk")
 		}
 
-		for range 50 {
+		for range 100 {
 			busyAtEndOf(10 * time.Millisecond)
 		}
 		if usual, slow := busyAtEndOf(10*time.Millisecond), busyAtEndOf(40*time.Millisecond); usual || !slow {

@@ -76,7 +76,7 @@ type Stats struct {
 	CommitTime                          time.Duration
 	CommitTimes                         latency.Counts
 	// UsualCommitTime estimates how long a commit takes at present, leaving out the slow ones. Once
-	// there was a commit, it is at least 1.6 ms.
+	// there was a commit, it is at least 0.4 ms.
 	UsualCommitTime time.Duration
 	// CommandsApplied counts the commands that the state machines were given. Applied counts the
 	// local proposals that succeeded, and Reads the queries that were answered. ReadRetries counts

@@ -51,13 +51,13 @@ func (w *worker) turn() (again bool) {
 // drainInbox moves the content of the inbox to w.inboxItems, and runs the tasks among it. A task is
 // a function that another goroutine wants to have run on this worker.
 //
-// Proposals stay in the inbox while the disk is behind, that is, while the worker has
-// maxOutstandingBatches log batches that are not yet written. They are packed together later. If
-// the disk hangs, they are taken out anyway, so that their callers can be sent to the next leader.
+// Proposals stay in the inbox while the disk is behind, that is, while the worker has its limit of
+// log batches that are not yet written. They are packed together later. If the disk hangs, they are
+// taken out anyway, so that their callers can be sent to the next leader.
 func (w *worker) drainInbox() {
 	// awaited is how many log batches must be written before the worker is below its limit again.
 	// If it is 0 or less, no proposal is held back.
-	awaited := w.outstanding - maxOutstandingBatches + 1
+	awaited := w.outstanding - w.e.foreground.outstandingLimit() + 1
 	// The log has failed, or the disk has no space, or it has written nothing for an election
 	// timeout (stalled). No batch will be written soon, so hold no proposal back.
 	if w.e.halted.Load() || w.e.diskFull.Load() || w.stalled {

@@ -306,6 +306,32 @@ func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 	}
 }
 
+// On a slow disk, a proposal that comes during one commit must be in the next. One that stayed in
+// the inbox would wait for three commits. Only a disk that falls far behind has proposals packed.
+func TestProposalsMakeTheNextCommitOfASlowDisk(t *testing.T) {
+	for _, row := range []struct{ proposals, wantEntries int }{
+		{10, 10},
+		{maxOutstandingIfSlow + 10, maxOutstandingIfSlow},
+	} {
+		c := newCluster(t, 1, 1)
+		h := newManualCluster(c)
+		n := c.nodes[1]
+		h.lead(n)
+		for range 100 {
+			n.engine.foreground.recordCommitTime(3 * time.Millisecond)
+		}
+		for i := range row.proposals {
+			h.propose(n, 1, fmt.Sprint(i))
+			h.turn(n)
+		}
+
+		n.engine.log.commit()
+		if got := int(n.log.mu.groups[1].state.Last) - 1; got != row.wantEntries {
+			t.Errorf("the commit has %d of %d proposals, want %d", got, row.proposals, row.wantEntries)
+		}
+	}
+}
+
 // A peer that takes messages and never answers delays no turn, and what is queued for it is
 // bounded.
 func TestBlackHolePeer(t *testing.T) {

@@ -60,9 +60,15 @@ func (load *foregroundLoad) recordCommitTime(took time.Duration) {
 		// Move a 32nd of the way up. One very slow commit counts only as twice the usual time.
 		usual += min(took-usual, usual) / 32
 	}
-	// Busy never counts a commit as late before minLateCommit, so a lower estimate than this would
-	// have no effect.
-	load.usualCommit.Store(int64(max(usual, minLateCommit/lateFactor)))
+	load.usualCommit.Store(int64(max(usual, minUsualCommit)))
+}
+
+// outstandingLimit returns how many log batches of one worker may be on their way to this disk.
+func (load *foregroundLoad) outstandingLimit() int {
+	if time.Duration(load.usualCommit.Load()) > slowCommit {
+		return maxOutstandingIfSlow
+	}
+	return maxOutstandingBatches
 }
 
 // Busy reports whether the log commit in progress is late: it has run for more than lateFactor

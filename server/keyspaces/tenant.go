@@ -85,6 +85,10 @@ func (ts *tenants) newShare(id flotilla.GroupID) *fair.Share {
 		peers, disk := ts.waitsOf(id)
 		return peers + disk
 	}
+	share.Writes.Leeway = func() time.Duration {
+		_, disk := ts.waitsOf(id)
+		return time.Duration(leewayCommits * float64(disk))
+	}
 	share.Reads.Wait = func() time.Duration {
 		peers, _ := ts.waitsOf(id)
 		return peers

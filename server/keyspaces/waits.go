@@ -11,6 +11,12 @@ import (
 // waitsLifetime is how long a reading of the waits is used. Paths and disks change slowly.
 const waitsLifetime = time.Second
 
+// leewayCommits is by how many commits of the log a write may exceed the target time, besides its
+// own commit. It also waits for the one that is under way, here or at a peer. A neighbour's write
+// waits for those two as well, and hardly notices a delay that is short beside them. With less, the
+// disk's time would close the window, and small batches would keep the processors saturated.
+const leewayCommits = 2.5
+
 // waits is an immutable reading of how long requests wait without using a processor. Fair shares
 // do not count that time (fair.Lane.Wait).
 type waits struct {

@@ -34,10 +34,14 @@ type Lane struct {
 	// include waits for a processor, or a wider lane would lengthen them and so widen itself
 	// further. Set it before the first request. It must not block.
 	Wait func() time.Duration
-	// lastWait is what Wait has returned at the Scheduler's time askedAt, which the queue's mutex
-	// guards.
-	lastWait atomic.Int64
-	askedAt  int64
+	// Leeway, if not nil, returns by how much the lane's writes may exceed the target time. Unlike
+	// Wait, it leaves the narrowest window as it is, so several busy keyspaces share it. Set it
+	// before the first request. It must not block.
+	Leeway func() time.Duration
+	// lastWait and lastLeeway are what those two have returned at the Scheduler's time askedAt,
+	// which the queue's mutex guards.
+	lastWait, lastLeeway atomic.Int64
+	askedAt              int64
 }
 
 // Enter waits until a request of the given weight may begin. If it returns nil, the caller must
@@ -50,16 +54,16 @@ func (l *Lane) Enter(ctx context.Context, weight int64) error {
 // Leave ends a request. weight must be the one that was passed to Enter.
 func (l *Lane) Leave(weight int64) { l.leave(l, weight) }
 
-// NoteWrite records the success of a write that the lane has admitted at the time began. Only the
-// writes of busy keyspaces steer the window.
-func (l *Lane) NoteWrite(began time.Time) {
+// NoteWrite records the success of a write of this weight that the lane has admitted at the time
+// began. Only the writes of busy keyspaces steer the window.
+func (l *Lane) NoteWrite(began time.Time, weight int64) {
 	s := l.share.scheduler
 	if busyAt := l.busyAt.Load(); busyAt == 0 || s.now()-busyAt >= int64(pollInterval) {
 		return
 	}
 	// Wait is an estimate. If it exceeds the whole write, the processors' part is unknown.
 	if took := time.Since(began) - time.Duration(l.lastWait.Load()); took > 0 {
-		s.steering.note(took)
+		s.steering.note(took, weight, time.Duration(l.lastLeeway.Load()))
 	}
 }
 
@@ -92,8 +96,13 @@ func (l *Lane) allows(weight int64) bool {
 // keeps its place 21 times as long as a near one, so it takes 21 windows to reach the same rate.
 func (l *Lane) windows() int64 {
 	now := l.share.scheduler.now()
-	if l.Wait != nil && now-l.askedAt >= int64(pollInterval) {
-		l.lastWait.Store(int64(l.Wait()))
+	if now-l.askedAt >= int64(pollInterval) {
+		if l.Wait != nil {
+			l.lastWait.Store(int64(l.Wait()))
+		}
+		if l.Leeway != nil {
+			l.lastLeeway.Store(int64(l.Leeway()))
+		}
 		l.askedAt = now
 	}
 	return 1 + l.lastWait.Load()/int64(waitPerWindow)

@@ -9,7 +9,8 @@ import (
 // because small batches cost more for each write. So the lanes of writes get a wider one, by a
 // target for the time that a busy keyspace's writes take once they are admitted. A neighbour's
 // request waits for the same processors, so its delay follows that time. With more busy keyspaces,
-// larger values or a slower machine the writes take longer, and the window narrows again.
+// larger values or a slower machine the writes take longer, and the window narrows again. A slow
+// disk must not narrow it, so a lane's leeway is added to the target.
 
 const (
 	// DefaultWriteTime is the target, unless SetWriteTime gives another.
@@ -17,6 +18,9 @@ const (
 	// maxCounted is how many times the target one write may count for. One that hangs says nothing
 	// of the processors.
 	maxCounted = 2
+	// A heavy write may take the target times its weight, up to maxTargets times. Its own bytes
+	// take that long, however narrow the window is.
+	maxTargets = 4
 	// At each poll, the window goes one part in damping of the way to the size that would meet the
 	// target, and widens by at most maxStep. It would swing if it followed each pause of a node.
 	damping = 4
@@ -30,7 +34,7 @@ type steering struct {
 	window atomic.Int64
 	size   float64
 	// Since the last poll, so many writes of busy keyspaces have ended, and have taken that many
-	// nanoseconds together, besides their waits for peers and disks.
+	// nanoseconds together, as note counts them.
 	writes, took atomic.Int64
 	// refusals counts how often the window had no room since the last poll. While it is always
 	// full, that is twice for each write: when it comes, and when another ends.
@@ -41,8 +45,12 @@ type steering struct {
 // time gives them a higher rate, and a shorter one gives their neighbours quicker answers.
 func (s *Scheduler) SetWriteTime(target time.Duration) { s.steering.target.Store(int64(target)) }
 
-func (st *steering) note(took time.Duration) {
-	st.took.Add(min(int64(took), maxCounted*st.target.Load()))
+// note records a write. One that may take longer than the target counts for that much less.
+func (st *steering) note(took time.Duration, weight int64, leeway time.Duration) {
+	target := st.target.Load()
+	allowed := target*min(weight, maxTargets) + int64(leeway)
+	counted := min(float64(took)/float64(allowed), maxCounted)
+	st.took.Add(int64(counted * float64(target)))
 	st.writes.Add(1)
 }
 

@@ -14,8 +14,8 @@ import (
 // steeredLoad is the load of a node whose saturated processors take cost for each write that is
 // under way. A write also waits for peers and disks, and the node estimates that as estimate.
 type steeredLoad struct {
-	busyKeyspaces, clientsEach int
-	cost, wait, estimate       time.Duration
+	busyKeyspaces, clientsEach, bytes int
+	cost, wait, estimate, leeway      time.Duration
 }
 
 // underWay returns how many writes each busy keyspace has under way, once the window has settled.
@@ -26,14 +26,16 @@ func (load steeredLoad) underWay(t *testing.T, s *Scheduler) (each int64) {
 	for range load.busyKeyspaces {
 		lane := &s.Share().Writes
 		lane.Wait = func() time.Duration { return load.estimate }
+		lane.Leeway = func() time.Duration { return load.leeway }
+		weight := Weight(load.bytes)
 		for range load.clientsEach {
 			clients.Go(func() {
-				for lane.Enter(ctx, 1) == nil && ctx.Err() == nil {
+				for lane.Enter(ctx, weight) == nil && ctx.Err() == nil {
 					began := time.Now()
 					time.Sleep(load.wait + time.Duration(running.Add(1))*load.cost)
 					running.Add(-1)
-					lane.NoteWrite(began)
-					lane.Leave(1)
+					lane.NoteWrite(began, weight)
+					lane.Leave(weight)
 				}
 			})
 		}
@@ -55,21 +57,43 @@ func (load steeredLoad) underWay(t *testing.T, s *Scheduler) (each int64) {
 
 func TestWindowOfWritesFollowsTheirTime(t *testing.T) {
 	const usual, disk, least = 250 * time.Microsecond, 3 * time.Millisecond, 2 * perProcessor
-	one := steeredLoad{1, 60, usual, 0, 0}
+	one := steeredLoad{busyKeyspaces: 1, clientsEach: 60, cost: usual}
+	// with returns the one load after a change.
+	with := func(change func(*steeredLoad)) []steeredLoad {
+		load := one
+		change(&load)
+		return []steeredLoad{load}
+	}
 	for name, c := range map[string]struct {
 		target time.Duration
 		loads  []steeredLoad // one after the other
 		want   int64
 	}{
-		"one busy keyspace":         {DefaultWriteTime, []steeredLoad{one}, 20},
-		"a longer target":           {2 * DefaultWriteTime, []steeredLoad{one}, 40},
-		"two share the time":        {DefaultWriteTime, []steeredLoad{{2, 60, usual, 0, 0}}, 10},
-		"five get the least":        {DefaultWriteTime, []steeredLoad{{5, 60, usual, 0, 0}}, least},
-		"costly writes":             {DefaultWriteTime, []steeredLoad{{1, 60, 8 * usual, 0, 0}}, least},
-		"the disk's time is apart":  {DefaultWriteTime, []steeredLoad{{1, 60, usual, disk, disk}}, 20},
-		"five that fit the old one": {DefaultWriteTime, []steeredLoad{one, {5, 16, usual, 0, 0}}, least},
+		"one busy keyspace":  {DefaultWriteTime, []steeredLoad{one}, 20},
+		"a longer target":    {2 * DefaultWriteTime, []steeredLoad{one}, 40},
+		"two share the time": {DefaultWriteTime, with(func(l *steeredLoad) { l.busyKeyspaces = 2 }), 10},
+		"five get the least": {DefaultWriteTime, with(func(l *steeredLoad) { l.busyKeyspaces = 5 }), least},
+		"costly writes":      {DefaultWriteTime, with(func(l *steeredLoad) { l.cost = 8 * usual }), least},
+		"the disk's time is apart": {
+			DefaultWriteTime, with(func(l *steeredLoad) { l.wait, l.estimate = disk, disk }), 20,
+		},
+		"five that fit the old one": {
+			DefaultWriteTime, []steeredLoad{one, {busyKeyspaces: 5, clientsEach: 16, cost: usual}}, least,
+		},
 		"a wait that is overestimated": {
-			DefaultWriteTime, []steeredLoad{{1, 60, usual, 0, 4 * waitPerWindow}}, 5 * least,
+			DefaultWriteTime, with(func(l *steeredLoad) { l.estimate = 4 * waitPerWindow }), 5 * least,
+		},
+		"leeway adds to the target": {
+			DefaultWriteTime, with(func(l *steeredLoad) { l.leeway = DefaultWriteTime }), 40,
+		},
+		"five share the leeway": {
+			DefaultWriteTime, with(func(l *steeredLoad) { l.busyKeyspaces, l.leeway = 5, 3*DefaultWriteTime/2 }), 10,
+		},
+		"a heavy write may take longer": {
+			DefaultWriteTime, with(func(l *steeredLoad) { l.bytes, l.cost = 2*unitBytes, 6*usual }), 10,
+		},
+		"but only four times as long": {
+			DefaultWriteTime, with(func(l *steeredLoad) { l.bytes, l.cost = 7*unitBytes, 8*usual }), 10,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -99,7 +123,7 @@ func TestBurstsDoNotWidenTheWindow(t *testing.T) {
 			}
 			began := time.Now()
 			time.Sleep(DefaultWriteTime / 20)
-			lane.NoteWrite(began)
+			lane.NoteWrite(began, 1)
 			lane.Leave(1)
 		}
 		for range 40 {

@@ -53,8 +53,15 @@ type NodeStatus struct {
 
 // Status returns the state of the cluster as far as this node knows it. It asks no peer, and does
 // not block.
-func (h *Host) Status() Status {
-	view, epochs := h.catalog.View(), h.epochFence.Stamp()
+func (h *Host) Status() Status { return h.statusIn(h.catalog.View()) }
+
+// StatusOf is Status with only the given groups, which must be sorted. It is exported for
+// flotilla's own packages.
+func (h *Host) StatusOf(groups []GroupID) Status { return h.statusIn(h.catalog.View().Only(groups)) }
+
+// statusIn returns the status with the groups that view has.
+func (h *Host) statusIn(view *catalog.View) Status {
+	epochs := h.epochFence.Stamp()
 	s := Status{
 		Cluster:   h.identity.ClusterName,
 		ClusterID: h.identity.ClusterID.String(),

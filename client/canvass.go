@@ -160,7 +160,11 @@ func checkNotShunned(ctx context.Context, p *peer, bc *bareConn) error {
 // guard makes a canvass before the operation op, and returns an *Error if rule refuses it. name is
 // the keyspace that op is about, or "".
 func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvass.Rule) error {
-	if err := canvass.Check(ctx, c, rule); err != nil {
+	var names []string
+	if name != "" {
+		names = []string{name}
+	}
+	if err := canvass.Check(ctx, c, rule, names...); err != nil {
 		return aboutKeyspace(name, noEffectError(op.Action, nil, err))
 	}
 	return nil

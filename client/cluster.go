@@ -164,7 +164,9 @@ func (bc *bareConn) identify(ctx context.Context) error {
 func (bc *bareConn) roundTrip(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	// Close the connection if ctx ends before this function returns.
 	defer context.AfterFunc(ctx, bc.close)()
-	if err := bc.send(ctx, &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}); err != nil {
+	q := &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}
+	setSelection(ctx, q, bc.version)
+	if err := bc.send(ctx, q); err != nil {
 		return protocol.Reply{}, err
 	}
 	return bc.receive(ctx)

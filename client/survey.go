@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/sys/dnscache"
 )
 
@@ -70,4 +71,13 @@ func (c *Client) statusAt(ctx context.Context, p *peer, kind protocol.Kind) (*St
 	}
 	r, err := c.view(ctx, p, kind)
 	return r.Status, err
+}
+
+// setSelection limits a request for status to the keyspaces that ctx selects, if the node's version
+// of the protocol can carry that. An older node is asked for everything.
+func setSelection(ctx context.Context, q *protocol.Request, v protocol.Version) {
+	q.Selection = nil
+	if v >= protocol.VersionStages {
+		q.Selection = selection.Encoded(ctx)
+	}
 }

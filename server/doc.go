@@ -64,6 +64,7 @@
 // Status and health:
 //
 //	status.go        collecting the reports of all nodes
+//	partial.go       reports and surveys of only some keyspaces
 //	fetchreports.go  asking the peers for theirs
 //	report.go        this node's report and findings
 //	pathfindings.go  findings about the network between nodes

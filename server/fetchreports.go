@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -29,8 +30,13 @@ var reportService = peerrpc.NewService(
 	peerrpc.Codec[*protocol.Status]{Encode: encodeReport, Decode: decodeReport},
 )
 
-// reportRequest has the highest version of the clients' protocol that the caller can read.
-type reportRequest struct{ Version protocol.Version }
+// reportRequest is the request of reportService.
+type reportRequest struct {
+	// Version is the highest version of the clients' protocol that the caller can read.
+	Version protocol.Version
+	// Selection is an encoded selection.Set, or empty. Releases up to 0.8 skip it.
+	Selection []byte `record:",optional"`
+}
 
 // encodeReport encodes a report as a client would get it.
 func encodeReport(st *protocol.Status) []byte {
@@ -53,7 +59,11 @@ func (s *Server) serveReport(_ context.Context, _ wire.NodeID, q reportRequest) 
 	if s.ctx.Err() != nil {
 		return nil, errClosed
 	}
-	return forVersion(*s.report(), q.Version), nil
+	report, refusal := s.statusFor(protocol.KindReport, q.Selection)
+	if refusal != nil {
+		return nil, refusal
+	}
+	return forVersion(*report, q.Version), nil
 }
 
 // fetchReports implements reporter. It dials the nodes as a client, with this node's certificate.
@@ -79,7 +89,7 @@ func (n node) fetchReports(ctx context.Context, ids []wire.NodeID, addrs []strin
 		case <-callNow:
 		case <-time.After(dialPatience):
 		}
-		called = reportService.Gather(ctx, n.host, ids, reportRequest{protocol.VersionMax})
+		called = reportService.Gather(ctx, n.host, ids, reportRequest{protocol.VersionMax, selection.Encoded(ctx)})
 		if len(called) == len(ids) {
 			stop(survey.ErrNoAnswer)
 		}

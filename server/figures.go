@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/causes"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -210,7 +211,7 @@ func (s *Server) withSuspensions(list []protocol.KeyspaceStatus) []protocol.Keys
 // showKeyspace answers the request protocol.KeyspaceShow. It uses only the nodes' reports and the
 // local catalog. So it works without a quorum, when an operator needs it most.
 func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name string) (protocol.Reply, *wire.Error) {
-	st := s.narrowToKeyspace(ctx, *s.survey(), name)
+	st := s.narrowToKeyspace(ctx, *s.surveyOf(selection.Names(name)), name)
 	if len(st.Keyspaces) == 0 {
 		return keyspaceReply(protocol.Reply{}, flotilla.ErrNoKeyspace, queryError)
 	}

@@ -159,7 +159,7 @@ func (s *Server) findingsToCount(host reporter) []protocol.Finding {
 	own := s.report()
 	// Until the upgrade is finalized, the nodes with the lowest ids may be too old to survey.
 	if isSurveyor(own) || s.view().Level() < level.Version06 {
-		return s.collect(host, own).Findings
+		return s.collect(s.ctx, host, own).Findings
 	}
 	return own.Findings
 }

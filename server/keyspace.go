@@ -106,9 +106,10 @@ func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	return reply, refusal
 }
 
-// listKeyspaces returns a row for each keyspace. The names come from the current catalog. The
-// figures, such as sizes, come from a survey of all nodes. v is the client's protocol version.
-// Open, Authorities and the state "suspended" are set only for a client that knows them.
+// listKeyspaces returns a row for each keyspace, or for those that the request selects. The names
+// come from the current catalog. The figures, such as sizes, come from a survey of all nodes. v is
+// the client's protocol version. Open, Authorities and the state "suspended" are set only for a
+// client that knows them.
 func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s, host, v := t.conn.server, t.host(), t.conn.version
 	named, err := host.Admin().Keyspaces(ctx)
@@ -116,7 +117,11 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
 	}
 
-	surveyed := s.survey()
+	count := len(named)
+	named, surveyed, refusal := s.surveyListed(named, t.payload)
+	if refusal != nil {
+		return protocol.Reply{}, refusal
+	}
 	figures := map[wire.GroupID]protocol.KeyspaceStatus{}
 	for _, k := range surveyed.Keyspaces {
 		figures[k.Group] = k
@@ -137,7 +142,7 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	if v >= protocol.VersionAccess {
 		list.Keyspaces = s.withSuspensions(list.Keyspaces)
 	}
-	list.KeyspaceTotals.Count = int64(len(named))
+	list.KeyspaceTotals.Count = int64(count)
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
 }
 

@@ -246,6 +246,11 @@ function show(s) {
   $("details").hidden = false;
 }
 
+// A keyspace's page shows the cluster's verdict too, which takes a survey of all keyspaces. In a large fleet, most polls go without.
+const largeFleet = 1000, verdictMS = 10000;
+let verdictDue = 0;
+const needsVerdict = () => opened === "" || performance.now() >= verdictDue;
+
 // question returns the parameters of /v1/status for what the reader looks at.
 const question = () => String(new URLSearchParams(opened ? { keyspace: opened } : { traffic: "", causes: "", groups: groupsShown, keyspaces: keyspacesShown, name: sought(), ...listing }));
 
@@ -253,7 +258,7 @@ async function poll() {
   let live = false;
   try {
     const asked = question();
-    const r = await fetch("/v1/status?" + asked, { headers: authorization(), signal: AbortSignal.timeout(patienceMS) });
+    const r = await fetch("/v1/status?" + asked + (needsVerdict() ? "" : "&partial"), { headers: authorization(), signal: AbortSignal.timeout(patienceMS) });
     const body = parse(await r.text());
     if (asked !== question()) return; // the reader has moved on, and another poll is under way
     $("ask").hidden = !r.headers.has("WWW-Authenticate");
@@ -261,6 +266,7 @@ async function poll() {
       fill("cluster", body.cluster === "flotilla" ? "" : body.cluster); // the default name would repeat the logo
       fill("pulse", `live from node ${body.node}`);
       fill("identity", `Cluster ${body.cluster_id} · epoch ${body.epoch}`);
+      if (body.verdict !== "partial") verdictDue = opened && body.keyspace_totals?.count >= largeFleet ? performance.now() + verdictMS : 0;
       if (opened) tenant(body, opened);
       else show(body);
       [live, heard] = [true, new Date()];

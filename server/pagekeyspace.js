@@ -193,7 +193,7 @@ function tenant(s, name) {
   const k = s.keyspaces?.[0], g = s.groups[0];
   document.title = `${name} · ${s.cluster}`;
   fill("tenant-name", name);
-  fill("cluster-state", s.verdict && s.verdict !== "healthy" ? link(badge("cluster " + s.verdict, verdicts[s.verdict][0]), {}) : "");
+  if (s.verdict !== "partial") fill("cluster-state", s.verdict && s.verdict !== "healthy" ? link(badge("cluster " + s.verdict, verdicts[s.verdict][0]), {}) : "");
   $("tenant").hidden = false;
   $("tenant-body").hidden = !k;
   fill("tenant-state", ...k ? badges(k) : []);

@@ -283,6 +283,11 @@ func (f *nodeFindings) addNodes(h *flotilla.Health) {
 			f.list = append(f.list, survey.Refused(f.self, id))
 		}
 	}
+	f.addFailure(h)
+}
+
+// addFailure reports that this node has failed.
+func (f *nodeFindings) addFailure(h *flotilla.Health) {
 	// Alive is an error, and is nil while the node works.
 	if h.Alive != nil {
 		f.report(findings.NodeFailed, phrase.Of("node %d does not work: %v", f.self, phrase.Detail(h.Alive)),

@@ -37,7 +37,7 @@ type task struct {
 	// op describes an administrative operation, and is nil for any other request.
 	op *ops.Op
 	// payload is the command or the query for the group's machine. For an administrative operation,
-	// it is the request's Value.
+	// it is the request's Value. For a status or the list of keyspaces, it is the Selection.
 	payload []byte
 	// cost is the number of bytes that the task has reserved in its connection's memory budget,
 	// clientConn.requestBudget. run releases them.
@@ -82,13 +82,19 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 		t.keyspace = q.Keyspace
 		t.seen = ops.Seen(q.Seen)
 		t.payload = slices.Clone(q.Value)
+		if t.op == ops.ListKeyspaces {
+			t.payload = slices.Clone(q.Selection)
+		}
 		return t, nil
 	case protocol.KindAdmin:
 		t.op = requestop.Of(q)
 		t.admin = q.Admin
 		t.group = q.Admin.Group
 		return t, nil
-	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindExport:
+	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
+		t.payload = slices.Clone(q.Selection)
+		return t, nil
+	case protocol.KindRoutes, protocol.KindExport:
 		return t, nil
 	}
 
@@ -218,8 +224,7 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 // the reply.
 //
 // A native client follows redirects, so an answer that names another node as the leader is passed
-// on to it. forVersion strips a status of the fields that the client's protocol version cannot
-// decode.
+// on to it.
 func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	switch t.kind {
@@ -259,29 +264,42 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return t.export() // An export has no timeout.
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
 		return t.operate(ctx)
-	case protocol.KindReport:
-		// A report is this node's status with the problems that it has found.
-		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
-	case protocol.KindSurvey:
-		// A survey merges the reports of all nodes. Its Traffic, the figures for each recent
-		// second, is served only over HTTP. Only clients from VersionAccess on know the state
-		// "suspended".
-		st := forVersion(*s.survey(), t.conn.version)
-		st.Traffic = nil
-		if t.conn.version >= protocol.VersionAccess {
-			st.Keyspaces = s.withSuspensions(st.Keyspaces)
-		}
-		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
-	case protocol.KindStatus:
-		st := s.plainStatus()
-		if t.conn.version < protocol.VersionTransfers {
-			st.Transfers = nil
-		}
-		return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
+	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
+		return t.status()
 	default:
 		// Only KindRoutes is left.
 		return protocol.Reply{Kind: protocol.ReplyRoutes, Routes: s.host.Routes()}, nil
 	}
+}
+
+// status answers a request for the plain status, for this node's report, or for a survey.
+// forVersion strips a status of the fields that the client's protocol version cannot decode.
+func (t *task) status() (protocol.Reply, *wire.Error) {
+	s, version := t.conn.server, t.conn.version
+	st, refusal := s.statusFor(t.kind, t.payload)
+	if refusal != nil {
+		return protocol.Reply{}, refusal
+	}
+
+	switch t.kind {
+	case protocol.KindReport:
+		// A report is this node's status with the problems that it has found.
+		st = forVersion(*st, version)
+	case protocol.KindSurvey:
+		// A survey merges the reports of all nodes. Its Traffic, the figures for each recent
+		// second, is served only over HTTP. Only clients from VersionAccess on know the state
+		// "suspended".
+		st = forVersion(*st, version)
+		st.Traffic = nil
+		if version >= protocol.VersionAccess {
+			st.Keyspaces = s.withSuspensions(st.Keyspaces)
+		}
+	default:
+		if version < protocol.VersionTransfers {
+			st.Transfers = nil
+		}
+	}
+	return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
 }
 
 // withCauseAsDetail moves e's Cause into an empty Detail, because causes are not sent to

@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/bundle"
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/fair"
 	"flotilla/raft/wire"
@@ -103,6 +104,8 @@ type Config struct {
 	parts func() ops.Parts
 	// keyspaces is nil for a node without keyspaces. Open sets it.
 	keyspaces keyspaceNode
+	// someKeyspaces, if not nil, is Keyspaces for the given keyspaces. Open sets it.
+	someKeyspaces selection.Figures
 	// clientSocket is nil unless a test supplies the socket through a probe.Node. Open sets it.
 	clientSocket func() net.PacketConn
 }
@@ -154,6 +157,8 @@ type Server struct {
 	// certificates remembers the client certificates in use that expire soon.
 	certificates diagnose.Certificates
 
+	// partialSurveys is surveys for the requests that select some keyspaces.
+	partialSurveys partialSurveys
 	// wholeChecks limits the rate of the surveys that /readyz?whole causes.
 	wholeChecks wholeChecks
 

@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/node/hooks"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/testutil/probe"
 	hostmetrics "flotilla/server/metrics"
 	"flotilla/snapshotstream/archive"
@@ -82,8 +83,10 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	// is the *keyspaces.Node. Otherwise cfg.keyspaces stays nil.
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
 	// flotilla's own packages and tests pass further settings in ctx: the node's optional parts,
-	// such as the backup, and the socket to use when the node acts as a client.
+	// such as the backup, the figures of single keyspaces, and the socket to use when the node acts
+	// as a client.
 	cfg.parts = ops.PartsFrom(ctx)
+	cfg.someKeyspaces = selection.FiguresFrom(ctx)
 	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {
 		if s := serving.Load(); s != nil {

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/status/causes"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -148,32 +149,41 @@ func (s *Server) survey() *protocol.Status {
 		return s.plainStatus()
 	}
 
-	return s.surveys.share(func() *protocol.Status {
-		began, merged := time.Now(), s.surveyOnce(host)
-		// If a group is in the middle of a routine change, collect the reports once more. Skip that
-		// if the first round was slow, because a second one might exceed the client's timeout.
-		if slices.ContainsFunc(merged.Groups, unsettled) &&
-			time.Since(began) < reportTimeout/4 &&
-			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			merged = s.surveyOnce(host)
-		}
-		// Collect the reports again, for up to settleTime, while there is a finding that may be
-		// transient and that the previous survey did not end with.
-		isNew := func(code string) bool { return !slices.Contains(s.surveys.persistent, code) }
-		for slices.ContainsFunc(transientFindings(merged), isNew) &&
-			time.Since(began)+resurveyDelay < settleTime &&
-			syncutil.Sleep(s.ctx, resurveyDelay) == nil {
-			merged = s.surveyOnce(host)
-		}
-		s.surveys.persistent = transientFindings(merged)
-		return merged
-	})
+	round := func() *protocol.Status { return s.surveyOnce(host) }
+	return s.surveys.share(func() *protocol.Status { return s.surveys.settle(s.ctx, round, transientFindings) })
+}
+
+// settle makes the rounds of one survey, and returns the result of the last. transient returns what
+// may soon pass in a result. The caller must be the function that share runs.
+func (s *surveys) settle(
+	ctx context.Context,
+	round func() *protocol.Status,
+	transient func(*protocol.Status) []string,
+) *protocol.Status {
+	began, merged := time.Now(), round()
+	// If a group is in the middle of a routine change, collect the reports once more. Skip that if
+	// the first round was slow, because a second one might exceed the client's timeout.
+	if slices.ContainsFunc(merged.Groups, unsettled) &&
+		time.Since(began) < reportTimeout/4 &&
+		syncutil.Sleep(ctx, resurveyDelay) == nil {
+		merged = round()
+	}
+	// Collect the reports again, for up to settleTime, while there is something that may be
+	// transient and that the previous survey did not end with.
+	isNew := func(code string) bool { return !slices.Contains(s.persistent, code) }
+	for slices.ContainsFunc(transient(merged), isNew) &&
+		time.Since(began)+resurveyDelay < settleTime &&
+		syncutil.Sleep(ctx, resurveyDelay) == nil {
+		merged = round()
+	}
+	s.persistent = transient(merged)
+	return merged
 }
 
 // surveyOnce makes one round of a survey.
 func (s *Server) surveyOnce(host reporter) *protocol.Status {
 	defer s.surveys.noteWork(time.Now())
-	return s.collect(host, s.report())
+	return s.collect(s.ctx, host, s.report())
 }
 
 // transientFindings returns the codes of those findings in st that may only mean that a node is
@@ -210,8 +220,9 @@ func unsettled(g protocol.GroupStatus) bool {
 }
 
 // collect collects the reports of the peers once, and merges them with own, that of this node.
-func (s *Server) collect(host reporter, own *protocol.Status) *protocol.Status {
-	ctx, cancel := context.WithTimeoutCause(s.ctx, reportTimeout, survey.ErrNoAnswer)
+// The peers are asked for what ctx selects.
+func (s *Server) collect(ctx context.Context, host reporter, own *protocol.Status) *protocol.Status {
+	ctx, cancel := context.WithTimeoutCause(ctx, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
 	others, failures := gather(ctx, host, own)
 	return survey.MergeWithCatalog(s.view(), own, others, failures)
@@ -263,14 +274,21 @@ func gather(
 //	keyspaces=N    keeps the N most unhealthy or busy keyspaces
 //	sort, offset   page through the keyspaces
 //	keyspace=NAME  keeps only that keyspace and its group, and adds its history
+//	partial        with keyspace, surveys only that one, and so says nothing of the cluster's health
 func (s *Server) serveStatus(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, getStatus := r.URL.Query(), s.survey
 	limit, err := strconv.ParseUint(query.Get("groups"), 10, 31)
 	if query.Has("groups") && err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "groups is the number of groups to list"}
 	}
+	isPartial := query.Has("partial")
+	if isPartial && (!query.Has("keyspace") || query.Has("causes")) {
+		return badRequest("partial needs keyspace=NAME, and finds no causes")
+	}
 	if query.Has("local") {
 		getStatus = s.plainStatus
+	} else if isPartial {
+		getStatus = func() *protocol.Status { return s.surveyOf(selection.Names(query.Get("keyspace"))) }
 	}
 
 	st := httpStatus{Status: *getStatus()}

@@ -82,6 +82,10 @@ type Request struct {
 	Command string
 	// Seen may be set in a request of KindKeyspace or KindCommand, from VersionSeen on.
 	Seen Seen
+	// Selection may be set in a request for a status, a report, a survey or the list of keyspaces,
+	// from VersionStages on. It is a record that names the keyspaces to answer for, and is exported
+	// for flotilla's own packages.
+	Selection []byte
 	// Encoded holds the bytes of a put or a delete from the field Session on, as they arrived. The
 	// server copies them into the group's command without encoding them again. DecodeRequest sets
 	// it, and AppendRequest ignores it.
@@ -103,6 +107,15 @@ func (q *Request) mayHaveSeen() bool { return q.Kind == KindKeyspace || q.Kind =
 
 // hasSeen reports whether q.Seen is sent.
 func (q *Request) hasSeen() bool { return q.mayHaveSeen() && q.Seen.Tenant != 0 }
+
+// maySelect reports whether q is a request that can carry a Selection.
+func (q *Request) maySelect() bool {
+	isList := q.Kind == KindKeyspace && q.Keyspace.Op == KeyspaceList
+	return isList || q.Kind == KindStatus || q.Kind == KindReport || q.Kind == KindSurvey
+}
+
+// hasSelection reports whether q.Selection is sent.
+func (q *Request) hasSelection() bool { return q.maySelect() && len(q.Selection) > 0 }
 
 // AppendRequest appends the encoding of q to dst. That is the body of one frame, without
 // its header.
@@ -148,6 +161,9 @@ func AppendRequest(dst []byte, q *Request) []byte {
 		dst = wire.AppendUint(dst, uint64(q.Group))
 		dst = wire.AppendUint(dst, uint64(q.Session))
 	}
+	if q.hasSelection() {
+		dst = wire.AppendBytes(dst, q.Selection)
+	}
 	if q.hasSeen() {
 		dst = wire.AppendString(dst, cut(q.Seen.Name))
 		dst = wire.AppendUint(dst, q.Seen.Tenant)
@@ -180,6 +196,9 @@ func (q *Request) length() int {
 	if q.Kind == KindKeyspace && q.Keyspace.Op.hasValue() {
 		n++
 	}
+	if q.hasSelection() {
+		n++
+	}
 	if q.hasSeen() {
 		n += seenLength
 	}
@@ -198,8 +217,8 @@ func DecodeRequest(body []byte, q *Request) error {
 	*q = Request{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint()}
 	q.Timeout = time.Duration(min(r.Uint(), uint64(MaxTimeout.Milliseconds()))) * time.Millisecond
 	known := requestLengths[q.Kind] != 0
-	// The length of a keyspace request or a command depends on its content, and is checked below.
-	wrongLength := !q.mayHaveSeen() && n != requestLengths[q.Kind]
+	// The length of a request with optional elements depends on its content, and is checked below.
+	wrongLength := !q.mayHaveSeen() && !q.maySelect() && n != requestLengths[q.Kind]
 	if r.Err() == nil && (!known || wrongLength) {
 		r.Fail("request", wire.ErrInvalid)
 	}
@@ -236,6 +255,10 @@ func DecodeRequest(body []byte, q *Request) error {
 	case KindCloseSession:
 		q.Group = wire.GroupID(r.Uint())
 		q.Session = SessionID(r.Uint())
+	}
+	// A selection is one element, and a Seen is two.
+	if q.maySelect() && (n-q.length())%seenLength == 1 {
+		q.Selection = r.Bytes()
 	}
 	if q.mayHaveSeen() && n == q.length()+seenLength {
 		q.Seen = Seen{Name: r.String(MaxTextBytes), Tenant: r.Uint()}

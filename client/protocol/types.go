@@ -35,7 +35,8 @@ const (
 	VersionFacts Version = 7
 	// VersionSeen is the first version with Request.Seen.
 	VersionSeen Version = 8
-	// VersionStages is the first version in which a status says the stage of each keyspace.
+	// VersionStages is the first version in which a status says the stage of each keyspace. It is
+	// also the first with Request.Selection.
 	VersionStages Version = 9
 )
 

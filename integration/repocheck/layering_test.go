@@ -30,6 +30,7 @@ var layers = []struct {
 		"internal/replica", "internal/tenant", "internal/admin/remarks",
 		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/testutil/probe",
 		"internal/recovery", "internal/status/diagnose", "internal/status/findings", "internal/status/serving",
+		"internal/status/selection",
 	}},
 	{"host", []string{"."}},
 	{"services", []string{

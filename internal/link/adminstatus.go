@@ -88,11 +88,20 @@ func (a Admin) ledLinks() (list []protocol.KeyspaceStatus) {
 // Figures returns this node's figures about its keyspaces, as keyspaces.Node.Figures does, with
 // each keyspace's link added. Every replica reports its link, so that a link without a leader is
 // shown too.
-func (a Admin) Figures() []protocol.KeyspaceStatus {
-	list := a.Keyspaces.Figures()
+func (a Admin) Figures() []protocol.KeyspaceStatus { return a.withLinks(a.Keyspaces.Figures()) }
+
+// FiguresOf is Figures for the given keyspaces.
+func (a Admin) FiguresOf(named []catalog.Keyspace) []protocol.KeyspaceStatus {
+	return a.withLinks(a.Keyspaces.FiguresOf(named))
+}
+
+// withLinks adds its link to each keyspace of list, and returns that.
+func (a Admin) withLinks(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
 	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
-	for _, k := range a.ledLinks() {
-		led[k.Group] = k.Link
+	if m := a.Manager(); m != nil {
+		for _, r := range m.reportsAmong(list) {
+			led[r.Group] = measuredStatus(r)
+		}
 	}
 	for i := range list {
 		k := &list[i]

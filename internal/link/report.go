@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/client/protocol"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/link/linkwire"
 )
@@ -61,10 +62,28 @@ func (m *Manager) Report(ctx context.Context, id flotilla.GroupID) (Report, erro
 
 // Reports describes the links of the keyspaces that this node leads, sorted by name. It does
 // no I/O.
-func (m *Manager) Reports() (list []Report) {
+func (m *Manager) Reports() []Report {
 	m.mu.Lock()
 	runners := slices.Collect(maps.Values(m.runners))
 	m.mu.Unlock()
+	return reportsOf(runners)
+}
+
+// reportsAmong is Reports for the given keyspaces.
+func (m *Manager) reportsAmong(keyspaces []protocol.KeyspaceStatus) []Report {
+	var runners []*runner
+	m.mu.Lock()
+	for i := range keyspaces {
+		if r := m.runners[keyspaces[i].Group]; r != nil {
+			runners = append(runners, r)
+		}
+	}
+	m.mu.Unlock()
+	return reportsOf(runners)
+}
+
+// reportsOf describes the links of runners, sorted by name.
+func reportsOf(runners []*runner) (list []Report) {
 	for _, r := range runners {
 		// A paused runner measures no lag, and has something to say only if it cannot lift a fence.
 		if r.paused && !r.problemSet.any() {

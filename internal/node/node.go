@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/link/standby"
 	"flotilla/internal/status/bundle"
 	"flotilla/internal/status/diagnose"
+	"flotilla/internal/status/selection"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -222,6 +223,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		c.BundleDocuments["flags"] = cfg.Flags
 	}
 
+	ctx = selection.WithFigures(ctx, n.linkAdmin().FiguresOf)
 	// Some parts start after the server, so it calls n.parts to look them up for each request.
 	service, err := server.Open(ops.WithParts(ctx, n.parts), cfg.Host, c)
 	if err != nil {

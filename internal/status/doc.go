@@ -14,6 +14,7 @@
 //	findings/emit  makes a finding of a declared kind
 //	headroom       the findings about fixed limits that can be used up over time
 //	serving        whether the clients of a keyspace can read and write
+//	selection      limiting steps 1 and 2 to some keyspaces, without judging the cluster
 //	advice         the next steps that differ for the keyspaces of a standby
 //	causes         step 3
 //	diagnose       why a keyspace is slow: its busiest clients and slow requests

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/mvcc"
 	"flotilla/raft/multiraft"
@@ -21,11 +22,19 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	if !n.hasHost.Load() { // the server may answer clients before Start has set the host
 		return nil
 	}
-	all := n.host.View().Keyspaces()
-	list := make([]protocol.KeyspaceStatus, len(all))
+	return n.FiguresOf(n.host.View().Keyspaces())
+}
+
+// FiguresOf is Figures for the given keyspaces, in their order. It is exported for flotilla's own
+// packages.
+func (n *Node) FiguresOf(keyspaces []catalog.Keyspace) []protocol.KeyspaceStatus {
+	if !n.hasHost.Load() {
+		return nil
+	}
+	list := make([]protocol.KeyspaceStatus, len(keyspaces))
 	// refused has the keyspaces that may not grow, because their nodes lack disk space.
 	refused, _ := n.refusedGrowth()
-	for i, named := range all {
+	for i, named := range keyspaces {
 		list[i].Name, list[i].Group = named.Name, named.Group
 		if _, found := refused[named.Group]; found {
 			list[i].State = protocol.GroupDisksFull

@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/advice"
+	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 )
 
@@ -45,6 +46,9 @@ type merger struct {
 // Merge returns the view of the cluster. own is the report of the answering node, others are the
 // reports of other nodes, and failures has an error for each node that was asked and gave none. The
 // groups in each report must be sorted by id. The reports are not changed.
+//
+// A report with the verdict "partial" has only some groups. If own is such a one, the view has that
+// verdict too, and neither findings nor a summary.
 func Merge(own *protocol.Status, others []*protocol.Status, failures map[wire.NodeID]error) *protocol.Status {
 	return MergeWithCatalog(&catalog.View{}, own, others, failures)
 }
@@ -101,10 +105,23 @@ func MergeWithCatalog(
 	}
 
 	m.mergeKeyspaces()
-	m.fillSummary()
-	m.evaluate()
+	if own.Verdict == selection.Partial {
+		m.markPartial()
+	} else {
+		m.fillSummary()
+		m.evaluate()
+	}
 	m.view.Normalize()
 	return m.view
+}
+
+// markPartial completes a view that has only some groups, and so must not be judged.
+func (m *merger) markPartial() {
+	m.view.Verdict = selection.Partial
+	m.view.KeyspaceTotals = protocol.KeyspaceTotals{}
+	for _, r := range m.reports {
+		m.view.KeyspaceTotals.Count = max(m.view.KeyspaceTotals.Count, r.KeyspaceTotals.Count)
+	}
 }
 
 // addReport adds one report's connections to m.up, and its paths, snapshot transfers and traffic to

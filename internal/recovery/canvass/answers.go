@@ -7,6 +7,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 )
 
@@ -81,6 +82,20 @@ func (all Answers) groupOf(name string) (_ wire.GroupID, found bool) {
 		}
 	}
 	return 0, false
+}
+
+// isPartial reports whether the node has reported only some of its groups.
+func (a Answer) isPartial() bool { return a.Report != nil && a.Report.Verdict == selection.Partial }
+
+// agree reports whether all reports know a leader of group 0, and list the same groups. Otherwise
+// a partial report may lack what a rule needs: the group that has a name at another node, or the
+// one which shows that its node is not empty.
+func (all Answers) agree() bool {
+	reported := all.Filter(func(a Answer) bool { return a.Report != nil })
+	isSame := func(a, b protocol.GroupStatus) bool { return a.ID == b.ID }
+	return !slices.ContainsFunc(reported, func(a Answer) bool {
+		return !a.isLed() || !slices.EqualFunc(a.Report.Groups, reported[0].Report.Groups, isSame)
+	})
 }
 
 // isEmpty reports whether the node has never taken part in any group. That is so for a founder

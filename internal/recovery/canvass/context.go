@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 )
 
@@ -27,14 +28,28 @@ type checkedKey struct{}
 // canvass for many requests.
 func Checked(ctx context.Context) context.Context { return context.WithValue(ctx, checkedKey{}, true) }
 
-// Check makes a canvass, and returns the verdict of rule on it.
-func Check(ctx context.Context, c Asker, rule Rule) error {
+// Check makes a canvass, and returns the verdict of rule on it. A rule that looks only at the
+// groups of some keyspaces should come with their names, which spares the nodes their whole
+// reports.
+func Check(ctx context.Context, c Asker, rule Rule, keyspaces ...string) error {
 	if ctx.Value(checkedKey{}) != nil {
 		return nil
 	}
-	if err := rule(c.Canvass(ctx)); err != nil {
+	if err := rule(askAbout(ctx, c, keyspaces)); err != nil {
 		return err
 	}
 	// A canvass that was cut short has missed answers.
 	return context.Cause(ctx)
+}
+
+// askAbout makes a canvass that is enough to judge the named keyspaces, or anything if there are no
+// names.
+func askAbout(ctx context.Context, c Asker, keyspaces []string) Answers {
+	if len(keyspaces) > 0 {
+		all := c.Canvass(selection.With(ctx, selection.Names(keyspaces...)))
+		if !slices.ContainsFunc(all, Answer.isPartial) || all.agree() {
+			return all
+		}
+	}
+	return c.Canvass(ctx)
 }

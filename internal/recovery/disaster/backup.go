@@ -411,7 +411,7 @@ func (b *Bucket) discardReplaced(ctx context.Context, g *ops.GroupRecovery) erro
 }
 
 // clientWithoutSurvey is a client whose Survey returns an empty status. A restore would otherwise
-// fetch the status of all keyspaces, just to learn the revision of the keyspace that it replaces.
+// ask all nodes, just to learn the revision of the keyspace that it replaces.
 // That is not needed here, because the backup has a later revision than the surviving replicas.
 type clientWithoutSurvey struct{ *client.Client }
 

@@ -10,6 +10,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 )
 
@@ -38,7 +39,7 @@ func (a *applier) lookUp(ctx context.Context, o client.RestoreOptions) (err erro
 // findHolder returns the group that has the name now, or 0.
 func (a *applier) findHolder(ctx context.Context) (holder wire.GroupID, _ error) {
 	err := a.call(ctx, func(ctx context.Context) error {
-		keyspaces, err := a.cluster.Keyspaces(ctx)
+		keyspaces, err := a.cluster.Keyspaces(selection.With(ctx, selection.Names(a.name)))
 		for _, k := range keyspaces {
 			if k.Name == a.name {
 				holder = k.Group

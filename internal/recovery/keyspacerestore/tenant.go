@@ -10,6 +10,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/server/backup"
 )
@@ -96,7 +97,7 @@ func (a *applier) mayBeRevokedSince(ctx context.Context, source Source, revoked 
 	// If the archive is of this cluster, it is older than the revocation, whatever its date says.
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	status, err := a.cluster.Survey(ctx)
+	status, err := a.cluster.Survey(selection.With(ctx, selection.Set{}))
 	return status.ClusterID == source.undated.cluster.String(), err
 }
 

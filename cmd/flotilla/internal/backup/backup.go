@@ -22,6 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
@@ -272,22 +273,6 @@ func readOptionalName(s *cmdline.Settings) string {
 	return strings.Join(shell.ReadKeyspaceNames(s, len(s.Args)), "")
 }
 
-// runningKeyspaces returns the keyspaces of the cluster by group, or none if there is no cluster
-// to ask.
-func runningKeyspaces(c connect.Connection) map[wire.GroupID]protocol.KeyspaceStatus {
-	byGroup := map[wire.GroupID]protocol.KeyspaceStatus{}
-	if c.Client == nil {
-		return byGroup
-	}
-	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
-	defer cancel()
-	st, _ := c.Survey(ctx) // The backup can be read without the cluster's status.
-	for _, k := range st.Keyspaces {
-		byGroup[k.Group] = k
-	}
-	return byGroup
-}
-
 // listedSpan is the JSON form of a line of "backup list". A span is a stretch of a keyspace's
 // history that the backup has without a gap. Behind is the age in seconds of the oldest change that
 // is not shipped yet. It is set only for the last span of a running keyspace.
@@ -299,7 +284,7 @@ type listedSpan struct {
 func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name := readOptionalName(s)
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
-		runningKeyspaces := runningKeyspaces(c)
+		runningKeyspaces, clusterHasAny := surveyName(c, name)
 		listing, endListing := ShowListing(c.BaseCtx, sh)
 		spans, err := r.List(listing, name)
 		endListing()
@@ -316,10 +301,13 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 			return suggestOtherLives(c.BaseCtx, r, name, notInBackup(name, runningKeyspaces))
 		}
 
+		if name != "" && clusterHasAny {
+			addRenamed(c, runningKeyspaces, name, spans)
+		}
 		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
 			replaced := i+1 < len(spans) && spans[i+1].Name == span.Name
-			line, note := describeSpan(span, replaced, runningKeyspaces)
+			line, note := describeSpan(span, replaced, runningKeyspaces, clusterHasAny)
 			t.Row(span.Name, span.From.Format(TimeLayout), span.To.Format(TimeLayout),
 				fmt.Sprintf("%d to %d", span.FromRevision, span.ToRevision), progress.Size(span.Bytes), note)
 			if c.Mode == "json" {
@@ -335,17 +323,18 @@ func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 }
 
 // describeSpan returns a span's line of "backup list", and the note that the table shows for it.
-// replaced says that a later span has the same name. running is empty if there is no cluster to
-// ask.
+// replaced says that a later span has the same name. clusterHasAny says that a cluster has
+// answered, and has keyspaces.
 func describeSpan(
 	span backup.Span,
 	replaced bool,
 	running map[wire.GroupID]protocol.KeyspaceStatus,
+	clusterHasAny bool,
 ) (line listedSpan, note string) {
 	line = listedSpan{Span: span}
 	k := running[span.Group] // zero if the cluster has no such group
 	shippedMore := k.Name == span.Name && missingObjects(k, span.ToRevision) != nil
-	goneFromCluster := len(running) > 0 && k.Name == ""
+	goneFromCluster := clusterHasAny && k.Name == ""
 	switch {
 	case span.Gap:
 		return line, "a gap follows"
@@ -394,12 +383,13 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 	if c.Client == nil {
 		return map[wire.GroupID]flotilla.StateHash{}
 	}
-	if st, err := c.Status(c.BaseCtx); err != nil || st.ClusterID != cluster.String() {
+	st, err := c.Status(selection.With(c.BaseCtx, selection.Set{}))
+	if err != nil || st.ClusterID != cluster.String() {
 		return map[wire.GroupID]flotilla.StateHash{}
 	}
 
 	var wanted []protocol.KeyspaceStatus
-	for _, k := range runningKeyspaces(c) {
+	for _, k := range runningKeyspaces(c, name) {
 		if canBeCompared(k) && (name == "" || k.Name == name) {
 			wanted = append(wanted, k)
 		}
@@ -464,7 +454,7 @@ func canBeCompared(k protocol.KeyspaceStatus) bool {
 // the keyspaces.
 func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
-		runningKeyspaces, pending := runningKeyspaces(c), false
+		runningKeyspaces, pending := runningKeyspaces(c, name), false
 		for _, k := range runningKeyspaces {
 			pending = pending || ((name == "" || k.Name == name) && willShip(k, at))
 		}
@@ -513,8 +503,14 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
 		live := liveHashes(c, name, r.Cluster())
-		runningKeyspaces := runningKeyspaces(c)
-		tally := verifyTally{sh: sh, mode: c.Mode, running: runningKeyspaces, reached: map[wire.GroupID]int64{}}
+		runningKeyspaces, clusterHasAny := surveyName(c, name)
+		tally := verifyTally{
+			sh:            sh,
+			mode:          c.Mode,
+			running:       runningKeyspaces,
+			clusterHasAny: clusterHasAny,
+			reached:       map[wire.GroupID]int64{},
+		}
 		listing, endListing := ShowListing(c.BaseCtx, sh)
 		err := verify(r, listing, name, live, func(v backup.Verdict) {
 			endListing()
@@ -539,8 +535,10 @@ type verifyTally struct {
 	mode     string // the output format
 	verdicts int
 	failures []error
-	// running has the cluster's keyspaces as they were before the backup was read.
-	running map[wire.GroupID]protocol.KeyspaceStatus
+	// running has the cluster's keyspaces as they were before the backup was read, or at least
+	// those of the name that is verified. clusterHasAny says that a cluster has any, of any name.
+	running       map[wire.GroupID]protocol.KeyspaceStatus
+	clusterHasAny bool
 	// reached has the revision at which the last reported span of each group ends.
 	reached map[wire.GroupID]int64
 }

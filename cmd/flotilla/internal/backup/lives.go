@@ -12,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/status/selection"
 	"flotilla/server/backup"
 )
 
@@ -23,7 +24,7 @@ func currentLife(ctx context.Context, c connect.Connection) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	st, err := c.Status(ctx)
+	st, err := c.Status(selection.With(ctx, selection.Set{}))
 	if err != nil {
 		return "", err
 	}

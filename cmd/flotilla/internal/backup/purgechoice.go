@@ -15,6 +15,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
@@ -191,7 +192,7 @@ func (q *purgeChoice) findExisting(
 		return existing, nil
 	}
 	if c.Client != nil {
-		return awaitDeletions(c, groupsOf(chosen))
+		return awaitDeletions(c, groupsOf(chosen), selection.Groups(ids...))
 	}
 
 	deleted, err := reader.Deleted(c.BaseCtx, ids)
@@ -203,14 +204,19 @@ func (q *purgeChoice) findExisting(
 	return existing, err
 }
 
-// awaitDeletions returns the cluster's keyspaces by group. It first waits a while for those of ids
-// whose deletion is under way, since a script purges right after it has deleted.
-func awaitDeletions(c connect.Connection, ids []wire.GroupID) (map[wire.GroupID]protocol.KeyspaceStatus, error) {
+// awaitDeletions returns the cluster's keyspaces by group, or at least those that are wanted. It
+// first waits a while for those of ids whose deletion is under way, since a script purges right
+// after it has deleted.
+func awaitDeletions(
+	c connect.Connection,
+	ids []wire.GroupID,
+	wanted selection.Set,
+) (map[wire.GroupID]protocol.KeyspaceStatus, error) {
 	waiting, stopWaiting := context.WithTimeout(c.BaseCtx, max(c.Timeout, deletionWait))
 	defer stopWaiting()
 	for {
 		ctx, cancel := c.OperationContext()
-		all, err := c.Keyspaces(ctx)
+		all, err := c.Keyspaces(selection.With(ctx, wanted))
 		cancel()
 		if err != nil {
 			return nil, err

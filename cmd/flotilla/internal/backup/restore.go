@@ -21,6 +21,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -222,7 +223,8 @@ const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone
 // noBackupHint says what to do if the cluster has no backup to restore from.
 func (x *restorer) noBackupHint(ctx context.Context) string {
 	const hint = "name a backup or a file with --from"
-	keyspaces, _ := x.Keyspaces(ctx) // without the list, the short hint is still right
+	// Without the list, the short hint is still right.
+	keyspaces, _ := x.Keyspaces(selection.With(ctx, selection.Names(x.name)))
 	for _, k := range keyspaces {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
 			return hint + "; the keyspace has no leader: if its quorum is lost for good, " + recoverHint
@@ -346,7 +348,7 @@ func (x *restorer) openIfLifeChanged(opened *backup.Reader) (*backup.Reader, err
 // hasShippedRevision reports whether the running keyspace has shipped the given revision. It is
 // false for 0, which means that the user has named no revision.
 func (x *restorer) hasShippedRevision(revision int64) bool {
-	for _, k := range runningKeyspaces(x.Connection) {
+	for _, k := range runningKeyspaces(x.Connection, x.name) {
 		if k.Name == x.name && k.Backup != nil && revision > 0 && revision <= k.Backup.Revision {
 			return true
 		}

@@ -70,7 +70,7 @@ func (x *restorer) confirmReplace(what string) error {
 
 // isLeaderless reports whether the cluster now sees no leader of the live keyspace.
 func (x *restorer) isLeaderless() bool {
-	for _, k := range runningKeyspaces(x.Connection) {
+	for _, k := range runningKeyspaces(x.Connection, x.name) {
 		if k.Name == x.name {
 			return k.State == protocol.GroupLeaderless
 		}

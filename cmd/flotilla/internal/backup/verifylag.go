@@ -56,7 +56,7 @@ func (t *verifyTally) lagAfter(v backup.Verdict) lag {
 // checkLags reports a fault for each running keyspace whose backup is overdue, and notes for which
 // the lag is not known. An empty name means all keyspaces.
 func (t *verifyTally) checkLags(name string) {
-	if len(t.running) == 0 {
+	if len(t.running) == 0 && !t.clusterHasAny {
 		t.sh.PrintNotes([]string{"no cluster has said how far this backup is behind, so it may lack later writes"})
 		return
 	}

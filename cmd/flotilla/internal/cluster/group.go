@@ -17,6 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/recovery/canvass"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 
@@ -94,8 +95,9 @@ func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 
 // namedStatus is like Client.Status, but also fills in the names of keyspaces. The plain status
 // lacks them, so they are taken from Client.Survey, which asks all nodes. A name that the survey
-// misses stays empty.
-func namedStatus(ctx context.Context, c connect.Connection) (client.Status, error) {
+// misses stays empty. The result may lack all groups but id.
+func namedStatus(ctx context.Context, c connect.Connection, id wire.GroupID) (client.Status, error) {
+	ctx = selection.With(ctx, selection.Groups(id))
 	st, err := c.Status(ctx)
 	if slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.Kind == catalog.KeyspaceKind }) {
 		surveyed, _ := c.Survey(ctx)
@@ -115,7 +117,7 @@ const nameTimeout = 3 * time.Second
 func keyspaceOf(c connect.Connection, id wire.GroupID) string {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, nameTimeout))
 	defer cancel()
-	st, _ := namedStatus(ctx, c)
+	st, _ := namedStatus(ctx, c, id)
 	if i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }); i >= 0 {
 		return st.Groups[i].Keyspace
 	}
@@ -132,7 +134,7 @@ func clarifyUnknownGroup(c connect.Connection, id wire.GroupID, err error) error
 	}
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	st, statusErr := c.Status(ctx)
+	st, statusErr := c.Status(selection.With(ctx, selection.Groups(id)))
 	if statusErr != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
 		return err
 	}
@@ -200,7 +202,7 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		// passes it to the callback. Here the callback uses it only to describe the deletion, and
 		// returns no cost. If the status cannot be fetched, c.Costs returns a cost that says so.
 		var deletions []string
-		loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
+		loss.Costs = c.Costs(selection.With(ctx, selection.Groups(group)), func(st *client.Status) []string {
 			deletions = describeDeletedData(st, group)
 			return nil
 		})
@@ -223,7 +225,7 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 func groupSnapshot(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	group := readGroupID(s, 0)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		st, err := namedStatus(ctx, c)
+		st, err := namedStatus(ctx, c, group)
 		if err != nil {
 			return err
 		}

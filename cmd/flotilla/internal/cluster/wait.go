@@ -12,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -96,6 +97,7 @@ func printGroup(
 	known client.GroupStatus,
 	message string,
 ) error {
+	ctx = selection.With(ctx, selection.Groups(known.ID))
 	return printChange(ctx, c, sh, message, func(st client.Status) any {
 		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool {
 			return g.ID == known.ID

@@ -11,6 +11,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/util/phrase"
 	"flotilla/server/survey"
 )
@@ -85,7 +86,7 @@ func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (cost
 func (c Connection) Content(names ...string) (content, costs []string) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	costs = c.Costs(ctx, func(st *client.Status) (costs []string) {
+	costs = c.Costs(selection.With(ctx, selection.Names(names...)), func(st *client.Status) (costs []string) {
 		var named []protocol.KeyspaceStatus
 		for _, k := range st.Keyspaces {
 			if slices.Contains(names, k.Name) {

@@ -15,12 +15,13 @@ import (
 // shows what it will give up, and again before the change. It then marks the change as
 // canvass.Checked.
 //
-// A nil rule asks nobody. The time does not count towards --timeout.
-func (c Connection) Guard(rule canvass.Rule) error {
+// A nil rule asks nobody. The time does not count towards --timeout. keyspaces is as for
+// canvass.Check.
+func (c Connection) Guard(rule canvass.Rule, keyspaces ...string) error {
 	if rule == nil {
 		return nil
 	}
-	return canvass.Check(c.BaseCtx, c.Client, rule)
+	return canvass.Check(c.BaseCtx, c.Client, rule, keyspaces...)
 }
 
 // ConfirmGuarded is ConfirmAndRun for a change that Guard has allowed under rule. It asks again

@@ -5,6 +5,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
 )
 
@@ -16,7 +17,7 @@ func (c Connection) SetAsideAmong(names []string) map[string]protocol.KeyspaceSt
 	}
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	all, err := c.Keyspaces(ctx)
+	all, err := c.Keyspaces(selection.With(ctx, selection.Names(names...)))
 	if err != nil {
 		return nil
 	}

@@ -326,7 +326,7 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			if !force {
 				return nil // The deletion needs the keyspace's quorum.
 			}
-			return c.Guard(canvass.KeyspaceDeletion(names...))
+			return c.Guard(canvass.KeyspaceDeletion(names...), names...)
 		}
 		if err := guard(); err != nil {
 			return err

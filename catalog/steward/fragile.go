@@ -2,10 +2,10 @@ package steward
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/cluster/peek"
 	"flotilla/internal/tenant/settings"
 )
 
@@ -24,17 +24,14 @@ func (s *Steward) replacementCommand(
 	if needed == nil {
 		return catalog.ReplaceNode{AdmitNode: c}, nil
 	}
-	late := catalog.ReplaceNodeLate{AdmitNode: c}
-	level, _ := catalog.LevelOf(late)
-	waitEnds := v.Level() >= level && v.ReplaceAfter() > 0 && !slices.Contains(v.Wishes().Maintenance, c.ID)
-	if !waitEnds || check(v.WithoutFragile()) != nil {
+	if !peek.WaitEnds(v, c.ID) || check(v.WithoutFragile()) != nil {
 		return nil, needed
 	}
 	if time.Since(s.noteHeldByFragile(c)) < v.ReplaceAfter() {
 		return nil, fmt.Errorf("%w; with a replication below 3, that directory is given up after %s (replace-after)",
 			needed, settings.Cluster.Find("replace-after").Show(v, new(catalog.Group)))
 	}
-	return late, nil
+	return catalog.ReplaceNodeLate{AdmitNode: c}, nil
 }
 
 // noteHeldByFragile lists the node of c as waiting for fragile groups alone, and returns when this

@@ -5,6 +5,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peek"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/status/findings"
@@ -91,7 +92,7 @@ func (m *merger) adviseWaiting() {
 // node by itself, or "" if it will not.
 func (m *merger) endOfWait(id wire.NodeID) string {
 	v := m.catalog
-	if v.Level() < level.Version09 || v.ReplaceAfter() == 0 || slices.Contains(v.Wishes().Maintenance, id) {
+	if !peek.WaitEnds(v, id) {
 		return ""
 	}
 	for g := range v.Live() {

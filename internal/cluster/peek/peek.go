@@ -1,9 +1,10 @@
 // Package peek looks up a group in the catalog without copying its entry. It is for the hot path of
 // a request, where the copies of a catalog.Group would take 2 KiB of stack. It also finds the next
-// free id, and tells a member's replica from a former member's.
+// free id, tells a member's replica from a former member's, and says whether a node's wait ends.
 package peek
 
 import (
+	"slices"
 	"sort"
 
 	"flotilla/catalog"
@@ -52,4 +53,12 @@ func HasLeft(v *catalog.View, id wire.GroupID, own *wire.Membership) bool {
 	self := v.Identity.NodeID
 	isAddedAgain := own.Index > g.Members.Index && own.Contains(self)
 	return !g.Members.Contains(self) && !isAddedAgain
+}
+
+// WaitEnds reports whether fragile groups (catalog.View.IsFragile) hold up the node id only for
+// replace-after, if it waits to be admitted without its data directory. The steward acts on that,
+// and the status announces it.
+func WaitEnds(v *catalog.View, id wire.NodeID) bool {
+	needed, _ := catalog.LevelOf(catalog.ReplaceNodeLate{})
+	return v.Level() >= needed && v.ReplaceAfter() > 0 && !slices.Contains(v.Wishes().Maintenance, id)
 }

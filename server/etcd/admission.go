@@ -19,7 +19,8 @@ import (
 // This file applies the limits on connections. Every connection is counted in one of two places:
 //
 //   - A connection that belongs to a keyspace, or to a role that its certificate names, is in
-//     l.admitted. It counts against Config.Limits, and is never evicted.
+//     l.admitted. It counts against Config.Limits. If the node is full, it may be evicted for a
+//     far smaller keyspace (crowding.go).
 //   - An anonymous connection, in l.anonymous, has yet to show that it belongs anywhere: it has no
 //     certificate, or is being rejected (c.refusal). Anyone can open such connections, so they have
 //     their own pool and memory account. A new one always gets in, by evicting another if the pool
@@ -55,7 +56,7 @@ type limitScope struct {
 
 // admit counts the new connection c against the limits, or returns an error if they do not allow
 // it. It arranges that c is closed when its certificate expires, and is taken out of the counts
-// when it ends. l.mu is held.
+// when it ends. l.mu is held, but not while c waits for room.
 func (l *listener) admit(c *conn) error {
 	if err := l.countNewConn(c); err != nil {
 		return err
@@ -111,15 +112,26 @@ func (c *conn) disconnectAt(t time.Time) {
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
-// moveToScope moves c to the limits of scope, if they allow it. l.mu is held.
-func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
-	defer func() { l.meterAdmission(c, scope.keyspace, err) }()
+// moveToScope moves c to the limits of scope, if they allow it now or after evictions. l.mu is
+// held, but not during the wait for those.
+func (l *listener) moveToScope(c *conn, scope limitScope) error {
+	err := l.tryScope(c, scope, l.claimedConnections())
+	if err != nil {
+		err = l.awaitScope(c, scope, err)
+	}
+	l.meterAdmission(c, scope.keyspace, err)
+	return err
+}
+
+// tryScope is like moveToScope, but does not wait. It leaves room for the claimed number of other
+// connections, which an evicted client would otherwise take back. l.mu is held.
+func (l *listener) tryScope(c *conn, scope limitScope, claimed int) (err error) {
 	was, assigned := l.admitted[c]
 	if assigned && was.keyspace == scope.keyspace {
 		return nil
 	}
 	limits := l.cfg.Limits
-	if !assigned && len(l.admitted) >= limits.Connections {
+	if !assigned && len(l.admitted)+claimed >= limits.Connections {
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
 	}
 	if scope.sharesLimit && l.keyspaceConnections[scope.keyspace] >= limits.KeyspaceConnections {
@@ -129,13 +141,7 @@ func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
 		return fmt.Errorf("keyspace %s is at its limit of %d connections", scope.keyspace, limits.KeyspaceConnections)
 	}
 
-	id, found := l.view().Keyspace(scope.keyspace) // group 0 if the connection is for no keyspace
-	if !found && scope.keyspace != "" {
-		// Calls that wait for a lookup use the connection's account, and those of past tenants must
-		// not fill that of the operators.
-		id = missingGroup
-	}
-	scope.memory, err = l.reserveMemory(c, id)
+	scope.memory, err = l.reserveMemory(c, l.accountGroup(scope))
 	if err != nil {
 		return err
 	}
@@ -146,6 +152,26 @@ func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
 		l.keyspaceConnections[scope.keyspace]++
 	}
 	return nil
+}
+
+// accountGroup returns the group whose account pays for the connections in scope.
+func (l *listener) accountGroup(scope limitScope) flotilla.GroupID {
+	id, found := l.view().Keyspace(scope.keyspace) // group 0 if the connection is for no keyspace
+	if !found && scope.keyspace != "" {
+		// Calls that wait for a lookup use the connection's account, and those of past tenants must
+		// not fill that of the operators.
+		return missingGroup
+	}
+	return id
+}
+
+// purposeIn returns the purpose under which c counts in the account of a group.
+func (c *conn) purposeIn(id flotilla.GroupID) budget.Purpose {
+	// Operators' connections, which have all rights and no keyspace, share an account of their own.
+	if id == 0 && c.rights.All() {
+		return budget.Operator
+	}
+	return budget.Session
 }
 
 // meterAdmission counts in a keyspace's metrics that c was admitted, if refusal is nil, or else
@@ -173,12 +199,7 @@ func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservat
 	if l.memory == nil {
 		return nil, nil
 	}
-	purpose := budget.Session
-	// Operators' connections, which have all rights and no keyspace, share an account of their own.
-	if id == 0 && c.rights.All() {
-		purpose = budget.Operator
-	}
-	reservation := l.memory(id).ReservationFor(purpose)
+	reservation := l.memory(id).ReservationFor(c.purposeIn(id))
 	if err := reservation.TryTake(connMemory); err != nil {
 		return nil, err
 	}

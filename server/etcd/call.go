@@ -221,6 +221,7 @@ func (c *call) serve(m *method) (err error) {
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 
 	c.stopwatch.Start()
+	c.conn.noteCall()
 	// Count the calls that a disconnect would break, so that the server can wait for an idle moment
 	// if it has to close the connection. Watches and keep-alives are not counted, because clients
 	// resume them on a new connection.
@@ -337,9 +338,11 @@ func (c *call) run(m *method) error {
 	defer overhead.Close()
 	// overhead reserves the memory that the call itself takes, besides its messages. Refuse the
 	// call if that is not free. Waiting would not help, because a waiting call uses that memory
-	// too.
+	// too. Only a long-lived call waits, while another keyspace's connections are evicted for it.
 	if err := overhead.TryTake(memory); err != nil {
-		return err
+		if !m.isLongLived() || !c.awaitStreamMemory(overhead, purpose, memory) {
+			return err
+		}
 	}
 	if m.stream != nil {
 		return m.stream(c)
@@ -396,7 +399,7 @@ func (c *call) serveLongLived(m *method) error {
 		// End the call if this node has fallen behind the cluster, and so sees no more commits.
 		defer c.endIfStranded(m, cancel)()
 	}
-	if !c.streams().take(1) {
+	if !c.takeStream() {
 		return c.tooMany(activity.Streams)
 	}
 

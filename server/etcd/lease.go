@@ -179,6 +179,7 @@ func (k *keepAlives) beginNext() error {
 		return err
 	}
 
+	k.conn.noteRenewal()
 	r := &renewal{lease: request.ID}
 	if k.unansweredReservation.TryTake(unansweredMemory) != nil {
 		r.answered = make(chan struct{})

@@ -49,7 +49,8 @@ const (
 // A connection is anonymous if it has no certificate, or has a refusal. Anyone can open such
 // connections, so they have their own pool, in which a new one evicts another when the pool is
 // full. An anonymous connection leaves the pool once a keyspace lets it in, as after a login. All
-// other connections are called admitted, and are never evicted.
+// other connections are called admitted. They are evicted only for a far smaller keyspace that
+// finds no room (crowding.go).
 type listener struct {
 	ctx           context.Context
 	socket        net.Listener
@@ -81,6 +82,8 @@ type listener struct {
 	// certificates remembers the client certificates of closed connections if they expire soon, so
 	// that a diagnosis can warn of them.
 	certificates diagnose.Certificates
+	// began is when the listener was made.
+	began time.Time
 
 	// mu guards the fields below. Each connection is in exactly one of handshaking, admitted and
 	// anonymous.
@@ -98,6 +101,11 @@ type listener struct {
 	// (evictionDelay). nextEviction is the time at which the wait of the last one in that
 	// line ends.
 	nextEviction time.Time
+	// claims wait for room, the oldest first. censuses has the recent census of each limit for
+	// which there was a claim. lostAt says when a connection of a keyspace was last evicted.
+	claims   []*claim
+	censuses map[activity.Limit]*census
+	lostAt   map[string]time.Time
 }
 
 func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
@@ -114,6 +122,9 @@ func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *
 		tls:                 source.EtcdConfig(),
 		admitted:            map[*conn]limitScope{},
 		keyspaceConnections: map[string]int{},
+		censuses:            map[activity.Limit]*census{},
+		lostAt:              map[string]time.Time{},
+		began:               time.Now(),
 		maxHandshakes:       min(maxHandshakes, max(files/8, 1)),
 		maxAnonymous:        min(maxAnonymous, max(files/16, 1)),
 		view:                func() *catalog.View { return &catalog.View{} },
@@ -180,7 +191,8 @@ func (l *listener) route(raw net.Conn) {
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw)))
 	}
 
-	if c.certificate != nil && string(c.peeked) == http2Start {
+	c.noteCall()
+	if c.credential.kind != plainLoopback && string(c.peeked) == http2Start {
 		c.goAway = &goAwayConn{Conn: c.Conn}
 		c.Conn = c.goAway
 	}
@@ -213,17 +225,18 @@ func (l *listener) route(raw net.Conn) {
 }
 
 // endHandshake takes c off the list of connections in their handshake. It returns handshakeErr if
-// that is not nil, and otherwise admits c.
+// that is not nil, and otherwise admits c first. So that list also bounds those that wait for room.
 func (l *listener) endHandshake(c *conn, handshakeErr error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	err := handshakeErr
+	if err == nil {
+		err = l.admit(c)
+	}
 	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool {
 		return other == c.raw
 	})
-	if handshakeErr != nil {
-		return handshakeErr
-	}
-	return l.admit(c)
+	return err
 }
 
 // authenticateConn authenticates a connection and reads its first bytes.
@@ -289,7 +302,7 @@ type conn struct {
 	expires time.Time
 	// certificate describes leaf for diagnoses. It is nil unless leaf was accepted.
 	certificate *diagnose.Use
-	// goAway can send the client away. It is nil without such a certificate, and for HTTP/1.
+	// goAway can send the client away. It is nil for HTTP/1, and at the plain loopback port.
 	goAway *goAwayConn
 
 	// The following fields cache the keyspace, the host name and the token that the latest request
@@ -316,6 +329,10 @@ type conn struct {
 	sentAway        chan struct{}
 	isMoving        atomic.Bool
 	begunBeforeMove atomic.Uint32
+	// calledAt is the listener's uptime when the latest call began. Until the uptime sparedUntil,
+	// the connection is not evicted. evictedAt is nil unless it has been.
+	calledAt, sparedUntil atomic.Int64
+	evictedAt             atomic.Pointer[time.Time]
 	// wrote says that a write was answered on this connection. From then on, its serializable reads
 	// do not fall back on a replica that is cut off from the leader, and so might lack that write.
 	wrote atomic.Bool
@@ -332,6 +349,8 @@ type conn struct {
 	// keyspace's limits.
 	account            atomic.Pointer[budget.Account]
 	assignedToKeyspace atomic.Bool
+	// awaitsScope says that the connection waits for room in those limits.
+	awaitsScope bool
 
 	// The following fields record the keyspaces that have let the client in without a password. If
 	// one of them withdraws that permission, the connection is closed.

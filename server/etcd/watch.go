@@ -75,8 +75,8 @@ type watchCall struct {
 	encoder     watch.Encoder
 	// watchMemory reserves the memory of the watches themselves.
 	watchMemory *budget.Reservation
-	// weight is the amount that this stream's watches have added to the keyspace's count of
-	// watches.
+	// weight is the amount that this stream's watches have added to the counts of its keyspace and
+	// its connection.
 	weight int
 	// lastPosition is the result of the last linearizable read, and lastPositionAt is when it came.
 	// Only the goroutine of receive uses them.
@@ -123,7 +123,7 @@ func (c *call) watch() error {
 	defer w.reservation.Close()
 	// w.stream.Close, below, normally takes the weight to 0. Any weight that a panic has left is
 	// given back here.
-	defer func() { c.keyspace.watches.add(-w.weight) }()
+	defer func() { c.watches().add(-w.weight) }()
 	defer w.change(w.stream.Close)
 	// feed.Life is a context that ends if the feed fails. Wake run in that case, so that it ends
 	// the stream.
@@ -202,7 +202,7 @@ func (w *watchCall) wake() { syncutil.Notify(w.woken) }
 func (w *watchCall) change(do func()) {
 	w.feed.Do(func(*watch.Hub) {
 		do()
-		w.keyspace.watches.add(w.stream.Weight() - w.weight)
+		w.watches().add(w.stream.Weight() - w.weight)
 		w.weight = w.stream.Weight()
 		w.watchMemory.Shrink(w.stream.Memory())
 	})
@@ -244,6 +244,7 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 
 // prepareCreate is prepare for a request that creates the watch wanted.
 func (w *watchCall) prepareCreate(wanted watch.Request) func() {
+	w.awaitRoomFor(wanted)
 	position := w.positionFor(wanted)
 	switch err := w.mayWatch(wanted); {
 	case isRefusalOfCaller(err):

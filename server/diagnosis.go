@@ -10,10 +10,11 @@ import (
 	"flotilla/internal/status/diagnose"
 )
 
-// keyspaceNode is the part of *keyspaces.Node that the commands in this file use. It is an
+// keyspaceNode is the part of *keyspaces.Node that the commands of this package use. It is an
 // interface so that a program without keyspaces need not compile that package. The methods block,
 // and are called concurrently.
 type keyspaceNode interface {
+	Describe(context.Context, ops.Declaration) (ops.Description, error)
 	Diagnose(context.Context, diagnose.Query) ops.Diagnosis
 	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
 }

@@ -31,6 +31,9 @@ func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Access
 // describeDeclared serves the dry run of `flotilla apply`. It returns the present state of what the
 // operator's file declares, and says which of the changes would be refused.
 func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Description, error) {
+	if keyspaces := t.conn.server.cfg.keyspaces; keyspaces != nil {
+		return keyspaces.Describe(ctx, q) // adds the limits of the etcd port
+	}
 	return dryrun.Describe(ctx, t.host(), q)
 }
 

@@ -47,7 +47,11 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 // Describe carries out ops.Describe at this node. It is exported for flotilla's own packages, as
 // is Site.
 func (n *Node) Describe(ctx context.Context, q ops.Declaration) (ops.Description, error) {
-	return dryrun.Describe(ctx, n.host, q)
+	d, err := dryrun.Describe(ctx, n.host, q)
+	if own := n.requestLimits.own.Load(); own != nil {
+		d.RequestBytes, d.TxnOps = own.Bytes, own.TxnOps
+	}
+	return d, err
 }
 
 // Site describes this cluster as it would to a standby. known is the digest of a description that

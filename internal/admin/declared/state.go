@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 
@@ -21,6 +22,9 @@ type State struct {
 	// Settings are those of the cluster.
 	Settings map[string]string
 	Standby  catalog.Standby
+	// NodeLimits has the amounts that the flags of the answering node allow, by the name of the
+	// setting that overrides each. An amount is 0 if it is not known.
+	NodeLimits map[string]int64
 	// Keyspaces has, by name, those of the requested keyspaces that exist.
 	Keyspaces map[string]Actual
 	// Deleted names the requested keyspaces that the cluster remembers deleting. It tells a
@@ -126,10 +130,11 @@ func nextBatch(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
 // another cluster.
 func StateOf(d *ops.Description) (*State, error) {
 	s := &State{
-		Level:     d.Level,
-		Settings:  byName(d.Settings),
-		Standby:   d.Standby,
-		Keyspaces: map[string]Actual{},
+		Level:      d.Level,
+		Settings:   byName(d.Settings),
+		Standby:    d.Standby,
+		NodeLimits: map[string]int64{settings.RequestBytes: d.RequestBytes, settings.TxnOps: d.TxnOps},
+		Keyspaces:  map[string]Actual{},
 	}
 	for _, k := range d.Keyspaces {
 		if k.Deleted {
@@ -163,9 +168,9 @@ func StateOf(d *ops.Description) (*State, error) {
 	return s, nil
 }
 
-func byName(settings []ops.Setting) map[string]string {
+func byName(list []ops.Setting) map[string]string {
 	values := map[string]string{}
-	for _, s := range settings {
+	for _, s := range list {
 		values[s.Name] = s.Value
 	}
 	return values

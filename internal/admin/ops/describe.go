@@ -78,6 +78,10 @@ type Description struct {
 	// setting.
 	Standby        catalog.Standby `record:",optional"`
 	StandbyMissing bool            `record:",optional"`
+	// RequestBytes and TxnOps are the answering node's limits for a keyspace that has none of its
+	// own. They are 0 if the node has no etcd port.
+	RequestBytes int64 `record:",optional"`
+	TxnOps       int64 `record:",optional"`
 }
 
 // Trial is the result of checking a declared value that differs from the current one. Trials are

@@ -82,6 +82,15 @@ func (l *Limit) Format(amount int64) string {
 	return strconv.FormatInt(amount, 10)
 }
 
+// Range describes the valid amounts for a message.
+func (l *Limit) Range() string {
+	text := fmt.Sprintf("from %s to %s", l.Format(l.least), l.Format(l.most))
+	if l.canBeOff {
+		text += ", or " + wordOff
+	}
+	return text
+}
+
 func (l *Limit) rangeInPage() string {
 	return fmt.Sprintf("from `%s` to `%s`", l.Format(l.least), l.Format(l.most))
 }
@@ -107,14 +116,10 @@ func (l *Limit) set(name string, g *catalog.Group, value string) error {
 	switch amount, ok := l.Amount(value); {
 	case value == unsetLimit(g):
 		*stored = 0
+	case !ok && ScopeOf(g) == Cluster:
+		return badRequest("%s %.40q: %s", name, value, l.Range())
 	case !ok:
-		words := unsetLimit(g)
-		if l.canBeOff && words != wordOff {
-			words = wordOff + ", or " + words
-		} else {
-			words = "or " + words
-		}
-		return badRequest("%s %.40q: from %s to %s, %s", name, value, l.Format(l.least), l.Format(l.most), words)
+		return badRequest("%s %.40q: %s, or %s", name, value, l.Range(), wordDefault)
 	case amount == Unlimited:
 		*stored = catalog.Never
 	default:

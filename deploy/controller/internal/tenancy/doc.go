@@ -36,6 +36,7 @@
 //	reconcile.go   the order of the steps for one resource
 //	mark.go        how a resource is recognized after a restore
 //	keyspaces.go   claims, quotas and settings, which package declared applies
+//	tenantlimits.go  the settings that a tenant may only lower
 //	past.go        whether a new keyspace would take the place of one that the backup has
 //	trust.go       which CAs the keyspaces trust
 //	secrets.go     the tenant's Secrets; formats.go has their keys

@@ -399,6 +399,8 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 	for name, value := range p.resource.Spec.Settings {
 		settings[name] = strings.TrimSpace(string(value))
 	}
+	// syncTenantLimits sets the limits. Resetting one here would lift the operator's.
+	maps.DeleteFunc(settings, func(name, _ string) bool { return isLimit(name) })
 	if value, set := settings[settingAuditWrites]; set && value != "on" && current[settingAuditWrites] == "on" {
 		return nil, refuse(
 			reasonNotAllowed,

@@ -207,6 +207,7 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if len(p.record.active()) == 0 {
 		return cmp.Or(firstErr, p.maintainUnserved(ctx))
 	}
+	firstErr = cmp.Or(firstErr, p.syncTenantLimits(ctx, p.limitsInSpec()))
 	if err := p.saveRecord(ctx); err != nil {
 		return err
 	}
@@ -239,6 +240,8 @@ func (p *reconciliation) maintainUnserved(ctx context.Context) (firstErr error) 
 		}
 		firstErr = cmp.Or(firstErr, p.changeTrust(ctx, c, obsolete))
 	}
+	// No spec is in effect, so the operator's limits hold.
+	firstErr = cmp.Or(firstErr, p.syncTenantLimits(ctx, nil))
 	p.dropDeleted()
 	return cmp.Or(firstErr, p.saveRecord(ctx))
 }

@@ -87,6 +87,8 @@ type claim struct {
 	// Settings names the settings that the spec has set. They must be reset when the spec
 	// drops them.
 	Settings []string `json:"settings,omitempty"`
+	// Lowered has the limits for which the keyspace has a value of the tenant, by name.
+	Lowered map[string]loweredLimit `json:"lowered,omitempty"`
 	// Adopted says that the keyspace existed already, and the controller has taken it over instead
 	// of creating it.
 	Adopted bool `json:"adopted,omitempty"`

@@ -57,7 +57,7 @@ spec:
                   description: >-
                     The settings of `flotilla keyspace set`, such as replication and compaction. They apply to the shards too.
                     One that you remove is reset, and one that was never here stays as the operator has set it.
-                    Only the operator can switch audit-writes off.
+                    Only the operator can switch audit-writes off, or raise a limit such as write-rate.
                   type: object
                   maxProperties: 16
                   # YAML reads an unquoted `off` as a boolean, so the values have no fixed type.

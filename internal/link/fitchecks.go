@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/mvccwire"
-	"flotilla/server/keyspaces"
 )
 
 // A keyspace that follows a source, usually an etcd, begins with a first copy of the source's data.
@@ -68,20 +69,24 @@ func (r *runner) serveAdvice(ctx context.Context, _ peerrpc.None) (notes []strin
 	return notes, nil
 }
 
-// checkLimits compares the source's limits on requests with the lowest limits among this cluster's
-// nodes. If the source allows more, it also reads the copy, to tell whether clients have made use
-// of that.
+// checkLimits compares the source's limits on requests with the keyspace's, or else with the lowest
+// among this cluster's nodes. If the source allows more, it also reads the copy, to tell whether
+// clients have made use of that.
 func (p *preflight) checkLimits(ctx context.Context) Check {
-	ours, err := p.m.node.LowestRequestLimits(ctx)
+	lowest, err := p.m.node.LowestRequestLimits(ctx)
 	if err != nil {
 		return warned("%v", err)
 	}
+	view := p.m.node.Host().View()
+	ours := limitadvice.Of(view, p.name(), lowest.Bytes, lowest.TxnOps)
+	standby := view.Standby()
+	ours.IsCopied = standby.Covers(p.name()) && linkwire.ShareAMember(p.link().Endpoints, standby.Of)
 
 	var found []string
 	bytes, ops, err := p.sourceLimits(ctx, ours.TxnOps)
 	if err != nil {
 		found = append(found, fmt.Sprintf(
-			"the source's limits on requests are not known, so compare its flags with the nodes': %v",
+			"the source's limits on requests are not known, so compare its flags with the limits here: %v",
 			err,
 		))
 	}
@@ -91,7 +96,7 @@ func (p *preflight) checkLimits(ctx context.Context) Check {
 	}
 	if ops > ours.TxnOps {
 		found = append(found, fmt.Sprintf("the source takes transactions of %d operations (--max-txn-ops), %s",
-			min(ops, source.MaxTxnOps), ours.TxnOpsAdvice()))
+			min(ops, source.MaxTxnOps), ours.TxnOpsAdvice(ops)))
 	}
 
 	if found == nil {
@@ -105,7 +110,7 @@ func (p *preflight) checkLimits(ctx context.Context) Check {
 
 // describeUse returns a phrase that says whether any write in the copy, including its history,
 // exceeds the limits.
-func (r *runner) describeUse(ctx context.Context, limits keyspaces.RequestLimits) string {
+func (r *runner) describeUse(ctx context.Context, limits limitadvice.Limits) string {
 	largest, err := r.m.node.LargestWrites(ctx, r.id)
 	switch {
 	case err != nil:

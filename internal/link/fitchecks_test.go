@@ -52,9 +52,9 @@ func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 		w.wantWords(
 			followed.Notes,
 			"requests of 3MiB",
-			"--etcd-max-request-bytes",
+			"`flotilla keyspace set copy max-request-bytes 3MiB`",
 			"500 operations",
-			"--etcd-max-txn-ops",
+			"`flotilla keyspace set copy max-txn-ops 500`",
 			"no write",
 			"shrinks from 2GiB",
 		)
@@ -72,14 +72,23 @@ func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 		w.wantCheck(result, "limits", link.Warned, "1600005 bytes", "129 keys")
 		w.wantCheck(result, "quota", link.Warned, "`flotilla keyspace quota copy 2GiB`")
 		w.ok(nil, admin.SetKeyspaceQuota(ctx, "copy", 2<<30))
-		w.wantCheck(w.wantSwitch(dryRun), "quota", link.Passed)
+		w.ok(nil, admin.SetKeyspace(ctx, "copy", "max-request-bytes", "3MiB"))
+		w.ok(nil, admin.SetKeyspace(ctx, "copy", "max-txn-ops", "500"))
+		result = w.wantSwitch(dryRun)
+		w.wantCheck(result, "quota", link.Passed)
+		w.wantCheck(result, "limits", link.Passed)
+
+		// The probes find the limits of a source's keyspace, and not those of its nodes.
+		w.ok(nil, other.Node(1).Host.Admin().SetKeyspace(ctx, "default", "max-request-bytes", "4095KiB"))
+		w.ok(nil, other.Node(1).Host.Admin().SetKeyspace(ctx, "default", "max-txn-ops", "600"))
+		w.wantCheck(w.wantSwitch(dryRun), "limits", link.Warned, "max-request-bytes 4095KiB`", "max-txn-ops 600`")
 
 		var file bytes.Buffer
 		w.ok(admin.ExportKeyspace(ctx, "copy", &file))
 		imported, err := admin.ImportKeyspace(ctx, "imported", &file, 0)
 		w.ok(imported, err)
 		w.wantWords(imported.Notes, "a value of 1600005 bytes",
-			"--etcd-max-request-bytes", "put 129 keys", "--etcd-max-txn-ops")
+			"set imported max-request-bytes 2MiB`", "put 129 keys", "set imported max-txn-ops 129`")
 	})
 }
 

@@ -35,8 +35,8 @@ const panicLabelRequest = "a request"
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has
 // returned.
 type transport interface {
-	// recv reads a message, after admit has accepted its size.
-	recv(admit admitFunc) ([]byte, error)
+	// recv reads a message of at most limit bytes, after admit has accepted its size.
+	recv(limit int, admit admitFunc) ([]byte, error)
 	// send sends a message. If released is not nil, it is called once the message has been written
 	// or dropped, and may be called more than once.
 	send(message encoded, released func()) error
@@ -178,7 +178,7 @@ func (c *call) recv() ([]byte, error) {
 	if c.tokenDigest != (tokenDigest{}) {
 		c.keyspace.tokens.use(c.tokenDigest, time.Now())
 	}
-	return c.transport.recv(func(_ int, memory int64) error { return c.awaitMemory(memory) })
+	return c.transport.recv(c.maxMessageBytes(), func(_ int, memory int64) error { return c.awaitMemory(memory) })
 }
 
 // recvRequest returns the only message of a client. The message's memory stays reserved until the
@@ -192,7 +192,7 @@ func (c *call) recvRequest() ([]byte, error) {
 		timeout := time.AfterFunc(unassignedTimeout, c.conn.disconnect)
 		defer timeout.Stop()
 	}
-	request, err := c.transport.recv(admit)
+	request, err := c.transport.recv(c.maxMessageBytes(), admit)
 	if errors.Is(err, io.EOF) {
 		return nil, malformed(io.ErrUnexpectedEOF)
 	}

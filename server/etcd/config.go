@@ -96,9 +96,11 @@ type Config struct {
 // share them, so a tenant gains nothing from more connections or certificates. One connection may
 // use half of KeyspaceRequests, KeyspaceStreams and KeyspaceBytes.
 type Limits struct {
-	// RequestBytes limits the size of one request. It may be at most MaxRequestBytes.
+	// RequestBytes limits the size of one request. It may be at most MaxRequestBytes. A keyspace's
+	// setting max-request-bytes overrides it.
 	RequestBytes int
 	// TxnOps limits the comparisons of a transaction, and the operations in each of its branches.
+	// A keyspace's setting max-txn-ops overrides it.
 	TxnOps int
 	// Connections limits the connections of all clients. If it exceeds three eighths of the
 	// process's limit on open files, it is lowered to that, and KeyspaceConnections to at most half
@@ -173,9 +175,7 @@ func (c *Config) complete() error {
 		}
 	}
 
-	// The largest request must fit into the log, into its keyspace's limit, and into the half of
-	// Bytes that is not kept for keyspaces that use little.
-	if upperBound := min(MaxRequestBytes, limits.KeyspaceBytes, limits.Bytes/2); limits.RequestBytes > upperBound {
+	if upperBound := limits.largestRequest(); limits.RequestBytes > upperBound {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d",
 			limits.RequestBytes, upperBound)
 	}
@@ -207,10 +207,6 @@ func (l *Limits) fitFiles(files int) {
 		l.KeyspaceConnections = min(l.KeyspaceConnections, upperBound/2)
 	}
 }
-
-// messageBytes returns the size of the largest gRPC message that the server reads. As in etcd, a
-// request of up to 512 KiB above RequestBytes is read and then refused.
-func (c *Config) messageBytes() int { return c.Limits.RequestBytes + 512<<10 }
 
 // requestTimeout bounds one proposal or query: time for a slow disk and two elections, as in etcd.
 func (c *Config) requestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }

@@ -139,6 +139,7 @@
 //
 // Limits:
 //
+//	requestlimits.go  the size of a request and of a transaction, for each keyspace
 //	usage.go          counting requests, streams and bytes for each connection and keyspace
 //	unassigned.go     the limit on calls that have no keyspace yet
 //	memory.go         counting requests and responses in the memory budget

@@ -48,7 +48,7 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	// Otherwise it would stay in a buffer after the call has ended, when no limit counts its memory
 	// any more; see limitUnread.
 	flushes := m.stream != nil || r.ProtoMajor == 2
-	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
+	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes)}
 	// The request's body is read through two readers. t.limitedBody limits the size, and reads from
 	// t.bodyReader, which reserves memory.
 	t.bodyReader.from, t.limitedBody.R = r.Body, &t.bodyReader
@@ -108,8 +108,6 @@ type jsonTransport struct {
 	call   *call
 	method *method
 	*httpReply
-	// limit is the largest size of a message as protobuf. Its JSON may be twice as long.
-	limit int
 	// window reserves memory for what HTTP/2 may buffer of the body, until the body has been read.
 	window window
 
@@ -125,19 +123,21 @@ type jsonTransport struct {
 	received bool
 }
 
-// recv reads the next JSON message, and translates it to protobuf.
-func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
+// recv reads the next JSON message, and translates it to protobuf. limit is the largest size as
+// protobuf, and the JSON may be twice as long.
+func (t *jsonTransport) recv(limit int, admit admitFunc) ([]byte, error) {
 	t.reading.Lock()
 	defer t.reading.Unlock()
 	// size is the expected length of the JSON text: the longest that is allowed, or the body's
 	// declared length if that is less. t.bodyReader reserves memory for that length only if the
 	// message turns out to be longer than minCountedBytes.
-	size := 2 * int64(t.limit)
+	size := 2 * int64(limit)
+	t.limitedBody.N = size
 	if t.contentLength >= 0 {
 		size = min(size, t.contentLength)
 	}
 
-	t.bodyReader.begin(func() error { return admit(min(int(size), t.limit), jsonCopies*size) })
+	t.bodyReader.begin(func() error { return admit(min(int(size), limit), jsonCopies*size) })
 	text, err := t.read()
 	if t.bodyReader.ended.Load() {
 		t.window.close()
@@ -158,12 +158,12 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 		return nil, io.EOF
 	}
 
-	return t.toProtobuf(text, err, admit)
+	return t.toProtobuf(text, err, limit, admit)
 }
 
 // toProtobuf translates the JSON text of one request. readErr is the error, if any, with which
 // reading the text has ended. It is reported like a syntax error.
-func (t *jsonTransport) toProtobuf(text []byte, readErr error, admit admitFunc) ([]byte, error) {
+func (t *jsonTransport) toProtobuf(text []byte, readErr error, limit int, admit admitFunc) ([]byte, error) {
 	// Decoding allocates a struct for each JSON object, so reserve txnPartMemory bytes for each
 	// opening brace.
 	if err := admit(0, int64(bytes.Count(text, []byte("{")))*txnPartMemory); err != nil {
@@ -186,7 +186,7 @@ func (t *jsonTransport) toProtobuf(text []byte, readErr error, admit admitFunc) 
 		}
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if proto.Size(m) > t.limit {
+	if proto.Size(m) > limit {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
 	return proto.Marshal(m)
@@ -227,7 +227,6 @@ func (r *admittedReader) Read(p []byte) (int, error) {
 
 // read returns the JSON of the next message.
 func (t *jsonTransport) read() (text json.RawMessage, err error) {
-	t.limitedBody.N = 2 * int64(t.limit)
 	if t.finished.Load() {
 		return nil, net.ErrClosed
 	}

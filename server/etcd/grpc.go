@@ -52,7 +52,8 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.ReadBufferSize(readBuffer),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),
-		grpc.MaxRecvMsgSize(s.cfg.messageBytes()),
+		// The limit of each keyspace is applied by recvFrom.
+		grpc.MaxRecvMsgSize(limits.largestRequest()+messageOverhead),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		// Allow one stream more than the server's own limits do. A call beyond those limits then
@@ -95,7 +96,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	t := &grpcTransport{
 		stream:       stream,
 		conn:         from.LocalAddr.(connAddr).conn,
-		grpcReceiver: grpcReceiver{ctx: ctx, limit: s.cfg.messageBytes(), method: m},
+		grpcReceiver: grpcReceiver{ctx: ctx, method: m},
 	}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
@@ -152,7 +153,6 @@ type grpcTransport struct {
 // grpcReceiver reads the messages of one gRPC stream, and has each admitted before it is in memory.
 type grpcReceiver struct {
 	ctx    context.Context
-	limit  int     // the largest size of a message
 	header [5]byte // of the current message: whether it is compressed, and its size
 	window window
 	method *method
@@ -168,7 +168,7 @@ type messageReader interface {
 	Read(n int) (mem.BufferSlice, error)
 }
 
-func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
+func (t *grpcTransport) recv(limit int, admit admitFunc) (message []byte, err error) {
 	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
 	if !ok {
 		// This version of gRPC does not let us read the size first, so admit the message after
@@ -179,19 +179,19 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 		}
 		return message, admit(len(message), requestCopies*int64(len(message)))
 	}
-	return t.recvFrom(r, admit)
+	return t.recvFrom(r, limit, admit)
 }
 
 // recvFrom reads the header of a message, has admit accept its size, and only then reads the
 // message.
-func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error) {
+func (t *grpcReceiver) recvFrom(r messageReader, limit int, admit admitFunc) ([]byte, error) {
 	if err := t.awaitMessage(r); err != nil {
 		return nil, readFailure(err)
 	}
 	size := int64(binary.BigEndian.Uint32(t.header[1:]))
-	if size > int64(t.limit) {
+	if size > int64(limit) {
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)",
-			size, t.limit)
+			size, limit)
 	}
 
 	if err := admit(int(size), requestCopies*size); err != nil {
@@ -220,7 +220,7 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 		go func() { _ = t.awaitEnd(r) }() // ends when the call does, at the latest
 	}
 	if err == nil && compressed {
-		return inflate(r.RecvCompress(), data.Materialize(), t.limit, admit)
+		return inflate(r.RecvCompress(), data.Materialize(), limit, admit)
 	}
 	return data.Materialize(), readFailure(err)
 }

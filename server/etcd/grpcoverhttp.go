@@ -65,7 +65,7 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	// bytes of the request that HTTP/2 may buffer before they are read.
 	t := &grpcOverHTTP{
 		httpReply:    newHTTPReply(w, true),
-		grpcReceiver: grpcReceiver{ctx: c.ctx, limit: s.cfg.messageBytes(), method: m},
+		grpcReceiver: grpcReceiver{ctx: c.ctx, method: m},
 		body:         grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
 	}
 	defer t.window.close()
@@ -137,7 +137,9 @@ type grpcOverHTTP struct {
 	body grpcBody
 }
 
-func (t *grpcOverHTTP) recv(admit admitFunc) ([]byte, error) { return t.recvFrom(t.body, admit) }
+func (t *grpcOverHTTP) recv(limit int, admit admitFunc) ([]byte, error) {
+	return t.recvFrom(t.body, limit, admit)
+}
 
 // send writes one message. released, if it is not nil, is called once the message's memory is not
 // needed any more.

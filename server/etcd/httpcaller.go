@@ -175,7 +175,7 @@ type memoryTransport struct {
 
 // recv returns the request once, and then io.EOF. admit reserves the memory for the request, of
 // which the server holds requestCopies copies.
-func (t *memoryTransport) recv(admit admitFunc) ([]byte, error) {
+func (t *memoryTransport) recv(_ int, admit admitFunc) ([]byte, error) {
 	if t.received {
 		return nil, io.EOF
 	}

@@ -61,7 +61,7 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	} else {
 		request = mvccwire.Request(op, message)
 	}
-	traits, err := mvcc.Check(request, c.server.cfg.Limits.TxnOps)
+	traits, err := mvcc.Check(request, c.maxTxnOps())
 	switch {
 	case err != nil:
 		return nil, err
@@ -101,7 +101,7 @@ func (c *call) rangeStream() error {
 		return err
 	}
 
-	traits, err := mvcc.Check(mvccwire.Request(mvccwire.OpRange, message), c.server.cfg.Limits.TxnOps)
+	traits, err := mvcc.Check(mvccwire.Request(mvccwire.OpRange, message), c.maxTxnOps())
 	if err != nil {
 		return err
 	}

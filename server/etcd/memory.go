@@ -78,6 +78,9 @@ func (c *call) awaitMemory(memory int64) error {
 // the message against the limits on the bytes of requests, which the connection and the keyspace
 // each have. It then reserves the memory.
 func (c *call) admitRequest(size int, memory int64) error {
+	// The keyspace may take requests that exceed the limit of a connection. Such a request fills
+	// that limit, so it is served if it is alone.
+	size = min(size, c.conn.usage.requestBytes.limit-c.receivedBytes)
 	if !c.requestBytes().take(size) {
 		return c.tooMany(activity.Bytes)
 	}

@@ -124,9 +124,9 @@ func (t *countingTransport) end(err error) {
 	}
 }
 
-func (t *countingTransport) recv(admit admitFunc) ([]byte, error) {
+func (t *countingTransport) recv(limit int, admit admitFunc) ([]byte, error) {
 	t.call.stopwatch.Enter(diagnose.Receiving)
-	message, err := t.transport.recv(admit)
+	message, err := t.transport.recv(limit, admit)
 	t.call.stopwatch.Enter(diagnose.Admission)
 	t.meter.Received(len(message))
 	switch {

@@ -97,14 +97,14 @@ func (s *Server) keyspaceUsage() usage {
 
 // connUsage returns the usage of one connection. It has half the limits of a keyspace, so that a
 // client that floods or hangs leaves capacity for the others. But it always allows one message of
-// the largest size.
+// the node's largest size. For a keyspace that takes larger ones, see admitRequest.
 func connUsage(cfg *Config) usage {
 	l := cfg.Limits
 	half := func(n int) int { return n - n/2 }
 	return usage{
 		requests:     gauge{limit: half(l.KeyspaceRequests)},
 		streams:      gauge{limit: half(l.KeyspaceStreams)},
-		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), cfg.messageBytes())},
+		requestBytes: gauge{limit: max(half(l.KeyspaceBytes), l.RequestBytes+messageOverhead)},
 		unread:       gauge{limit: half(l.KeyspaceBytes)},
 		unreadLists:  gauge{limit: half(l.KeyspaceBytes)},
 		paced:        gauge{limit: pacedPart(half(l.KeyspaceRequests))},

@@ -114,7 +114,7 @@ func (c *call) watch() error {
 	}
 	w.encoder = watch.Encoder{
 		AppendHeader:  w.appendHeader,
-		FragmentBytes: c.server.cfg.messageBytes(),
+		FragmentBytes: c.maxMessageBytes(),
 		Send:          w.sendDetectingStall,
 	}
 	w.meteredQueue = c.openQueue(feed, watchQueueBytes, w.wake)
@@ -170,7 +170,7 @@ func (c *call) refuseWatches() error {
 func (c *call) refuseNextWatch(refusal encoded) error {
 	// Release the memory of the previous request.
 	c.memory.Shrink(0)
-	message, err := c.transport.recv(func(size int, memory int64) error {
+	message, err := c.transport.recv(c.maxMessageBytes(), func(size int, memory int64) error {
 		if size > maxUnassignedBytes {
 			return c.loginError
 		}

@@ -19,6 +19,22 @@ func textsOf(list []protocol.KeyspaceEvent) (texts []string) {
 	return texts
 }
 
+func TestEventNamesTheSettingsThatHaveChanged(t *testing.T) {
+	with := func(w catalog.Wishes) *catalog.View {
+		return &catalog.View{
+			Groups: []catalog.Group{{ID: 1, Name: "a", Wishes: w}},
+			Names:  []catalog.Keyspace{{Name: "a", Group: 1}},
+		}
+	}
+	was, now := with(catalog.Wishes{MaxTxnOps: 9, Replication: 5}), with(catalog.Wishes{AuditWrites: true, Replication: 5})
+	var e events
+	e.recordGroupChange(&now.Groups[0], was, now)
+	const want = "settings changed: audit-writes on, max-txn-ops default"
+	if list := e.byName["a"]; len(list) != 1 || list[0].Text != want {
+		t.Errorf("the events are %+v", list)
+	}
+}
+
 func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 	var e events
 	was := &catalog.View{}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
@@ -63,15 +64,16 @@ func (n *Node) etcdSnapshotProducer(share *fair.Share, snapshot io.Reader, quota
 }
 
 // withLimitNotes wraps the producer of a snapshot of etcd. The snapshot may have writes that are
-// larger than this cluster's limits on requests allow. The wrapper asks all nodes for their limits,
-// and adds a note for the operator to the summary for each limit that is exceeded.
-func (n *Node) withLimitNotes(produce producer) producer {
+// larger than the keyspace name takes. The wrapper asks all nodes for their limits, and adds a note
+// for the operator to the summary for each limit that is exceeded.
+func (n *Node) withLimitNotes(name string, produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		summary, err := produce(ctx, w)
 		if err != nil {
 			return summary, err
 		}
-		limits, err := n.LowestRequestLimits(ctx)
+		lowest, err := n.LowestRequestLimits(ctx)
+		limits := limitadvice.Of(n.host.View(), name, lowest.Bytes, lowest.TxnOps)
 		summary.Notes = append(summary.Notes, limits.Excess(summary.Largest)...)
 		return summary, err
 	}

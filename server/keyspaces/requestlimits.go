@@ -3,22 +3,21 @@ package keyspaces
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"sync/atomic"
 	"time"
 
 	"flotilla"
+	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/tenant/fair"
-	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 )
 
-// Each node limits the requests at its etcd port, and an operator can set those limits for each
-// node. Data that comes from elsewhere, such as an imported etcd, may have been written under
-// higher limits. Its clients would then be refused here. This file finds the lowest limits of
-// all nodes, and compares them with the largest writes in such data, to warn the operator.
+// Each node limits the requests at its etcd port, for the keyspaces that have no limits of their
+// own. Data that comes from elsewhere, such as an imported etcd, may have been written under higher
+// limits. Its clients would then be refused here. This file finds the lowest limits of all nodes,
+// and the largest writes in such data. Package limitadvice compares the two.
 
 const (
 	// MaxRequestBytes is the size of the largest client request that fits into a keyspace's log. It
@@ -109,43 +108,17 @@ func (n *Node) LargestWrites(ctx context.Context, g flotilla.GroupID) (largest e
 	return largest, err
 }
 
-// Excess returns a warning for each limit in l that the writes described by largest exceed. Clients
-// that repeat such a write would be refused, so each warning says which flag to raise. In largest,
-// PairBytes is about one key with its value, and the other fields are about all puts of one
-// revision.
-//
-// The data shows only what each revision has stored, and not the request that made it. That is a
-// strong hint, but no proof. Nested transactions can put more keys than the limit on operations,
-// and a put with ignore_value stores bytes that it does not send.
-func (l RequestLimits) Excess(largest etcdfile.Largest) (sentences []string) {
-	switch {
-	case largest.PairBytes > l.Bytes:
-		sentences = append(sentences, fmt.Sprintf("the data has a value of %d bytes with its key, %s",
-			largest.PairBytes, l.BytesAdvice(largest.RevisionBytes)))
-	case largest.RevisionBytes > l.Bytes:
-		sentences = append(sentences, fmt.Sprintf("one transaction has put %d bytes, %s",
-			largest.RevisionBytes, l.BytesAdvice(largest.RevisionBytes)))
-	}
-	if largest.RevisionPuts > l.TxnOps {
-		sentences = append(sentences, fmt.Sprintf("one transaction has put %d keys, %s",
-			largest.RevisionPuts, l.TxnOpsAdvice()))
-	}
-	return sentences
-}
+// Excess returns a warning for each limit in l that the writes described by largest exceed. Each
+// says which flag of the nodes to raise.
+func (l RequestLimits) Excess(largest etcdfile.Largest) []string { return l.advice().Excess(largest) }
 
 // BytesAdvice returns the second half of a warning about requests that are too large. needed is the
 // size of such a request.
-func (l RequestLimits) BytesAdvice(needed int64) string {
-	text := fmt.Sprintf("and this cluster refuses requests over %s: raise --etcd-max-request-bytes at every node",
-		textutil.FormatSize(l.Bytes))
-	if needed > MaxRequestBytes {
-		text += fmt.Sprintf(", which takes at most %s", textutil.FormatSize(MaxRequestBytes))
-	}
-	return text
-}
+func (l RequestLimits) BytesAdvice(needed int64) string { return l.advice().BytesAdvice(needed) }
 
 // TxnOpsAdvice returns the second half of a warning about transactions with too many operations.
-func (l RequestLimits) TxnOpsAdvice() string {
-	return fmt.Sprintf("and this cluster refuses transactions of over %d operations: raise --etcd-max-txn-ops at every node",
-		l.TxnOps)
+func (l RequestLimits) TxnOpsAdvice() string { return l.advice().TxnOpsAdvice(0) }
+
+func (l RequestLimits) advice() limitadvice.Limits {
+	return limitadvice.Limits{Bytes: l.Bytes, TxnOps: l.TxnOps}
 }

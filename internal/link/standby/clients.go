@@ -2,6 +2,7 @@ package standby
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/x509"
 	"fmt"
 	"maps"
@@ -9,10 +10,11 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/settings"
 	"flotilla/internal/util/textutil"
-	"flotilla/server/keyspaces"
 	"flotilla/server/survey"
 )
 
@@ -24,8 +26,8 @@ import (
 // the operator's declaration of the standby: the source's addresses (Of), the credentials for it,
 // and which keyspaces to follow (Covers).
 
-// warnings returns one message for each difference in TLS, certificates, compaction and request
-// limits. It also warns if the password for the source is sent without TLS.
+// warnings returns one message for each difference in TLS, certificates, compaction and limits.
+// It also warns if the password for the source is sent without TLS.
 func (c *comparison) warnings() (list []string) {
 	list = source.PasswordWarning(c.declared.Of, c.declared.Credentials)
 	here, there := c.here.Port, c.there.Port
@@ -44,32 +46,51 @@ func (c *comparison) warnings() (list []string) {
 		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, as those of the source are")
 	}
 
-	ours := settingOf(c.here.Description.Settings, "compaction")
-	theirs := settingOf(c.there.Description.Settings, "compaction")
-	if ours != theirs {
-		list = append(list, fmt.Sprintf(
-			"the cluster's setting compaction is %s here and %s at the source, and applies to a copy once it has switched",
-			ours,
-			theirs,
-		))
+	for _, s := range []*settings.Setting{settings.Cluster.Find("compaction"), settings.Cluster.Find(settings.WriteRate)} {
+		// A source of an earlier release may lack the setting.
+		unset := s.Show(new(catalog.View), new(catalog.Group))
+		ours := settingOf(c.here.Description.Settings, s.Name)
+		theirs := cmp.Or(settingOf(c.there.Description.Settings, s.Name), unset)
+		if ours != theirs {
+			list = append(list, fmt.Sprintf(
+				"the cluster's setting %s is %s here and %s at the source, and applies to a copy once it has switched",
+				s.Name, ours, theirs))
+		}
 	}
 	return append(list, c.requestLimits()...)
 }
 
-// requestLimits returns a warning for each limit on requests that is higher at the source than
-// here. A limit of 0 is unknown, and gives no warning.
+// requestLimits returns a warning for each limit on requests that is higher at the source's nodes
+// than at those here, unless every keyspace has its own. A limit of 0 is unknown, and gives no
+// warning.
 func (c *comparison) requestLimits() (list []string) {
-	ours := keyspaces.RequestLimits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}
 	theirs := c.there.Port
-	if ours.Bytes > 0 && theirs.RequestBytes > ours.Bytes {
+	ours := limitadvice.Limits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}
+	needed := settings.Keyspace.Find(settings.TxnOps).Level()
+	if c.here.Description.Level >= needed {
+		ours.Keyspace, ours.IsCopied = "NAME", c.there.Description.Level >= needed
+	}
+	if ours.Bytes > 0 && theirs.RequestBytes > ours.Bytes && c.anyGoesByFlag(settings.RequestBytes) {
 		list = append(list, fmt.Sprintf("the source takes requests of %s, %s",
 			textutil.FormatSize(theirs.RequestBytes), ours.BytesAdvice(theirs.RequestBytes)))
 	}
-	if ours.TxnOps > 0 && theirs.TxnOps > ours.TxnOps {
+	if ours.TxnOps > 0 && theirs.TxnOps > ours.TxnOps && c.anyGoesByFlag(settings.TxnOps) {
 		list = append(list, fmt.Sprintf("the source takes transactions of %d operations, %s",
-			theirs.TxnOps, ours.TxnOpsAdvice()))
+			theirs.TxnOps, ours.TxnOpsAdvice(theirs.TxnOps)))
 	}
 	return list
+}
+
+// anyGoesByFlag reports whether a keyspace that is to be copied has no value of its own for a
+// limit, at the source or here. A description leaves out a limit that has its default.
+func (c *comparison) anyGoesByFlag(limit string) bool {
+	hasOwn := func(k *side) bool { return k != nil && settingOf(k.Settings, limit) != "" }
+	for name, original := range c.keyspacesThere {
+		if c.declared.Covers(name) && !hasOwn(original) && !hasOwn(c.keyspacesHere[name]) {
+			return true
+		}
+	}
+	return false
 }
 
 // clientCertificates returns a message that says which of the source's client certificates work at

@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -153,11 +154,38 @@ func TestADeclarationWarnsOfLowerLimits(t *testing.T) {
 		lower := fmt.Sprint(b.apply("%s", a.declaration("")).Standby.Warnings)
 		higher := fmt.Sprint(a.apply("%s", b.declaration("")).Standby.Warnings)
 		for _, want := range []string{
-			"requests of 3MiB", "--etcd-max-request-bytes", "500 operations", "--etcd-max-txn-ops",
+			"requests of 3MiB", "at the source run `flotilla keyspace set NAME max-request-bytes 3MiB`",
+			"500 operations", "set NAME max-txn-ops 500`",
 		} {
 			if !strings.Contains(lower, want) || strings.Contains(higher, want) {
 				t.Errorf("want %q in %s, and not in %s", want, lower, higher)
 			}
+		}
+	})
+}
+
+func TestACopyHasTheLimitsOfItsOriginal(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("prod")
+		a.apply(`{cluster: {settings: {write-rate: 1MiB/s}},
+			keyspaces: [{name: prod, settings: {write-rate: off, max-txn-ops: 1024, max-request-bytes: 3Mi}}]}`)
+		warnings := fmt.Sprint(b.apply("%s", a.declaration("except: [default]")).Standby.Warnings)
+		if !strings.Contains(warnings, "write-rate is off here and 1MiB/s at the source") {
+			t.Errorf("the cluster's rate is not copied, and the warnings are %s", warnings)
+		}
+		b.awaitCopies("prod")
+		hasTheSameSettings := func() bool { return maps.Equal(a.policy("prod").Settings, b.policy("prod").Settings) }
+		b.within(30*time.Second, "the copy of the limits", hasTheSameSettings)
+
+		a.apply("keyspaces: [{name: prod, settings: {write-rate: default, max-txn-ops: default}}]")
+		b.within(30*time.Second, "the return to the defaults", hasTheSameSettings)
+
+		// A standby of 0.8 warns of each setting that it does not know, so it hears of no default.
+		described, err := a.Node(1).Keyspaces.Site(a.ctx(), ops.Port{}, nil)
+		a.ok(described, err)
+		told := fmt.Sprint(described.Description.Keyspaces[1].Settings)
+		if !strings.Contains(told, "max-request-bytes 3MiB") || strings.Contains(told, "write-rate") {
+			t.Errorf("a standby is told %s", told)
 		}
 	})
 }

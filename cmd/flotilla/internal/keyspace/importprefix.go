@@ -9,6 +9,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/limitadvice"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/server/keyspaces"
 )
@@ -68,8 +69,10 @@ func importPrefix(
 	)
 	// read.Largest describes the largest data in the snapshot. Warn if that exceeds the nodes'
 	// default limits on requests. This is checked here, because no node sees the original file.
-	for _, excess := range keyspaces.DefaultRequestLimits().Excess(read.Largest) {
-		read.Notes = append(read.Notes, "unless the nodes' limits are raised already: "+excess)
+	standard := keyspaces.DefaultRequestLimits()
+	limits := limitadvice.Limits{Bytes: standard.Bytes, TxnOps: standard.TxnOps, Keyspace: name}
+	for _, excess := range limits.Excess(read.Largest) {
+		read.Notes = append(read.Notes, "unless the limits are raised already: "+excess)
 	}
 	imported.Notes = append(read.Notes, imported.Notes...)
 	return imported, err

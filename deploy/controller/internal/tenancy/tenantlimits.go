@@ -59,6 +59,10 @@ func (p *reconciliation) limitsInSpec() map[string]string {
 		if isLimit(name) {
 			values[name] = strings.TrimSpace(string(value))
 		}
+		// Tools for YAML 1.1 rewrite off to false.
+		if values[name] == "false" {
+			values[name] = "off"
+		}
 	}
 	return values
 }

@@ -1,0 +1,39 @@
+package limitadvice
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/mvcc/etcdfile"
+)
+
+func TestAdviceNamesWhatTheClusterCanDo(t *testing.T) {
+	for _, c := range []struct {
+		level   level.Level
+		own     catalog.Wishes
+		largest etcdfile.Largest
+		want    string // the end of the warning, or "" for none
+	}{
+		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 129}, "set shop max-txn-ops 129`"},
+		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 1 << 20}, "set shop max-txn-ops 65536`"},
+		{level.Top, catalog.Wishes{MaxTxnOps: 129}, etcdfile.Largest{RevisionPuts: 129}, ""},
+		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 2 << 20}, "set shop max-request-bytes 2560KiB`"},
+		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 4000 << 10}, "max-request-bytes 4095KiB`"},
+		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 5 << 20}, "4095KiB`, which takes at most 4095KiB"},
+		{level.Top, catalog.Wishes{MaxRequestBytes: 3 << 20}, etcdfile.Largest{RevisionBytes: 2 << 20}, ""},
+		{level.Version08, catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 129}, "raise --etcd-max-txn-ops at every node"},
+	} {
+		v := &catalog.View{
+			Upgraded:  true,
+			Finalized: c.level,
+			Groups:    []catalog.Group{{}, {ID: 1, Name: "shop", Wishes: c.own}},
+			Names:     []catalog.Keyspace{{Name: "shop", Group: 1}},
+		}
+		got := strings.Join(Of(v, "shop", 3<<19, 128).Excess(c.largest), "; ")
+		if !strings.HasSuffix(got, c.want) || (c.want == "" && got != "") {
+			t.Errorf("%+v gives %q", c, got)
+		}
+	}
+}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs kube-apiserver on keyspaces: two control planes while nodes are killed, a move from etcd and back, a live switch, and a rewind.
+# Runs kube-apiserver on keyspaces: two control planes while nodes are killed, a move from etcd and back, a live switch, a rewind, and a write rate.
 #   scripts/kubernetes.sh [FLAGS OF GO TEST]
 #   scripts/kubernetes.sh census [-busy]   counts what one asks of its etcd; 12 minutes
 #   scripts/kubernetes.sh restores [-tenants 20] [-orders 50] [-seed 1]   restores the controller's objects in seeded orders

@@ -24,6 +24,7 @@
 //	upgrade_test.go   a source that is upgraded from etcd 3.4 to 3.7; tag long
 //	backlog_test.go   what catching up costs the source; tag long
 //	twosites_test.go  a site that is lost and comes back; tag long
+//	writerate_test.go a keyspace at its write rate, at far nodes and beside a standby; tag long
 //	tenants_test.go   the clients of twosites_test.go
 //	figures_test.go   the lag, the cost to the source, and idle standbys
 package moving

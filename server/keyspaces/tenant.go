@@ -36,7 +36,7 @@ type Tenant struct {
 	Share  *fair.Share
 	Meter  *activity.Meter
 	// bucket has the credit of the keyspace's write rate. It is used while this node leads.
-	bucket pace.Bucket
+	bucket *pace.Bucket
 }
 
 // tenants holds the Tenant of each keyspace, and the node's resources that they share. budget hands
@@ -66,6 +66,7 @@ func (ts *tenants) of(id flotilla.GroupID) *Tenant {
 			Memory: ts.budget.Account(),
 			Share:  ts.newShare(id),
 			Meter:  ts.sampler.NewMeter(),
+			bucket: new(pace.Bucket),
 		})
 	}
 	return t.(*Tenant)

@@ -1,10 +1,13 @@
 package pki
 
 import (
+	"context"
 	"errors"
 	"os"
 	"slices"
 	"time"
+
+	"flotilla/internal/util/syncutil"
 )
 
 // This file reads certificates and keys while another program renews them.
@@ -33,7 +36,7 @@ func readRenewed[T any](read func() (T, error), paths ...string) (T, error) {
 			return result, err
 		}
 		// The pause comes first, because a file is empty a moment before its time says so.
-		time.Sleep(rereadPause)
+		_ = syncutil.Sleep(context.Background(), rereadPause) // The loaders take no context.
 		if !slices.ContainsFunc(paths, hasJustChanged) {
 			return result, err
 		}

@@ -60,7 +60,7 @@ func (p *Pacer) draw(q Request) {
 // add adds new credit, and wakes the write that waits for it. The caller holds p.mu.
 func (p *Pacer) add(credit time.Duration) {
 	p.credit += credit
-	p.passed = nil
+	p.passed, p.passedInAll = nil, 0
 	syncutil.Notify(p.credited)
 }
 

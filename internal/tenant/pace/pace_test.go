@@ -202,6 +202,61 @@ func TestNewLinesDoNotStarveThoseThatWait(t *testing.T) {
 	})
 }
 
+// arrive starts a write of so many bytes at each interval, whether or not the earlier ones have
+// ended. It returns the longest wait so far.
+func (k *keyspace) arrive(p *pace.Pacer, line func() pace.Line, bytes int64, interval time.Duration) *atomic.Int64 {
+	longest := new(atomic.Int64)
+	k.writers.Go(func() {
+		for ; k.ctx.Err() == nil; time.Sleep(interval) {
+			k.writers.Go(func() {
+				took, _ := k.write(p, line(), bytes) // it counts its failure
+				longest.Store(max(longest.Load(), int64(took)))
+			})
+		}
+	})
+	return longest
+}
+
+// The heartbeats of 1,000 Kubernetes nodes share one connection, and need a tenth of the rate.
+func TestLinesGetEqualBytes(t *testing.T) {
+	simulate(t, mib, func(k *keyspace) {
+		p := k.newNode()
+		k.flood(p, 100, 16*kib)
+		time.Sleep(2 * time.Second) // until the burst is spent
+		for range 100 { // A short burst gives the line a backlog, so that its writes cannot pass.
+			k.writers.Go(func() { _, _ = k.write(p, "heartbeats", kib) })
+		}
+		longest := k.arrive(p, func() pace.Line { return "heartbeats" }, kib, 10*time.Millisecond)
+		k.wantRateFor(30 * time.Second)
+		if took := time.Duration(longest.Load()); took > 500*time.Millisecond {
+			t.Errorf("a heartbeat has waited %v", took)
+		}
+	})
+}
+
+func TestPassingWritesLeaveCreditForThoseThatWait(t *testing.T) {
+	simulate(t, 64*kib, func(k *keyspace) {
+		p := k.newNode()
+		k.longestOf(p, 40, 16*kib, 0) // to spend the burst
+		k.arrive(p, func() pace.Line { return new(int) }, kib, 16*time.Millisecond)
+		k.longestOf(p, 2, 16*kib, 0) // It fails if a write times out.
+	})
+}
+
+func TestRefundsDoNotGrowWithTheRate(t *testing.T) {
+	simulate(t, 16*kib, func(k *keyspace) {
+		p := k.newNode()
+		for range 8 {
+			_, _ = k.write(p, "one", 2*mib) // it times out, and its credit is refunded
+		}
+		k.rate.Store(mib)
+		k.flood(p, 4, 16*kib)
+		if written := k.secondsWrittenIn(5 * time.Second); written > 7 {
+			t.Errorf("%.1f seconds of the new rate were written in five", written)
+		}
+	})
+}
+
 func TestElectionGivesNoSecondBurst(t *testing.T) {
 	simulate(t, 64*kib, func(k *keyspace) {
 		for range 5 {

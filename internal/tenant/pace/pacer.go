@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxDebt is how far the writes that pass the waiting ones may overdraw the node's credit. So
-	// half of each portion is left for those that wait.
+	// maxDebt is how far the writes that pass the waiting ones may overdraw the node's credit, and
+	// what they may spend between two grants. So half of each portion is left for those that wait.
 	maxDebt = portion / 2
 	// maxPassed is what one line may spend on such writes between two grants.
 	maxPassed = portion / 4
@@ -23,14 +23,14 @@ type Line any
 
 // Pacer holds back the writes of one keyspace at one node. It is safe for concurrent use.
 //
-// A write that finds too little credit passes up to three gates, each of which admits one write:
+// A write that finds too little credit waits for up to three things:
 //  1. The gate of its line. So a line with a thousand writes gets no more turns than any other.
 //  2. If it is large, the gate large. Large writes that paid side by side would all be late.
-//  3. The gate paying, once for each slice. So small writes pay between a large one's slices.
+//  3. Its line's turn, once for each slice. So small writes pay between a large one's slices.
 //
 // These invariants hold:
-//   - lines has exactly the lines in which a write waits.
-//   - Only the write in the gate paying waits for credit.
+//   - turns has exactly the lines in which a write waits.
+//   - Only the first write of the line whose turn it is waits for credit.
 //   - The credit is at least -maxDebt.
 //   - At most one draw is under way.
 type Pacer struct {
@@ -38,26 +38,24 @@ type Pacer struct {
 	rate func() uint64
 	ask  func(context.Context, Request) (Grant, error)
 
-	large, paying *fair.Gate
+	large *fair.Gate
 	// credited wakes the write that waits for credit.
 	credited chan struct{}
 
 	mu     sync.Mutex
 	credit time.Duration
-	lines  map[Line]*queue
+	// lastRate is the rate at which the latest write was priced.
+	lastRate uint64
+	turns    turns
 	// passed has what each line has spent, since the last grant, on writes that passed the others.
-	passed    map[Line]time.Duration
-	isDrawing bool
+	// passedInAll is their sum.
+	passed      map[Line]time.Duration
+	passedInAll time.Duration
+	isDrawing   bool
 	// unansweredSince is when the node first asked in vain. It is zero after an answer.
 	unansweredSince time.Time
 	// bucketFullAt is when the leader's bucket will be full at the earliest.
 	bucketFullAt time.Time
-}
-
-// queue has the writes that wait in one line.
-type queue struct {
-	gate   *fair.Gate
-	writes int
 }
 
 // New returns a Pacer without credit. rate returns the bytes a second that are in effect, or 0 if
@@ -68,7 +66,6 @@ func New(ctx context.Context, rate func() uint64, ask func(context.Context, Requ
 		rate:     rate,
 		ask:      ask,
 		large:    fair.NewGate(1),
-		paying:   fair.NewGate(1),
 		credited: make(chan struct{}, 1),
 	}
 }
@@ -80,10 +77,10 @@ func (p *Pacer) TryPay(bytes int64) bool {
 	if rate == 0 {
 		return true
 	}
-	price := cost(bytes, rate)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.lines) > 0 || p.credit < price {
+	price := p.price(bytes, rate)
+	if len(p.turns.lines) > 0 || p.credit < price {
 		return false
 	}
 	p.credit -= price
@@ -91,11 +88,21 @@ func (p *Pacer) TryPay(bytes int64) bool {
 	return true
 }
 
+// price returns what so many bytes cost at the present rate. Credit is time, so what was refunded
+// at a low rate would be worth far more at a high one, and is dropped. The caller holds p.mu.
+func (p *Pacer) price(bytes int64, rate uint64) time.Duration {
+	if rate != p.lastRate {
+		p.lastRate = rate
+		p.credit = min(p.credit, held)
+	}
+	return cost(bytes, rate)
+}
+
 // IsWaiting reports whether a write waits in line.
 func (p *Pacer) IsWaiting(line Line) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.lines[line] != nil
+	return p.turns.lines[line] != nil
 }
 
 // Pay waits in line until a write of so many bytes is paid for, or the rate is lifted. If ctx ends
@@ -105,13 +112,13 @@ func (p *Pacer) Pay(ctx context.Context, line Line, bytes int64) error {
 		return nil
 	}
 	q := p.join(line)
-	defer p.leave(line, q)
+	defer p.leave(line)
 	if err := q.gate.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer q.gate.Release(1)
 	if bytes > SmallBytes {
-		if err := p.large.Acquire(ctx, 1); err != nil {
+		if err := p.enterLarge(ctx, q); err != nil {
 			return err
 		}
 		defer p.large.Release(1)
@@ -119,7 +126,7 @@ func (p *Pacer) Pay(ctx context.Context, line Line, bytes int64) error {
 
 	w := write{owed: bytes}
 	for w.owed > 0 {
-		if err := p.paySlice(ctx, &w); err != nil {
+		if err := p.paySlice(ctx, q, &w); err != nil {
 			p.refund(w.paid)
 			return err
 		}
@@ -135,16 +142,20 @@ func (p *Pacer) tryToPass(line Line, bytes int64) bool {
 	if rate == 0 {
 		return true
 	}
-	price := cost(bytes, rate)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.lines[line] != nil || p.passed[line]+price > maxPassed || p.credit-price < -maxDebt {
+	price := p.price(bytes, rate)
+	if p.turns.lines[line] != nil || p.passed[line]+price > maxPassed {
+		return false
+	}
+	if p.passedInAll+price > maxDebt || p.credit-price < -maxDebt {
 		return false
 	}
 	if p.passed == nil {
 		p.passed = map[Line]time.Duration{}
 	}
 	p.passed[line] += price
+	p.passedInAll += price
 	p.credit -= price
 	p.drawIfLow(0)
 	return true
@@ -154,26 +165,32 @@ func (p *Pacer) tryToPass(line Line, bytes int64) bool {
 func (p *Pacer) join(line Line) *queue {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.lines == nil {
-		p.lines = map[Line]*queue{}
-	}
-	q := p.lines[line]
-	if q == nil {
-		q = &queue{gate: fair.NewGate(1)}
-		p.lines[line] = q
-	}
-	q.writes++
-	return q
+	return p.turns.join(line)
 }
 
 // leave undoes join.
-func (p *Pacer) leave(line Line, q *queue) {
+func (p *Pacer) leave(line Line) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	q.writes--
-	if q.writes == 0 {
-		delete(p.lines, line)
-	}
+	p.turns.leave(line)
+}
+
+// enterLarge acquires the gate large for the first write of q. The line gets no turn meanwhile.
+func (p *Pacer) enterLarge(ctx context.Context, q *queue) error {
+	p.mu.Lock()
+	p.turns.park(q)
+	p.mu.Unlock()
+	err := p.large.Acquire(ctx, 1)
+	p.mu.Lock()
+	p.turns.resume(q)
+	p.mu.Unlock()
+	return err
+}
+
+func (p *Pacer) isTurnOf(q *queue) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.turns.current == q
 }
 
 // write is a write that is paying. It has paid some credit, and still owes some bytes.
@@ -182,12 +199,15 @@ type write struct {
 	owed int64
 }
 
-// paySlice waits for its turn, and then until it has paid the next slice of w.
-func (p *Pacer) paySlice(ctx context.Context, w *write) error {
-	if err := p.paying.Acquire(ctx, 1); err != nil {
-		return err
+// paySlice waits for the turn of q, and then until it has paid the next slice of w.
+func (p *Pacer) paySlice(ctx context.Context, q *queue, w *write) error {
+	for !p.isTurnOf(q) {
+		select {
+		case <-q.called:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
-	defer p.paying.Release(1)
 	for !p.takeSlice(w) {
 		if err := p.awaitCredit(ctx); err != nil {
 			return err
@@ -196,7 +216,7 @@ func (p *Pacer) paySlice(ctx context.Context, w *write) error {
 	return nil
 }
 
-// takeSlice pays the next slice of w, if the credit suffices.
+// takeSlice pays the next slice of w, if the credit suffices, and then ends its line's turn.
 func (p *Pacer) takeSlice(w *write) bool {
 	rate := p.rate()
 	if rate == 0 {
@@ -204,14 +224,15 @@ func (p *Pacer) takeSlice(w *write) bool {
 		return true
 	}
 	slice := min(w.owed, SmallBytes)
-	price := cost(slice, rate)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	price := p.price(slice, rate)
 	isPaid := p.credit >= price
 	if isPaid {
 		p.credit -= price
 		w.paid += price
 		w.owed -= slice
+		p.turns.end(slice)
 	}
 	p.drawIfLow(cost(w.owed, rate))
 	return isPaid

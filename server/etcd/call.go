@@ -113,6 +113,8 @@ type call struct {
 	// needsSlot says that the call's writes are throttled: each waits until the keyspace may have
 	// one more write in progress (proposeInSlot).
 	needsSlot bool
+	// proclaims says that the call is a Proclaim, whose write counts for the write rate like a put.
+	proclaims bool
 	// audited says that the handler has written the call to the audit log, so serve must not.
 	audited bool
 	// isDiagnostic says that the call reports on the node, so it accepts even the stale state of a

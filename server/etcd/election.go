@@ -48,6 +48,7 @@ func (c *call) proclaim(request []byte) (encoded, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.proclaims = true
 	result, err := c.transact(lock.stillExists(), putOp(lock.key, value, lock.lease))
 	if err == nil && !result.succeeded {
 		return nil, errNotElected

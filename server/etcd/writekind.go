@@ -34,7 +34,7 @@ const (
 	// its address. It must wait too, because Kubernetes' events have leases, and come in floods.
 	leasedWrite
 	// lockWrite changes only keys like those of etcd's package concurrency, which are named
-	// NAME/LEASE. It never waits.
+	// NAME/LEASE. It gives such a key a value only when it creates the key. It never waits.
 	lockWrite
 )
 
@@ -43,8 +43,11 @@ func kindOfWrite(op mvccwire.Op, message []byte, size int64) writeKind {
 	if size > pace.SmallBytes {
 		return largeWrite
 	}
-	puts, deletes := changesOf(op, message)
-	isOtherPut := func(p *pb.PutRequest) bool { return p.Lease == 0 || leaseInKey(p.Key) != p.Lease }
+	conditions, puts, deletes := changesOf(op, message)
+	isOtherPut := func(p *pb.PutRequest) bool {
+		storesAgain := (len(p.Value) > 0 || p.IgnoreValue) && !requireAbsence(conditions, p.Key)
+		return p.Lease == 0 || leaseInKey(p.Key) != p.Lease || storesAgain
+	}
 	isOtherDelete := func(d *pb.DeleteRangeRequest) bool { return len(d.RangeEnd) > 0 || leaseInKey(d.Key) == 0 }
 	hasLease := func(p *pb.PutRequest) bool { return p.Lease != 0 || p.IgnoreLease }
 
@@ -59,19 +62,30 @@ func kindOfWrite(op mvccwire.Op, message []byte, size int64) writeKind {
 	return plainWrite
 }
 
-// changesOf returns the puts and deletes of a request, in all of its branches. The request has
-// passed mvcc.Check.
-func changesOf(op mvccwire.Op, message []byte) (puts []*pb.PutRequest, deletes []*pb.DeleteRangeRequest) {
+// requireAbsence reports whether one of the conditions is that key does not exist.
+func requireAbsence(conditions []*pb.Compare, key []byte) bool {
+	return slices.ContainsFunc(conditions, func(c *pb.Compare) bool {
+		isAbsent := c.Target == pb.Compare_CREATE && c.Result == pb.Compare_EQUAL && c.GetCreateRevision() == 0
+		return isAbsent && bytes.Equal(c.Key, key)
+	})
+}
+
+// changesOf returns the outermost conditions of a request, and the puts and deletes in all of its
+// branches. The request has passed mvcc.Check.
+func changesOf(
+	op mvccwire.Op,
+	message []byte,
+) (conditions []*pb.Compare, puts []*pb.PutRequest, deletes []*pb.DeleteRangeRequest) {
 	var put pb.PutRequest
 	var del pb.DeleteRangeRequest
 	var txn pb.TxnRequest
 	switch {
 	case op == mvccwire.OpPut && decode(message, &put) == nil:
-		return []*pb.PutRequest{&put}, nil
+		return nil, []*pb.PutRequest{&put}, nil
 	case op == mvccwire.OpDeleteRange && decode(message, &del) == nil:
-		return nil, []*pb.DeleteRangeRequest{&del}
+		return nil, nil, []*pb.DeleteRangeRequest{&del}
 	case op != mvccwire.OpTxn || decode(message, &txn) != nil:
-		return nil, nil
+		return nil, nil, nil
 	}
 
 	ops := slices.Concat(txn.Success, txn.Failure)
@@ -86,7 +100,7 @@ func changesOf(op mvccwire.Op, message []byte) (puts []*pb.PutRequest, deletes [
 			ops = append(ops, r.RequestTxn.Failure...)
 		}
 	}
-	return puts, deletes
+	return txn.Compare, puts, deletes
 }
 
 // leaseInKey returns the lease that ends a key of the form NAME/LEASE, or 0.

@@ -14,6 +14,14 @@ func TestKindOfWrite(t *testing.T) {
 	lock, other := []byte("name/694d7f0a1b2c3d4e"), []byte("name/1234")
 	txn := func(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Failure: ops} }
 	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn(putOp(other, nil, 1))}}
+	// announce is Campaign of package concurrency if created is 0, and otherwise Proclaim.
+	announce := func(created int64) *pb.TxnRequest {
+		revision := &pb.Compare_CreateRevision{CreateRevision: created}
+		return &pb.TxnRequest{
+			Compare: []*pb.Compare{{Key: lock, Target: pb.Compare_CREATE, TargetUnion: revision}},
+			Success: []*pb.RequestOp{putOp(lock, []byte("me"), lease)},
+		}
+	}
 	for name, c := range map[string]struct {
 		op      mvccwire.Op
 		request proto.Message
@@ -21,6 +29,8 @@ func TestKindOfWrite(t *testing.T) {
 	}{
 		"lock":             {mvccwire.OpTxn, txn(putOp(lock, nil, lease), rangeOp(oldestLockKey(other))), lockWrite},
 		"unlock":           {mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: lock}, lockWrite},
+		"campaign":         {mvccwire.OpTxn, announce(0), lockWrite},
+		"proclaim":         {mvccwire.OpTxn, announce(5), leasedWrite},
 		"resign":           {mvccwire.OpTxn, txn(deleteOp(lock)), lockWrite},
 		"lock with data":   {mvccwire.OpTxn, txn(putOp(lock, make([]byte, maxLockBytes), lease)), leasedWrite},
 		"lock and more":    {mvccwire.OpTxn, txn(putOp(lock, nil, lease), deleteOp(other)), leasedWrite},

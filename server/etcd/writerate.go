@@ -50,9 +50,10 @@ func (c *call) awaitRate(op mvccwire.Op, message, command []byte) error {
 }
 
 // countsForRate reports whether a command is a put, delete or transaction of the client. The
-// transactions of the services Lock and Election count only if they store more than a lock needs.
+// transactions of the services Lock and Election count only if they store more than a lock needs,
+// or give a leader's key a new value.
 func (c *call) countsForRate(op mvccwire.Op, command []byte) bool {
-	return c.needsSlot || (op == mvccwire.OpTxn && mvcc.DemandOf(command).Size > maxLockBytes)
+	return c.needsSlot || c.proclaims || (op == mvccwire.OpTxn && mvcc.DemandOf(command).Size > maxLockBytes)
 }
 
 // sizeOfKeptValues returns the size of the values that a command stores again, as a put with

@@ -208,6 +208,28 @@ func TestEveryWayToStoreDataIsPaced(t *testing.T) {
 	}
 }
 
+func TestProclaimIsPaced(t *testing.T) {
+	withRate(t, etcdtest.Options{}, "16KiB/s", func(t *testing.T, c *paced) {
+		conn := c.Dial(1, "default")
+		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: 60})).ID
+		key := fmt.Appendf(nil, "election/%x", lease)
+		created := mustValue(pb.NewKVClient(conn).Put(c.ctx, &pb.PutRequest{Key: key, Lease: lease})).Header.Revision
+		// The fields of a LeaderKey are its name, key, revision and lease.
+		leader := mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte("election")), 2, key)
+		leader = mvccwire.AppendInt(mvccwire.AppendInt(leader, 3, created), 4, lease)
+		request := new(emptypb.Empty)
+		request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, leader), 2, make([]byte, 3<<10)))
+
+		began := time.Now()
+		for range 80 {
+			wantError(t, conn.Invoke(c.ctx, "/v3electionpb.Election/Proclaim", request, new(emptypb.Empty)), nil)
+		}
+		if took := time.Since(began); took < 4*time.Second {
+			t.Errorf("15 seconds of the rate took %v, with ten saved up", took)
+		}
+	})
+}
+
 // A put of 1 MiB needs a minute at the least rate.
 func TestHowAWaitForTheRateEnds(t *testing.T) {
 	for name, end := range map[string]struct {

@@ -67,8 +67,9 @@ func (c *comparison) requestLimits() (list []string) {
 	theirs := c.there.Port
 	ours := limitadvice.Limits{Bytes: c.here.Port.RequestBytes, TxnOps: c.here.Port.TxnOps}
 	needed := settings.Keyspace.Find(settings.TxnOps).Level()
-	if c.here.Description.Level >= needed {
-		ours.Keyspace, ours.IsCopied = "NAME", c.there.Description.Level >= needed
+	// A value that was set on a copy would be lost as soon as the source knows the setting.
+	if min(c.here.Description.Level, c.there.Description.Level) >= needed {
+		ours.Keyspace, ours.IsCopied = "NAME", true
 	}
 	if ours.Bytes > 0 && theirs.RequestBytes > ours.Bytes && c.anyGoesByFlag(settings.RequestBytes) {
 		list = append(list, fmt.Sprintf("the source takes requests of %s, %s",

@@ -41,11 +41,11 @@ func isLimit(name string) bool {
 // syncTenantLimits gives each keyspace to which the tenant has access the lower of the operator's
 // limits and those in spec. It refuses a higher or invalid value, and treats that as absent.
 func (p *reconciliation) syncTenantLimits(ctx context.Context, spec map[string]string) (firstErr error) {
-	granted, _ := p.record.grantedClaims()
+	granted, main := p.record.grantedClaims()
 	for _, c := range granted {
 		for _, s := range settings.Keyspace.All() {
 			if s.Limit != nil {
-				firstErr = cmp.Or(firstErr, p.syncTenantLimit(ctx, c, s, spec[s.Name]))
+				firstErr = cmp.Or(firstErr, p.syncTenantLimit(ctx, c, main, s, spec[s.Name]))
 			}
 		}
 	}
@@ -67,19 +67,32 @@ func (p *reconciliation) limitsInSpec() map[string]string {
 	return values
 }
 
-// syncTenantLimit handles the limit s of one keyspace. asked is the spec's value, or empty.
-func (p *reconciliation) syncTenantLimit(ctx context.Context, c *claim, s *settings.Setting, asked string) error {
-	actual := p.state.Keyspaces[c.Keyspace]
-	if actual.Group != c.Group {
+// valuesOf returns the value of the limit s that the keyspace of c has, and the operator's.
+func (p *reconciliation) valuesOf(c *claim, s *settings.Setting) (current, operator string) {
+	// A node of an earlier release does not list the setting.
+	current = cmp.Or(p.state.Keyspaces[c.Keyspace].Settings[s.Name], s.Default())
+	if lowered := c.Lowered[s.Name]; slices.Contains(lowered.Tenant, current) {
+		return current, lowered.Operator
+	}
+	return current, current
+}
+
+// syncTenantLimit handles the limit s of the keyspace of c. main is the claim of the resource's
+// main keyspace, or nil. asked is the spec's value, or empty.
+func (p *reconciliation) syncTenantLimit(ctx context.Context, c, main *claim, s *settings.Setting, asked string) error {
+	if p.state.Keyspaces[c.Keyspace].Group != c.Group {
 		return nil // the keyspace is gone, or another has its name
 	}
-	// A node of an earlier release does not list the setting.
-	current := cmp.Or(actual.Settings[s.Name], s.Default())
-	operator := current
-	if lowered := c.Lowered[s.Name]; slices.Contains(lowered.Tenant, current) {
-		operator = lowered.Operator
+	current, operator := p.valuesOf(c, s)
+	// The tenant decides which shards it has. So unless the operator has given a shard a value, it
+	// gets no more than the main keyspace.
+	bound := operator
+	if main != nil && operator == s.Default() {
+		if _, ofMain := p.valuesOf(main, s); p.allowedBy(s, ofMain) < p.allowedBy(s, operator) {
+			bound = ofMain
+		}
 	}
-	wanted, refusal := p.chooseLimit(c, s, operator, asked)
+	wanted, refusal := p.chooseLimit(c, s, bound, asked)
 
 	if wanted != current {
 		// The note must be stored first, or the tenant's value would pass for the operator's.

@@ -56,6 +56,24 @@ func TestTenantCanOnlyLowerItsLimits(t *testing.T) {
 	w.wantEvent("`flotilla keyspace set " + name + " max-txn-ops 129`")
 }
 
+func TestShardGetsNoMoreThanTheMainKeyspace(t *testing.T) {
+	w := newTestEnv(t)
+	name := w.apply("a/r", "", reasonAvailable).Keyspace
+	const spec = "shards: [{name: events}]"
+	shard := w.apply("a/r", spec, reasonAvailable).Shards[0].Keyspace
+	for _, c := range []struct{ keyspace, set, want string }{
+		{name, "1MiB/s", "1MiB/s"},
+		{name, "2MiB/s", "2MiB/s"},
+		{name, "default", "default"},
+		{name, "1MiB/s", "1MiB/s"},
+		{shard, "8MiB/s", "8MiB/s"},
+	} {
+		w.check(w.admin().SetKeyspace(t.Context(), c.keyspace, "write-rate", c.set))
+		w.apply("a/r", spec, reasonAvailable)
+		w.wantSetting(shard, "write-rate", c.want)
+	}
+}
+
 func TestTenantsRateYieldsToALaterOneOfTheCluster(t *testing.T) {
 	w := newTestEnv(t)
 	const spec = "settings: {write-rate: 1GiB/s}"

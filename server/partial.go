@@ -1,6 +1,7 @@
 package server
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -197,12 +198,17 @@ func partialRound(set selection.Set, collect func(selection.Set) *protocol.Statu
 // transientReplicas is transientFindings for a partial survey, which has no findings. It returns
 // those states of voters that may only mean that a node is starting: it is not yet connected to
 // this one, or has yet to apply its log.
-func transientReplicas(st *protocol.Status) (states []string) {
+//
+// The first is a state of the node, so that a dead node delays one survey, and not one for each
+// keyspace. The second is a state of the group, of which a survey of other groups says nothing.
+func transientReplicas(st *protocol.Status) transients {
+	states := transients{}
+	note := func(state string, isFound bool) { states[state] = states[state] || isFound }
 	for _, g := range st.Groups {
 		for _, r := range g.Replicas {
-			mayPass := r.State == protocol.ReplicaUnknown || r.State == protocol.ReplicaLagging
-			if mayPass && slices.Contains(g.Voters, r.Node) {
-				states = append(states, r.State)
+			if slices.Contains(g.Voters, r.Node) {
+				note(fmt.Sprint("unknown node ", r.Node), r.State == protocol.ReplicaUnknown)
+				note(fmt.Sprint("lagging group ", g.ID), r.State == protocol.ReplicaLagging)
 			}
 		}
 	}

@@ -75,3 +75,34 @@ func TestPartialStatusOverHTTPDoesNotJudgeTheCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestPartialSurveysRepeatOnlyOnceForWhatPersists(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var shared surveys
+		for i, step := range []struct {
+			group      wire.GroupID
+			state      string
+			isRepeated bool
+		}{
+			{7, protocol.ReplicaLagging, true},
+			{8, "", false},
+			{7, protocol.ReplicaLagging, false},
+			{7, "", false},
+			{7, protocol.ReplicaLagging, true},
+			{7, protocol.ReplicaUnknown, true},
+			{8, protocol.ReplicaUnknown, false},
+		} {
+			rounds := 0
+			round := func() *protocol.Status {
+				rounds++
+				replicas := []protocol.ReplicaStatus{{Node: 1, State: step.state}}
+				group := protocol.GroupStatus{ID: step.group, Voters: []wire.NodeID{1}, Replicas: replicas}
+				return &protocol.Status{Groups: []protocol.GroupStatus{group}}
+			}
+			shared.settle(t.Context(), round, transientReplicas)
+			if (rounds > 1) != step.isRepeated {
+				t.Errorf("survey %d takes %d rounds", i, rounds)
+			}
+		}
+	})
+}

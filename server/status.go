@@ -67,10 +67,37 @@ type surveys struct {
 	makeTurn sync.Once
 	// last is the result of the latest survey. It is nil while no call is inside share.
 	last *protocol.Status
-	// persistent holds the codes of the transientFindings that were still there when the last
-	// survey ended. Repeating the survey did not make them go away, so later surveys are not
-	// repeated for them.
-	persistent []string
+	// persistent holds what was still there at the end of the last survey that looked for it.
+	// Repeating the survey did not make it go away, so later surveys are not repeated for it.
+	persistent transients
+}
+
+// transients has an entry for each passing state that a survey has looked for. The entry is true if
+// the survey has found that state.
+type transients map[string]bool
+
+// hasMoreThan reports whether t has found something that known has not.
+func (t transients) hasMoreThan(known transients) bool {
+	for state, isFound := range t {
+		if isFound && !known[state] {
+			return true
+		}
+	}
+	return false
+}
+
+// remember updates s.persistent. It keeps what the survey has not looked for.
+func (s *surveys) remember(latest transients) {
+	if s.persistent == nil {
+		s.persistent = transients{}
+	}
+	for state, isFound := range latest {
+		if isFound {
+			s.persistent[state] = true
+		} else {
+			delete(s.persistent, state)
+		}
+	}
 }
 
 // share returns the result of a call of run that began after share was called. Callers that wait at
@@ -158,7 +185,7 @@ func (s *Server) survey() *protocol.Status {
 func (s *surveys) settle(
 	ctx context.Context,
 	round func() *protocol.Status,
-	transient func(*protocol.Status) []string,
+	transient func(*protocol.Status) transients,
 ) *protocol.Status {
 	began, merged := time.Now(), round()
 	// If a group is in the middle of a routine change, collect the reports once more. Skip that if
@@ -169,14 +196,13 @@ func (s *surveys) settle(
 		merged = round()
 	}
 	// Collect the reports again, for up to settleTime, while there is something that may be
-	// transient and that the previous survey did not end with.
-	isNew := func(code string) bool { return !slices.Contains(s.persistent, code) }
-	for slices.ContainsFunc(transient(merged), isNew) &&
+	// transient and is not known to persist.
+	for transient(merged).hasMoreThan(s.persistent) &&
 		time.Since(began)+resurveyDelay < settleTime &&
 		syncutil.Sleep(ctx, resurveyDelay) == nil {
 		merged = round()
 	}
-	s.persistent = transient(merged)
+	s.remember(transient(merged))
 	return merged
 }
 
@@ -194,16 +220,17 @@ func (s *Server) surveyOnce(host reporter) *protocol.Status {
 //
 // Such a finding only makes the survey repeat, and is never dropped. So a program that waits for
 // the cluster to be healthy still sees everything that is wrong.
-func transientFindings(st *protocol.Status) (codes []string) {
+func transientFindings(st *protocol.Status) transients {
+	codes := transients{findings.NodeDown.Code: false, findings.LinkDown.Code: false, findings.ReplicaLagging.Code: false}
 	for _, f := range st.Findings {
 		switch f.Code {
 		case findings.LinkDown.Code, findings.ReplicaLagging.Code:
-			codes = append(codes, f.Code)
+			codes[f.Code] = true
 		case findings.NodeDown.Code:
 			// A node that is just joining votes in no group yet. If a voter is down, the finding is
 			// not treated as transient.
 			if !voterDown(st) {
-				codes = append(codes, f.Code)
+				codes[f.Code] = true
 			}
 		}
 	}

@@ -115,7 +115,7 @@ func (c *conn) disconnectAt(t time.Time) {
 // moveToScope moves c to the limits of scope, if they allow it now or after evictions. l.mu is
 // held, but not during the wait for those.
 func (l *listener) moveToScope(c *conn, scope limitScope) error {
-	err := l.tryScope(c, scope, l.claimedConnections())
+	err := l.tryScope(c, scope, l.claimed(activity.Connections))
 	if err != nil {
 		err = l.awaitScope(c, scope, err)
 	}
@@ -310,7 +310,7 @@ func originOfAddr(from net.Addr) (origin netip.Prefix) {
 // longer anonymous. Connections with a certificate of flotilla's own CA, or in plain text on
 // loopback, have their limits from the start, and stay there. The error is a gRPC status.
 func (c *conn) assignToKeyspace(k *keyspace) error {
-	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assignedToKeyspace.Load() {
+	if !c.needsKeyspace() {
 		return nil
 	}
 	l := c.listener
@@ -326,6 +326,12 @@ func (c *conn) assignToKeyspace(k *keyspace) error {
 	}
 	c.assignedToKeyspace.Store(true)
 	return nil
+}
+
+// needsKeyspace reports whether assignToKeyspace has anything to do.
+func (c *conn) needsKeyspace() bool {
+	kind := c.credential.kind
+	return kind != ownCertificate && kind != plainLoopback && !c.assignedToKeyspace.Load()
 }
 
 // connections returns all connections that are admitted or anonymous.

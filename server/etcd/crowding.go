@@ -16,7 +16,7 @@ import (
 // evicts connections of keyspaces that hold far more. eviction.go chooses and closes those.
 //
 // The room is bounded by one of four limits: the node's connections, which also stand for its open
-// files, its streams, its watches, and the long-lived part of its memory budget. Nothing here runs
+// files, its streams, its watches, and the long-lived part of its memory budget. Nothing waits
 // until one of them has refused a client.
 
 const (
@@ -32,6 +32,9 @@ const (
 type claim struct {
 	limit  activity.Limit
 	amount int64
+	// spare is the room for the claims that are likely to follow. An eviction frees that too if it
+	// can, but the claim does not wait for it.
+	spare int64
 	// holder is the keyspace of the claiming connection's limitScope. alsoFor has the keyspaces
 	// that the connection may be working for. The claim counts as one of whichever holds most, or a
 	// client could have its own connections evicted, again and again.
@@ -123,15 +126,23 @@ func (l *listener) lackInLine(cl *claim) (lack int64, ok bool) {
 	return lack + others, ok
 }
 
-// claimedConnections returns the number of claims that wait for the limit on connections. l.mu
-// is held.
-func (l *listener) claimedConnections() (n int) {
+// claimed adds up the claims that wait for a limit. l.mu is held.
+func (l *listener) claimed(limit activity.Limit) (n int) {
 	for _, cl := range l.claims {
-		if cl.limit == activity.Connections {
-			n++
+		if cl.limit == limit {
+			n += int(cl.amount)
 		}
 	}
 	return n
+}
+
+// hasUnclaimedRoom reports whether cl fits beside the waiting claims. An evicted client is back
+// within milliseconds, and must not take the room that was made for one of those.
+func (l *listener) hasUnclaimedRoom(cl *claim) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lack, ok := cl.lack(cl.amount)
+	return ok && lack+int64(l.claimed(cl.limit)) <= 0
 }
 
 // awaitScope is called after tryScope has refused c. It tries again if evictions make room, and
@@ -144,7 +155,7 @@ func (l *listener) awaitScope(c *conn, scope limitScope, refusal error) error {
 				return refusal
 			}
 		}
-		return l.tryScope(c, scope, l.claimedConnections())
+		return l.tryScope(c, scope, l.claimed(activity.Connections))
 	}
 	c.awaitsScope = true
 	defer func() { c.awaitsScope = false }()
@@ -154,7 +165,7 @@ func (l *listener) awaitScope(c *conn, scope limitScope, refusal error) error {
 			// Only a claim for a connection has stood in line for one.
 			claimed := 0
 			if cl.limit != activity.Connections {
-				claimed = l.claimedConnections()
+				claimed = l.claimed(activity.Connections)
 			}
 			refusal = l.tryScope(c, scope, claimed)
 			return refusal == nil
@@ -216,15 +227,16 @@ func (c *call) awaitRoom(cl *claim, take func() bool) bool {
 // takeStream counts c as a stream, and reports whether the limits have allowed that.
 func (c *call) takeStream() bool {
 	streams := c.streams()
-	if streams.take(1) {
-		return true
-	}
 	lack := func(wanted int64) (int64, bool) {
 		lack, ok := streams.keyspace.lack(wanted)
 		return lack, ok && streams.conn.fits(1)
 	}
 	take := func() bool { return streams.take(1) }
-	return c.awaitRoom(&claim{limit: activity.Streams, amount: 1, lack: lack}, take)
+	cl := &claim{limit: activity.Streams, amount: 1, lack: lack}
+	if c.conn.listener.hasUnclaimedRoom(cl) && take() {
+		return true
+	}
+	return c.awaitRoom(cl, take)
 }
 
 // awaitStreamMemory is called after overhead, a reservation for a long-lived purpose, was refused
@@ -235,25 +247,30 @@ func (c *call) awaitStreamMemory(overhead *budget.Reservation, purpose budget.Pu
 }
 
 // awaitRoomFor waits until the node has room for the watch r, if evictions can make some. It takes
-// nothing, because watchCall.create does that under the feed's lock.
-func (w *watchCall) awaitRoomFor(r watch.Request) {
+// nothing, because watchCall.create does that under the feed's lock. It reports whether the limit
+// on watches has room that no other client waits for.
+func (w *watchCall) awaitRoomFor(r watch.Request) bool {
 	// Let run finish the previous request, which may take the last room.
 	select {
 	case w.requests <- func() {}:
 	case <-w.ctx.Done():
-		return
+		return false
 	}
 
-	watches, account, weight := &w.keyspace.watches, w.keyspace.tenant.Memory, int64(r.Weight())
-	lack, isAllowed := watches.lack(weight)
-	if !isAllowed {
-		return
-	}
+	// A client creates its watches one by one, and each eviction takes a second. So expect as many
+	// more as the connection has.
+	expected := w.conn.usage.watches.amount.Load()
 	takeNothing := func() bool { return true }
-	if lack > 0 && !w.awaitRoom(&claim{limit: activity.Watches, amount: weight, lack: watches.lack}, takeNothing) {
-		return
+	place := &claim{limit: activity.Watches, amount: int64(r.Weight()), spare: expected, lack: w.keyspace.watches.lack}
+	if !w.conn.listener.hasUnclaimedRoom(place) && !w.awaitRoom(place, takeNothing) {
+		return false
 	}
-	if budget.Lack(account, budget.Waiting, r.Memory()) > 0 {
-		w.awaitRoom(memoryClaim(account, budget.Waiting, r.Memory()), takeNothing)
+
+	memory := memoryClaim(w.keyspace.tenant.Memory, budget.Waiting, r.Memory())
+	if lack, _ := memory.lack(memory.amount); lack > 0 {
+		lackForAll, _ := memory.lack(memory.amount + expected*watchMemory)
+		memory.spare = lackForAll - lack
+		w.awaitRoom(memory, takeNothing)
 	}
+	return true
 }

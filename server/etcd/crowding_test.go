@@ -18,6 +18,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -451,5 +452,140 @@ func TestAWorkingConnectionThatHoardsStreamsIsEvicted(t *testing.T) {
 			time.Sleep(200 * time.Millisecond) // too short a rest
 		}
 		must(t, <-outcome)
+	})
+}
+
+func TestTenantsOfOneSizeLoseNothingToANewcomer(t *testing.T) {
+	for tenants, wantsRoom := range map[int]bool{2: true, 3: false} {
+		testenv.Bubble(t, func(t *testing.T) {
+			const each = 6
+			n := newCrowdedNode(t, 0, etcd.Limits{Connections: tenants * each})
+			for i := range tenants {
+				name := fmt.Sprint("team-", i)
+				n.Create(name)
+				for range each {
+					mustValue(openWatcher(n, name))
+				}
+			}
+			if err := n.client("shop").put(); (err == nil) != wantsRoom {
+				t.Errorf("beside %d tenants, the newcomer gets %v", tenants, err)
+			}
+		})
+	}
+}
+
+func TestALeakerThatResumesKeepsNoNeighbourOut(t *testing.T) {
+	// The node allows 8 streams and 64 watches. Large limits make both keyspaces light users.
+	limits := etcd.Limits{Calls: 8, KeyspaceStreams: 1 << 10, KeyspaceWatches: 1 << 16}
+	for name, c := range map[string]struct{ clients, watches int }{"streams": {8, 1}, "watches": {4, 16}} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				n := newCrowdedNode(t, 0, limits)
+				for range c.clients {
+					leaker := n.client("leaker")
+					stream := mustValue(leaker.watch(c.watches, 0))
+					go func() {
+						for errOf(stream.Recv()) == nil {
+						}
+						// The last watch or the stream is refused, if the neighbour keeps its room.
+						_, _ = leaker.watch(c.watches, 1)
+					}()
+				}
+				time.Sleep(time.Second) // All have rested.
+				must(t, errOf(n.client("shop").watch(1, 0)))
+				time.Sleep(5 * time.Second) // The leaker has given up.
+				if got := n.refusals("leaker"); got != 2 {
+					t.Errorf("the leaker has %d refusals, want an eviction and a refused return", got)
+				}
+			})
+		})
+	}
+}
+
+func TestALongLeaseSparesItsConnection(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n := newCrowdedNode(t, 0, etcd.Limits{Connections: 6})
+		holder := mustValue(openWatcher(n, "leaker"))
+		leases := pb.NewLeaseClient(holder.conn)
+		renewals := mustValue(leases.LeaseKeepAlive(t.Context()))
+		for _, ttl := range []int64{3600, 5} {
+			lease := mustValue(leases.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: ttl}))
+			must(t, renewals.Send(&pb.LeaseKeepAliveRequest{ID: lease.ID}))
+			mustValue(renewals.Recv())
+		}
+		time.Sleep(11 * time.Minute) // A shorter lease would be renewed by now.
+		leaked := n.leak("leaker", openWatcher)
+		time.Sleep(time.Second) // All have rested.
+
+		must(t, n.client("shop").put())
+		n.wantCut(append(leaked, holder), 0)
+	})
+}
+
+// fillWatches leaks connections with one watch each, until the node has no room for another watch.
+// Streams are left for others, because the watches have long keys.
+func (n *crowdedNode) fillWatches() {
+	create := &pb.WatchCreateRequest{Key: make([]byte, 15<<10)}
+	n.leak("leaker", func(n *crowdedNode, keyspace string) (*crowdClient, error) {
+		c := n.client(keyspace)
+		stream := mustValue(pb.NewWatchClient(c.conn).Watch(n.t.Context()))
+		must(n.t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
+		return c, errOf(stream.Recv())
+	})
+	n.leak("leaker", openWatcher)
+	time.Sleep(time.Second) // All have rested.
+}
+
+func TestManyWatchesWaitForFewEvictions(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n := newCrowdedNode(t, 0, etcd.Limits{Calls: 120, KeyspaceStreams: 1 << 14, KeyspaceWatches: 1 << 16})
+		n.fillWatches()
+		began := time.Now()
+		mustValue(n.client("shop").watch(160, 0))
+		// One eviction makes room for 16 watches, and takes a second.
+		if took := time.Since(began); took > 7*time.Second {
+			t.Errorf("the watches have waited for %v", took)
+		}
+	})
+}
+
+func TestAForbiddenWatchEvictsNobody(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		n := newCrowdedNode(t, 0, etcd.Limits{Calls: 8, KeyspaceStreams: 1 << 10, KeyspaceWatches: 1 << 16})
+		auth := pb.NewAuthClient(n.client("shop").conn)
+		for _, user := range []string{"root", "guest"} {
+			mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: user, Password: "secret"}))
+		}
+		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		token := mustValue(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "guest", Password: "secret"})).Token
+		n.fillWatches()
+
+		asGuest := metadata.AppendToOutgoingContext(ctx, "token", token)
+		stream := mustValue(pb.NewWatchClient(n.client("shop").conn).Watch(asGuest))
+		create := &pb.WatchCreateRequest{Key: []byte("k")}
+		must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
+		reason := mustValue(stream.Recv()).CancelReason
+		synctest.Wait()
+		if evictions := n.evictionLines.Load(); !strings.Contains(reason, "permission denied") || evictions > 0 {
+			t.Errorf("the watch is answered with %q, after %d evictions", reason, evictions)
+		}
+	})
+}
+
+func TestASuspensionRefusesACallThatWaitsForRoom(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n := newCrowdedNode(t, 0, etcd.Limits{Connections: 6})
+		n.leak("leaker", openWatcher)
+		time.Sleep(time.Second) // All have rested.
+		outcome, shop := make(chan error, 1), n.client("shop", etcdtest.WithTLS(n.AnonymousTLS()))
+		go func() { outcome <- shop.put() }()
+		time.Sleep(100 * time.Millisecond) // The eviction has begun.
+
+		must(t, n.Client().SetKeyspaceSuspended(t.Context(), "shop", true))
+		if err := <-outcome; err == nil || !strings.Contains(err.Error(), "is suspended") {
+			t.Errorf("the write gets %v", err)
+		}
 	})
 }

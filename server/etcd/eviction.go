@@ -23,7 +23,7 @@ import (
 
 const (
 	// A keyspace loses connections only while it holds more than crowdingFactor times what the
-	// claim's holder would have.
+	// claim's holder would have, and what is usual at the node.
 	crowdingFactor = 4
 	// censusTTL is how long a census serves, so that a flood of refusals costs little.
 	censusTTL = 300 * time.Millisecond
@@ -32,8 +32,8 @@ const (
 	maxLeavingTime = 2 * idleTime
 	// lossMemory is how long a keyspace counts as having lost a connection lately.
 	lossMemory = time.Hour
-	// leaseProtection is how long a connection is spared after it has renewed a lease. Its client
-	// might find no other in time, and would lose its keys and locks.
+	// leaseProtection is how long a connection is spared after it has renewed a lease, unless the
+	// TTL is longer. Its client might find no other in time, and would lose its keys and locks.
 	leaseProtection = 10 * time.Minute
 	// A connection whose streams and watches take hoardMemory is evicted even if it is in use,
 	// since a program can leak those on the connection with which it works.
@@ -95,7 +95,8 @@ func (l *listener) evictFor(cl *claim, lack int64) outlook {
 }
 
 // chooseVictims returns connections that hold at least lack, together with those that are leaving.
-// It takes those of the largest keyspace first, and of those the longest idle. l.mu is held.
+// It adds as much of cl.spare as it can. It takes those of the largest keyspace first, and of those
+// the longest idle. l.mu is held.
 func (l *listener) chooseVictims(all *census, cl *claim, lack int64) (victims []*conn, _ outlook) {
 	lack -= all.leaving
 	if lack <= 0 {
@@ -104,11 +105,16 @@ func (l *listener) chooseVictims(all *census, cl *claim, lack int64) (victims []
 	own, _ := l.wantedUpTo(cl)
 	own += all.mostHeldBy(append([]string{cl.holder}, cl.alsoFor...))
 	_, hasLostLately := l.lostAt[cl.holder]
+	isCrowding := func(amount int64) bool {
+		// Once the claim is met, the spare room of one more victim counts as the holder's.
+		surplus := max(1-lack, 0)
+		return amount > crowdingFactor*max(own+surplus, all.usual())
+	}
 
 	result := noRoom
 	for _, large := range all.keyspaces {
 		left := large.amount
-		if left <= crowdingFactor*own {
+		if !isCrowding(left) {
 			break
 		}
 		result = roomIsInUse
@@ -119,15 +125,18 @@ func (l *listener) chooseVictims(all *census, cl *claim, lack int64) (victims []
 			}
 			victims = append(victims, h.conn)
 			left, lack = left-h.amount, lack-h.amount
-			if lack <= 0 {
+			if lack+cl.spare <= 0 {
 				return victims, roomIsComing
 			}
-			if left <= crowdingFactor*own {
+			if !isCrowding(left) {
 				break
 			}
 		}
 	}
-	return nil, result
+	if lack > 0 {
+		return nil, result
+	}
+	return victims, roomIsComing
 }
 
 // takeCensus returns a new census of the limit, and keeps it for censusTTL. l.mu is held.
@@ -171,6 +180,17 @@ func (all *census) add(c *conn, keyspace string, amount int64) {
 	}
 	of.amount += amount
 	of.conns = append(of.conns, holding{conn: c, amount: amount})
+}
+
+// usual returns what the median keyspace holds. If tenants of one size fill a node, the node is too
+// small, and none of them is to pay for a newcomer. The two largest never count as usual, since
+// they may be leakers that have kept all others out.
+func (all *census) usual() int64 {
+	middle := max(len(all.keyspaces)/2, 2)
+	if middle >= len(all.keyspaces) {
+		return 0
+	}
+	return all.keyspaces[middle].amount
 }
 
 func (all *census) mostHeldBy(keyspaces []string) (most int64) {
@@ -260,5 +280,14 @@ func (l *listener) uptime() time.Duration { return time.Since(l.began) }
 // noteCall records that the client has connected, or has begun a call.
 func (c *conn) noteCall() { c.calledAt.Store(int64(c.listener.uptime())) }
 
-// noteRenewal records that the client renews a lease.
-func (c *conn) noteRenewal() { c.sparedUntil.Store(int64(c.listener.uptime() + leaseProtection)) }
+// noteRenewal records that the client renews a lease. ttl is 0 until the lease has been renewed.
+func (c *conn) noteRenewal(ttl time.Duration) {
+	until := int64(c.listener.uptime() + max(ttl, leaseProtection))
+	for {
+		// Another lease of the connection may last longer.
+		old := c.sparedUntil.Load()
+		if old >= until || c.sparedUntil.CompareAndSwap(old, until) {
+			return
+		}
+	}
+}

@@ -244,7 +244,6 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 
 // prepareCreate is prepare for a request that creates the watch wanted.
 func (w *watchCall) prepareCreate(wanted watch.Request) func() {
-	w.awaitRoomFor(wanted)
 	position := w.positionFor(wanted)
 	switch err := w.mayWatch(wanted); {
 	case isRefusalOfCaller(err):
@@ -255,7 +254,10 @@ func (w *watchCall) prepareCreate(wanted watch.Request) func() {
 		w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
 		return func() {}
 	}
-	return func() { w.create(wanted, position) }
+
+	hasRoom := w.awaitRoomFor(wanted)
+	position = w.knownPosition() // The wait may have taken seconds.
+	return func() { w.create(wanted, position, hasRoom) }
 }
 
 // positionFor returns the keyspace's position for a new watch.
@@ -269,6 +271,11 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 		w.lastPosition = w.latestPosition()
 		w.lastPositionAt = time.Now()
 	}
+	return w.knownPosition()
+}
+
+// knownPosition returns the latest position that this node knows without asking another.
+func (w *watchCall) knownPosition() watch.Position {
 	here := w.feed.LocalPosition()
 	return w.afterOwnWrites(watch.Position{
 		Revision:  max(here.Revision, w.lastPosition.Revision),
@@ -323,8 +330,9 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 }
 
 // create adds the watch r to the stream, if the limit on watches and the memory budget allow it.
-func (w *watchCall) create(r watch.Request, position watch.Position) {
-	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
+// hasRoom is the result of awaitRoomFor.
+func (w *watchCall) create(r watch.Request, position watch.Position, hasRoom bool) {
+	if all := &w.keyspace.watches; !hasRoom || !all.fits(r.Weight()) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
 		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one",
 			all.limit)

@@ -223,7 +223,8 @@ func TestLinesGetEqualBytes(t *testing.T) {
 		p := k.newNode()
 		k.flood(p, 100, 16*kib)
 		time.Sleep(2 * time.Second) // until the burst is spent
-		for range 100 {             // A short burst gives the line a backlog, so that its writes cannot pass.
+		// A short burst gives the line a backlog, so that its writes cannot pass.
+		for range 100 {
 			k.writers.Go(func() { _, _ = k.write(p, "heartbeats", kib) })
 		}
 		longest := k.arrive(p, func() pace.Line { return "heartbeats" }, kib, 10*time.Millisecond)

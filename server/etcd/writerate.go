@@ -86,7 +86,7 @@ func (c *call) waitInLine(line rateLine, size int64) error {
 	defer context.AfterFunc(k.ctx, cancel)()
 	c.stopwatch.Enter(diagnose.Admission)
 	began := time.Now()
-	err := k.pacer.Pay(ctx, line, size)
+	err := k.pacer.Pay(ctx, line, size, line.kind == leasedWrite)
 	k.tenant.Meter.WaitedForRate(time.Since(began))
 	switch {
 	case err == nil:

@@ -66,13 +66,17 @@ func (k *keyspace) ask(ctx context.Context, q pace.Request) (pace.Grant, error) 
 	return bucket.Grant(q), nil
 }
 
+// urgent is a line of urgent writes.
+type urgent int
+
 // write pays for one write as the etcd port does, and returns how long that took.
 func (k *keyspace) write(p *pace.Pacer, line pace.Line, bytes int64) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(k.ctx, timeout)
 	defer cancel()
 	began := time.Now()
+	_, isUrgent := line.(urgent)
 	if !p.TryPay(bytes) {
-		if err := p.Pay(ctx, line, bytes); err != nil {
+		if err := p.Pay(ctx, line, bytes, isUrgent); err != nil {
 			k.timedOut.Add(1)
 			return time.Since(began), err
 		}
@@ -241,6 +245,33 @@ func TestPassingWritesLeaveCreditForThoseThatWait(t *testing.T) {
 		k.longestOf(p, 40, 16*kib, 0) // to spend the burst
 		k.arrive(p, func() pace.Line { return new(int) }, kib, 16*time.Millisecond)
 		k.longestOf(p, 2, 16*kib, 0) // It fails if a write times out.
+	})
+}
+
+func TestUrgentWriteOvertakesAFloodOfManyLines(t *testing.T) {
+	simulate(t, 16*kib, func(k *keyspace) {
+		p := k.newNode()
+		for range 100 {
+			k.flood(p, 1, 4*kib)
+		}
+		for range 10 {
+			time.Sleep(time.Second) // between two heartbeats
+			if took, err := k.write(p, urgent(0), kib); err != nil || took > time.Second {
+				t.Fatalf("a heartbeat has waited %v: %v", took, err)
+			}
+		}
+	})
+}
+
+func TestUrgentWritesDoNotStarveTheOthers(t *testing.T) {
+	simulate(t, 16*kib, func(k *keyspace) {
+		p := k.newNode()
+		var lines atomic.Int64
+		k.arrive(p, func() pace.Line { return urgent(lines.Add(1)) }, kib, 10*time.Millisecond)
+		time.Sleep(3 * time.Second) // until the burst is spent
+		if took := k.longestOf(p, 10, kib, 0); took > time.Second {
+			t.Errorf("a write has waited %v", took)
+		}
 	})
 }
 

@@ -106,12 +106,13 @@ func (p *Pacer) IsWaiting(line Line) bool {
 }
 
 // Pay waits in line until a write of so many bytes is paid for, or the rate is lifted. If ctx ends
-// before, it returns the error of ctx, and the write has cost nothing.
-func (p *Pacer) Pay(ctx context.Context, line Line, bytes int64) error {
+// before, it returns the error of ctx, and the write has cost nothing. An urgent write goes ahead
+// of other lines, unless a write waits in its own.
+func (p *Pacer) Pay(ctx context.Context, line Line, bytes int64, isUrgent bool) error {
 	if p.tryToPass(line, bytes) {
 		return nil
 	}
-	q := p.join(line)
+	q := p.join(line, isUrgent)
 	defer p.leave(line)
 	if err := q.gate.Acquire(ctx, 1); err != nil {
 		return err
@@ -162,10 +163,10 @@ func (p *Pacer) tryToPass(line Line, bytes int64) bool {
 }
 
 // join counts a write in line.
-func (p *Pacer) join(line Line) *queue {
+func (p *Pacer) join(line Line, isUrgent bool) *queue {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.turns.join(line)
+	return p.turns.join(line, isUrgent)
 }
 
 // leave undoes join.

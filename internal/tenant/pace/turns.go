@@ -9,7 +9,11 @@ import (
 // numbers of writes, a flood of large objects would leave a line of heartbeats almost nothing.
 //
 // It is self-clocked fair queueing: each line is due at some count of bytes, and the one that is
-// due first has the turn. The zero value is ready for use. It is not safe for concurrent use.
+// due first has the turn. But a round of very many lines takes longer than a lease lasts. So the
+// first write of an urgent line goes ahead. Such writes get at most every second turn, or a flood
+// of them would starve the others.
+//
+// The zero value is ready for use. It is not safe for concurrent use.
 //
 // Invariant: current is nil only if every line is parked, and is never a parked one.
 type turns struct {
@@ -17,6 +21,8 @@ type turns struct {
 	current *queue
 	// clock is the latest count at which a line that has paid was due.
 	clock int64
+	// wasUrgent says that the last turn has gone to an urgent line.
+	wasUrgent bool
 }
 
 // queue has the writes that wait in one line.
@@ -24,6 +30,8 @@ type queue struct {
 	gate   *fair.Gate
 	writes int
 	due    int64
+	// isUrgent holds until the line's first turn has ended.
+	isUrgent bool
 	// isParked says that the first write waits for something else, and could not use a turn.
 	isParked bool
 	// called wakes the first write when the line gets the turn.
@@ -31,13 +39,13 @@ type queue struct {
 }
 
 // join counts a write in line.
-func (t *turns) join(line Line) *queue {
+func (t *turns) join(line Line, isUrgent bool) *queue {
 	if t.lines == nil {
 		t.lines = map[Line]*queue{}
 	}
 	q := t.lines[line]
 	if q == nil {
-		q = &queue{gate: fair.NewGate(1), called: make(chan struct{}, 1)}
+		q = &queue{gate: fair.NewGate(1), isUrgent: isUrgent, called: make(chan struct{}, 1)}
 		t.lines[line] = q
 		t.resume(q)
 	}
@@ -76,14 +84,23 @@ func (t *turns) resume(q *queue) {
 func (t *turns) end(slice int64) {
 	t.clock = max(t.clock, t.current.due)
 	t.current.due += slice
+	t.wasUrgent, t.current.isUrgent = t.current.isUrgent, false
 	t.callNext()
 }
 
-// callNext gives the turn to the line that is due first.
+// precedes reports whether a gets the next turn rather than b.
+func (t *turns) precedes(a, b *queue) bool {
+	if a.isUrgent != b.isUrgent {
+		return a.isUrgent != t.wasUrgent
+	}
+	return a.due < b.due
+}
+
+// callNext gives the turn to the line that precedes all others.
 func (t *turns) callNext() {
 	t.current = nil
 	for _, q := range t.lines {
-		if !q.isParked && (t.current == nil || q.due < t.current.due) {
+		if !q.isParked && (t.current == nil || t.precedes(q, t.current)) {
 			t.current = q
 		}
 	}

@@ -10,6 +10,13 @@ import (
 	"flotilla/internal/tenant/settings"
 )
 
+// Writes that wait for nearlyRefused may be too large for the rate, and for twice the rate too. At
+// rateForAnyRequest, the largest that a keyspace can allow takes four seconds.
+const (
+	nearlyRefused     = 5 * time.Second
+	rateForAnyRequest = 1 << 20
+)
+
 // addWriteRate adds the row about the write rate to t, the first table of "keyspace show". A
 // keyspace without a rate has no such row.
 func addWriteRate(t *shell.Table, k protocol.KeyspaceStatus, r ops.WriteRate) {
@@ -36,8 +43,12 @@ func writeRateAdvice(name string, r ops.WriteRate) string {
 	if r.Limit == 0 || meanWait(r) == 0 {
 		return ""
 	}
+	wanted := 2 * r.Limit
+	if meanWait(r) >= nearlyRefused {
+		wanted = max(wanted, rateForAnyRequest)
+	}
 	limit := writeRateLimit()
-	higher := limit.Format(2 * r.Limit)
+	higher := limit.Format(wanted)
 	if _, isValid := limit.Amount(higher); !isValid {
 		higher = limit.Format(settings.Unlimited)
 	}

@@ -22,6 +22,7 @@ func TestKeyspaceShowTellsOfTheWriteRate(t *testing.T) {
 			282,
 			"write rate 1MiB/s, from the cluster; writes wait 0.30 s; 282 refused", "2MiB/s",
 		},
+		{ops.WriteRate{Limit: 16 << 10, Waits: 1, WaitUS: 7e6}, 0, "write rate 16KiB/s; writes wait 7.00 s", "1MiB/s"},
 		{ops.WriteRate{Limit: 1 << 30, Waits: 1, WaitUS: 2e6}, 0, "write rate 1GiB/s; writes wait 2.00 s", "off"},
 	} {
 		var k protocol.KeyspaceStatus

@@ -45,6 +45,9 @@ const MaxJump = 1 << 20
 //
 // The price is that a node which lags by more than maxLead cannot observe the current epoch, so its
 // frames are refused as stale (docs/internals/model/fence.pml, LIMIT_LAG).
+//
+// Gap: a node that has missed more than 2^19 elections of group 0 is thus ignored by its peers for
+// good. It must start empty.
 const maxLead = MaxJump / 2
 
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.

@@ -218,6 +218,10 @@ func (j lackJudge) judge(e records.LackingEntry, life *earlierLife) lackVerdict 
 }
 
 // wasGivenUp reports whether e's group was deleted by somebody who wanted none of its writes.
+//
+// Gap: the disks are reverted while the place is down, and a keyspace with the name and the group
+// of a lost one is created, and deleted by force. That passes for a deletion of the lost one, whose
+// writes are then not reported.
 func (j lackJudge) wasGivenUp(e records.LackingEntry, life *earlierLife) bool {
 	if !isOfAncestor(e, life) || !isDeleted(j.view, e.End.Group) || hasReusedID(j.view, e.End) {
 		return false
@@ -232,6 +236,9 @@ func (j lackJudge) wasGivenUp(e records.LackingEntry, life *earlierLife) bool {
 }
 
 // judgeKeyspace is judge for a keyspace about which a leader has answered.
+//
+// Gap: the disks are reverted while the place is down, and the backup then moves. If the keyspace's
+// log is compacted before the old place comes back, nothing shows the loss, and it is not reported.
 func (j lackJudge) judgeKeyspace(e records.LackingEntry, life *earlierLife, log leaderEntry) lackVerdict {
 	end, isAncestor := e.End, isOfAncestor(e, life)
 	// Restores and recoveries raise a revision to the clock.
@@ -268,6 +275,10 @@ func (j lackJudge) judgeKeyspace(e records.LackingEntry, life *earlierLife, log 
 }
 
 // judgeRestored decides for a keyspace g that was restored from some unknown state.
+//
+// Gap: after a revert, new writes reach the last lost revision, and the keyspace is restored from
+// them over a day before the backup is compared. The replaced group has then expired with its log,
+// and a key of that revision passes for the lost write, which is not reported.
 func (j lackJudge) judgeRestored(end records.Extent, g wire.GroupID) lackVerdict {
 	hasLastWrite, err := j.hasKey(g, end.Revision)
 	if err == nil && hasLastWrite {
@@ -281,6 +292,10 @@ func (j lackJudge) judgeRestored(end records.Extent, g wire.GroupID) lackVerdict
 
 // judgeOtherGroup decides for a group that is no keyspace. Its commands have no times, and a revert
 // or a new bootstrap may give another command the same index and term.
+//
+// Gap: the disks are reverted while the place is down, and only writes of kv are lost. Other writes
+// take their place, and the nodes restart again before they reach the backup. The life then does
+// not count as reverted, and the loss is not reported.
 func judgeOtherGroup(e records.LackingEntry, log leaderEntry, isAncestor bool) lackVerdict {
 	isExact := e.Term != 0
 	switch {

@@ -101,6 +101,10 @@ func showsLostMove(note records.MovedNote, view *catalog.View) bool {
 }
 
 // addLostMoves adds an entry to record for each note in life that shows a lost move.
+//
+// Gap: the backup moves and returns, and the disks are then reverted to before the move. The place
+// in between has a note that names the first place, so the warning goes on to name that one. It
+// ends when an operator settles it.
 func (s *Shipper) addLostMoves(ctx context.Context, b bucket.Bucket, life foundLife, record *lackingRecord) error {
 	notes, err := readMovedNotes(ctx, b, life)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {

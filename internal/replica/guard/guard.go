@@ -81,6 +81,9 @@ var errUnmatched = errors.New("unmatched")
 
 // targets are what tryMethods searches for. An Is method may panic only for some targets, so those
 // that the engine asks about at each command or query are here too.
+//
+// Gap: an Is method that panics only for another target passes this trial. Its panic then comes
+// outside Run, and may end the process.
 var targets = []error{errUnmatched, wire.ErrNoSpace, context.Canceled, context.DeadlineExceeded}
 
 // tryMethods calls the methods of err that those who get it will call: Error, and Is, As and Unwrap

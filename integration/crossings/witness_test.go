@@ -68,7 +68,7 @@ func (w *crossing) callWitness(name string) *witness {
 
 // mayServeUnsealed reports whether a node that is cut off still gives a name to an earlier group,
 // whose quorum is cut off too. An earlier step has then replaced that group without a seal, which
-// is a known gap. This never holds for the group that is about to be replaced.
+// is a known limit. This never holds for the group that is about to be replaced.
 func (w *crossing) mayServeUnsealed(id flotilla.NodeID, name string) bool {
 	present, _ := w.view().Keyspace(name)
 	known, exists := w.cluster.Node(id).Host.View().Keyspace(name)

@@ -12,10 +12,8 @@ import (
 
 var testName = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
 
-// TestPromisesNameTests checks that every test named in docs/internals/promises.md exists.
+// TestPromisesNameTests checks that every test exists which the promises or the known gaps name.
 func TestPromisesNameTests(t *testing.T) {
-	page, err := os.ReadFile("docs/internals/promises.md")
-	check(t, err)
 	declared := map[string]bool{}
 	for _, f := range sources(t) {
 		for _, decl := range f.ast.Decls {
@@ -24,9 +22,11 @@ func TestPromisesNameTests(t *testing.T) {
 			}
 		}
 	}
-	for _, name := range testName.FindAllString(string(page), -1) {
-		if !declared[name] {
-			t.Errorf("docs/internals/promises.md names %s, which does not exist", name)
+	for _, page := range []string{"docs/internals/promises.md", "docs/reference/known-gaps.md"} {
+		for _, name := range testName.FindAllString(read(t, page), -1) {
+			if !declared[name] {
+				t.Errorf("%s names %s, which does not exist", page, name)
+			}
 		}
 	}
 }

@@ -35,7 +35,12 @@ var moves = moveTable{
 	"reference/http.md":          "reference/node.md#http",
 	"reference/network.md":       "reference/node.md#network",
 
+	"reference/limits.md#known-gaps":           "reference/known-gaps.md",
 	"reference/recovery.md#a-majority-is-gone": "disasters.md",
+
+	"migrate-from-etcd.md#etcds-flags":              "reference/keyspaces.md#etcds-flags",
+	"migrate-from-etcd.md#move-the-address-instead": "reference/follow.md#move-the-address-instead",
+	"regions.md#save-snapshots-near-the-leaders":    "reference/backup.md#snapshots-over-a-long-path",
 }
 
 // follow returns the section that a link leads to, or nil if there is none. A link has the form of

@@ -33,7 +33,7 @@ type findingLabels struct{ code, level string }
 var (
 	findingsDesc = prometheus.NewDesc("flotilla_findings",
 		"Findings of the status, counted at most every 30 s. "+
-			"The first three nodes in reach (below upgrade level 6, all) count the cluster's, and others their own.",
+			"The first three nodes in reach count the cluster's, and others their own.",
 		[]string{"code", "level"}, nil)
 	// notCounted is the series that is 1 while the other series are out of date.
 	notCounted = findingLabels{"not_counted", protocol.LevelWarning}

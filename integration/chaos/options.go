@@ -51,7 +51,7 @@ A run names what it leaves out. It ends at the first rejection, and then keeps h
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
 
-// releases maps each released version to its commit; see docs/upgrading.md.
+// releases maps each released version to its commit; see docs/reference/upgrades.md.
 var releases = map[string]string{
 	"0.1": "9afe1c3",
 	"0.2": "36900b6",

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"flotilla/internal/format/level"
 )
 
 const (
@@ -19,7 +21,7 @@ const (
 
 // lookUpFrom has the heading from which a page of the guide is searched and no longer read.
 var lookUpFrom = map[string]string{
-	"docs/upgrading.md":       "## Versions",
+	"docs/concepts.md":        "## Glossary",
 	"docs/troubleshooting.md": "## Errors of etcd clients",
 }
 
@@ -76,22 +78,77 @@ func TestGuideChoosesEveryValidity(t *testing.T) {
 	}
 }
 
-// release matches a number like that of a release. It also takes the unit of a measurement, so that
-// those can be distinguished.
-var release = regexp.MustCompile(`(?:[\s(]v?0\.[1-6]|(?i:before|since|from)\s(?:version\s)?0\.7)(\.?\d|(?: to [\d.]+)?\s?(?:%|(?:[mµ]?s|cores?|[KMG]iB)\b))?`)
+// upgradesPage has all that concerns older releases and upgrade levels.
+const upgradesPage = "docs/reference/upgrades.md"
+
+// mayNameOldVersions lists the pages on upgrades and formats, and the folder of the ADRs.
+var mayNameOldVersions = []string{
+	"docs/upgrading.md",
+	upgradesPage,
+	"docs/internals/format.md",
+	"docs/internals/adr/",
+}
+
+// notMeasuredYet lists the pages whose figures are still those of older releases.
+var notMeasuredYet = []string{
+	"docs/reference/performance.md",
+	"docs/internals/verification.md",
+}
+
+var (
+	// notProse matches code, comments and the targets of links.
+	notProse = regexp.MustCompile("(?s:```.*?```|<!--.*?-->)|`[^`\n]*`|" + `\]\([^)\s]*\)`)
+	// versionNumber matches a number like that of a release, as its first submatch. The second is
+	// the unit that makes it a measurement, perhaps after further numbers.
+	versionNumber = regexp.MustCompile(
+		`(?:^|[\s(\[*])v?(0\.\d+)((?: (?:to|/) [\d.]+)*\s?(?:%|(?:[mµ]?s|cores?|[KMG]i?B)\b))?`)
+	levelNumber = regexp.MustCompile(`(?i)\blevels?\s\d+`)
+)
+
+// oldVersionsIn returns the older releases and the upgrade levels that the prose of a page names.
+func oldVersionsIn(page string) (named []string) {
+	var older []string
+	for l := level.Base; l < level.Top; l++ {
+		older = append(older, l.Release())
+	}
+
+	prose := notProse.ReplaceAllString(page, "")
+	for _, m := range versionNumber.FindAllStringSubmatch(prose, -1) {
+		number, unit := m[1], m[2]
+		if unit == "" && slices.Contains(older, number) {
+			named = append(named, number)
+		}
+	}
+	return append(named, levelNumber.FindAllString(prose, -1)...)
+}
+
+func TestOldVersionsAreToldFromMeasurements(t *testing.T) {
+	for text, want := range map[string]string{
+		"a version before 0.8, or\n0.1.":              "0.8, 0.1",
+		"| flotilla | 0.7 | (v0.3) |":                 "0.7, 0.3",
+		"From [upgrade level](a.md#b) 3 on":           "level 3",
+		"at level\n9":                                 "level\n9",
+		"0.4 s, 0.1 % loss, 0.2 to 0.5 ms, 0.6 GiB":   "",
+		"0.7 / 0.8 MB/s at 10.0.0.1, by etcd3 0.12":   "",
+		"`ratio >= 0.8`\n```\nsleep 0.5\n```":         "",
+		"this is " + level.Top.Release() + " at last": "",
+	} {
+		if got := strings.Join(oldVersionsIn(text), ", "); got != want {
+			t.Errorf("%q names %q, want %q", text, got, want)
+		}
+	}
+}
 
 // A new user has no old nodes, and one who upgrades must find all that concerns them on one page.
 func TestOldVersionsAreNamedOnOnePage(t *testing.T) {
-	commands := regexp.MustCompile("(?s)```.*?```|<!--.*?-->")
-	for _, page := range glob(t, "README.md", "docs/*.md", "docs/reference/*.md") {
-		if page == "docs/upgrading.md" {
+	exempt := slices.Concat(mayNameOldVersions, notMeasuredYet)
+	for _, page := range filesOfModule(t) {
+		isExempt := slices.ContainsFunc(exempt, func(prefix string) bool { return strings.HasPrefix(page, prefix) })
+		if filepath.Ext(page) != ".md" || isExempt {
 			continue
 		}
-		text := commands.ReplaceAllString(read(t, page), "")
-		for _, at := range release.FindAllStringSubmatchIndex(text, -1) {
-			if measured := at[2] >= 0; !measured {
-				t.Errorf("%s: %q belongs in docs/upgrading.md", page, text[max(0, at[0]-50):at[1]])
-			}
+		if named := oldVersionsIn(read(t, page)); len(named) > 0 {
+			t.Errorf("%s names %q: that belongs in %s", page, named, upgradesPage)
 		}
 	}
 }

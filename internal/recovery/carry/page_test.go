@@ -44,7 +44,6 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
 - After 'cluster restore', the keyspace goes on following, and its link is *inherited*. The restore may be a drill, so forwarding is off,
   and the link **fences nothing**: a planned switch is refused, and 'keyspace switch --source-lost' leaves the source writable.
   A keyspace that was switching counts as diverged, and one that had switched loses its link.
-- If the backup is from below upgrade level 8, **promote no keyspace that has diverged**: it may fence the source.
 - To rehearse a failover in a drill, cut the restored cluster off from the source, and switch with '--source-lost --ignore-writers'.
   **Apply no file that has 'standby' there.**
 - At the real standby, apply the declaration again. That adopts the inherited links, so that they fence again.
@@ -56,8 +55,8 @@ that has the fence answers, only a fence in the saved state comes back. Only 'ke
 
 ## What is missing
 
-What a restore should bring back and cannot is the finding ['protection_missing'](../troubleshooting.md#protection_missing). Until an
-[upgrade](../upgrading.md#upgrade-levels) is finalized, only the command's output may say so. For a setting, the finding ends when you give it any
+What a restore should bring back and cannot is the finding ['protection_missing'](../troubleshooting.md#protection_missing).
+For a setting, the finding ends when you give it any
 value with 'keyspace set'. For the rest:
 
 | property | to get it back | to do without |

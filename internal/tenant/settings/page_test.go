@@ -14,12 +14,9 @@ func TestReferenceOfSettings(t *testing.T) {
 	v := fiveNodes()
 	v.Topology.Nodes[0].BornUpgraded = true // the defaults are those of a new cluster
 	section := func(intro string, g *catalog.Group) {
-		page.WriteString(
-			intro +
-				"\n\n| setting | default | meaning | [upgrade level](../upgrading.md#upgrade-levels) |\n|---|---|---|--:|\n",
-		)
+		page.WriteString(intro + "\n\n| setting | default | meaning |\n|---|---|---|\n")
 		for _, s := range ScopeOf(g).All() {
-			fmt.Fprintf(&page, "| `%s` | `%s` | %s | %d |\n", s.Name, s.Show(v, g), s.meaning, s.Level())
+			fmt.Fprintf(&page, "| `%s` | `%s` | %s |\n", s.Name, s.Show(v, g), s.meaning)
 		}
 	}
 	page.WriteString(

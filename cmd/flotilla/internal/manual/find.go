@@ -20,7 +20,7 @@ type Answer struct {
 // maxRanked is the most sections that are taken from a ranked search for words.
 const maxRanked = 6
 
-// linkInText matches a link into the manual, such as docs/upgrading.md#versions. It also matches
+// linkInText matches a link into the manual, such as docs/scale.md#add-a-node. It also matches
 // the form that releases up to 0.3 use in their messages, such as `docs/upgrading.md, Versions`.
 var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
 

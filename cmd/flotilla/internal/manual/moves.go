@@ -37,6 +37,7 @@ var moves = moveTable{
 
 	"reference/limits.md#known-gaps":           "reference/known-gaps.md",
 	"reference/recovery.md#a-majority-is-gone": "disasters.md",
+	"upgrading.md#versions":                    "reference/upgrades.md#versions",
 
 	"migrate-from-etcd.md#etcds-flags":              "reference/keyspaces.md#etcds-flags",
 	"migrate-from-etcd.md#move-the-address-instead": "reference/follow.md#move-the-address-instead",

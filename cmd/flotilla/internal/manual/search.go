@@ -40,11 +40,14 @@ const (
 // contentsPage is the path of the table of contents. root is the folder that holds all pages.
 const contentsPage = root + "README.md"
 
-// weightOf returns the factor for the scores of a page. It ranks the guide above the reference, and
-// the reference above the internals. Pages that are mostly figures rank low, because they have many
-// words and few answers.
-func weightOf(page string) float64 {
+// weightOf returns the factor for the scores of a section, which goes by its page. It ranks the
+// guide above the reference, and the reference above the internals. The glossary and the pages that
+// are mostly figures rank low, because they have many words and few answers.
+func weightOf(s *Section) float64 {
+	page, _, _ := strings.Cut(s.Link, "#")
 	switch {
+	case s.Link == glossary, page == root+"reference/performance.md", page == root+"reference/metrics.md":
+		return 0.45
 	// This is the troubleshooting guide. It ranks a little below the other guides. People usually
 	// look for it with a pasted error message, and Find matches those without this search.
 	case page == findings.Page:
@@ -52,8 +55,6 @@ func weightOf(page string) float64 {
 	case path.Dir(page)+"/" == root:
 		// The guide's pages are those at the top of the manual.
 		return 1
-	case page == root+"reference/performance.md", page == root+"reference/metrics.md":
-		return 0.45
 	case strings.HasPrefix(page, root+"reference/"):
 		return 0.7
 	}
@@ -63,7 +64,7 @@ func weightOf(page string) float64 {
 // indexedSection is a section of the manual, prepared for searching.
 type indexedSection struct {
 	*Section
-	// weight is the result of weightOf for the section's page.
+	// weight is the result of weightOf for the section.
 	weight float64
 	// titles has the section's title, and the text of each link to it in the table of contents.
 	titles [][]word
@@ -158,7 +159,7 @@ func (m *Manual) buildIndex() (index []*indexedSection) {
 		for _, s := range m.sections(root + name) {
 			x := &indexedSection{
 				Section: s,
-				weight:  weightOf(root + name),
+				weight:  weightOf(s),
 				titles:  append(linkTexts[s], wordsOf(s.Title)),
 			}
 			x.text = joinStems(wordsOf(linkTarget.ReplaceAllString(s.lead, "")))

@@ -2,7 +2,6 @@ package repocheck_test
 
 import (
 	"cmp"
-	"go/ast"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -10,16 +9,21 @@ import (
 	"testing"
 )
 
-var testName = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
+var (
+	testName        = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
+	testDeclaration = regexp.MustCompile(`(?m)^func (` + testName.String() + `)\(`)
+)
 
 // TestPromisesNameTests checks that every test exists which the promises or the known gaps name.
+// It may be in a nested module, as the tests with a real etcd are.
 func TestPromisesNameTests(t *testing.T) {
 	declared := map[string]bool{}
-	for _, f := range sources(t) {
-		for _, decl := range f.ast.Decls {
-			if fn, ok := decl.(*ast.FuncDecl); ok {
-				declared[fn.Name.Name] = true
-			}
+	for _, path := range filesOfModule(t) {
+		if !strings.HasSuffix(path, "_test.go") {
+			continue
+		}
+		for _, m := range testDeclaration.FindAllStringSubmatch(read(t, path), -1) {
+			declared[m[1]] = true
 		}
 	}
 	for _, page := range []string{"docs/internals/promises.md", "docs/reference/known-gaps.md"} {

@@ -26,6 +26,10 @@ import (
 // Errors are *Error. Only after CodeUnknownOutcome may the command have been applied. Propose it
 // again only if that is harmless or your machine detects repeats.
 //
+// If Apply fails, the code is CodeUnknownOutcome too, and the message has the text of the machine's
+// error or panic. If this node's replica has run the command, errors.Is and errors.As also find
+// that error. They do not find an *Error in it, which would pass for a refusal.
+//
 // Propose copies data, so the caller may reuse it when Propose has returned, even with an error.
 // The caller may keep and change the result.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {

@@ -135,5 +135,9 @@ func (r replicaRequest) beginOutcome() {
 		r.giveUp(nil)
 		return
 	}
+	if fault := r.g.quarantineFault(); fault != nil {
+		r.fail(r.errorf(wire.CodeQuarantined, "%s", r.g.faultDetail(fault)))
+		return
+	}
 	r.catchUp()
 }

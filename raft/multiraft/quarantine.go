@@ -1,6 +1,12 @@
 package multiraft
 
-import "flotilla/raft/wire"
+import (
+	"errors"
+	"fmt"
+
+	"flotilla/internal/replica/guard"
+	"flotilla/raft/wire"
+)
 
 // quarantine takes the replica out of service until RestartGroup or the next start. Callers get
 // CodeQuarantined, peers get a refusal, and core and machine are not called again. Any goroutine
@@ -33,4 +39,63 @@ func (e *Engine) Quarantine(id wire.GroupID, cause error) bool {
 	}
 	g.quarantine(cause)
 	return true
+}
+
+// quarantineFault returns g's fault if g is quarantined. It returns nil if g is in service, and
+// also if it was only closed or removed.
+func (g *group) quarantineFault() *wire.Error {
+	if fault := g.fault.Load(); fault != nil && fault.Code == wire.CodeQuarantined {
+		return fault
+	}
+	return nil
+}
+
+// faultDetail says for another node why g is quarantined. The cause of an error does not travel, so
+// its text has to be in the detail.
+func (g *group) faultDetail(fault *wire.Error) string {
+	why := fmt.Sprint(fault.Cause)
+	if abort, ok := errors.AsType[*guard.Abort](fault.Cause); ok {
+		why = abort.How // without the stack, for which a detail has no room
+	}
+	return fmt.Sprintf("the replica on node %d is out of service: %s", g.e.cfg.Self, why)
+}
+
+// explainUnknownOutcome returns the error with which r has ended. If r is a command whose outcome
+// is unknown, and the replica that should have told the outcome is quarantined, it adds the reason.
+// That is how a proposer learns why Apply has failed.
+//
+// The code stays, because other replicas or a corrected program may apply the command. For that
+// code, wire.Error.Unwrap hides whatever in the cause would pass for a refusal.
+func (r *request) explainUnknownOutcome() error {
+	if r.op != opPropose || wire.CodeOf(r.out.err) != wire.CodeUnknownOutcome {
+		return r.out.err
+	}
+	fault := r.knownFault()
+	if fault == nil {
+		return r.out.err
+	}
+
+	// Change a copy, because many requests may have got the same error.
+	failure := *toWireError(r.group, r.out.err, wire.CodeUnknownOutcome)
+	switch {
+	case r.fromPeer:
+		failure.Detail = r.g.faultDetail(fault)
+	case failure.Cause == nil || failure.Cause == fault:
+		failure.Cause = guard.WithPanicValue(fault)
+	default:
+		failure.Cause = errors.Join(failure.Cause, guard.WithPanicValue(fault))
+	}
+	return &failure
+}
+
+// knownFault returns the fault of the quarantined replica from which r has expected its outcome, or
+// nil. That is this node's replica, or for a remote request a member that it has asked.
+func (r *request) knownFault() *wire.Error {
+	switch {
+	case r.g != nil:
+		return r.g.quarantineFault()
+	case r.stage == catchingUp && r.refusal != nil && r.refusal.Code == wire.CodeQuarantined:
+		return r.refusal
+	}
+	return nil
 }

@@ -29,6 +29,9 @@ type Abort struct {
 	// How is "panicked: " and the value, or "called runtime.Goexit".
 	How   string
 	Stack []byte
+	// value is the value of the panic, if that is an error. An Abort does not wrap it, because a
+	// panic must not pass for an error that asks for a retry or a repair. See WithPanicValue.
+	value error
 }
 
 // Error returns how and where the function ended.
@@ -39,6 +42,23 @@ func Aborted(err error) bool {
 	_, ok := errors.AsType[*Abort](err)
 	return ok
 }
+
+// WithPanicValue returns err with the same text. If err reports a panic whose value is an error,
+// errors.Is and errors.As find that value in the result too.
+func WithPanicValue(err error) error {
+	abort, ok := errors.AsType[*Abort](err)
+	if !ok || abort.value == nil {
+		return err
+	}
+	return &withValue{error: err, value: abort.value}
+}
+
+type withValue struct {
+	error
+	value error
+}
+
+func (w *withValue) Unwrap() []error { return []error{w.error, w.value} }
 
 // Call runs f, waits for it, and returns its error. If f panics or calls runtime.Goexit, Call
 // returns an *Abort. So it does if a method of f's error panics (tryMethods). Nothing can stop a
@@ -63,17 +83,29 @@ func Run(f func() error, err *error) {
 		if returned {
 			return
 		}
-		how := "called runtime.Goexit"
+		abort := &Abort{How: "called runtime.Goexit", Stack: debug.Stack()}
+		*err = abort
 		if r := recover(); r != nil {
-			how = fmt.Sprint("panicked: ", r)
+			abort.How = fmt.Sprint("panicked: ", r)
+			abort.value = usableError(r)
 		}
-		*err = &Abort{How: how, Stack: debug.Stack()}
 	}()
 	*err = f()
 	if *err != nil {
 		tryMethods(*err)
 	}
 	returned = true
+}
+
+// usableError returns value if it is an error whose methods do not panic, and otherwise nil.
+func usableError(value any) error {
+	err, ok := value.(error)
+	if !ok {
+		return nil
+	}
+	defer func() { _ = recover() }()
+	tryMethods(err)
+	return err
 }
 
 // errUnmatched is in no error's chain, so a search for it visits the whole chain.

@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -52,6 +53,24 @@ func TestCall(t *testing.T) {
 	for _, want := range []error{nil, io.EOF} {
 		if err := Call(func() error { return want }); err != want {
 			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}
+
+func TestPanicValueIsFoundOnlyOnRequest(t *testing.T) {
+	err := fmt.Errorf("apply: %w", Call(func() error { panic(wire.ErrNoSpace) }))
+	if errors.Is(err, wire.ErrNoSpace) {
+		t.Error("a panic passes for its value")
+	}
+	opened := WithPanicValue(err)
+	if !errors.Is(opened, wire.ErrNoSpace) || !Aborted(opened) || opened.Error() != err.Error() {
+		t.Errorf("with its value, the error is %v", opened)
+	}
+
+	for _, value := range []any{"boom", (*fs.PathError)(nil), badIs{io.EOF}} {
+		err := Call(func() error { panic(value) })
+		if WithPanicValue(err) != err {
+			t.Errorf("the error wraps a %T", value)
 		}
 	}
 }

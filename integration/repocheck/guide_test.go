@@ -17,6 +17,9 @@ const (
 	// of it.
 	guideWords = 13200
 	pageWords  = 1600
+	// embeddersPage is no part of that hour, because an operator does not read it, and an embedder
+	// needs little else. It keeps the limit for a page.
+	embeddersPage = "docs/embedding.md"
 )
 
 // lookUpFrom has the heading from which a page of the guide is searched and no longer read.
@@ -44,7 +47,9 @@ func TestGuideTakesAnHour(t *testing.T) {
 		}
 
 		words := len(word.FindAllString(notRead.ReplaceAllString(text, ""), -1))
-		guide += words
+		if page != embeddersPage {
+			guide += words
+		}
 		if words > pageWords {
 			t.Errorf("%s has %d words to read, and may have %d: %s", page, words, pageWords, advice)
 		}

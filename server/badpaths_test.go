@@ -10,6 +10,8 @@ import (
 	"log/slog"
 	mathrand "math/rand/v2"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +22,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/causes"
 	"flotilla/internal/testutil/testenv"
@@ -193,6 +196,56 @@ func TestStatusNamesADetour(t *testing.T) {
 		time.Sleep(7 * time.Second)
 		c.wantCauses(1)
 	})
+}
+
+// takesWrite reports whether a client's write through that node succeeds.
+func (c *pathCluster) takesWrite(at wire.NodeID) bool {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
+	defer cancel()
+	response := httptest.NewRecorder()
+	put := httptest.NewRequestWithContext(ctx, "PUT", kvPrefix+"key", strings.NewReader("value"))
+	c.nodes[at].server.Handler().ServeHTTP(response, put)
+	return response.Code == http.StatusOK
+}
+
+// This follows the advice for the known gap "A removal that ends a detour". The control removes the
+// third node in spite of the finding.
+func TestNodeMayLeaveOnceItsDetourHasEnded(t *testing.T) {
+	for name, mendsPath := range map[string]bool{"as advised": true, "control": false} {
+		t.Run(name, func(t *testing.T) {
+			onSimulatedPaths(t, func(t *testing.T, c *pathCluster) {
+				c.sim.AllowDetours()
+				c.startAll()
+				c.sim.Cut(c.peers[1], c.peers[2])
+				time.Sleep(5 * time.Second)
+				wantNetworkBlamed(t, c.wantCauses(3, "path_detour"), "node 3 carries their traffic")
+				if !c.takesWrite(1) || !c.takesWrite(2) {
+					t.Fatal("a write has failed beside the detour")
+				}
+				if mendsPath {
+					c.sim.Heal()
+					time.Sleep(7 * time.Second)
+					c.wantCauses(3)
+				}
+
+				orFatal(t, c.nodes[3].host.Admin().RemoveNode(t.Context(), 3, flotilla.Gently))
+				time.Sleep(10 * time.Second)
+				// Without the detour, one of the two ends may not learn of the removal.
+				knowsRemoval := func(at wire.NodeID) bool {
+					n, _ := c.nodes[at].host.View().Topology.Find(3)
+					return n.State == catalog.NodeRemoved
+				}
+				if !knowsRemoval(1) && !knowsRemoval(2) {
+					t.Fatal("node 3 has not left")
+				}
+				for _, at := range []wire.NodeID{1, 2} {
+					if got := c.takesWrite(at); got != mendsPath {
+						t.Errorf("node %d takes a write: %t, want %t", at, got, mendsPath)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestStatusNamesAPathThatIsTooNarrow(t *testing.T) {

@@ -88,6 +88,54 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 	})
 }
 
+// This follows the advice for the known gap "A leader that hears of no placement". The simulated
+// network has no detours.
+func TestDeadVoterIsReplacedOnceItsLeaderReachesGroup0(t *testing.T) {
+	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Groups = 1 }
+		c.openAll()
+		c.awaitSettled(3, nil)
+		placed, _ := c.hosts[1].View().FindGroup(1)
+		sleepFor(t, 5*time.Second) // until group 0 has five voters
+		replica, _ := c.hosts[placed.Voters[0]].Replica(1)
+		leader := replica.Leader
+		followers := slices.DeleteFunc(slices.Clone(placed.Voters), func(id flotilla.NodeID) bool { return id == leader })
+		dead := followers[0]
+		metaLeader := flotilla.NodeID(1)
+		for slices.Contains(placed.Voters, metaLeader) {
+			metaLeader++
+		}
+		c.makeMetaLeader(metaLeader, placed.Voters...)
+		check(t, c.hosts[metaLeader].Admin().Set(t.Context(), "replace-after", "5s"))
+		kill := func(id flotilla.NodeID) {
+			check(t, c.hosts[id].Kill())
+			delete(c.hosts, id)
+		}
+
+		c.sim.Cut(c.addrs[leader], c.addrs[metaLeader])
+		kill(dead)
+		sleepFor(t, 15*time.Second)
+		planned, _ := c.hosts[metaLeader].View().FindGroup(1)
+		replica, _ = c.hosts[leader].Replica(1)
+		if slices.Contains(planned.Voters, dead) || !slices.Contains(replica.Voters, dead) {
+			t.Fatalf("the voters are %v and the plan is %v, want node %d only among the voters",
+				replica.Voters, planned.Voters, dead)
+		}
+		add(t, c.hosts[leader], 1, 1)
+
+		c.sim.Heal()
+		eventually(t, "the dead voter is replaced", func() bool {
+			g, _ := c.hosts[metaLeader].View().FindGroup(1)
+			return g.Settled() && len(g.Voters) == 3 && !slices.Contains(g.Voters, dead)
+		})
+		// With the dead voter, this loss would have cost the group its quorum.
+		kill(followers[1])
+		if got := add(t, c.hosts[leader], 1, 1); got != 2 {
+			t.Errorf("the sum is %d, want 2", got)
+		}
+	})
+}
+
 func TestReplicationChangesUnderLoad(t *testing.T) {
 	for name, top := range map[string]level.Level{"at level 3": level.Tenants, "at the top level": level.Top} {
 		t.Run(name, func(t *testing.T) {

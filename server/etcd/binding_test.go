@@ -30,12 +30,21 @@ type namedKeyspaces struct {
 }
 
 func startNamed(t *testing.T, names ...string) namedKeyspaces {
-	c := etcdtest.Simulate(unfinalized{t}, etcdtest.Options{TLS: true})
-	for _, name := range append(names, "default") {
-		c.Create(name)
-		wantError(t, tryPut(t.Context(), c.Dial(1, name), etcdcaller.NameKey, name), nil)
-	}
+	c := asNamed(t, etcdtest.Simulate(unfinalized{t}, etcdtest.Options{TLS: true}))
+	c.add(append(names, "default")...)
+	return c
+}
+
+func asNamed(t *testing.T, c *etcdtest.Cluster) namedKeyspaces {
 	return namedKeyspaces{c, t, c.Node(1).Host.Admin()}
+}
+
+// add creates keyspaces that hold their names.
+func (c namedKeyspaces) add(names ...string) {
+	for _, name := range names {
+		c.Create(name)
+		wantError(c.t, tryPut(c.t.Context(), c.Dial(1, name), etcdcaller.NameKey, name), nil)
+	}
 }
 
 // wantKeyspace checks which keyspace a new client reaches. An empty host is the node's address, and

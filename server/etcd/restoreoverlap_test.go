@@ -161,16 +161,22 @@ func TestNoQuotaIsLostAroundTheSwap(t *testing.T) {
 	})
 }
 
-// saveBeside saves the cluster, and calls do once the catalog is in the file. It returns the
-// keyspaces of the archive.
-func saveBeside(t *testing.T, c *etcdtest.Cluster, do func()) map[string]flotilla.GroupID {
-	t.Helper()
+// createArchive begins the file into which c is to be saved.
+func createArchive(t *testing.T, c *etcdtest.Cluster) (f *archive.File, path string) {
 	path, identity := filepath.Join(t.TempDir(), "saved"), c.Node(1).Host.View().Identity
-	f := mustValue(archive.Create(path, archive.Manifest{
+	f = mustValue(archive.Create(path, archive.Manifest{
 		ClusterID: identity.ClusterID,
 		Cluster:   identity.ClusterName,
 		Saved:     time.Now().UTC().Truncate(time.Second),
 	}, archive.Fresh))
+	return f, path
+}
+
+// saveBeside saves the cluster, and calls do once the catalog is in the file. It returns the
+// keyspaces of the archive.
+func saveBeside(t *testing.T, c *etcdtest.Cluster, do func()) map[string]flotilla.GroupID {
+	t.Helper()
+	f, path := createArchive(t, c)
 	var once sync.Once
 	began := time.Now()
 	headers := mustValue(c.Client().Save(t.Context(), f, func(s client.Saving) {

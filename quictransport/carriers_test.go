@@ -74,7 +74,8 @@ func contentOf(number uint64) []byte {
 func (r *bulkRig) send(groups int) {
 	for i := range 2 * groups {
 		r.sent++
-		mustSend(r.t, r.a, 2, wire.LaneAppend, appendOf(1, 2, wire.GroupID(1+i/2), r.sent, contentOf(r.sent)))
+		msgs := appendOf(r.a.id, r.b.id, wire.GroupID(1+i/2), r.sent, contentOf(r.sent))
+		mustSend(r.t, r.a, r.b.id, wire.LaneAppend, msgs)
 	}
 }
 
@@ -84,7 +85,7 @@ func (r *bulkRig) transfer(groups, rounds int) time.Duration {
 	began := time.Now()
 	for range rounds {
 		r.send(groups)
-		r.b.rec.waitContext(r.t, 1, r.sent)
+		r.b.rec.waitContext(r.t, r.a.id, r.sent)
 	}
 	return time.Since(began)
 }
@@ -114,8 +115,8 @@ func (n *node) connTo(peer wire.NodeID) *conn { return (*n.routes.Load())[peer] 
 
 func (r *bulkRig) expectCarriers(want int) {
 	r.t.Helper()
-	_, dialed := r.a.connTo(2).carriers.sender.Count()
-	if admitted := r.b.connTo(1).carriers.receiver.Count(); dialed != want || admitted != want {
+	_, dialed := r.a.connTo(r.b.id).carriers.sender.Count()
+	if admitted := r.b.connTo(r.a.id).carriers.receiver.Count(); dialed != want || admitted != want {
 		r.t.Fatalf("the sender has %d carriers and the receiver %d, want %d", dialed, admitted, want)
 	}
 }

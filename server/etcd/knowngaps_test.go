@@ -26,8 +26,8 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// These tests follow the advice of docs/reference/known-gaps.md, which names each in its entry. Each
-// also shows its fault, so it fails once that is mended and the entry is to go.
+// These tests follow the advice of docs/reference/known-gaps.md, which names each in its entry.
+// Each also shows its fault, so it fails once that is mended and the entry is to go.
 
 func TestAWatchThatIsCompactedInItsMoveGoesOnAfterARead(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {

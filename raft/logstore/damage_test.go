@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync/atomic"
 	"testing"
 
 	"flotilla/internal/testutil/testenv"
@@ -392,6 +394,68 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 			mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
 			if names, err := filepath.Glob(filepath.Join(dir, "*.bad")); len(names) != 0 {
 				t.Errorf("the group was dropped, and there is %v, %v", names, err)
+			}
+		})
+	}
+}
+
+// TestDamagedFilesStayUntilTheyAreLinked: while hard links fail, no file is removed, also after a
+// restart. Once they work, only the files from before the damage get one, and the log shrinks.
+func TestDamagedFilesStayUntilTheyAreLinked(t *testing.T) {
+	for _, ending := range []string{"links work again", "the group is dropped"} {
+		t.Run(ending, func(t *testing.T) {
+			var refuses atomic.Bool
+			dir := t.TempDir()
+			o := logstore.Options{Dir: dir, RotateBytes: 64 << 10}
+			o.RefuseLinksWhile(&refuses)
+			s := openStore(t, o)
+			mustCommit(t, s, newGroup(1), newGroup(2))
+			for i := range wire.Index(20) {
+				mustCommit(t, s, appendEntry(1, i+1, 5000))
+				s.Quiesce()
+			}
+
+			corrupt(t, dir, appendEntry(1, 10, 5000).Entries[0].Data)
+			refuses.Store(true)
+			if res, err := s.Scrub(t.Context(), unpaced); err != nil || res.Damaged[1] == nil {
+				t.Fatalf("%+v, %v", res, err)
+			}
+			first, lastDamaged := segmentFiles(t, dir)[0], s.ActivePath()
+
+			var last wire.Index
+			writeOtherGroup := func(when string) {
+				for range 20 {
+					u := appendEntry(2, last+1, 4000)
+					u.CompactTo = last
+					last++
+					mustCommit(t, s, u)
+					s.Quiesce()
+				}
+				if n := entriesIn(t, dir, 20); n != 19 {
+					t.Fatalf("%s, %d entries of 19 are left", when, n)
+				}
+			}
+			writeOtherGroup("without links")
+			must(t, s.Close())
+			s = openStore(t, o)
+			writeOtherGroup("after a restart")
+
+			wantLastLink := ""
+			if ending == "links work again" {
+				refuses.Store(false)
+				writeOtherGroup("with links")
+				wantLastLink = lastDamaged + ".bad"
+			} else {
+				mustCommit(t, s, wire.LogUpdate{Group: 1, Drop: true})
+				s.Quiesce()
+			}
+			if _, err := os.Stat(first); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("the first file is still part of the log: %v", err)
+			}
+			links, err := filepath.Glob(filepath.Join(dir, "*.db.bad"))
+			must(t, err)
+			if lastLink := slices.Max(append(links, "")); lastLink != wantLastLink {
+				t.Errorf("the links are %q, and should end with %q", links, wantLastLink)
 			}
 		})
 	}

@@ -3,6 +3,8 @@ package logstore
 import (
 	"os"
 	"path/filepath"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
@@ -74,3 +76,19 @@ func (s *Store) SwapMetaFile(f *os.File) (restore func()) {
 	a.boltFile = f
 	return func() { a.boltFile = was }
 }
+
+// linklessFiles makes no hard link while refuses is set.
+type linklessFiles struct {
+	osFiles
+	refuses *atomic.Bool
+}
+
+func (f linklessFiles) link(from, to string) error {
+	if f.refuses.Load() {
+		return &os.LinkError{Op: "link", Old: from, New: to, Err: syscall.ENOSPC}
+	}
+	return f.osFiles.link(from, to)
+}
+
+// RefuseLinksWhile makes hard links fail, as on a full disk, for as long as refuses is set.
+func (o *Options) RefuseLinksWhile(refuses *atomic.Bool) { o.files = linklessFiles{refuses: refuses} }

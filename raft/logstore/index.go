@@ -84,6 +84,9 @@ type group struct {
 	// openErr is set if the group was found damaged when the log was opened. The other fields are
 	// then meaningless.
 	openErr error
+	// quarantinedFrom is the first replayed segment whose state record has the group as
+	// quarantined, or 0 if there is none.
+	quarantinedFrom uint32
 	// scrubErr is set if Scrub, which verifies the segments while the log is open, has found that
 	// entries are lost. The group then refuses reads, but still accepts updates. As an exception to
 	// I3, it has no spans for the entries that it held when the damage was found.

@@ -57,10 +57,9 @@ type replay struct {
 
 	// leftovers lists the files that hold nothing of use. lastFileDamage is the damage that makes
 	// the last file so far unreadable, or nil if that file is readable.
-	leftovers        []string
-	lastFileDamage   *CorruptionError
-	newlyQuarantined bool // this replay has quarantined a group
-	report           func(Corrupted)
+	leftovers      []string
+	lastFileDamage *CorruptionError
+	report         func(Corrupted)
 	// unreadable lists the bbolt files that are too damaged to become segments.
 	unreadable []string
 	// borrowedStates lists the damaged state records for which the earlier segments have stood in.
@@ -292,6 +291,11 @@ func (r *replay) align(seg *segment, m *marker, records stateValues) {
 			})
 		}
 		g.reconcile(&rec, r.counts)
+		if g.openErr == nil {
+			g.quarantinedFrom = 0
+		} else if g.quarantinedFrom == 0 {
+			g.quarantinedFrom = seg.num
+		}
 		delete(r.suspects, id)
 	}
 
@@ -525,12 +529,23 @@ func (r *replay) quarantineUntrusted() {
 		g := r.groups[id]
 		if g.openErr == nil {
 			g.openErr = r.whyUntrusted(g)
-			r.newlyQuarantined = r.newlyQuarantined || g.openErr != nil
 		}
 		if g.openErr != nil {
 			g.drop(r.counts)
 		}
 	}
+}
+
+// segmentsOfQuarantined returns the segments that may hold entries of a quarantined group, which
+// are those that began before its quarantine. It is for use after quarantineUntrusted.
+func (r *replay) segmentsOfQuarantined() []*segment {
+	var end uint32
+	for _, g := range r.groups {
+		if g.openErr != nil {
+			end = max(end, cmp.Or(g.quarantinedFrom, math.MaxUint32))
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(r.segments), func(seg *segment) bool { return seg.num >= end })
 }
 
 // isWhole reports whether the damage, if there was any, has cost no group anything, and will not

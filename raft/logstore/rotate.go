@@ -295,6 +295,12 @@ func cutToLength(path string, size int64) error {
 // stops at the first segment that is still needed. So the remaining segments have no gap, and a
 // restart can replay them in order.
 func (s *Store) unlinkUnneeded() int {
+	// A quarantined group's entries do not count as live, so only links preserve them. The failure
+	// was reported when it first occurred.
+	if s.makeAwaitedLinks() != nil {
+		return 0
+	}
+
 	w := &s.writer
 	n := 0
 	// w.counts gives the number of runs of live entries in each segment, so 0 means that the

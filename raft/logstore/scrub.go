@@ -306,11 +306,6 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 
 	s.writing.Lock() // guards changes to the index
 	defer s.writing.Unlock()
-	if !s.isClosed() {
-		// Keep hard links to the files, for a manual recovery.
-		s.linkDamagedFiles(s.writer.oldestFirst)
-	}
-
 	s.mu.Lock()
 	for _, l := range lost {
 		g := l.group
@@ -327,6 +322,10 @@ func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	}
 
 	s.mu.Unlock()
+	if len(out) > 0 && !s.isClosed() {
+		// Keep hard links to the files, for a manual recovery. No commit can have removed one yet.
+		s.linkDamagedFiles(s.writer.oldestFirst)
+	}
 	for id, err := range out {
 		s.opts.Events(Quarantined{Group: id, Err: err})
 	}

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,26 +14,45 @@ import (
 // manual recovery, as a hard link with the suffix ".bad", which outlives the removal. The links are
 // removed once the logs of all quarantined groups have been dropped. The log of a last replica is
 // never dropped, so its files stay.
+//
+// A link can fail, as on a full disk. Until all links are durable, the store removes no segment,
+// and tries again with each commit. That costs no space at first, since a link would keep the file
+// too. But if links never work, the log grows until the quarantined groups are dropped.
 
 // linkDamagedFiles sets aside the file of each of segments and each unreadable file, with their
 // journals.
 func (s *Store) linkDamagedFiles(segments []*segment) {
-	s.writer.hasDamagedLinks = true
-	paths := slices.Clone(s.writer.unreadable)
+	w := &s.writer
+	w.hasDamagedLinks = true
+	w.awaitingLinks = append(w.awaitingLinks, w.unreadable...)
 	for _, seg := range segments {
-		paths = append(paths, seg.path)
+		w.awaitingLinks = append(w.awaitingLinks, seg.path)
 	}
-	var errs []error
-	for _, path := range paths {
-		errs = append(errs, s.opts.files.link(path, path+badSuffix))
-		err := s.opts.files.link(journalPath(path), journalPath(path)+badSuffix)
-		if !errors.Is(err, os.ErrNotExist) {
-			errs = append(errs, err)
-		}
-	}
-	if err := errors.Join(append(errs, s.opts.files.syncDir(s.opts.Dir))...); err != nil {
+	if err := s.makeAwaitedLinks(); err != nil {
+		err = fmt.Errorf("%w; the log removes no old file until that works", err)
 		s.opts.Events(HousekeepingFailed{What: "set damaged files aside", Err: err})
 	}
+}
+
+// makeAwaitedLinks durably links the files in s.writer.awaitingLinks, if there are any. It begins
+// with the newest, because a recovery takes no file that is newer than all links.
+func (s *Store) makeAwaitedLinks() error {
+	w := &s.writer
+	if len(w.awaitingLinks) == 0 {
+		return nil
+	}
+	for _, boltFile := range slices.Backward(w.awaitingLinks) {
+		for _, path := range []string{boltFile, journalPath(boltFile)} {
+			if err := s.opts.files.link(path, path+badSuffix); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return err
+			}
+		}
+	}
+	if err := s.opts.files.syncDir(s.opts.Dir); err != nil {
+		return err
+	}
+	w.awaitingLinks = nil
+	return nil
 }
 
 // removeDamagedLinks removes the links and the unreadable files, if no group is quarantined. Every
@@ -48,6 +68,7 @@ func (s *Store) removeDamagedLinks() {
 	}
 
 	s.writer.hasDamagedLinks = false
+	s.writer.awaitingLinks = nil
 	names, err := s.opts.files.list(s.opts.Dir)
 	var paths []string
 	for _, name := range names {

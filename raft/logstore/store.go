@@ -147,7 +147,9 @@ type writer struct {
 	hasDamagedLinks bool // hard links may still preserve damaged files
 	// unreadable lists the bbolt files that are no segments. They are removed with those links.
 	unreadable []string
-	lowSpace   bool // entries are being refused for lack of space
+	// awaitingLinks lists the bbolt files that may still lack such a link, the oldest first.
+	awaitingLinks []string
+	lowSpace      bool // entries are being refused for lack of space
 	// reclaiming says that Reclaim wants the oldest file removed, however many of its entries
 	// are live.
 	reclaiming bool
@@ -238,14 +240,8 @@ func (s *Store) load() error {
 	s.commits.Store(s.writer.nextSeq - 1)
 	// When damage quarantines a group, hard links preserve the log's files until no group is
 	// quarantined any more. An earlier process may have made such links, so removeDamagedLinks must
-	// look for them.
-	s.writer.hasDamagedLinks = true
-	if r.newlyQuarantined {
-		s.linkDamagedFiles(r.segments)
-	} else if len(r.unreadable) > 0 {
-		s.linkDamagedFiles(nil)
-	}
-
+	// look for them. It may also have failed to make them.
+	s.linkDamagedFiles(r.segmentsOfQuarantined())
 	s.removeDamagedLinks()
 	s.chooseDrain()
 	s.emitOpened(r)

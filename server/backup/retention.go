@@ -246,8 +246,11 @@ func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
 		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
 		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
 		precedesDeletion := p.Revision != later.Revision
-		deletedKeptUntil := later.Last + keep + markDelay
-		previousKeptUntil := next.Last + keep + markDelay
+		// The first snapshot that reflects a deletion dates it. If p is the last one before, that
+		// is next, whatever its Revision. No later snapshot may date it: those expire, and each
+		// would pass the date on to a still later one.
+		deletedKeptUntil := next.Last + keep + markDelay
+		previousKeptUntil := p.Last + keep + markDelay
 		switch {
 		case precedesDeletion && deletedKeptUntil > now:
 			// The deleted keyspace may still be in the backup.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -24,12 +25,42 @@ func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 				Extent: records.Extent{Kind: records.KindSnapshot, To: wire.Index(i), Revision: i, Last: i * step},
 			})
 		}
-		// The half that is younger stays, and so does the last catalog before it with its
-		// predecessor.
+		// The half that is younger stays, and so does the last catalog before it.
 		expired, _ := l.expired(false, catalogs*step-1, keep.Milliseconds())
-		if len(expired) != catalogs/2-2 {
+		if len(expired) != catalogs/2-1 {
 			t.Errorf("with a retention of %v, %d of %d catalogs go; want those older than %v",
 				keep, len(expired), catalogs, kept)
+		}
+	}
+}
+
+// After one deletion the catalog goes on changing. The catalogs around the deletion stay for as
+// long as the deleted keyspace may, and no longer. The mark in a name may be one catalog late.
+func TestCatalogsOfTheLastDeletionExpire(t *testing.T) {
+	const hour, keep = dayMillis / 24, 3 * dayMillis
+	const lastWithKeyspace = 5
+	for _, firstMarked := range []int64{lastWithKeyspace + 1, lastWithKeyspace + 2} {
+		var history keyspaceHistory
+		for hours := range int64(10 * 24) {
+			now := hours * hour
+			e := records.Extent{Kind: records.KindSnapshot, To: wire.Index(hours), Last: now}
+			if hours >= firstMarked {
+				e.Revision = 1
+			}
+			history.pieces = append(history.pieces, piece{Extent: e})
+			if hours < firstMarked {
+				continue // The first pass of the retention comes after the deletion.
+			}
+			expired, _ := history.expired(false, now, keep)
+			history.pieces = slices.DeleteFunc(history.pieces, func(p piece) bool {
+				return slices.ContainsFunc(expired, func(x piece) bool { return x.To == p.To })
+			})
+
+			isKept := slices.ContainsFunc(history.pieces, func(p piece) bool { return p.To == lastWithKeyspace })
+			if want := now < (lastWithKeyspace+1)*hour+keep+dayMillis; isKept != want {
+				t.Fatalf("with the mark from catalog %d on, after %d hours the keyspace's last catalog is kept: %v",
+					firstMarked, hours, isKept)
+			}
 		}
 	}
 }

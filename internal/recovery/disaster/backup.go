@@ -54,6 +54,8 @@ type Bucket struct {
 	deleted map[string]bool
 	// interrupted has the groups whose last restore may succeed if it is repeated (see repeat.go).
 	interrupted map[wire.GroupID]bool
+	// unrepeated says why Restrict has failed, and what to do about it, by lostChange.keyspace.
+	unrepeated map[string]string
 	// hasLostChanges is set if the backup has changes that a recovery of group 0 has lost. Finish,
 	// the last step of a recovery, then has to report them.
 	hasLostChanges bool
@@ -77,6 +79,7 @@ func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 		readers:     map[string]*backup.Reader{},
 		deleted:     map[string]bool{},
 		interrupted: map[wire.GroupID]bool{},
+		unrepeated:  map[string]string{},
 	}
 }
 
@@ -233,6 +236,7 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 // other groups, which have no keyspace name and belong to the key-value store kv, are restored by
 // a node.
 func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
+	b.holdBackUnrestricted(groups)
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
 		if err == nil {

@@ -331,6 +331,55 @@ func TestAFailureOfThePlanIsNotReportedAfterASuccess(t *testing.T) {
 	})
 }
 
+// failingRestrictions is a backup that cannot be read just when its restrictions are repeated.
+type failingRestrictions struct{ *disaster.Bucket }
+
+func (b failingRestrictions) Restrict(ctx context.Context) ([]string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	cancel()
+	return b.Bucket.Restrict(ctx)
+}
+
+func TestNoKeyspaceIsRestoredWithoutItsRestrictions(t *testing.T) {
+	openBoth := func(c *lagging) {
+		c.SetOpen("shop", true)
+		c.SetOpen("default", true)
+	}
+	simulateLagging(t, catalog.Backup{}, openBoth, func(t *testing.T, c *lagging) {
+		testenv.Must(t, c.admin.SetKeyspaceOpen(t.Context(), "shop", false))
+		testenv.Must(t, c.admin.SetKeyspaceOpen(t.Context(), "default", false))
+		c.put(2, "shop", "secret")
+		c.loseOthers()
+		row := func(name string) catalog.Group {
+			view := c.Node(1).Host.View()
+			id, _ := view.Keyspace(name)
+			g, _ := view.FindGroup(id)
+			return g
+		}
+		before := row("shop")
+
+		b := disaster.NewBackup(c.admin, disaster.BackupOptions{Source: backup.Source{TempDir: t.TempDir()}})
+		defer b.Close()
+		q := disaster.Request{Gone: []flotilla.NodeID{2, 3}, Backup: failingRestrictions{b}}
+		_, err := disaster.Recover(t.Context(), c.admin, q)
+		incomplete, ok := errors.AsType[*disaster.IncompleteError](err)
+		if !ok || len(incomplete.Groups) != 1 || !strings.Contains(err.Error(), "repeat the command") {
+			t.Errorf("the recovery ends with %v", err)
+		}
+		if after := row("shop"); after.ID != before.ID {
+			t.Fatalf("shop is restored, with the access %+v", after.Access)
+		}
+		c.expect("default", "early")
+
+		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
+		testenv.Must(t, err)
+		c.expect("shop", "early", "secret")
+		if row("shop").Access.Open || row("default").Access.Open {
+			t.Error("a keyspace is still open")
+		}
+	})
+}
+
 func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	testenv.Must(t, err)

@@ -1,6 +1,7 @@
 package disaster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,10 +42,15 @@ import (
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
+	// keyspace is the only keyspace that repeat changes, or wholeCluster.
+	keyspace string
 	// kept is the keyspace that expires in the cluster's catalog and stays for good in the
 	// backup's, if that is the change.
 	kept wire.GroupID
 }
+
+// wholeCluster stands in the place of a keyspace's name for what may concern any keyspace.
+const wholeCluster = ""
 
 // review asks a node what the backup has that recoveries of group 0 have lost, or would lose. The
 // node must list the bucket for that. review asks again for as long as the node's count of listed
@@ -211,7 +217,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 // because g may be removed within seconds of its recovery, before the operator could do that.
 func (b *Bucket) lostKeeping(live *catalog.View, g *catalog.Group) lostChange {
 	name := g.Name
-	lost := lostChange{what: "the end of the expiry of keyspace " + name, kept: g.ID}
+	lost := lostChange{what: "the end of the expiry of keyspace " + name, keyspace: name, kept: g.ID}
 	if live.Level() < level.Version08 {
 		lost.what += fmt.Sprintf("; `flotilla keyspace resume %s` keeps it", name)
 		return lost
@@ -246,7 +252,7 @@ func lostClusterSettings(live *catalog.Group, saved catalog.Group) (changes []lo
 // lostAccessChanges returns the differences in who may use the keyspace name.
 func (b *Bucket) lostAccessChanges(name string, live, later catalog.Access) (changes []lostChange) {
 	for _, c := range certauth.CompareAccess(live, later) {
-		lost := lostChange{what: describeChange(c) + " keyspace " + name}
+		lost := lostChange{what: describeChange(c) + " keyspace " + name, keyspace: name}
 		if c.Effect == certauth.Restricts {
 			lost.repeat = func(ctx context.Context) error { return b.repeatRestriction(ctx, name, c) }
 		}
@@ -327,19 +333,47 @@ func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 
 // Restrict implements Backup. It repeats the lost changes that keep clients out or keep a keyspace,
 // and returns a note for each lost change. If one cannot be repeated, it goes on with the others
-// and returns the error.
+// and returns the error. Restore then leaves out the keyspaces that the change may concern.
 func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
-	changes, failures := b.findLostChanges(ctx)
+	clear(b.unrepeated)
+	changes, findErr := b.findLostChanges(ctx)
+	if findErr != nil {
+		b.unrepeated[wholeCluster] = findErr.Error()
+	}
+	notes, repeatErr := b.repeatChanges(ctx, changes)
+	return notes, errors.Join(findErr, repeatErr)
+}
+
+// repeatChanges repeats those of the changes that are to be repeated, and adds each failure to
+// b.unrepeated. It returns a note for each other change.
+func (b *Bucket) repeatChanges(ctx context.Context, changes []lostChange) (notes []string, failures error) {
 	for _, c := range changes {
 		if c.repeat != nil {
 			if err := b.call(ctx, c.repeat); err != nil {
 				failures = errors.Join(failures, fmt.Errorf("repeat %s: %w", c.what, err))
+				b.unrepeated[c.keyspace] = fmt.Sprintf("%s could not be repeated: %.400v; repeat the command", c.what, err)
 				continue
 			}
 		}
 		notes = append(notes, c.note())
 	}
 	return notes, failures
+}
+
+// holdBackUnrestricted gives a Problem to each keyspace among groups that may lack a restriction.
+// A restored keyspace gets the access that its name has in the cluster. So it would show the
+// backup's later writes to clients that were shut out before those were made.
+//
+// A keyspace that is recovered in place is not held back. The survivors serve its data already, and
+// an operator who lacks the backup's key could get it back only by giving up the backup's writes.
+func (b *Bucket) holdBackUnrestricted(groups []*ops.GroupRecovery) {
+	for _, g := range groups {
+		why := cmp.Or(b.unrepeated[g.Keyspace], b.unrepeated[wholeCluster])
+		if g.Keyspace != "" && why != "" {
+			g.Problem = fmt.Sprintf("%s, but restoring it now could admit clients that were shut out: %s",
+				g.Backup.Describe(), why)
+		}
+	}
 }
 
 // LostKeyspaces implements Backup.

@@ -3,10 +3,15 @@
 package disaster
 
 import (
+	"context"
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
 )
 
 func TestLostSettingAsideIsReported(t *testing.T) {
@@ -27,6 +32,35 @@ func TestLostSettingAsideIsReported(t *testing.T) {
 		changes := new(Bucket).lostGroupChanges(viewOf(c.live), viewOf(c.later))
 		if len(changes) != 1 || !strings.HasPrefix(changes[0].what, want) {
 			t.Errorf("the changes are %v, want %s", changes, want)
+		}
+	}
+}
+
+func TestAFailedRestrictionHoldsBackOnlyWhatItConcerns(t *testing.T) {
+	suspension := NewBackup(nil, BackupOptions{}).lostAccessChanges("a", catalog.Access{}, catalog.Access{Suspended: true})
+	for _, c := range []struct {
+		change lostChange
+		want   []wire.GroupID
+	}{
+		{suspension[0], []wire.GroupID{1}},
+		{lostChange{what: "a revocation"}, []wire.GroupID{1, 2}},
+	} {
+		b := NewBackup(nil, BackupOptions{})
+		c.change.repeat = func(context.Context) error { return errors.New("refused") }
+		if _, err := b.repeatChanges(t.Context(), []lostChange{c.change}); err == nil {
+			t.Errorf("%s has not failed", c.change.what)
+		}
+
+		groups := []*ops.GroupRecovery{{Group: 1, Keyspace: "a"}, {Group: 2, Keyspace: "b"}, {Group: 3}}
+		b.holdBackUnrestricted(groups)
+		var held []wire.GroupID
+		for _, g := range groups {
+			if strings.Contains(g.Problem, c.change.what) {
+				held = append(held, g.Group)
+			}
+		}
+		if !slices.Equal(held, c.want) {
+			t.Errorf("%s holds back the groups %v, want %v", c.change.what, held, c.want)
 		}
 	}
 }

@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // siteWithProd describes a cluster whose only keyspace is prod.
@@ -128,6 +130,28 @@ func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
 	got = compareThrough(oldURL, there)
 	if len(got.needLink) > 0 || got.problems.names[bothFollow] == nil {
 		t.Errorf("a follower: %q get new URLs, and the findings are %+v", got.needLink, got.problems.findings())
+	}
+}
+
+func TestAKeyspaceThatNeitherSiteServesIsAFault(t *testing.T) {
+	follower := ops.Tenant{Known: true, Link: linkwire.Link{
+		State:     linkwire.Following,
+		Source:    linkwire.Source{Endpoints: []string{"https://a:2379/keyspace/prod"}},
+		ClusterID: 7,
+	}.Append(nil)}
+	for name, c := range map[string]struct {
+		atBothSites ops.Tenant
+		verdict     string
+	}{
+		"both follow":      {follower, protocol.Degraded},
+		"both are fenced":  {ops.Tenant{Known: true, Fenced: true}, protocol.Degraded},
+		"both take writes": {ops.Tenant{Known: true}, protocol.Healthy},
+	} {
+		here, there := siteWithProd(9, c.atBothSites), siteWithProd(5, c.atBothSites)
+		found := compare(declarationOf("a"), here, there, func(string) bool { return true }).problems.findings()
+		if len(found) != 1 || found[0].Code != "standby_conflict" || survey.Verdict(found) != c.verdict {
+			t.Errorf("%s: the findings are %+v, and should make the verdict %s", name, found, c.verdict)
+		}
 	}
 }
 

@@ -31,6 +31,10 @@ type cause struct {
 const setAsideOrExcept = "run `flotilla keyspace set-aside {keyspace}` here, which keeps its data under another name, " +
 	"after which that of the source is copied; or list it under `except` in the declaration"
 
+// neitherTakesWrites makes a conflict a fault. Each cluster by itself counts such a keyspace as one
+// that the other serves, so nothing else in the status would show that it is down.
+const neitherTakesWrites = true
+
 var (
 	// These are the fixed causes. StandbyConflict means that the two clusters disagree about a
 	// keyspace. StandbyOrphan means that a copy has no keyspace at the source any more.
@@ -58,12 +62,12 @@ var (
 			"if it never will, run `flotilla keyspace set-aside {keyspace}` here"),
 	}
 	bothFollow = cause{
-		findings.StandbyConflict,
+		findings.StandbyConflict.FaultIf(neitherTakesWrites),
 		phrase.Words("it is a follower at both clusters, so neither takes writes"),
 		phrase.Next("both_follow", "run `flotilla keyspace switch {keyspace} --source-lost` at the cluster with the higher revision"),
 	}
 	bothFenced = cause{
-		findings.StandbyConflict,
+		findings.StandbyConflict.FaultIf(neitherTakesWrites),
 		phrase.Words("it is fenced at both clusters, so neither takes writes"),
 		phrase.Next("both_fenced", "unless a third cluster has taken over, run `etcdctl alarm disarm` at the one with the higher revision"),
 	}

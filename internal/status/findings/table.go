@@ -161,7 +161,9 @@ var (
 	SourceReplaced    = warning("source_replaced")
 	SourceUnfenced    = warning("source_unfenced")
 	StandbyIncomplete = warning("standby_incomplete", "FlotillaStandbyUnmet")
-	StandbyConflict   = warning("standby_conflict")
+	// StandbyConflict is a fault if neither site takes a keyspace's writes. It stands here because
+	// it is not urgent otherwise.
+	StandbyConflict = faultOrWarning("standby_conflict")
 	// StandbyOrphan means that a standby still has the copy of a keyspace that its source no longer
 	// has.
 	StandbyOrphan = warning("standby_orphan")

@@ -5,7 +5,9 @@ import (
 	"syscall"
 )
 
-// checkBuffers emits an event if the system grants a smaller UDP buffer than QUIC asked for.
+// checkBuffers emits an event if the system grants a smaller UDP buffer than QUIC asked for. A
+// small receive buffer drops packets. A small send buffer delays them: all peers share the socket,
+// and the packets to a dead peer on the same LAN stay in that buffer while they wait for ARP.
 func (t *Transport) checkBuffers() {
 	sock, ok := t.cfg.Conn.(interface {
 		SyscallConn() (syscall.RawConn, error)
@@ -19,11 +21,12 @@ func (t *Transport) checkBuffers() {
 		return
 	}
 
-	granted := receiveBuffer(raw)
-	t.receiveBuffer.Store(int64(granted))
-	if granted > 0 && granted < enoughBuffer {
+	receive, send := bufferSizes(raw)
+	t.receiveBuffer.Store(int64(receive))
+	if smaller := min(receive, send); smaller > 0 && smaller < enoughBuffer {
 		t.emit(Event{Kind: EventSmallBuffer, Peer: t.cfg.Self, Addr: t.Addr().String(), Err: fmt.Errorf(
-			"the kernel allows %d bytes, and QUIC wants %d; to raise the limit, run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%d",
-			granted, wantBuffer, wantBuffer, wantBuffer)})
+			"the kernel allows %d bytes for receiving and %d for sending, and QUIC wants %d; "+
+				"to raise the limit, run sysctl -w net.core.rmem_max=%[3]d net.core.wmem_max=%[3]d",
+			receive, send, wantBuffer)})
 	}
 }

@@ -4,5 +4,5 @@ package quictransport
 
 import "syscall"
 
-// receiveBuffer returns 0: there is no portable way to ask.
-func receiveBuffer(syscall.RawConn) int { return 0 }
+// bufferSizes returns zeros: there is no portable way to ask.
+func bufferSizes(syscall.RawConn) (receive, send int) { return 0, 0 }

@@ -7,11 +7,15 @@ import (
 	"syscall"
 )
 
-// receiveBuffer returns the size of a socket's receive buffer in bytes, 0 when it is unknown.
-func receiveBuffer(raw syscall.RawConn) int {
+// bufferSizes returns the sizes of a socket's buffers in bytes, 0 for one that is unknown.
+func bufferSizes(raw syscall.RawConn) (receive, send int) {
+	return bufferSize(raw, syscall.SO_RCVBUF), bufferSize(raw, syscall.SO_SNDBUF)
+}
+
+func bufferSize(raw syscall.RawConn, option int) int {
 	size := 0
 	err := raw.Control(func(fd uintptr) {
-		if n, err := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_RCVBUF); err == nil {
+		if n, err := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, option); err == nil {
 			size = n
 		}
 	})
@@ -19,7 +23,7 @@ func receiveBuffer(raw syscall.RawConn) int {
 		return 0
 	}
 	if runtime.GOOS == "linux" {
-		return size / 2 // Linux reports twice what was set and what rmem_max counts; see socket(7)
+		return size / 2 // Linux reports twice what was set and what its limits count; see socket(7)
 	}
 	return size
 }

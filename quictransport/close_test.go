@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -162,14 +163,19 @@ func TestSmallBufferIsReported(t *testing.T) {
 	w := realNetwork(t)
 	var mu sync.Mutex
 	var reported []Event
+	var socket syscall.Conn
 	n := w.node(1, func(c *Config) {
+		socket = c.Conn.(syscall.Conn)
 		c.Events = func(e Event) {
 			mu.Lock()
 			defer mu.Unlock()
 			reported = append(reported, e)
 		}
 	})
-	granted := n.Stats().ReceiveBuffer
+	raw, err := socket.SyscallConn()
+	must(t, err)
+	_, send := bufferSizes(raw)
+	granted := min(n.Stats().ReceiveBuffer, send)
 	testenv.Require(t, granted != 0, "a system that reports the sizes of its socket buffers")
 	mu.Lock()
 	defer mu.Unlock()

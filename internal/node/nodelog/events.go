@@ -15,7 +15,7 @@ import (
 )
 
 // SmallBufferMessage is the message of the warning that the system grants small UDP buffers.
-const SmallBufferMessage = "the UDP receive buffer is too small, which can lower throughput"
+const SmallBufferMessage = "the UDP receive buffer or send buffer is too small, which can lower throughput"
 
 // Level returns the level of an event of the log store, the engine, the courier, the steward or
 // the scrub.

@@ -74,7 +74,11 @@ func (h *Host) resumeSetAside(context.Context) error {
 
 // startEmpty acts on Config.StartEmpty. The label is stored after the files have moved, and before
 // the node makes new ones. So a crash neither skips the request nor repeats it on new data.
-func (h *Host) startEmpty(context.Context) error {
+//
+// The node asks nobody, and is often meant to give up a directory that is intact. So it cannot
+// tell such a directory from a good volume that is mounted while the label is still set. Neither
+// can it tell a removed node's directory from that of a peer which has never seen this node run.
+func (h *Host) startEmpty(ctx context.Context) error {
 	dir, label := h.cfg.Dir, h.cfg.StartEmpty
 	if label == "" {
 		return nil
@@ -103,6 +107,13 @@ func (h *Host) startEmpty(context.Context) error {
 				h.cfg.NodeID, dir, view.Identity.NodeID),
 			Next: "nothing was moved: remove start-empty, and give each node its own volume or data directory",
 		}
+	case errors.Is(err, catalog.ErrInUse):
+		return err
+	}
+	// A node that could not start afterwards moves nothing. That also spares a swapped volume whose
+	// catalog has not given it away, if it has the peer's certificate.
+	if err := h.checkSettingsOfFirstStart(ctx); err != nil {
+		return fmt.Errorf("%w; nothing was moved", err)
 	}
 	if err := h.giveUpDirectory(aside.Requested); err != nil {
 		return err

@@ -57,6 +57,12 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // not a first start, or an error that the next steps report
 	}
+	return h.checkSettingsOfFirstStart(ctx)
+}
+
+// checkSettingsOfFirstStart checks that the Config, the certificate and the socket would do for a
+// first start. It does not look at the node's data.
+func (h *Host) checkSettingsOfFirstStart(ctx context.Context) error {
 	if err := h.identify(ctx, &catalog.View{}); err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/internal/replica/aside"
+	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 )
@@ -163,6 +164,28 @@ func TestStartEmptyMovesNothingThatItCannotReplace(t *testing.T) {
 		second.NodeID, second.Join = 2, []string{c.addrs[1]}
 		if _, err := flotilla.Open(t.Context(), second); !errors.As(err, new(*flotilla.UnsafeError)) {
 			t.Errorf("on the volume of another node: %v", err)
+		}
+		c.wantFolders()
+	})
+}
+
+// The catalog of a swapped volume may not tell whose it is. The node could not start with that
+// volume's certificate anyway, and finds that out before it moves anything.
+func TestStartEmptySparesAVolumeWithAPeersCertificate(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		add(t, c.hosts[3], 1, 5)
+		c.closeAll()
+		bundle, err := c.ca.IssueNode("test", 3, nil, pki.NodeValidity)
+		check(t, err)
+		check(t, bundle.WriteDir(filepath.Join(c.dirOf(3), "tls")))
+		check(t, os.WriteFile(filepath.Join(c.dirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
+
+		cfg := c.config(2)
+		cfg.Dir, cfg.TLS, cfg.StartEmpty = c.dirOf(3), nil, "monday"
+		_, err = flotilla.Open(t.Context(), cfg)
+		if err == nil || !strings.Contains(err.Error(), pki.NodeName("test", 3).String()) {
+			t.Errorf("node 2 opens the volume of node 3 with %v", err)
 		}
 		c.wantFolders()
 	})

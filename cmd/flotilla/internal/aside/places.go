@@ -102,7 +102,7 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 		if backup.IsZero() {
 			break
 		}
-		p.add(s.Name, "the backup keeps the data of %s until its retention ends, or until `%s`", s.Name, s.Purge())
+		p.add(s.Name, "whatever the backup has of %s stays until its retention ends, or until `%s`", s.Name, s.Purge())
 		if isEncrypted && s.Owner != 0 && s.Name == s.OwnName {
 			p.add(s.Name, "that purge leaves what %s had before a restore in place: "+
 				"to remove that too, give --tenant %016x and --identity in place of --group", s.Name, s.Owner)

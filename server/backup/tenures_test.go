@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/quictransport/pki"
@@ -86,6 +87,33 @@ func TestDeletedKeyspaceTakesItsPolicyToANewPlace(t *testing.T) {
 		c.wait(2 * shipInterval)
 		c.expectKept(g, false)
 		c.expectTrust(g, ca)
+	})
+}
+
+func TestStatusSaysHowToKeepAKeyspaceWhoseDeletionWaits(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		expectAdvice := func(want string) {
+			t.Helper()
+			found := c.nodes[1].node.Findings()
+			advises := func(f protocol.Finding) bool { return f.Code == "replaced_kept" && strings.Contains(f.Next, want) }
+			if !slices.ContainsFunc(found, advises) {
+				t.Errorf("no advice has %q: %+v", want, found)
+			}
+		}
+		g, _ := c.writeInOutage()
+		keptAs := fmt.Sprint("a-deleted-", g)
+		c.delete("a")
+		c.killAll()
+		c.start(1)
+		c.wait(30 * time.Second)
+		expectAdvice("unless you run `flotilla keyspace set-aside " + keptAs + "`")
+
+		c.killAll()
+		c.startAll()
+		c.setAside(keptAs)
+		c.setBucketUp(true)
+		c.wait(6 * shipInterval)
+		expectAdvice("stays until you delete it")
 	})
 }
 

@@ -85,7 +85,8 @@ func TestASealThatCannotBeLiftedIsAFinding(t *testing.T) {
 		heal := c.Isolate(3)
 		wantError(t, resume(), nil)
 		isReported := func() bool {
-			return slices.ContainsFunc(c.Node(3).Keyspaces.Findings(), func(f protocol.Finding) bool { return f.Code == "keyspace_sealed" })
+			isSealOfA := func(f protocol.Finding) bool { return f.Code == "keyspace_sealed" && f.Facts.Target == "a" }
+			return slices.ContainsFunc(c.Node(3).Keyspaces.Findings(), isSealOfA)
 		}
 
 		time.Sleep(5 * time.Second)

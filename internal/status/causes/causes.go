@@ -120,12 +120,7 @@ func Of(st *protocol.Status) Overview {
 	// Subtract from the available ones those that have an obstacle to serving, unless they merely
 	// follow a source, or the obstacle lasts only seconds (Brief), and those that fail at some
 	// node.
-	failsSomewhere := map[wire.GroupID]bool{}
-	for _, groups := range reported.CutOffFromLeaders(st) {
-		for _, id := range groups {
-			failsSomewhere[id] = true
-		}
-	}
+	failsSomewhere := failingAtSomeNode(st)
 	for _, k := range st.Keyspaces {
 		switch obstacle := serving.Check(k); {
 		case f.setAside[k.Group]:
@@ -139,6 +134,30 @@ func Of(st *protocol.Status) Overview {
 		o.KeyspacesAvailable = 0
 	}
 	return o
+}
+
+// failingAtSomeNode returns the groups whose writes fail at some node, whatever their state says.
+// That node has no way to their leader, or waits behind their seal.
+func failingAtSomeNode(st *protocol.Status) map[wire.GroupID]bool {
+	failing := map[wire.GroupID]bool{}
+	for _, groups := range reported.CutOffFromLeaders(st) {
+		for _, id := range groups {
+			failing[id] = true
+		}
+	}
+
+	var sealed []string
+	for _, f := range st.Findings {
+		if f.Code == findings.KeyspaceSealed.Code {
+			sealed = append(sealed, strings.Fields(f.Facts.Target)...)
+		}
+	}
+	for _, k := range st.Keyspaces {
+		if slices.Contains(sealed, k.Name) {
+			failing[k.Group] = true
+		}
+	}
+	return failing
 }
 
 // urgency maps a level to a number that is lower for a worse level. An unknown level counts as a

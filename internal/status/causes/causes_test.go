@@ -210,6 +210,20 @@ func TestKeyspaceThatFailsAtOneNodeIsNotAvailable(t *testing.T) {
 	}
 }
 
+func TestSealedKeyspaceIsNotAvailable(t *testing.T) {
+	st := &protocol.Status{Findings: []protocol.Finding{
+		emit.Finding(findings.KeyspaceSealed, phrase.Words("sealed"), phrase.Next("wait", "wait", "a", "b")),
+	}}
+	for i, name := range []string{"a", "b", "c"} {
+		k := protocol.KeyspaceStatus{Name: name, Group: wire.GroupID(i + 1), State: protocol.GroupOK, Measured: true}
+		st.Keyspaces = append(st.Keyspaces, k)
+	}
+	st.KeyspaceTotals.Count = 3
+	if got := Of(st).KeyspacesAvailable; got != 1 {
+		t.Errorf("%d keyspaces are available, want 1", got)
+	}
+}
+
 func TestSharedStepNamesAllItsTargets(t *testing.T) {
 	tenants := func(n int) (found []protocol.Finding) {
 		for i := range n {

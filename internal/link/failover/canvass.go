@@ -143,13 +143,13 @@ func (seen sightings) amend(r *ops.Switchover, urls []string, q ops.SwitchReques
 
 	found := fmt.Sprintf("the source answers this machine at %s", strings.Join(ports, " and "))
 	precaution := "stop it, or keep all clients away from it"
-	remedy := "repair the network and switch without --source-lost, which loses nothing, or stop the source first. " +
+	remedy := "repair that and switch without --source-lost, which loses nothing, or stop the source first. " +
 		"If you know that no client can write there, or that this is another server, add --ignore-writers"
 	// Only a link that came with a restored cluster has this check. A drill must leave the source
 	// alone.
 	if slices.ContainsFunc(r.Checks, func(c ops.Check) bool { return c.Name == "inherited" }) {
 		precaution = "unless this is a drill, " + precaution
-		remedy = "in a drill, add --ignore-writers. At the real standby, repair the network"
+		remedy = "in a drill, add --ignore-writers. At the real standby, repair that"
 	}
 	if q.IgnoreWriters {
 		if note := found + ": " + precaution; !slices.Contains(r.Notes, note) {
@@ -161,7 +161,9 @@ func (seen sightings) amend(r *ops.Switchover, urls []string, q ops.SwitchReques
 		return
 	}
 
-	detail := found + ", and may only be cut off from this cluster: " + remedy
+	// The voters cannot tell a source that waits behind its seal from one that is out of reach.
+	const causes = "may only be cut off from this cluster, or wait for its group 0 with the finding keyspace_sealed"
+	detail := found + ", and " + causes + ": " + remedy
 	failed := ops.Check{Name: "source", Verdict: "failed", Detail: detail}
 	if i >= 0 {
 		r.Checks[i] = failed

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"strings"
 	"testing"
 
 	"flotilla/internal/admin/ops"
@@ -23,6 +24,16 @@ func TestTheVotersWordStandsWhereTheyHaveHeardTheSource(t *testing.T) {
 		sightings{siteA: {Port: siteA, Served: c.served}}.amend(&r, []string{siteA}, lost)
 		if refused := r.Failure() != nil; refused != c.refused {
 			t.Errorf("%+v: got %+v", c, r.Checks)
+		}
+	}
+}
+
+func TestARefusalNamesBothCausesOfASilentSource(t *testing.T) {
+	var r ops.Switchover
+	sightings{siteA: {Port: siteA}}.amend(&r, []string{siteA}, lost)
+	for _, want := range []string{"cut off", "keyspace_sealed", "--ignore-writers"} {
+		if len(r.Checks) != 1 || !strings.Contains(r.Checks[0].Detail, want) {
+			t.Errorf("the checks lack %q: %+v", want, r.Checks)
 		}
 	}
 }

@@ -531,7 +531,9 @@ func (x *restorer) fromFile(path string) error {
 		}
 		if g.Group == id {
 			x.options.State = true
-			return x.send(g, int64(g.BodyLength), "its state of "+saved.Manifest().Saved.Format(time.RFC3339))
+			// The state may be older than the file, as when that was saved from a folder.
+			written := saved.Manifest().Saved.Format(time.RFC3339)
+			return x.send(g, int64(g.BodyLength), "its state in the file that was written at "+written)
 		}
 	}
 }

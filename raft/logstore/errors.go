@@ -40,7 +40,7 @@ type CorruptionError struct {
 // Error returns a text that says where the damage is, what is wrong, which groups are affected, and
 // what the operator should do.
 func (e *CorruptionError) Error() string {
-	return e.describe() + "; rebuild the affected groups from their peers"
+	return e.describe() + "; rebuild from its peers any group that this takes out of service"
 }
 
 // describe returns the text of Error without its advice.

@@ -330,6 +330,7 @@ func (r *replay) handleDamagedState(seg *segment, id wire.GroupID, bad *blobDama
 		return
 	}
 	damage.Groups = []wire.GroupID{id}
+	damage.Detail += " (an earlier file stands in for it, and once that is removed, the replica may be quarantined)"
 	r.borrowedStates = append(r.borrowedStates, statePlace{seg.num, id})
 	r.report(Corrupted{Err: damage, Harmless: true})
 }

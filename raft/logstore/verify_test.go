@@ -103,12 +103,17 @@ func TestLogIsNotWholeWhileItDependsOnAnEarlierFile(t *testing.T) {
 			must(t, s.Close())
 			damageStateRecord(t, filepath.Join(opts.Dir, segmentName(2)), 2)
 
-			isDamaged := false
-			r, err := OpenReader(opts.Dir, func(Corrupted) { isDamaged = true })
+			said := ""
+			r, err := OpenReader(opts.Dir, func(c Corrupted) { said = c.Err.Error() })
 			must(t, err)
 			must(t, r.Close())
-			if !isDamaged || r.isWhole == hasEntry {
-				t.Errorf("damaged: %v, whole: %v", isDamaged, r.isWhole)
+			if r.isWhole == hasEntry {
+				t.Errorf("whole: %v", r.isWhole)
+			}
+			for _, want := range []string{"once that is removed", "any group that this takes out of service"} {
+				if !strings.Contains(said, want) {
+					t.Errorf("the report %q lacks %q", said, want)
+				}
 			}
 		})
 	}

@@ -169,8 +169,12 @@ func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 	}
 
 	for _, at := range []int64{509, 511} {
-		if c, err := chooseChain(histories, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
-			t.Errorf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)
+		c, err := chooseChain(histories, Moment{Time: time.UnixMilli(at)})
+		if !errors.Is(err, ErrNoMoment) {
+			t.Fatalf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)
+		}
+		if !strings.Contains(err.Error(), "--group 2 --as NEW") {
+			t.Errorf("at %d, the refusal does not offer the earlier keyspace: %v", at, err)
 		}
 	}
 }

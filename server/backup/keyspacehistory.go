@@ -229,7 +229,8 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 		// of an earlier history's spans.
 		if history.lacksBaseFor(m) && !slices.ContainsFunc(histories[:historyIndex], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base snapshot for that time has expired, is missing, "+
-				"or was not taken yet; it has %s", ErrNoMoment, describeSpans([]*keyspaceHistory{history}))
+				"or was not taken yet; it has %s%s",
+				ErrNoMoment, describeSpans([]*keyspaceHistory{history}), offerEarlier(histories[:historyIndex], m))
 		}
 	}
 	if m.precedesAll(histories) {
@@ -237,6 +238,21 @@ func chooseChain(histories []*keyspaceHistory, m Moment) (chain, error) {
 			ErrNoMoment, formatTime(m.Time.UnixMilli()), describeSpans(histories))
 	}
 	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
+}
+
+// offerEarlier returns the end of a refusal, which says how to get m from the last of the earlier
+// histories of a name, or "" if that cannot give it. The backup knows only roughly when a name has
+// passed on, so the user may know better.
+func offerEarlier(earlier []*keyspaceHistory, m Moment) string {
+	if len(earlier) == 0 {
+		return ""
+	}
+	c, found, _ := earlier[len(earlier)-1].chainTo(m)
+	if !found {
+		return ""
+	}
+	return fmt.Sprintf("; if an earlier keyspace still had the name then, `keyspace restore` gives it with --group %d --as NEW",
+		c.base.Group)
 }
 
 // precedesAll reports whether m is a time, and histories can restore only later ones.

@@ -35,11 +35,13 @@ func Foreign(id wire.NodeID) protocol.Finding {
 }
 
 // Reverted returns the finding for a member that has stopped taking part because its data directory
-// was replaced by an older copy.
+// was replaced by an older copy. It cannot rejoin by itself if all members that this copy knows
+// have been replaced since, which its peers cannot tell.
 func Reverted(id wire.NodeID) protocol.Finding {
 	return emit.About(id, findings.NodeReverted,
 		phrase.Of("node %d runs, but its data directory is an older copy", id),
-		phrase.Next("wait", "keep all nodes running: it rejoins by itself once every group has a quorum without it"))
+		phrase.Next("wait", "keep all nodes running: it rejoins by itself once every group has a quorum without it; "+
+			"if it stays out even then, start it with --join and --start-empty ID:LABEL"))
 }
 
 // groupFindings describes the finding for each unhealthy state of a group. The format's argument is

@@ -124,3 +124,12 @@ func TestManyFindingsOfOneKindHideNoOther(t *testing.T) {
 		t.Errorf("%d findings, of which the last is %+v", len(found), last)
 	}
 }
+
+func TestRevertedNodeIsToldWhatToDoIfItStaysOut(t *testing.T) {
+	w := healthy(1)
+	w.stop(5)
+	w[1].Findings = []protocol.Finding{Reverted(5)}
+	if f, _ := findingOf(w.mergeAt(1), findings.NodeReverted); !strings.Contains(f.Next, "--join and --start-empty") {
+		t.Errorf("the advice is: %s", f.Next)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
@@ -66,6 +67,20 @@ func Read(ctx context.Context, c ops.Sender, names ...string) (*State, error) {
 // replaced.
 func ReadAll(ctx context.Context, c ops.Sender) (*State, error) {
 	return read(ctx, c, ops.Declaration{All: true})
+}
+
+// Issuers returns the CAs of other clusters that any keyspace accepts. After an error it returns
+// those that it has found so far.
+func Issuers(ctx context.Context, c ops.Sender) (issuers []catalog.Issuer, _ error) {
+	d, err := describe(ctx, c, ops.Declaration{All: true})
+	for _, k := range d.Keyspaces {
+		for _, issuer := range k.Issuers {
+			if !slices.Contains(issuers, issuer) {
+				issuers = append(issuers, issuer)
+			}
+		}
+	}
+	return issuers, err
 }
 
 func read(ctx context.Context, c ops.Sender, q ops.Declaration) (*State, error) {

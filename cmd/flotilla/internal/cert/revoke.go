@@ -149,10 +149,10 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		return err
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		for i, r := range all {
-			if mayBeRenewed(ctx, c, s.Args[i], r) {
-				sh.WarnOnce(connect.RenewalEscapes)
-			}
+		if mayBeRenewed(ctx, c, s.Args, all) {
+			sh.WarnOnce(connect.RenewalEscapes)
+		}
+		for _, r := range all {
 			if r.Kind != catalog.RevokedKeyspace {
 				continue
 			}
@@ -166,19 +166,38 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// mayBeRenewed reports whether another CA may renew a certificate that r revokes. arg is the
-// argument that named r. Only a file shows who has issued the certificate.
-func mayBeRenewed(ctx context.Context, c connect.Connection, arg string, r catalog.Revocation) bool {
-	// A pipe cannot be read a second time.
-	if info, err := os.Stat(arg); err == nil && info.Mode().IsRegular() {
-		if leaf, err := leafInFile(arg); err == nil {
-			return !certlife.IsFromFlotilla(leaf)
+// mayBeRenewed reports whether another CA may renew a certificate that is revoked. args[i] is the
+// argument that named all[i]. Only a file shows who has issued the certificate.
+func mayBeRenewed(ctx context.Context, c connect.Connection, args []string, all []catalog.Revocation) bool {
+	hasUnknownIssuer := false
+	for i, r := range all {
+		isRenewed := false
+		switch leaf := leafInRegularFile(args[i]); {
+		case leaf != nil:
+			isRenewed = !certlife.IsFromFlotilla(leaf)
+		case r.Kind == catalog.RevokedKeyspace:
+			isRenewed = c.RenewalWarnings(ctx, r.Name) != nil
+		case r.Kind == catalog.RevokedForeign:
+			isRenewed = true
+		default:
+			hasUnknownIssuer = true
+		}
+		if isRenewed {
+			return true
 		}
 	}
-	if r.Kind == catalog.RevokedKeyspace {
-		return c.RenewalWarnings(ctx, r.Name) != nil
+	// After a failover, a serial may be that of a certificate from the former site.
+	return hasUnknownIssuer && c.RenewalWarningsOfAll(ctx) != nil
+}
+
+// leafInRegularFile returns the certificate in the file at path, or nil. It leaves a pipe alone,
+// which cannot be read a second time.
+func leafInRegularFile(path string) *x509.Certificate {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil
 	}
-	return r.Kind == catalog.RevokedForeign || c.RenewalWarnings(ctx) != nil
+	leaf, _ := leafInFile(path)
+	return leaf
 }
 
 func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

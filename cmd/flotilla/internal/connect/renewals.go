@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/certlife"
 	"flotilla/quictransport/pki"
@@ -25,8 +26,20 @@ const RenewalEscapes = "another CA signs these certificates, and one that it ren
 // The named keyspaces may also accept the certificates of another cluster, as a standby's do. That
 // cluster's CAs then count too.
 func (c Connection) RenewalWarnings(ctx context.Context, keyspaces ...string) []string {
+	return c.renewalWarnings(c.IssuersOf(ctx, keyspaces...))
+}
+
+// RenewalWarningsOfAll is RenewalWarnings for a holder that may belong to any keyspace.
+func (c Connection) RenewalWarningsOfAll(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, CostTimeout)
+	defer cancel()
+	issuers, _ := declared.Issuers(ctx, c.Client) // A warning must not hold up a revocation.
+	return c.renewalWarnings(issuers)
+}
+
+func (c Connection) renewalWarnings(issuers []catalog.Issuer) []string {
 	authorities := slices.Clone(c.authorities)
-	for _, issuer := range c.IssuersOf(ctx, keyspaces...) {
+	for _, issuer := range issuers {
 		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil {
 			authorities = append(authorities, ca)
 		}

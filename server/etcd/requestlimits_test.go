@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla/client"
 	"flotilla/internal/tenant/settings"
@@ -76,6 +77,15 @@ func TestRequestLimitsOfAKeyspaceChangeOnOpenConnections(t *testing.T) {
 		body := fmt.Sprintf(`{"key":"aw==","value":%q}`, base64.StdEncoding.EncodeToString(make([]byte, large)))
 		wantHTTP(t, c, mustValue(httpRequest(c, "POST /v3/kv/put", body)), 200, "revision")
 		wantTheNodesLimits(neighbour)
+
+		// A RangeRequest has its key in the field in which a LockRequest has its name.
+		lock := func() error {
+			return conn.Invoke(t.Context(), "/v3lockpb.Lock/Lock", &pb.RangeRequest{Key: []byte("l")}, &emptypb.Empty{})
+		}
+		setLimit(t, c, "max-txn-ops", fmt.Sprint(settings.LockTxnOps))
+		wantError(t, lock(), nil)
+		setLimit(t, c, "max-txn-ops", fmt.Sprint(settings.LockTxnOps-1))
+		wantError(t, lock(), rpctypes.ErrGRPCTooManyOps)
 
 		setLimit(t, c, "max-txn-ops", "2")
 		setLimit(t, c, "max-request-bytes", "1KiB")

@@ -40,6 +40,8 @@ func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 			"name: own, settings: {compaction: 8760}":       "'8760h' or '8760 revisions'",
 			"name: own, settings: {compaction: 8760revs}":   "",
 			"name: own, settings: {audit-writes: false}":    "no longer records",
+			"name: a, settings: {max-txn-ops: 2}":           "locks and elections fail",
+			"name: a, settings: {max-txn-ops: 3}":           "",
 			"name: a, quota: 8192":                          "counts bytes",
 			"name: a, quota: 500M":                          "",
 			"name: a, open: true":                           "may read and change all keys",
@@ -62,9 +64,20 @@ func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 		wantWarning(t, "a missing keyspace", c.review("keyspaces: [{name: b, open: true}]").Warnings(), "")
 		wantWarning(t, "a wrong value", c.review("keyspaces: [{name: a, settings: {replication: 0}}]").Warnings(), "")
 
-		p := c.plan("keyspaces: [{name: new, settings: {replication: 1, compaction: 1m}}]")
+		p := c.plan("keyspaces: [{name: new, settings: {replication: 1, compaction: 1m, max-txn-ops: 1}}]")
+		wantWarning(t, "a new keyspace", p.Notices, "locks and elections fail")
 		wantWarning(t, "a new keyspace", p.Notices, "keyspace new: replication is 1, so")
 		wantWarning(t, "a new keyspace gives nothing up", p.Costs, "")
+	})
+}
+
+func TestASettingThatIsNotCopiedMustBeMendedBeforeASwitch(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c cluster) {
+		f, err := declared.Parse("f", "keyspaces: [{name: default, settings: {read-replicas: 1}}]", "")
+		check(t, err)
+		p, err := declared.PrepareWhatFits(t.Context(), c.client, f)
+		check(t, err)
+		wantWarning(t, "too few nodes", p.Unmet, "mend that before a switch")
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/tenant/settings"
 	"flotilla/server/survey"
 )
 
@@ -79,6 +80,7 @@ var costlySettings = map[string]struct {
 	"audit-writes":  {isOff, auditWritesCost},
 	"detours":       {isOff, detoursCost},
 	"write-rate":    {isNotOff, costFromNodes},
+	"max-txn-ops":   {isTooFewForLocks, txnOpsCost},
 }
 
 func isAnyValue(string) bool     { return true }
@@ -144,6 +146,19 @@ func detoursCost(c Change) string {
 	return "a detour that is in use ends, and two nodes that lose each other fail each other's keyspaces"
 }
 
+func isTooFewForLocks(value string) bool {
+	ops, err := strconv.Atoi(strings.TrimSpace(value))
+	return err == nil && ops < settings.LockTxnOps
+}
+
+func txnOpsCost(c Change) string {
+	if !isTooFewForLocks(c.To) {
+		return ""
+	}
+	return fmt.Sprintf("with max-txn-ops %s, etcd's locks and elections fail, because they need %d operations",
+		c.To, settings.LockTxnOps)
+}
+
 // MayCost reports whether any setting in f can have a cost. It is for callers that cannot get the
 // current values from the cluster.
 func (f File) MayCost() bool {
@@ -151,8 +166,8 @@ func (f File) MayCost() bool {
 		slices.ContainsFunc(f.Keyspaces, func(k Keyspace) bool { return mayCost(k.Settings) })
 }
 
-func mayCost(settings map[string]string) bool {
-	for name, value := range settings {
+func mayCost(values map[string]string) bool {
+	for name, value := range values {
 		if setting, costly := costlySettings[name]; costly && setting.mayCost(value) {
 			return true
 		}
@@ -195,8 +210,12 @@ func compactionCost(c Change) string {
 }
 
 // newSettingRisk returns a warning if c gives a new keyspace fewer voters than the cluster's
-// setting "replication" does, or only one voter. It returns "" for any other change.
+// setting "replication" does, only one voter, or too few operations for a lock. It returns "" for
+// any other change.
 func newSettingRisk(c Change, cluster map[string]string) string {
+	if c.Field == settings.TxnOps {
+		return txnOpsCost(c)
+	}
 	usual, _ := strconv.Atoi(cluster[c.Field])
 	voters, err := strconv.Atoi(c.To)
 	if c.Field == "replication" && err == nil && (voters < usual || voters == 1) {

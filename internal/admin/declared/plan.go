@@ -307,6 +307,10 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 	}
 }
 
+// mendBeforeSwitch follows a refusal that keeps a setting from a standby's copy. The refusal may
+// advise a step, such as finalizing an upgrade, after which only a follower gets the setting.
+const mendBeforeSwitch = "mend that before a switch, because afterwards you must set it by hand"
+
 // passesTrial reports whether the cluster knows the setting of t, and would accept its value.
 //
 // If not, it records the problem in two forms: as a mistake, which Prepare reports, and as a
@@ -321,7 +325,7 @@ func (p *planner) passesTrial(keyspace string, t ops.Trial, current map[string]s
 	}
 	if t.Refusal != "" {
 		p.refuse(at, "%s", t.Refusal)
-		p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s", t.Name, t.Value, t.Refusal))
+		p.unmet.add(keyspace, fmt.Sprintf("%s %s is not copied: %s; %s", t.Name, t.Value, t.Refusal, mendBeforeSwitch))
 		return false
 	}
 	return true

@@ -21,6 +21,8 @@ const (
 	// MaxTxnOps and MaxRequestBytes are the most that a keyspace's state machine and log take.
 	MaxTxnOps       = 1 << 16
 	MaxRequestBytes = 4095 << 10
+	// LockTxnOps is the size of the transaction with which a node serves Lock and Campaign.
+	LockTxnOps = 3
 	// maxWriteRate is more than a keyspace can write, and less than catalog.Never.
 	maxWriteRate = 1 << 30
 	// Unlimited is the amount of a limit that is off.

@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/status/diagnose"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/serving"
+	"flotilla/internal/tenant/settings"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -299,7 +300,7 @@ func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 
 		declared := declarationFor(c, k, space)
 		parts := []string{
-			keyspaceFacts(sh, k, space, diagnosis.WriteRate, backupUnknown(c, k)).String(),
+			keyspaceFacts(sh, k, space, diagnosis.WriteRate, fetchSettings(c, name), backupUnknown(c, k)).String(),
 			leaderAdvice(k),
 			obstacleAdvice(k, declared),
 			writeRateAdvice(name, diagnosis.WriteRate),
@@ -353,6 +354,25 @@ func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
 	defer cancel()
 	settings, err := c.BackupSettings(ctx)
 	return err != nil || !settings.IsZero()
+}
+
+// fetchSettings returns the settings of a keyspace, or none if they cannot be read. Its timeout is
+// short, because group 0 may have no leader.
+func fetchSettings(c connect.Connection, name string) map[string]string {
+	ctx, cancel := context.WithTimeout(c.BaseCtx, time.Second)
+	defer cancel()
+	values, _ := c.KeyspaceSettings(ctx, name)
+	return values
+}
+
+// addRequestLimits adds a row to t for each limit on requests that is set among a keyspace's
+// settings.
+func addRequestLimits(t *shell.Table, values map[string]string) {
+	for _, name := range []string{settings.TxnOps, settings.RequestBytes} {
+		if value, known := values[name]; known && value != settings.Keyspace.Find(name).Default() {
+			t.Row(name, value)
+		}
+	}
 }
 
 // leaderAdvice tells the operator what to do about a keyspace without a leader. It returns "" for
@@ -418,6 +438,7 @@ func keyspaceFacts(
 	k protocol.KeyspaceStatus,
 	space shownSpace,
 	rate ops.WriteRate,
+	values map[string]string,
 	backupUnknown bool,
 ) *shell.Table {
 	t := &shell.Table{}
@@ -445,6 +466,7 @@ func keyspaceFacts(
 	t.Row("watches", k.Watches)
 	t.Row("connections", k.Usage.Connections)
 	addWriteRate(t, k, rate)
+	addRequestLimits(t, values)
 	t.Row("refused", refusalsByLimit(k.Usage.Refused))
 	switch b := k.Backup; {
 	case b != nil:

@@ -21,6 +21,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		full,
 		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}},
 		ops.WriteRate{},
+		nil,
 		false,
 	)
 	facts := retaining.String()
@@ -29,6 +30,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		full,
 		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}},
 		ops.WriteRate{},
+		nil,
 		false,
 	)
 	for want, got := range map[string]string{
@@ -73,6 +75,7 @@ func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
 		protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}},
 		shownSpace{},
 		ops.WriteRate{},
+		nil,
 		false,
 	)
 	got := facts.String()
@@ -96,7 +99,7 @@ func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
 		k := protocol.KeyspaceStatus{Name: "a", State: protocol.GroupShort}
 		for _, got := range []*shell.Table{
 			Table(sh, []protocol.KeyspaceStatus{k}),
-			keyspaceFacts(sh, k, shownSpace{}, ops.WriteRate{}, false),
+			keyspaceFacts(sh, k, shownSpace{}, ops.WriteRate{}, nil, false),
 		} {
 			if !slices.Contains(strings.Fields(got.String()), want) {
 				t.Errorf("terminal %t: want %q in\n%s", terminal, want, got)

@@ -22,6 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/format/stage"
 	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
@@ -360,9 +361,14 @@ func describeSpan(
 // notInBackup returns the error for a keyspace that the backup does not contain. It wraps
 // backup.ErrNoMoment, which means that the backup lacks the state that was asked for. If the
 // keyspace is running, its first upload has probably not finished. A listing looks the same after
-// the loss of its only base, so the error names both if the keyspace reports an upload.
+// the loss of its only base, so the error names both if the keyspace reports an upload. A keyspace
+// that has lost its name is never uploaded under its present one.
 func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
 	for _, k := range running {
+		if at, former := serving.StageOf(k); k.Name == name && at.HasLostName() {
+			return fmt.Errorf("%w: whatever it has of %s is under the former name, as group %d; see 'flotilla backup list %s'",
+				backup.ErrNoMoment, name, k.Group, former)
+		}
 		if k.Name == name && (k.Backup == nil || k.Backup.Revision == 0) {
 			return fmt.Errorf("%w: keyspace %s is not backed up yet; try again shortly, and if this lasts see 'flotilla status'",
 				backup.ErrNoMoment, name)
@@ -372,6 +378,10 @@ func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) 
 				"try again shortly, and if this lasts see 'flotilla status' and 'flotilla backup verify %s'",
 				backup.ErrNoMoment, name, name)
 		}
+	}
+	if stage.MayBeTemporary(name) {
+		return fmt.Errorf("%w: it has no keyspace %s, and lists one that is set aside under its real name",
+			backup.ErrNoMoment, name)
 	}
 	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
 }

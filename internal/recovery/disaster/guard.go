@@ -25,13 +25,16 @@ func (r *run) planGuarded(ctx context.Context) error {
 	}
 
 	err := r.plan(ctx)
+	if err == nil && !r.KeptQuorum && !r.Done {
+		r.noteCautions(ctx)
+	}
 	given := r.givenUp()
 	if err != nil {
 		given.ShutOut = slices.Concat(given.ShutOut, removedAmong(answers)) // they may be
 	}
 	if refusal := given.Check(answers); refusal != nil {
 		if err == nil {
-			return refusal
+			return r.withCaution(refusal)
 		}
 		// Only the plan says which nodes are shut out already. Without it, a named node that
 		// answers may be the cause of the failure or have nothing to do with it, so report both.

@@ -46,6 +46,8 @@ type run struct {
 	mustRaiseLevel bool
 	// hasRestrictions says that the latest plan has found a restriction to repeat.
 	hasRestrictions bool
+	// mayLackDirectories says that nodes refuse each other's data directories as replaced.
+	mayLackDirectories bool
 	// failureNote is the position in Notes, counted from 1, of the note which says that the backup
 	// could not be checked for restrictions (BackupPlan.Failure). It is 0 if there is none.
 	failureNote int

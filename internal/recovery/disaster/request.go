@@ -25,6 +25,7 @@ type Cluster interface {
 	ops.Sender
 	canvass.Asker
 	Status(context.Context) (client.Status, error)
+	Survey(context.Context) (client.Status, error)
 	UndrainNode(context.Context, wire.NodeID) error
 }
 

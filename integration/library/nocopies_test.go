@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/bbolt"
+
 	"flotilla"
 	"flotilla/internal/format/level"
 	"flotilla/raft/multiraft"
@@ -257,6 +259,40 @@ func TestSalvageNeedsTheFilesOfAMachineWithoutCopies(t *testing.T) {
 		t.Logf("%+v", report.Groups[1])
 		if got, _ := rebuilt.Query(nil); string(got) != blobSummary(c.stored, smallBlob) {
 			t.Errorf("the salvaged state is %s", got)
+		}
+	})
+}
+
+// Only the files of the machines have the state, so the nodes cannot set it aside.
+func TestCopiedMachineFileOutlastsAForcedReplacement(t *testing.T) {
+	withBlobs(t, func(t *testing.T, c *blobCluster) {
+		configure := c.change
+		c.change = func(cfg *flotilla.Config) {
+			configure(cfg)
+			ofGroup1 := cfg.NewMachine
+			cfg.NewMachine = func(id flotilla.GroupID) flotilla.StateMachine {
+				if id == 1 {
+					return ofGroup1(id)
+				}
+				return newBlobs(t)
+			}
+		}
+		c.fill()
+		path := filepath.Join(t.TempDir(), "copy.db")
+		check(t, c.machines[1].db.View(func(tx *bbolt.Tx) error { return tx.CopyFile(path, 0o600) }))
+		_, err := c.hosts[1].Admin().ForceReplaceGroup(t.Context(), 1)
+		check(t, err)
+
+		// This is the known gap.
+		for id, m := range c.machines {
+			eventually(t, "node "+id.String()+" erases the state", func() bool { return !m.HasState() })
+		}
+
+		copied, err := openBlobs(path)
+		check(t, err)
+		defer copied.db.Close()
+		if got, err := copied.Query(nil); err != nil || string(got) != blobSummary(c.stored, smallBlob) {
+			t.Errorf("the copy has %s: %v", got, err)
 		}
 	})
 }

@@ -168,6 +168,7 @@ const (
 	pass   proxyMode = iota
 	refuse           // closes all connections
 	hang             // drops all bytes; the connections are closed when that ends
+	deafen           // drops the bytes to the source, and passes those from it
 )
 
 // proxy is the network between the runners and one member of the source.
@@ -214,8 +215,8 @@ func (p *proxy) serve() {
 		p.mu.Unlock()
 		if mode != refuse {
 			if far, err := dial(); err == nil {
-				go p.pump(near, far, &p.received)
-				go p.pump(far, near, new(atomic.Int64))
+				go p.pump(near, far, &p.received, pass, deafen)
+				go p.pump(far, near, new(atomic.Int64), pass)
 				continue
 			}
 		}
@@ -223,7 +224,8 @@ func (p *proxy) serve() {
 	}
 }
 
-func (p *proxy) pump(to, from net.Conn, count *atomic.Int64) {
+// pump copies and counts the bytes of one direction while the proxy is in one of the open modes.
+func (p *proxy) pump(to, from net.Conn, count *atomic.Int64, open ...proxyMode) {
 	defer to.Close()
 	for buffer := make([]byte, 16<<10); ; {
 		n, err := from.Read(buffer)
@@ -233,7 +235,7 @@ func (p *proxy) pump(to, from net.Conn, count *atomic.Int64) {
 		p.mu.Lock()
 		mode := p.mode
 		p.mu.Unlock()
-		if mode == pass {
+		if slices.Contains(open, mode) {
 			count.Add(int64(n))
 			_, _ = to.Write(buffer[:n])
 		}

@@ -92,6 +92,50 @@ func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
 	}
 }
 
+// A new standby has one replica at first. Here a setting keeps it so.
+func TestStandbyWhoseOnlyNodeIsStartedAgainIsNotReplaced(t *testing.T) {
+	for name, isStarted := range map[string]bool{"started": true, "still down": false} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, source *testCluster) {
+				w := source.standbySite(3)
+				w.ok(nil, w.Client().Set(t.Context(), "replication", "1"))
+				w.follow(link.Options{})
+				var holder flotilla.NodeID
+				w.within(20*time.Second, "one replica", func() bool {
+					holders := slices.DeleteFunc(w.Running(), func(id flotilla.NodeID) bool {
+						_, isHere := w.Node(id).Host.Replica(w.id())
+						return !isHere
+					})
+					holder = w.Leader("copy")
+					return len(holders) == 1
+				})
+				other := holder%3 + 1
+				w.Kill(holder)
+				time.Sleep(5 * time.Second)
+				if isStarted {
+					w.Restart(holder)
+					w.ok(nil, w.Node(holder).Host.WaitReady(t.Context()))
+				}
+
+				options := flotilla.RestoreOptions{State: true, Replace: true}
+				admin := w.Node(other).Host.Admin()
+				made, err := admin.RestoreKeyspace(t.Context(), "copy", source.saved("default"), options)
+				w.copy = w.client(other, "copy")
+				if !isStarted {
+					// This is the known gap: the keyspace takes writes beside its source.
+					w.ok(made, err)
+					w.ok(w.copy.Put(t.Context(), &pb.PutRequest{Key: []byte("k")}))
+					return
+				}
+				w.wantErrorWith("the keyspace follows a source", err)
+				w.put("a", "1")
+				w.awaitEqual()
+				w.wantWriter("source")
+			})
+		})
+	}
+}
+
 // clusterAtLevel returns a cluster at the upgrade level top, whose nodes know no higher one.
 func clusterAtLevel(t *testing.T, top level.Level, nodes int) *etcdtest.Cluster {
 	tb := &withTopLevel{TB: t, top: top}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla/internal/link"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 )
 
@@ -94,5 +95,38 @@ func TestStandbyAsksForANewLoginAfterAChangeOfPassword(t *testing.T) {
 			return err != nil
 		})
 		w.wantErrorWith("invalid auth token", err)
+	})
+}
+
+// Two keys reach the copy while the source tells no TTL. After the failover, only the client of one
+// takes a new lease.
+func TestKeyWithANewLeaseOutlivesAGuessedTTL(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *testCluster) {
+		ctx := t.Context()
+		w.follow(link.Options{})
+		time.Sleep(time.Second) // the first poll of the leases is over
+		putWithNewLease := func(at etcdClient, key string) (revision int64) {
+			lease, err := at.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3600})
+			w.ok(lease, err)
+			put, err := at.Put(ctx, &pb.PutRequest{Key: []byte(key), Lease: lease.ID})
+			w.ok(put, err)
+			return put.Header.Revision
+		}
+		w.setProxies(deafen)
+		putWithNewLease(w.source, "moved")
+		last := putWithNewLease(w.source, "left")
+		w.within(3*time.Second, "the keys", func() bool { return w.report().Revision == last })
+		w.setProxies(refuse)
+		w.wantSwitch(link.SwitchOptions{SourceLost: true})
+
+		putWithNewLease(w.copy, "moved")
+		time.Sleep((linkwire.PlaceholderTTL + 5) * time.Second)
+		// The end of the other key is the known gap.
+		for key, want := range map[string]int64{"moved": 1, "left": 0} {
+			r, err := w.copy.Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+			if err != nil || r.Count != want {
+				t.Errorf("the key %s is there %d times, want %d: %v", key, r.GetCount(), want, err)
+			}
+		}
 	})
 }

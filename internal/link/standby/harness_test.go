@@ -271,7 +271,10 @@ func (s *site) policy(name string) declared.Actual {
 }
 
 // restored stops a site of one node, and returns a cluster that is restored from its snapshot.
-func (s *site) restored() *site {
+func (s *site) restored() *site { return s.restoredFrom(s.saved()) }
+
+// saved returns the path of a new snapshot of the site.
+func (s *site) saved() string {
 	path := filepath.Join(s.t.TempDir(), "archive")
 	manifest := archive.Manifest{
 		ClusterID: s.view().Identity.ClusterID,
@@ -283,6 +286,11 @@ func (s *site) restored() *site {
 	f, err := archive.Create(path, manifest, archive.Fresh)
 	s.ok(f, err)
 	s.ok(s.admin.Save(s.ctx(), f, nil))
+	return path
+}
+
+// restoredFrom stops a site of one node, and returns a cluster that is restored from a snapshot.
+func (s *site) restoredFrom(path string) *site {
 	s.stop()
 	return newSite(s.t, 1, func(o etcdtest.Options) *etcdtest.Cluster {
 		o.Replaces, o.Host = s.Cluster, func(cfg *flotilla.Config) {

@@ -147,3 +147,36 @@ func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 		b.wantValue(b.certificate(ofKeyspace("lost")), "lost", "lost")
 	})
 }
+
+// The source is lost before the standby has seen that three names have new tenants. The operator
+// has dealt with two of the old copies.
+func TestACopyThatIsDeletedOrSetAsideAdmitsNoNextTenant(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		names := []string{"aside", "deleted", "left"}
+		a.fill(names...)
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies(names...)
+		for _, name := range names {
+			a.ok(nil, a.admin.DeleteKeyspaceAndRevoke(a.ctx(), name))
+		}
+		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "deleted"))
+		kept, err := b.Node(1).Host.Admin().SetKeyspaceAside(b.ctx(), "aside")
+		b.ok(kept, err)
+		settle()
+
+		b.stop()
+		for _, name := range names {
+			a.Create(name)
+		}
+		a.stop()
+		b.restart()
+		settle()
+
+		b.wantRefusal(a.certificate(ofKeyspace("deleted")), "deleted", "")
+		ofAside := a.certificate(ofKeyspace("aside"))
+		b.wantRefusal(ofAside, "aside", "")
+		b.wantRefusal(ofAside, kept, "")
+		// This is the known gap: the next tenant reads the former one's value.
+		b.wantValue(a.certificate(ofKeyspace("left")), "left", "left")
+	})
+}

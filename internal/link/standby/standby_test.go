@@ -538,6 +538,39 @@ func TestARestoredStandbyWaitsForItsDeclaration(t *testing.T) {
 	})
 }
 
+// A drill is given the site's usual file. Only a second restore takes that back.
+func TestADrillThatIsRestoredAgainFencesNothing(t *testing.T) {
+	for name, isRestoredAgain := range map[string]bool{"restored again": true, "standby: none": false} {
+		t.Run(name, func(t *testing.T) {
+			twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+				file := a.declaration("")
+				b.apply("%s", file)
+				b.awaitCopies("default")
+				snapshot := b.saved()
+				drill := b.restoredFrom(snapshot)
+				drill.apply("%s", file)
+				drill.awaitGreen()
+				if isRestoredAgain {
+					drill = drill.restoredFrom(snapshot)
+				} else {
+					drill.apply("standby: none")
+				}
+
+				a.stop()
+				drill.switchOver(ops.SwitchRequest{SourceLost: true}, "default")
+				a.restart()
+				time.Sleep(30 * time.Second) // a link that fences has reached the source by now
+				err := a.put(a.certificate(pki.AllRights()), "default", "real")
+				if isRestoredAgain {
+					a.ok(nil, err)
+				} else if !strings.Contains(fmt.Sprint(err), "corrupt") {
+					t.Errorf("the source is not fenced, so the known gap is closed: %v", err)
+				}
+			})
+		})
+	}
+}
+
 // The disaster that has the standby restored may have taken its source too.
 func TestARestoredStandbyIsDeclaredWithoutItsSource(t *testing.T) {
 	for name, isDeclaredFirst := range map[string]bool{"before the failover": true, "after it": false} {

@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/node/hooks"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/recovery"
 	"flotilla/internal/replica/machinestate"
 	"flotilla/internal/replica/repair"
@@ -225,6 +226,8 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 		Settled:    s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
 	}, here
 }
+
+var _ stewardhooks.ReplicaAsker = stewardHost{}
 
 // ServesAt returns nil if the node at answers that its replica of a group is in service. The
 // steward finds this method by a type assertion, and asks before it lets a node empty its disk.

@@ -57,7 +57,10 @@ type node struct {
 	clientSocket func() net.PacketConn
 }
 
-var _ Host = node{}
+var (
+	_ Host     = node{}
+	_ reporter = node{}
+)
 
 // GroupOf implements Groups.
 func (n node) GroupOf(shard wire.Shard) wire.GroupID { return n.host.Routing().Shards[shard] }

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/remarks"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/raft/wire"
 )
 
@@ -31,10 +32,7 @@ type BackupLag struct {
 // backupLag lets the backup upload what it lacks of group id, if that is quick, and returns what
 // remains.
 func (s *Steward) backupLag(ctx context.Context, id wire.GroupID) BackupLag {
-	// BackupLag is an optional method of the Restorer. Without it there is no backup.
-	keyspaces, ok := s.restorer.(interface {
-		BackupLag(context.Context, wire.GroupID) BackupLag
-	})
+	keyspaces, ok := s.restorer.(stewardhooks.LagReporter[BackupLag])
 	if !ok || s.cfg.Meta.View().NameOf(id) == "" {
 		return BackupLag{}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -105,10 +106,7 @@ func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) boo
 
 // isRetired reports whether the keyspace id confirms that it takes no more writes.
 func (s *Steward) isRetired(ctx context.Context, id wire.GroupID) bool {
-	// Retired is an optional method of the Restorer. Without it, assume the worst.
-	keyspaces, ok := s.restorer.(interface {
-		Retired(context.Context, wire.GroupID) bool
-	})
+	keyspaces, ok := s.restorer.(stewardhooks.RetirementReporter)
 	return ok && keyspaces.Retired(ctx, id)
 }
 

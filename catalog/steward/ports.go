@@ -38,14 +38,6 @@ type Engine interface {
 	Transfer(ctx context.Context, g wire.GroupID, to wire.NodeID) error
 }
 
-// replicaAsker is an Engine that can ask other nodes about their replicas, as that of a real node
-// can. With any other Engine, a steward judges by the local replicas alone.
-type replicaAsker interface {
-	// ServesAt returns nil if the node at, which may be this one, answers that its replica of g is
-	// in service.
-	ServesAt(ctx context.Context, at wire.NodeID, g wire.GroupID) error
-}
-
 // Replica describes the state of one replica on this node.
 type Replica struct {
 	Group wire.GroupID

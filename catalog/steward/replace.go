@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -117,7 +118,7 @@ func isReplicaGone(g *catalog.Group, n wire.NodeID) bool {
 // damage that is not reported yet. Nor is it enough that the members with a replica refuse, because
 // n goes on asking until one member agrees.
 func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID) map[replicaID]error {
-	engine, canAsk := s.cfg.Engine.(replicaAsker)
+	engine, canAsk := s.cfg.Engine.(stewardhooks.ReplicaAsker)
 	if !canAsk {
 		return nil
 	}

@@ -6,14 +6,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
-	"flotilla/raft/wire"
+	"flotilla/internal/node/hooks/stewardhooks"
 )
-
-// resumer is the optional part of a Restorer that resumes a keyspace which is set aside.
-type resumer interface {
-	// ResumeFrozen puts a live copy in the place of the keyspace, through Replacement.Resumes.
-	ResumeFrozen(ctx context.Context, id wire.GroupID, name string) error
-}
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
 // all its clients, and its leases do not expire. Each lease gets its full TTL again when the
@@ -41,7 +35,7 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 			return change, nil
 		}
 
-		keyspaces, ok := a.s.restorer.(resumer)
+		keyspaces, ok := a.s.restorer.(stewardhooks.Resumer)
 		if !ok {
 			return nil, errNoEtcdFiles
 		}

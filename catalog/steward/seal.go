@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/raft/wire"
 )
 
@@ -17,18 +18,10 @@ var ErrNameMoved = errors.New("the keyspace was deleted, set aside or replaced m
 // anyName stands for the name of a group that the caller has chosen by its id.
 const anyName = ""
 
-// sealer is the optional part of a Restorer that stops a keyspace before it loses its name.
-type sealer interface {
-	// SealForRemoval seals a keyspace for no successor, if it has a quorum. It first waits briefly
-	// for the end of another seal, and fails if that stays. lift undoes the seal, if the keyspace
-	// still has its name.
-	SealForRemoval(wire.GroupID) (lift func(), _ error)
-}
-
 // whileSealed calls remove, which takes the name from g for good. The seal decides between that and
 // a successor (ADR 0071). If the successor wins, the error is ErrNameMoved.
 func (a *Admin) whileSealed(ctx context.Context, g *catalog.Group, remove func() error) error {
-	keyspaces, ok := a.s.restorer.(sealer)
+	keyspaces, ok := a.s.restorer.(stewardhooks.Sealer)
 	if !ok || g.Stage() != stage.Live {
 		return remove()
 	}

@@ -8,15 +8,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/raft/wire"
 )
-
-// retirer is the optional part of a Restorer that stops and allows the writes of a keyspace which
-// is set aside, by commands in the keyspace's own log.
-type retirer interface {
-	Retire(context.Context, wire.GroupID) bool
-	Unretire(context.Context, wire.GroupID) error
-}
 
 // SetKeyspaceAside frees the name of a keyspace, and deletes nothing. The keyspace is kept,
 // suspended, under the name that is returned, until somebody deletes it. It loses its trusted CAs,
@@ -120,7 +114,7 @@ func (s *Steward) tenureTime() int64 {
 
 // retire ends the writes of the keyspace id, which is set aside, and reports whether it has.
 func (s *Steward) retire(ctx context.Context, id wire.GroupID) bool {
-	keyspaces, ok := s.restorer.(retirer)
+	keyspaces, ok := s.restorer.(stewardhooks.Retirer)
 	return ok && keyspaces.Retire(ctx, id)
 }
 

@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/node/hooks"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -214,6 +215,8 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 // keyspaceObserver implements the interface keyspaces.Shipper, through which the node's keyspaces
 // tell the Shipper what they apply.
 type keyspaceObserver struct{ *Shipper }
+
+var _ hooks.Shipper = keyspaceObserver{}
 
 func (o keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
 	if o.series.Load() != 0 {

@@ -22,20 +22,11 @@ type Shipper interface {
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 }
 
-// deletionShipper is a Shipper that also ships the last commands of a keyspace that is deleted. It
-// is a separate interface because Shipper is public, and new methods would break its
-// implementations.
-type deletionShipper interface {
-	hooks.Deletion
-	BackupLag(context.Context, flotilla.GroupID) steward.BackupLag
-	// Commands is called after each call of Applied, with the commands that were applied. batch is
-	// nil if a snapshot was restored instead. Commands must not block, and must copy what it keeps.
-	Commands(g flotilla.GroupID, batch []flotilla.Command)
-}
-
-func (n *Node) deletionShipper() (shipper deletionShipper) {
+// deletionShipper returns the node's Shipper if that also ships the last commands of a keyspace
+// that is deleted, and nil otherwise.
+func (n *Node) deletionShipper() (shipper hooks.Shipper) {
 	if s := n.shipper.Load(); s != nil {
-		shipper, _ = (*s).(deletionShipper)
+		shipper, _ = (*s).(hooks.Shipper)
 	}
 	return shipper
 }

@@ -70,6 +70,11 @@ type None struct{}
 // the audit log, so it must not contain a stored key.
 type FailureReporter interface{ Failure() error }
 
+var (
+	_ FailureReporter = Comparison{}
+	_ FailureReporter = Switchover{}
+)
+
 // NewCommand adds o to the table of operations. Call it only to initialize a package variable. It
 // panics if a type cannot be a record, so that such a mistake fails every test and never reaches a
 // running node.

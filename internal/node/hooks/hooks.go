@@ -15,8 +15,10 @@ import (
 	"log/slog"
 
 	"flotilla/catalog/steward"
+	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/replica/repairapi"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -26,23 +28,7 @@ import (
 type Keyspaces interface {
 	steward.EtcdFiles
 	steward.Restorer
-	// Retired reports whether a restore has ended the writes of a keyspace. The steward asks this
-	// before it deletes a keyspace that the restore has replaced. The method is a part of its own.
-	// If it is missing, the steward never deletes such a keyspace.
-	Retired(context.Context, wire.GroupID) bool
-	// Retire ends the writes of a keyspace that is set aside, and Unretire allows them again. The
-	// two are one part. If it is missing, a keyspace that is set aside is not retired.
-	Retire(context.Context, wire.GroupID) bool
-	Unretire(context.Context, wire.GroupID) error
-	// ResumeFrozen puts a live copy in the place of a keyspace that is set aside. It is a part of
-	// its own. If it is missing, no such keyspace can be resumed.
-	ResumeFrozen(ctx context.Context, id wire.GroupID, name string) error
-	// SealForRemoval stops a keyspace that is about to be deleted or set aside. It is a part of its
-	// own. If it is missing, a successor may take the name at the same moment.
-	SealForRemoval(wire.GroupID) (lift func(), _ error)
-	// BackupLag says what the continuous backup lacks of a keyspace that is to be deleted. It is a
-	// part of its own. If it is missing, no deletion waits.
-	BackupLag(context.Context, wire.GroupID) steward.BackupLag
+	stewardhooks.Keyspaces[steward.BackupLag]
 	Storage
 	Guarded
 }
@@ -141,6 +127,23 @@ type Deletion interface {
 	// BeforeDelete is called before a group is closed for its deletion. An error refuses the
 	// deletion.
 	BeforeDelete(context.Context, wire.GroupID) error
+}
+
+// Shipper is what the keyspaces call on the continuous backup beyond the released interface
+// keyspaces.Shipper, which cannot grow. Without it no deletion waits for the backup, so package
+// server/backup asserts at compile time that it implements it.
+type Shipper interface {
+	Deletion
+	stewardhooks.LagReporter[steward.BackupLag]
+	// Commands is called after each call of Applied, with the commands that were applied. batch is
+	// nil if a snapshot was restored instead. Commands must not block, and must copy what it keeps.
+	Commands(g wire.GroupID, batch []multiraft.Command)
+}
+
+// Vetter is the state machine of a keyspace, which checks each command before it is proposed.
+// Package server/keyspaces asserts at compile time that its machine implements it.
+type Vetter interface {
+	Vet(command []byte) error
 }
 
 // Repair gives package repair its access to the keyspaces' files.

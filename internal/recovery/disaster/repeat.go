@@ -19,6 +19,8 @@ type interruptible interface {
 	wasInterrupted(g *ops.GroupRecovery) bool
 }
 
+var _ interruptible = (*Bucket)(nil)
+
 // noteOutcome records how a restore of g has ended.
 func (b *Bucket) noteOutcome(g *ops.GroupRecovery, err error) {
 	failure, fromCluster := errors.AsType[*client.Error](err)

@@ -53,6 +53,8 @@ type googleCondition struct {
 	Prefixes                                      []string `xml:"MatchesPrefix>Prefix"`
 }
 
+var _ storage.RuleReader = (*s3)(nil)
+
 // HarmfulRules implements storage.RuleReader. It returns the S3 bucket's lifecycle rules that would
 // delete objects below folder, or move them to an archive from which they cannot be read directly.
 func (b *s3) HarmfulRules(ctx context.Context, folder string) (harmful []storage.Rule, _ error) {

@@ -7,7 +7,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/node/hooks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -67,9 +66,8 @@ var _ hooks.Files = KeyspaceFiles(nil)
 // if the name is still unknown. A keyspace gets a new group when it is restored, or deleted and
 // created again.
 func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
-	view := h.catalog.View()
-	id, known := view.Keyspace(name)
-	if !known || ops.CheckSeen(ctx, view, name, id) != nil {
+	id, known := h.catalog.View().Keyspace(name)
+	if !known {
 		var err error
 		id, err = h.Admin().FindKeyspace(ctx, name)
 		if err != nil {

@@ -16,6 +16,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/canvass"
+	"flotilla/internal/util/inner"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -147,10 +148,10 @@ func (run *canvassRun) result() canvass.Answers {
 	})
 }
 
-// checkNotShunned returns an error if bc leads to a node that the requests in ctx must keep away
-// from. p is the peer of bc, and other peers are preferred from then on.
-func checkNotShunned(ctx context.Context, p *peer, bc *bareConn) error {
-	if !canvass.Shuns(ctx, bc.node) {
+// checkNotShunned returns an error if bc leads to a node that c must keep away from. p is the peer
+// of bc, and other peers are preferred from then on.
+func (c *Client) checkNotShunned(p *peer, bc *bareConn) error {
+	if !slices.Contains(inner.Of(c).Shunned, bc.node) {
 		return nil
 	}
 	p.avoid()
@@ -160,6 +161,9 @@ func checkNotShunned(ctx context.Context, p *peer, bc *bareConn) error {
 // guard makes a canvass before the operation op, and returns an *Error if rule refuses it. name is
 // the keyspace that op is about, or "".
 func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvass.Rule) error {
+	if inner.Of(c).Canvassed {
+		return nil
+	}
 	var names []string
 	if name != "" {
 		names = []string{name}

@@ -7,7 +7,6 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
 
@@ -93,8 +92,8 @@ func TestNoRequestGoesToAShunnedNode(t *testing.T) {
 		}
 		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
 	}, func(s *fakeCluster) {
-		c := s.dial(1, 2, 3)
-		ctx := canvass.Shunning(s.ctxWithTimeout(time.Minute), []wire.NodeID{1, 2})
+		c := ops.Shunning(s.dial(1, 2, 3), []wire.NodeID{1, 2})
+		ctx := s.ctxWithTimeout(time.Minute)
 		for range 3 {
 			time.Sleep(avoidDuration)
 			if err := c.DrainNode(ctx, 4); err != nil {

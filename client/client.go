@@ -13,8 +13,10 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/sys/dnscache"
 	"flotilla/internal/sys/quicsock"
+	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
 
@@ -24,6 +26,15 @@ import (
 // and then learns the routes, which say where each group is served. Its state for one node is
 // called a peer.
 type Client struct {
+	*shared
+	conditions
+}
+
+// conditions are what flotilla's own commands tell a Client beyond the arguments of its methods.
+type conditions = inner.Field[ops.ClientConditions]
+
+// shared is the state of a Client, which its copies with other conditions use too.
+type shared struct {
 	endpoints []string
 	tls       *tls.Config
 	socket    net.PacketConn
@@ -116,14 +127,14 @@ func newClient(cfg Config) (*Client, error) {
 		}
 	}
 
-	c := &Client{
+	c := &Client{shared: &shared{
 		endpoints:     cfg.Endpoints,
 		tls:           cfg.TLS.Clone(),
 		socket:        socket,
 		transport:     &quic.Transport{Conn: quicsock.Wrap(socket, quicsock.Hooks{})},
 		refreshWanted: make(chan struct{}, 1),
 		otherCluster:  make(chan struct{}, 1),
-	}
+	}}
 	c.tls.NextProtos = []string{protocol.ALPN}
 	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)

@@ -80,7 +80,7 @@ func (c *Client) tryNewerNodes(
 	var unreached []string
 	for range pending {
 		p := <-dialled
-		if cn := p.connected(); cn == nil || checkNotShunned(ctx, p, cn.bareConn) != nil {
+		if cn := p.connected(); cn == nil || c.checkNotShunned(p, cn.bareConn) != nil {
 			unreached = append(unreached, p.addr)
 		} else if r, uncertain, err := c.try(ctx, p, wire.MetadataGroup, q); !lacksCommand(&r) {
 			return p, r, uncertain, err

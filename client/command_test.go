@@ -90,7 +90,9 @@ func TestOnlyNodesThatKnowItGetTheTenantThatWasSeen(t *testing.T) {
 				}
 				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
 			})
-			if err := s.dial(1).DeleteKeyspace(ops.WithSeen(s.ctxWithTimeout(time.Minute), seen), "a"); err != nil {
+			c := s.dial(1)
+			ops.SetSeen(c, ops.Seen{Name: "b", Tenant: 9}, seen)
+			if err := ops.ForName(c, "a").DeleteKeyspace(s.ctxWithTimeout(time.Minute), "a"); err != nil {
 				s.Error(err)
 			}
 		})

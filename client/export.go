@@ -228,7 +228,7 @@ func (c *Client) connectDedicated(ctx context.Context, p *peer) (*bareConn, erro
 		}
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
 	}
-	if err := checkNotShunned(ctx, p, bc); err != nil {
+	if err := c.checkNotShunned(p, bc); err != nil {
 		bc.close()
 		return nil, err
 	}

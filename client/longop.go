@@ -153,7 +153,7 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, idle *idleW
 	// mayTakeEffect at the end of the file.
 	op.mayTakeEffect = op.operation().Retry == ops.Once
 	q := op.request()
-	setSeen(ctx, q, bc.version)
+	c.setSeen(q, bc.version)
 	if err := bc.send(ctx, q); err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 // A client meets more addresses than it can remember. It keeps those that are being dialled, and a
 // call that chose an address before it was forgotten does not dial it.
 func TestAddressesAreForgotten(t *testing.T) {
-	c := &Client{endpoints: []string{"endpoint:1"}}
+	c := &Client{shared: &shared{endpoints: []string{"endpoint:1"}}}
 	c.mu.peers = make(map[string]*peer)
 	busy := c.peer("busy:1")
 	busy.mu.dialing = make(chan struct{})
@@ -45,7 +45,7 @@ func TestAddressesAreForgotten(t *testing.T) {
 // Routes from a node that has missed changes do not replace newer ones. Routes of the same version
 // may name other leaders.
 func TestOlderRoutesAreIgnored(t *testing.T) {
-	c := &Client{}
+	c := &Client{shared: &shared{}}
 	c.routes.Store(newRoutes(&protocol.Routes{}, nil))
 	install := func(version uint64, leader wire.NodeID) wire.NodeID {
 		c.setRoutes(newRoutes(
@@ -67,7 +67,7 @@ func TestOlderRoutesAreIgnored(t *testing.T) {
 // A hint to a node that joined after the last refresh causes another refresh. A hint to a known
 // node is followed at once.
 func TestHintToUnknownNode(t *testing.T) {
-	c := &Client{ctx: context.Background(), refreshWanted: make(chan struct{}, 1)}
+	c := &Client{shared: &shared{ctx: context.Background(), refreshWanted: make(chan struct{}, 1)}}
 	c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "a:1"}}}, nil))
 	for leader, want := range map[wire.NodeID]struct {
 		leader wire.NodeID

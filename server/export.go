@@ -145,7 +145,7 @@ func (w *exportWriter) endTurn() {
 // startChunks returns the writer that sends the chunks of t's answer. It also sends keep-alives
 // until stop is called, which cancels the writer's context.
 func (t *task) startChunks() (out *chunkWriter, stop func()) {
-	ctx, cancel := context.WithCancel(ops.WithSeen(t.conn.ctx, t.seen))
+	ctx, cancel := context.WithCancel(t.conn.ctx)
 	out = &chunkWriter{ctx: ctx, c: t.conn, id: t.id}
 	out.awaitReader = out.awaitBufferSpace
 	t.conn.getsFiles.Store(true)

@@ -99,7 +99,7 @@ func changeKeyspaceSetting(ctx context.Context, t *task) error {
 // showKeyspace returns the status of one keyspace. forVersion removes the fields that the client's
 // protocol version cannot decode.
 func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
-	reply, refusal := t.conn.server.showKeyspace(ctx, t.host(), t.keyspace.Name)
+	reply, refusal := t.conn.server.showKeyspace(ctx, t.host().Host, t.keyspace.Name)
 	if reply.Status != nil {
 		reply.Status = forVersion(*reply.Status, t.conn.version)
 	}

@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
-	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/byname"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/cluster/catalogsync"
@@ -85,7 +85,7 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, refusal
 	}
 
-	ctx = contextFor(ops.WithSeen(ctx, t.seen), t.op)
+	ctx = contextFor(ctx, t.op)
 	h, known := handlers[t.op]
 	// isNode says that the Host is a real flotilla node, as in a Server that New has made. The
 	// handlers work only on such a node.
@@ -130,6 +130,8 @@ func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 	return nil
 }
 
-// host returns the flotilla.Host behind the server. Only handlers may call it, because it panics if
-// the server's Host is not a node.
-func (t *task) host() *flotilla.Host { return t.conn.server.host.(node).host }
+// host returns the flotilla.Host behind the server, with the request's condition on a keyspace's
+// name. Only handlers may call it, because it panics if the server's Host is not a node.
+func (t *task) host() byname.Host {
+	return byname.Host{Host: t.conn.server.host.(node).host, Seen: t.seen}
+}

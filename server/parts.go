@@ -4,14 +4,16 @@ import (
 	"context"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/inner"
 )
 
 // parts returns the optional parts of the node (backup, links and standby) that are running.
-func (s *Server) parts() ops.Parts {
-	if s.cfg.parts != nil {
-		return s.cfg.parts()
+func (t *task) parts() ops.Parts {
+	cfg := &t.conn.server.cfg
+	if find := *inner.Of(cfg); find != nil {
+		return find(t.seen)
 	}
-	return ops.Parts{Backup: s.cfg.Backup, Links: s.cfg.Links, Standby: s.cfg.Standby}
+	return ops.Parts{Backup: cfg.Backup, Links: cfg.Links, Standby: cfg.Standby}
 }
 
 // partHandlers returns the server's handlers for the administrative commands of the optional parts.
@@ -23,7 +25,7 @@ func partHandlers() []handler {
 		do := func(ctx context.Context, t *task, request any) (any, error) {
 			// at is what the part's function may use of the node that serves the request.
 			at := ops.Node{
-				Parts:              t.conn.server.parts(),
+				Parts:              t.parts(),
 				View:               t.host().View(),
 				CheckTakesReplicas: t.checkTakesReplicas,
 			}
@@ -47,7 +49,7 @@ func afterLinkCheck(
 	do func(context.Context, *task) error,
 ) func(context.Context, *task) error {
 	return func(ctx context.Context, t *task) error {
-		parts := t.conn.server.parts()
+		parts := t.parts()
 		if parts.Links != nil {
 			if err := check(parts.Links, ctx, t.keyspace.Name); err != nil {
 				return err

@@ -38,7 +38,7 @@ func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
 func TestANodeWhosePartsHaveYetToStartSaysSo(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		n := startAuditedNode(t)
-		n.Server.cfg.parts = func() ops.Parts { return ops.Parts{Starting: true} }
+		ops.SetParts(&n.Server.cfg, func(ops.Seen) ops.Parts { return ops.Parts{Starting: true} })
 		admin := n.dial(pki.AllRights())
 
 		review, err := ops.ReviewBackup.Call(t.Context(), admin, ops.KeyspaceRequest{})

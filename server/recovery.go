@@ -23,23 +23,10 @@ import (
 // t.host() is the node that serves it.
 
 // groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
-// data groups that have lost their quorum.
-func (t *task) groupRecovery() recovery.Groups {
-	s := t.conn.server
-	// compare checks the surviving replicas (ops.Remains) against the backup. It stays nil if the
-	// node has no backup. While the node starts, it is not yet known whether there is a backup, so
-	// compare then returns an error.
-	var compare ops.CompareBackup
-	if parts := s.parts(); parts.Backup != nil {
-		compare = parts.Backup.Compare
-	} else if parts.Starting {
-		compare = func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
-			return ops.BackupComparison{}, ops.ErrStarting
-		}
-	}
-
+// data groups that have lost their quorum. It compares them with the backup at place.
+func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
 	return recovery.Groups{
-		At: t.host(), CompareBackup: compare, PrepareBackup: s.cfg.PrepareRecovery,
+		At: t.host(), CompareBackup: t.backupComparer(place), PrepareBackup: t.backupPreparer(place),
 		// FirstOfKV is the first command that a recovered group of package kv gets. It must change
 		// no key, so it only opens a client session. CheckKV refuses a group with another state
 		// machine, which could not read that command.
@@ -60,6 +47,49 @@ func (t *task) groupRecovery() recovery.Groups {
 			}
 			return err
 		},
+	}
+}
+
+// backupComparer returns the function that checks the surviving replicas against the backup at
+// place, or nil if the node has no backup. While the node starts, it is not yet known whether there
+// is a backup, so the function then returns an error.
+func (t *task) backupComparer(place ops.BackupPlace) ops.CompareBackup {
+	parts := t.parts()
+	if parts.Backup == nil && !parts.Starting {
+		return nil
+	}
+	return func(ctx context.Context, remains []ops.Remains) (none ops.BackupComparison, _ error) {
+		if parts.Backup == nil {
+			return none, ops.ErrStarting
+		}
+		if !place.IsNamed() {
+			return parts.Backup.Compare(ctx, remains)
+		}
+		placed, err := ops.Placed(parts.Backup)
+		if err != nil {
+			return none, err
+		}
+		return placed.Compare(ctx, place, remains)
+	}
+}
+
+// backupPreparer returns Config.PrepareRecovery for a recovery that has compared the backup at
+// place. The program's function knows only the cluster's own place. If it begins no new life, the
+// backup must still do so unless the operator has named that same place.
+func (t *task) backupPreparer(place ops.BackupPlace) func(context.Context, wire.GroupID, wire.Index) (bool, error) {
+	prepare, backup := t.conn.server.cfg.PrepareRecovery, t.parts().Backup
+	if prepare == nil || backup == nil || !place.IsNamed() {
+		return prepare
+	}
+	return func(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error) {
+		if newLife, err := prepare(ctx, id, keptUpTo); newLife || err != nil {
+			return newLife, err
+		}
+		placed, err := ops.Placed(backup)
+		if err != nil {
+			return false, err
+		}
+		return placed.PrepareRecovery(ctx, place, id, keptUpTo)
 	}
 }
 
@@ -87,14 +117,14 @@ func planGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans,
 		_ = t.catchUp(bounded) // Ignore a failure: the leader may be among the lost nodes.
 		cancel()
 	}
-	return t.groupRecovery().Plan(ops.WithBackupPlace(ctx, q.From), q)
+	return t.groupRecovery(q.From).Plan(ctx, q)
 }
 
 func recoverGroups(ctx context.Context, t *task, q ops.LostGroups) (ops.GroupPlans, error) {
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupPlans{}, err
 	}
-	return t.groupRecovery().Recover(ops.WithBackupPlace(ctx, q.From), q)
+	return t.groupRecovery(q.From).Recover(ctx, q)
 }
 
 // discardLost deletes a keyspace that has lost its name, and is still in the planned state. It
@@ -112,7 +142,7 @@ func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None,
 	if err := recovery.KeepReplaced(ctx, t.host(), planned.Group); err != nil {
 		return ops.None{}, err
 	}
-	return ops.None{}, t.host().Admin().DiscardKeyspace(ops.WithUploaded(ctx, planned.Group), planned.Group)
+	return ops.None{}, ops.WithUploaded(t.host().Admin(), planned.Group).DiscardKeyspace(ctx, planned.Group)
 }
 
 // raiseRevision takes a keyspace past the revisions of its lost successor. It does nothing if the
@@ -133,7 +163,7 @@ func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.Group
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupRecovery{}, err
 	}
-	return t.groupRecovery().PlanOne(ctx, q.Group)
+	return t.groupRecovery(ops.BackupPlace{}).PlanOne(ctx, q.Group)
 }
 
 // recoverGroup recovers one group from a surviving replica. If there is none, it replaces the group
@@ -144,7 +174,7 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	case err != nil, plan.Done:
 		// Planning has failed, or there is nothing left to recover.
 	case plan.From == ops.FromSurvivor:
-		return t.groupRecovery().RecoverOne(ctx, q.Group)
+		return t.groupRecovery(ops.BackupPlace{}).RecoverOne(ctx, q.Group)
 	case q.AcceptEmpty:
 		err = recovery.KeepReplaced(ctx, t.host(), q.Group)
 		if err == nil {

@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/status/selection"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 )
@@ -99,9 +100,9 @@ type Config struct {
 
 	// guard records panics. Open sets it.
 	guard *guard.Guard
-	// parts, if not nil, returns the values to use for Backup, Standby and Links. It is for a node
-	// that starts those only after its Server. Open sets it.
-	parts func() ops.Parts
+	// findParts, if not nil, returns the values to use for Backup, Standby and Links. It is for a
+	// node that starts those only after its Server, and calls ops.SetParts.
+	findParts
 	// keyspaces is nil for a node without keyspaces. Open sets it.
 	keyspaces keyspaceNode
 	// someKeyspaces, if not nil, is Keyspaces for the given keyspaces. Open sets it.
@@ -109,6 +110,8 @@ type Config struct {
 	// clientSocket is nil unless a test supplies the socket through a probe.Node. Open sets it.
 	clientSocket func() net.PacketConn
 }
+
+type findParts = inner.Field[ops.FindParts]
 
 // Version is the answer to GET /version.
 type Version struct {

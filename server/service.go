@@ -18,7 +18,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/node/hooks"
 	"flotilla/internal/status/selection"
@@ -82,10 +81,8 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	// EtcdFiles is the hook through which the host reaches keyspaces. In a node with keyspaces it
 	// is the *keyspaces.Node. Otherwise cfg.keyspaces stays nil.
 	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
-	// flotilla's own packages and tests pass further settings in ctx: the node's optional parts,
-	// such as the backup, the figures of single keyspaces, and the socket to use when the node acts
-	// as a client.
-	cfg.parts = ops.PartsFrom(ctx)
+	// flotilla's own packages and tests pass further settings in ctx: the figures of single
+	// keyspaces, and the socket to use when the node acts as a client.
 	cfg.someKeyspaces = selection.FiguresFrom(ctx)
 	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {

@@ -34,11 +34,11 @@ func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Desc
 	if keyspaces := t.conn.server.cfg.keyspaces; keyspaces != nil {
 		return keyspaces.Describe(ctx, q) // adds the limits of the etcd port
 	}
-	return dryrun.Describe(ctx, t.host(), q)
+	return dryrun.Describe(ctx, t.host().Host, q)
 }
 
 // showPast reports which of the unused names in q once belonged to a keyspace with data, and how
 // that data can be restored.
 func showPast(ctx context.Context, t *task, q ops.PastRequest) (ops.Pasts, error) {
-	return dryrun.Past(ctx, t.host(), t.conn.server.parts(), q)
+	return dryrun.Past(ctx, t.host().Host, t.parts(), q)
 }

@@ -10,7 +10,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -33,10 +35,16 @@ import (
 //     carries that version in IfVersion.
 //  3. If the topology has another version by then, group 0 refuses the change, and decide
 //     runs again.
-type Admin struct{ s *Steward }
+type Admin struct {
+	s *Steward
+	conditions
+}
+
+// conditions are what flotilla's own callers tell an Admin beyond the arguments of its methods.
+type conditions = inner.Field[ops.AdminConditions]
 
 // Admin returns an Admin for the cluster of s.
-func (s *Steward) Admin() *Admin { return &Admin{s} }
+func (s *Steward) Admin() *Admin { return &Admin{s: s} }
 
 // AddNode announces a node and its address before it joins. This is optional: a joining node
 // announces itself. It fails with CodeConflict if the node is known at another address (use

@@ -3,7 +3,7 @@ package steward
 import (
 	"context"
 
-	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
 
@@ -25,7 +25,7 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 
 	for {
 		err := change(id)
-		holder, hasMoved := a.nextHolder(ctx, name, id)
+		holder, hasMoved := a.nextHolder(name, id)
 		if !hasMoved || wire.CodeOf(err) == wire.CodeUnknownOutcome {
 			return err
 		}
@@ -35,8 +35,8 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 
 // nextHolder returns the group that has got name after the group id, unless that is another tenant
 // than the operator has seen.
-func (a *Admin) nextHolder(ctx context.Context, name string, id wire.GroupID) (_ wire.GroupID, found bool) {
+func (a *Admin) nextHolder(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
 	v := a.s.cfg.Meta.View()
 	holder, found := v.Keyspace(name)
-	return holder, found && holder != id && ops.CheckSeen(ctx, v, name, holder) == nil
+	return holder, found && holder != id && inner.Of(a).Seen.Check(v, name, holder) == nil
 }

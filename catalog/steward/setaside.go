@@ -37,7 +37,7 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 		if err == nil {
 			return newName, nil
 		}
-		holder, hasMoved := a.nextHolder(ctx, name, id)
+		holder, hasMoved := a.nextHolder(name, id)
 		if !hasMoved || wire.CodeOf(err) != wire.CodeConflict {
 			return "", err
 		}

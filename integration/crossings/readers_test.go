@@ -307,7 +307,9 @@ func readCopies(ctx context.Context, r *backup.Reader, q *query, got *reading) e
 }
 
 func readCopiesPlan(ctx context.Context, r *backup.Reader, q *query, _ *reading) error {
-	problems, err := r.CheckCopies(saved.Thorough(ctx), q.copies)
+	saved.SetOptions(r, saved.ReaderOptions{Thorough: true})
+	defer saved.SetOptions(r, saved.ReaderOptions{})
+	problems, err := r.CheckCopies(ctx, q.copies)
 	return cmp.Or(err, errors.Join(problems...))
 }
 

@@ -229,7 +229,8 @@ func (w *crossing) callRecover(ctx context.Context, c *client.Client, q disaster
 	})
 	defer bucket.Close()
 	q.AcceptEmpty, q.Backup = true, bucket
-	return disaster.Recover(ctx, loggingClient{c, w}, q)
+	q.Intercept = func(c *client.Client) disaster.Cluster { return loggingClient{c, w} }
+	return disaster.Recover(ctx, c, q)
 }
 
 // attemptRecovery makes the first attempt of a disturbed step, and adds what that has said.

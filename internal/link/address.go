@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
@@ -88,10 +89,16 @@ func (m *Manager) correctionFor(
 }
 
 // correct makes the correction c to the link of a keyspace, and sets its quota unless that is 0.
-func (m *Manager) correct(ctx context.Context, name string, c *correction, quota int64) (flotilla.Imported, error) {
+func (m *Manager) correct(
+	ctx context.Context,
+	name string,
+	seen ops.Seen,
+	c *correction,
+	quota int64,
+) (flotilla.Imported, error) {
 	_, err := addressService.call(ctx, m, c.group, c.settings)
 	if err == nil && quota > 0 {
-		err = m.host.Admin().SetKeyspaceQuota(ctx, name, quota)
+		err = m.hostFor(seen).Admin().SetKeyspaceQuota(ctx, name, quota)
 	}
 	return flotilla.Imported{Group: c.group, Revision: c.revision, Notes: []string{c.note}}, err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/admin/byname"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
@@ -34,7 +35,12 @@ type Admin struct {
 	Keyspaces *keyspaces.Node
 	// Manager returns nil while the node starts. The methods of ops.Links are not called then.
 	Manager func() *Manager
+	// Seen is the condition of the request that is served.
+	Seen ops.Seen
 }
+
+// host returns the node, whose lookups of a name check a.Seen.
+func (a Admin) host() byname.Host { return byname.Host{Host: a.Keyspaces.Host(), Seen: a.Seen} }
 
 func init() {
 	ops.Register(ops.Follow, ops.Links.Follow)
@@ -61,7 +67,7 @@ func promote(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Swi
 
 // find returns the group of a keyspace. It needs no quorum of group 0 if this node knows the name.
 func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) {
-	g, err := a.Keyspaces.Host().Keyspace(ctx, name)
+	g, err := a.host().Keyspace(ctx, name)
 	if err != nil {
 		return 0, err
 	}
@@ -71,11 +77,11 @@ func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) 
 // linksAllowed reports whether the cluster's upgrade level is at least that of version 0.4, which
 // is named Numbered. Below that level there are no links, and replicas of an earlier release may
 // not know the query that reads one.
-func (a Admin) linksAllowed() bool { return a.Keyspaces.Host().View().Level() >= level.Numbered }
+func (a Admin) linksAllowed() bool { return a.host().View().Level() >= level.Numbered }
 
 // Follow implements ops.Links.
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
-	host := a.Keyspaces.Host()
+	host := a.host()
 	_, exists := host.View().Keyspace(q.Keyspace)
 	// reused says that a deleted keyspace had this name. Its clients may come back and reach the
 	// new keyspace, and the reply warns of that.
@@ -95,7 +101,8 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 		a.Manager().log.Warn("a source is dialled without TLS", "keyspace", q.Keyspace, "detail", warning)
 	}
 
-	made, err := a.Manager().Follow(ctx, q.Keyspace, options)
+	const mayPassOn = true
+	made, err := a.Manager().follow(ctx, q.Keyspace, a.Seen, options, mayPassOn)
 	if err == nil {
 		made.Notes = append(made.Notes, exposed...)
 		// Add the warnings from a first check of the new link by the keyspace's leader.
@@ -199,7 +206,7 @@ func (a Admin) findPlanned(ctx context.Context, name string, planned flotilla.Gr
 // groupForOrders returns id, for the client to name in its next order. It returns 0 while some node
 // might refuse an order that names a group.
 func (a Admin) groupForOrders(id flotilla.GroupID) flotilla.GroupID {
-	if a.Keyspaces.Host().View().Level() < level.Version06 {
+	if a.host().View().Level() < level.Version06 {
 		return 0
 	}
 	return id
@@ -216,7 +223,7 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 	if errors.Is(err, ErrNoLink) {
 		// A restore does not bring a link back, and records it as missing so that status warns of
 		// it. By calling Finish, the operator says that no link is wanted, so remove that record.
-		err = a.Keyspaces.Host().Admin().SettleMissing(ctx, q.Keyspace, property.Link)
+		err = a.host().Admin().SettleMissing(ctx, q.Keyspace, property.Link)
 		return ops.Finished{Notes: []string{"it had no link, so nothing was changed"}}, err
 	}
 	if err == nil {
@@ -228,7 +235,7 @@ func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, e
 // finishSuccessor ends the link once more if a restore has replaced the group id meanwhile, because
 // the restored keyspace may have inherited it.
 func (a Admin) finishSuccessor(ctx context.Context, id flotilla.GroupID, q ops.FinishRequest) error {
-	host := a.Keyspaces.Host()
+	host := a.host()
 	holder, err := host.Admin().FindKeyspace(ctx, q.Keyspace)
 	if err != nil || holder == id || host.View().TenantOf(holder) != host.View().TenantOf(id) {
 		return nil
@@ -308,7 +315,7 @@ func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
 // unknown name it returns 0 and no error, because the deletion or suspension that follows reports
 // that. It takes at most half of the time left in ctx, so that this operation has the rest.
 func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error) {
-	id, known := a.Keyspaces.Host().View().Keyspace(name)
+	id, known := a.host().View().Keyspace(name)
 	if !known || !a.linksAllowed() {
 		return 0, nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/byname"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
@@ -55,7 +56,7 @@ var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.con
 // a follower of that source (wayback.go).
 func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.Imported, error) {
 	const mayPassOn = true
-	return m.follow(ctx, name, o, mayPassOn)
+	return m.follow(ctx, name, ops.Seen{}, o, mayPassOn)
 }
 
 // follow implements Follow. It asks the source for its identity. If a keyspace of that name exists,
@@ -70,10 +71,11 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (flotilla.
 // leaderState: what runners have learned about the source, and pass on to later leaders.
 //
 // If this node cannot reach the source or is drained, and mayPassOn is set, follow passes the
-// command to another node.
+// command to another node. It refuses if name belongs to another tenant than seen allows.
 func (m *Manager) follow(
 	ctx context.Context,
 	name string,
+	seen ops.Seen,
 	o Options,
 	mayPassOn bool,
 ) (none flotilla.Imported, _ error) {
@@ -96,18 +98,17 @@ func (m *Manager) follow(
 	// Second, the command may only correct the address in an existing link, which can be
 	// done without the source.
 	info, err := m.identify(ctx, settings)
-	if refusal := m.checkTenant(ctx, name); refusal != nil {
+	if refusal := m.checkTenant(name, seen); refusal != nil {
 		return none, refusal
 	}
 	if mayPassOn {
 		if node := m.findNodeFor(ctx, settings, err); node != 0 {
-			seen := ops.SeenIn(ops.ForName(ctx, name))
-			return followService.Call(ctx, m.host, node, followRequest{name, o, seen.Tenant})
+			return followService.Call(ctx, m.host, node, followRequest{name, o, seen.TenantOf(name)})
 		}
 	}
 	if !o.Anew {
 		if c := m.correctionFor(ctx, name, settings, info, err); c != nil {
-			return m.correct(ctx, name, c, o.Quota)
+			return m.correct(ctx, name, seen, c, o.Quota)
 		}
 	}
 	if err != nil {
@@ -117,7 +118,7 @@ func (m *Manager) follow(
 	if err := m.refuseCycle(ctx, name, info.ClusterID); err != nil {
 		return none, err
 	}
-	if g, err := m.host.Keyspace(ctx, name); err == nil {
+	if g, err := m.hostFor(seen).Keyspace(ctx, name); err == nil {
 		return m.followAgain(ctx, name, g.ID(), settings, info, o)
 	} else if !errors.Is(err, flotilla.ErrNoKeyspace) {
 		return none, err
@@ -142,11 +143,11 @@ func (m *Manager) createFollower(
 	if err != nil {
 		return none, err
 	}
-	ctx = m.withTenantOf(ctx, name, empty.Group)
+	seen := m.tenantOf(name, empty.Group)
 
 	m.log.Info("a keyspace begins to follow a source",
 		"keyspace", name, "source", settings.Endpoints, "version", info.String())
-	imported, err := m.awaitCopy(ctx, name, empty.Group)
+	imported, err := m.awaitCopy(ctx, name, seen, empty.Group)
 	problem, ok := errors.AsType[*Problem](err)
 	if ok && (problem.Kind == QuotaFull || problem.Kind == Credentials) {
 		// Waiting cures neither a quota that is too small nor bad credentials, so delete the
@@ -267,14 +268,13 @@ func (m *Manager) followAgain(
 	info source.Info,
 	o Options,
 ) (none flotilla.Imported, _ error) {
-	ctx = m.withTenantOf(ctx, name, id)
+	seen := m.tenantOf(name, id)
 	l, revision, err := m.node.ReadLink(ctx, id)
 	if err != nil {
 		return none, err
 	}
 	if !l.Follows() {
-		// The way back gives the keyspace a new tenant id, so the old one must not be awaited.
-		return m.turnAround(ops.WithSeen(ctx), name, id, settings, info, o)
+		return m.turnAround(ctx, name, id, settings, info, o)
 	}
 	// sameSource says that the URLs lead to the very cluster that the link follows.
 	sameSource := Pins(l, info.ClusterID, info.Tenant)
@@ -291,12 +291,12 @@ func (m *Manager) followAgain(
 		}
 	}
 	if o.Quota > 0 {
-		if err := m.host.Admin().SetKeyspaceQuota(ctx, name, o.Quota); err != nil {
+		if err := m.hostFor(seen).Admin().SetKeyspaceQuota(ctx, name, o.Quota); err != nil {
 			return none, err
 		}
 	}
 	if o.Anew {
-		return m.copyAnew(ctx, name, id, l, settings, info)
+		return m.copyAnew(ctx, name, seen, id, l, settings, info)
 	}
 	// Replays means that the copy is complete and applies the source's changes, so there is nothing
 	// to wait for. Restored is empty unless the source's history has contradicted the copy, and
@@ -315,7 +315,7 @@ func (m *Manager) followAgain(
 		ignored = []Kind{Restored, Replaced, Moved}
 	}
 
-	imported, err := m.awaitCopy(ctx, name, id, ignored...)
+	imported, err := m.awaitCopy(ctx, name, seen, id, ignored...)
 	if err != nil {
 		return none, unfinishedCopy(name, err)
 	}
@@ -351,6 +351,7 @@ func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info sou
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
+	seen ops.Seen,
 	id flotilla.GroupID,
 	oldLink linkwire.Link,
 	s linkwire.Source,
@@ -362,7 +363,7 @@ func (m *Manager) copyAnew(
 	isOtherTenant := pinsOtherTenant(oldLink, info.Tenant)
 	if isOtherTenant && m.host.View().Level() >= level.Version09 {
 		empty, err = m.node.CopyOtherTenant(ctx, id, edit)
-		ctx = ops.WithSeen(ctx) // the old tenant id must not be awaited
+		seen = ops.Seen{} // the old tenant id must not be awaited
 		notes = append(notes, "the source is another tenant, so the new copy has none of the old one's trusted CAs "+
 			"or open access: unless a standby's declaration copies the source's, grant them with `flotilla keyspace trust`")
 	} else {
@@ -384,7 +385,7 @@ func (m *Manager) copyAnew(
 	if old, _ := m.host.View().FindGroup(id); !old.IsKept() {
 		keptForText = "for a day, or until you delete it if it may have writes that the source lacks"
 	}
-	imported, err := m.awaitReplacement(ctx, name, id, empty.Group, keptForText)
+	imported, err := m.awaitReplacement(ctx, name, seen, id, empty.Group, keptForText)
 	imported.Notes = append(imported.Notes, notes...)
 	return imported, err
 }
@@ -407,50 +408,54 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 	return peerrpc.None{}, err
 }
 
-// withTenantOf returns a context in which name stands only for the tenant of group id. If a copy
-// has replaced that group already, and it is deleted, the name's holder has its tenant id.
+// tenantOf returns the condition that name stands only for the tenant of group id. If a copy has
+// replaced that group already, and it is deleted, the name's holder has its tenant id.
 //
 // Below upgrade level 5 each copy has a tenant id of its own, so any holder counts.
-func (m *Manager) withTenantOf(ctx context.Context, name string, id flotilla.GroupID) context.Context {
+func (m *Manager) tenantOf(name string, id flotilla.GroupID) ops.Seen {
 	view := m.host.View()
 	if view.Level() < level.Version05 {
-		return ops.WithSeen(ctx)
+		return ops.Seen{}
 	}
 	if view.NameOf(id) == "" {
 		id, _ = view.Keyspace(name)
 	}
-	return ops.WithSeen(ctx, ops.Seen{Name: name, Tenant: view.TenantOf(id)})
+	return ops.Seen{Name: name, Tenant: view.TenantOf(id)}
 }
 
-// checkTenant fails if name belongs to another tenant than ctx allows.
-func (m *Manager) checkTenant(ctx context.Context, name string) error {
+// checkTenant fails if name belongs to another tenant than seen allows.
+func (m *Manager) checkTenant(name string, seen ops.Seen) error {
 	view := m.host.View()
 	if holder, isTaken := view.Keyspace(name); isTaken {
-		return ops.CheckSeen(ctx, view, name, holder)
+		return seen.Check(view, name, holder)
 	}
 	return nil
 }
+
+// hostFor returns the node, whose lookups of a name check seen.
+func (m *Manager) hostFor(seen ops.Seen) byname.Host { return byname.Host{Host: m.host, Seen: seen} }
 
 // awaitCopy waits until the keyspace's name has passed from the group old to a group with a
 // complete copy, and the runner of that group answers. If the link reports a problem whose kind is
 // not among ignored, awaitCopy gives up and returns it as a *Problem.
 //
-// That group must be of the tenant that ctx names, or else of that of old. If another tenant has
+// That group must be of the tenant that seen names, or else of that of old. If another tenant has
 // the name, the error is ErrNoKeyspace.
 func (m *Manager) awaitCopy(
 	ctx context.Context,
 	name string,
+	seen ops.Seen,
 	old flotilla.GroupID,
 	ignored ...Kind,
 ) (none flotilla.Imported, _ error) {
-	if ops.SeenIn(ctx).Tenant == 0 {
-		ctx = m.withTenantOf(ctx, name, old)
+	if seen.Tenant == 0 {
+		seen = m.tenantOf(name, old)
 	}
 	var problemSince time.Time // when a problem was first seen
 	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		view := m.host.View()
 		id, found := view.Keyspace(name)
-		if !found || ops.CheckSeen(ctx, view, name, id) != nil {
+		if !found || seen.Check(view, name, id) != nil {
 			return none, flotilla.ErrNoKeyspace
 		}
 

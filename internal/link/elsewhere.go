@@ -75,7 +75,7 @@ func (m *Manager) serveIdentify(ctx context.Context, _ flotilla.NodeID, s linkwi
 func (m *Manager) serveFollow(ctx context.Context, _ flotilla.NodeID, q followRequest) (flotilla.Imported, error) {
 	ctx, cancel := mergeContexts(ctx, m.ctx)
 	defer cancel()
-	ctx = ops.WithSeen(ctx, ops.Seen{Name: q.Name, Tenant: q.Tenant})
+	seen := ops.Seen{Name: q.Name, Tenant: q.Tenant}
 	// false forbids passing the command on again.
-	return m.follow(ctx, q.Name, q.Options, false)
+	return m.follow(ctx, q.Name, seen, q.Options, false)
 }

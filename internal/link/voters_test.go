@@ -301,7 +301,7 @@ func TestLateWaitForACopyReportsTheCopy(t *testing.T) {
 		replaced := w.id()
 		w.follow(link.Options{Anew: true})
 
-		copied, err := link.AwaitReplacement(w.links(), t.Context(), "copy", 0, replaced, "")
+		copied, err := link.AwaitReplacement(w.links(), t.Context(), "copy", ops.Seen{}, 0, replaced, "")
 		w.ok(copied, err)
 		if copied.Group != w.id() || copied.Revision != revision || len(copied.Notes) > 0 {
 			t.Errorf("awaitReplacement = %+v, want group %d at revision %d", copied, w.id(), revision)
@@ -314,11 +314,11 @@ func TestFollowDoesNotReportAnotherTenantsCopy(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
 		w.follow(link.Options{})
 		host, deleted := w.running().Host, w.id()
-		ctx := ops.WithSeen(t.Context(), ops.Seen{Name: "copy", Tenant: host.View().TenantOf(deleted)})
+		seen := ops.Seen{Name: "copy", Tenant: host.View().TenantOf(deleted)}
 		w.ok(nil, host.Admin().DeleteKeyspace(t.Context(), "copy"))
 		w.follow(link.Options{})
 
-		_, err := link.AwaitReplacement(w.links(), ctx, "copy", 0, deleted, "")
+		_, err := link.AwaitReplacement(w.links(), t.Context(), "copy", seen, 0, deleted, "")
 		w.wantErrorWith("was deleted", err)
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/recovery/revisions"
@@ -69,7 +70,8 @@ func (m *Manager) turnAround(
 	m.log.Info("a fenced keyspace begins to follow the one that has taken over",
 		"keyspace", name, "source", s.Endpoints)
 
-	imported, err := m.awaitReplacement(ctx, name, id, empty.Group, "")
+	// The way back gives the keyspace a new tenant id, so the old one must not be awaited.
+	imported, err := m.awaitReplacement(ctx, name, ops.Seen{}, id, empty.Group, "")
 	if err != nil {
 		return imported, err
 	}
@@ -200,10 +202,11 @@ func (m *Manager) nothingLeftBehind(ctx context.Context, id flotilla.GroupID, su
 
 // awaitReplacement waits until the group empty, which has taken over the keyspace's name from the
 // group old, has made its first copy of the source. keptForText says for how long
-// old stays, as for keptNotes.
+// old stays, as for keptNotes. seen is as for awaitCopy.
 func (m *Manager) awaitReplacement(
 	ctx context.Context,
 	name string,
+	seen ops.Seen,
 	old, empty flotilla.GroupID,
 	keptForText string,
 ) (imported flotilla.Imported, err error) {
@@ -218,7 +221,7 @@ func (m *Manager) awaitReplacement(
 		}, nil
 	}
 
-	imported, err = m.awaitCopy(ctx, name, empty)
+	imported, err = m.awaitCopy(ctx, name, seen, empty)
 	if err != nil {
 		return imported, unfinishedCopy(name, err)
 	}

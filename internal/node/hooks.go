@@ -130,13 +130,15 @@ func (n *Node) prepareRecovery(
 // parts returns the parts that have started, for the administrative operations. It always sets
 // Starting. That tells an operation that a nil part has yet to start, rather than that this program
 // does not have it.
-func (n *Node) parts() ops.Parts {
+func (n *Node) parts(seen ops.Seen) ops.Parts {
 	parts := ops.Parts{Starting: true}
 	if s := n.Shipper(); s != nil {
 		parts.Backup = s
 	}
 	if n.Links() != nil {
-		parts.Links = n.linkAdmin()
+		links := n.linkAdmin()
+		links.Seen = seen
+		parts.Links = links
 	}
 	if k := n.standby.Load(); k != nil {
 		parts.Standby = k

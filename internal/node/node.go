@@ -225,7 +225,8 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 
 	ctx = selection.WithFigures(ctx, n.linkAdmin().FiguresOf)
 	// Some parts start after the server, so it calls n.parts to look them up for each request.
-	service, err := server.Open(ops.WithParts(ctx, n.parts), cfg.Host, c)
+	ops.SetParts(&c, n.parts)
+	service, err := server.Open(ctx, cfg.Host, c)
 	if err != nil {
 		return err
 	}

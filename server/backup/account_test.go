@@ -13,7 +13,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/saved"
 	testprobe "flotilla/internal/testutil/probe"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -43,7 +42,7 @@ var readers = map[string]func(ctx context.Context, r *Reader, g wire.GroupID) er
 		return err
 	},
 	"dry run": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
-		all, err := r.Saved(saved.Thorough(ctx), time.Time{})
+		all, err := thorough(r).Saved(ctx, time.Time{})
 		if err != nil {
 			return err
 		}

@@ -117,6 +117,15 @@ type comparison struct {
 // surviving replica, if there is one. Compare changes nothing, and needs no leader of group 0. An
 // error means that the backup cannot be read.
 func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
+	return s.compareAt(ctx, ops.BackupPlace{}, groups)
+}
+
+// compareAt is Compare for the backup at the place named.
+func (s *Shipper) compareAt(
+	ctx context.Context,
+	named ops.BackupPlace,
+	groups []ops.Remains,
+) (ops.BackupComparison, error) {
 	var list []survivors
 	for _, g := range groups {
 		r := survivors{group: g.Group, name: g.Keyspace, revision: g.Revision}
@@ -126,7 +135,7 @@ func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.Backup
 		list = append(list, r)
 	}
 
-	c, copies, err := s.compare(ctx, list)
+	c, copies, err := s.compare(ctx, named, list)
 	if err != nil {
 		return ops.BackupComparison{}, err
 	}

@@ -55,10 +55,11 @@ type cachedIndexes struct {
 // *ops.StillListing, and the caller should call again.
 func (s *Shipper) compare(
 	ctx context.Context,
+	named ops.BackupPlace,
 	groups []survivors,
 ) (*comparison, map[wire.GroupID]ops.BackupCopy, error) {
-	view, named := s.host.View(), ops.BackupPlaceOf(ctx)
-	if view.Backup().IsZero() && named.URL == "" {
+	view := s.host.View()
+	if view.Backup().IsZero() && !named.IsNamed() {
 		return &comparison{view: view}, nil, nil
 	}
 

@@ -22,33 +22,51 @@ func init() {
 	ops.Register(ops.ShowLastSettings, handleShowLastSettings)
 }
 
-// handleReview reports what the backup has that the cluster lacks. If the backup cannot be read, it
-// says so in the reply and does not fail the command, because a retry would read the same bucket.
+// handleReview reports what the backup has that the cluster lacks.
 func handleReview(b ops.BackupRecovery, ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
-	review, err := b.Review(ctx, q.Keyspace)
+	return reviewReply(b.Review(ctx, q.Keyspace)), nil
+}
+
+func handleReviewAt(b ops.BackupRecovery, ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
+	if !place.IsNamed() {
+		return handleReview(b, ctx, ops.KeyspaceRequest{})
+	}
+	placed, err := ops.Placed(b)
+	if err != nil {
+		return ops.BackupReview{}, err
+	}
+	return reviewReply(placed.Review(ctx, place, "")), nil
+}
+
+// reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
+// so in the reply and does not fail the command, because a retry would read the same bucket.
+func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
 	if err != nil {
 		// If listing the bucket has only taken too long, Listed is the number of objects that were
 		// listed so far. After any other error it is 0.
 		review.Error, review.Listed = err.Error(), ops.ListedSoFar(err)
 	}
 	review.Keyspaces = review.Keyspaces[:min(len(review.Keyspaces), ops.MaxGroupsPerRequest)]
-	return review, nil
-}
-
-func handleReviewAt(b ops.BackupRecovery, ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
-	return handleReview(b, ops.WithBackupPlace(ctx, place), ops.KeyspaceRequest{})
+	return review
 }
 
 // handleSettle records that the operator has dealt with the data that recoveries have lost from the
 // given lives. A life is one history of the cluster in the bucket.
 func handleSettle(b ops.BackupRecovery, ctx context.Context, q ops.Lives) (ops.None, error) {
-	return ops.None{}, b.Settle(ops.WithBackupPlace(ctx, q.From), q.IDs)
+	if !q.From.IsNamed() {
+		return ops.None{}, b.Settle(ctx, q.IDs)
+	}
+	placed, err := ops.Placed(b)
+	if err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, placed.Settle(ctx, q.From, q.IDs)
 }
 
 // handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the
 // successor, starts from the last snapshot in the backup.
 func handleRestoreGroup(b ops.BackupRecovery, ctx context.Context, q ops.SavedGroup) (ops.GroupRecovery, error) {
-	successor, err := b.RestoreGroup(ops.WithBackupPlace(ctx, q.From), q)
+	successor, err := b.RestoreGroup(ctx, q)
 	return ops.GroupRecovery{
 		Group:     q.Group,
 		Done:      err == nil,

@@ -19,7 +19,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
-	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -90,8 +89,8 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				return errors.Join(err, deletedErr)
 			},
 			"dry runs": func() error {
-				problems, err := c.reader().CheckCopies(saved.Thorough(ctx), copies)
-				_, savedErr := c.reader().Saved(saved.Thorough(ctx), time.Time{})
+				problems, err := thorough(c.reader()).CheckCopies(ctx, copies)
+				_, savedErr := thorough(c.reader()).Saved(ctx, time.Time{})
 				return errors.Join(err, problems[0], savedErr)
 			},
 			"restoring a keyspace": func() error {
@@ -128,7 +127,7 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				return nil
 			},
 			"a dry run for a recent moment": func() error {
-				_, err := c.reader().Saved(saved.Thorough(ctx), time.Now())
+				_, err := thorough(c.reader()).Saved(ctx, time.Now())
 				return err
 			},
 			"a cold start": func() error {

@@ -43,6 +43,11 @@ const leftBehindInterval = 3 * shipInterval
 // keyspace, if the keyspace has lost its quorum or is missing. An error means that the backup
 // cannot be read.
 func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
+	return s.reviewAt(ctx, ops.BackupPlace{}, name)
+}
+
+// reviewAt is Review for the backup at the place named.
+func (s *Shipper) reviewAt(ctx context.Context, named ops.BackupPlace, name string) (review ops.BackupReview, _ error) {
 	view, reached, hadLeader := s.host.View(), s.host.Reached(), s.catalogHasLeader()
 	// If the keyspace has lost its quorum, compare the backup with its surviving replicas.
 	var groups []survivors
@@ -56,7 +61,7 @@ func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupRev
 	}
 
 	// c is the listing of the backup's lives. copies has the backup's copy of each group in groups.
-	c, copies, err := s.compare(ctx, groups)
+	c, copies, err := s.compare(ctx, named, groups)
 	if err != nil {
 		return review, err
 	}
@@ -91,11 +96,16 @@ func (c *comparison) review() ops.BackupReview {
 // so far have lost of them. It deletes nothing. It ignores lives that Review does not name, because
 // the cluster may still be writing to those.
 func (s *Shipper) Settle(ctx context.Context, lives []string) error {
+	return s.settleAt(ctx, ops.BackupPlace{}, lives)
+}
+
+// settleAt is Settle for the backup at the place named.
+func (s *Shipper) settleAt(ctx context.Context, named ops.BackupPlace, lives []string) error {
 	view := s.host.View()
 	var err error
 	if !s.comparisons.wereReviewed(view, lives) {
 		var review ops.BackupReview
-		review, err = s.Review(ctx, "")
+		review, err = s.reviewAt(ctx, named, "")
 		lives = slices.DeleteFunc(review.Lives(), func(life string) bool { return !slices.Contains(lives, life) })
 	}
 	if err != nil || !s.catalogHasLeader() {
@@ -106,7 +116,7 @@ func (s *Shipper) Settle(ctx context.Context, lives []string) error {
 		}
 	}
 
-	settings, elsewhere, err := s.locate(ctx, view.Backup(), ops.BackupPlaceOf(ctx))
+	settings, elsewhere, err := s.locate(ctx, view.Backup(), named)
 	if err != nil {
 		return &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 	}

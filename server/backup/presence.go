@@ -7,7 +7,7 @@ import (
 	"path"
 	"slices"
 
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/util/inner"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )
@@ -22,8 +22,8 @@ import (
 const searchesAtOnce = 100
 
 // mustLookForObjects reports whether a dry run has planned from the inventory.
-func (a *account) mustLookForObjects(ctx context.Context) bool {
-	return a.fromInventory && saved.IsThorough(ctx)
+func (a *account) mustLookForObjects() bool {
+	return a.fromInventory && inner.Of(a.Reader).Thorough
 }
 
 // failLostPlans gives an error to each plan whose objects are not all found.

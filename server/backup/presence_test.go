@@ -20,9 +20,15 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
+// thorough makes r a reader for dry runs.
+func thorough(r *Reader) *Reader {
+	saved.SetOptions(r, saved.ReaderOptions{Thorough: true})
+	return r
+}
+
 func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, ctx := c.createBackedUp("a"), saved.Thorough(t.Context())
+		g, ctx := c.createBackedUp("a"), t.Context()
 		for range 2 {
 			c.apply(g, put("k", "v", 0))
 			c.wait(shipInterval)
@@ -33,9 +39,9 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 		check(t, err)
 		expect := func(lost string) {
 			t.Helper()
-			problems, err := c.reader().CheckCopies(ctx, []ops.BackupCopy{compared.Copies[g]})
+			problems, err := thorough(c.reader()).CheckCopies(ctx, []ops.BackupCopy{compared.Copies[g]})
 			check(t, err)
-			all, err := c.reader().Saved(ctx, time.Time{})
+			all, err := thorough(c.reader()).Saved(ctx, time.Time{})
 			check(t, err)
 			want := lost != ""
 			if errors.Is(problems[0], ErrNoMoment) != want || (all.Groups[g].Fault != "") != want {

@@ -16,6 +16,7 @@ import (
 
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -101,7 +102,11 @@ type Reader struct {
 	disordered map[records.HistoryID]bool
 	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
+	readerOptions
 }
+
+// readerOptions are set by flotilla's own commands, with saved.SetOptions.
+type readerOptions = inner.Field[saved.ReaderOptions]
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
@@ -168,6 +173,8 @@ func (r *Reader) Twin() *Reader {
 		url:        r.url,
 		packs:      r.packs, // The map is replaced, and never changed, once it is filled.
 		tails:      r.tails,
+
+		readerOptions: r.readerOptions,
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/s3test"
@@ -150,7 +149,7 @@ func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T)
 			server.Fail(s3test.Aged(s3age.Age{Days: days}).If(func(*http.Request) bool { return n.Add(1) > 0 }))
 			c.expect("a", Moment{Time: want.time}, want)
 			c.expect("a", Moment{Revision: want.revision}, want)
-			p, err := c.reader().planCluster(saved.Thorough(t.Context()), want.time, nil)
+			p, err := thorough(c.reader()).planCluster(t.Context(), want.time, nil)
 			check(t, err)
 			s, err := (&assembly{plan: p}).stateOf(t.Context(), g)
 			check(t, err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -213,6 +214,16 @@ func (s *Shipper) PrepareRecovery(
 	id wire.GroupID,
 	keptUpTo wire.Index,
 ) (newLife bool, _ error) {
+	return s.prepareRecoveryAt(ctx, ops.BackupPlace{}, id, keptUpTo)
+}
+
+// prepareRecoveryAt is PrepareRecovery for a recovery that reads the backup at the place named.
+func (s *Shipper) prepareRecoveryAt(
+	ctx context.Context,
+	named ops.BackupPlace,
+	id wire.GroupID,
+	keptUpTo wire.Index,
+) (newLife bool, _ error) {
 	settings := s.host.View().Backup()
 	if settings.IsZero() {
 		return false, nil
@@ -226,7 +237,7 @@ func (s *Shipper) PrepareRecovery(
 	}
 	g, _ := s.host.View().FindGroup(id)
 	left := survivors{group: id, name: g.Name, nodes: s.reachedMembers(&g), keptUpTo: keptUpTo}
-	c, copies, err := s.compare(ctx, []survivors{left})
+	c, copies, err := s.compare(ctx, named, []survivors{left})
 	shipped, _, _ := s.tracker.position(id)
 	found := copies[id]
 	// found is the backup's copy of the group, and shipped is how far this node knows the group to

@@ -102,7 +102,7 @@ func (r *Reader) CheckCopies(ctx context.Context, copies []ops.BackupCopy) ([]er
 	plans := slices.Repeat([]plannedRestore{{err: ErrNoMoment}}, len(copies))
 	err := r.consult(ctx, aboutCopies(copies), func(a *account) error {
 		found := a.planRestores(ctx, copies, func(i int) bool { return plans[i].err != nil })
-		if a.mustLookForObjects(ctx) {
+		if a.mustLookForObjects() {
 			r.failLostPlans(ctx, found)
 		}
 		var open []string
@@ -305,7 +305,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 
 	// Compare the backup with the members that can still be reached. Ahead says that the backup has
 	// more than they do.
-	compared, copies, err := s.compare(ctx, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
+	compared, copies, err := s.compare(ctx, q.From, []survivors{{group: id, nodes: s.reachedMembers(&g)}})
 	if err != nil || !copies[id].Ahead {
 		return 0, refusal(cmp.Or(err, errors.New("the backup has no more of it than the survivors")))
 	}

@@ -154,7 +154,7 @@ func (r *Reader) planCluster(ctx context.Context, at time.Time, extend func(*pla
 // in doubt unless all objects of its chains are found.
 func (p *plan) isInDoubt(ctx context.Context) bool {
 	hasFault := slices.ContainsFunc(p.remarks, func(x remark) bool { return x.fault != nil })
-	if hasFault || !p.mustLookForObjects(ctx) {
+	if hasFault || !p.mustLookForObjects() {
 		return hasFault
 	}
 	var chains []chain

@@ -231,7 +231,8 @@ func TestACommandActsOnlyOnTheTenantThatWasSeen(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		host, operator := c.Node(1).Host, c.Client()
 		first := c.Create("a")
-		ctx := ops.WithSeen(t.Context(), ops.Seen{Name: "a", Tenant: host.View().TenantOf(first)})
+		ctx := t.Context()
+		ops.SetSeen(operator, ops.Seen{Name: "a", Tenant: host.View().TenantOf(first)})
 
 		// A restore keeps the tenant.
 		export := bytes.NewReader(exportOf(t, host.Admin(), "a"))

@@ -92,6 +92,9 @@ type Options struct {
 	// Before, if set, is called before each change of a keyspace. It may be called concurrently. If
 	// it returns an error, the change fails with it.
 	Before func(ctx context.Context, keyspace string) error
+	// TargetOf, if set, returns the target for the changes of one keyspace, or for those of the
+	// cluster if keyspace is empty. It may be called concurrently.
+	TargetOf func(keyspace string) Target
 	// Done is called for each change that was made, by one goroutine at a time.
 	Done func(Change)
 }
@@ -186,7 +189,10 @@ func (r *run) carryOut(ctx context.Context, s step) error {
 			return err
 		}
 	}
-	return s.do(ops.ForName(ctx, s.Keyspace), r.client)
+	if r.TargetOf != nil {
+		return s.do(ctx, r.TargetOf(s.Keyspace))
+	}
+	return s.do(ctx, r.client)
 }
 
 // skips reports whether s must be left out because of earlier failures.

@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"flotilla/internal/format/level"
+	"flotilla/internal/util/inner"
+	"flotilla/raft/wire"
 )
 
 // BackupPlace is the place that the operator has named with `cluster recover --from`. The zero
@@ -38,16 +40,24 @@ var ReviewBackupAt = NewCommand[BackupPlace, BackupReview](Op{
 	Traits: LongTimeout,
 }).inPart(partRow[BackupPlace, BackupReview]{part: backupPart})
 
-type backupPlaceKey struct{}
+// IsNamed reports whether the operator has named a place.
+func (p BackupPlace) IsNamed() bool { return p.URL != "" }
 
-// WithBackupPlace returns a context with which the methods of BackupRecovery use the given place.
-// They cannot take it as an argument, because their signatures are released.
-func WithBackupPlace(ctx context.Context, place BackupPlace) context.Context {
-	return context.WithValue(ctx, backupPlaceKey{}, place)
+// PlacedBackup has the methods of a *backup.Shipper that compare the backup with the survivors,
+// with the place as a further argument. The released methods call them with the zero place.
+type PlacedBackup struct {
+	Compare         func(context.Context, BackupPlace, []Remains) (BackupComparison, error)
+	Review          func(_ context.Context, _ BackupPlace, keyspace string) (BackupReview, error)
+	Settle          func(_ context.Context, _ BackupPlace, lives []string) error
+	PrepareRecovery func(_ context.Context, _ BackupPlace, _ wire.GroupID, keptUpTo wire.Index) (bool, error)
 }
 
-// BackupPlaceOf returns the place given to WithBackupPlace, or the zero value.
-func BackupPlaceOf(ctx context.Context) BackupPlace {
-	place, _ := ctx.Value(backupPlaceKey{}).(BackupPlace)
-	return place
+// Placed returns the PlacedBackup of b, which a Shipper has, and any value that embeds one. For
+// another value it fails, because that would read the wrong place.
+func Placed(b BackupRecovery) (*PlacedBackup, error) {
+	holder, isShipper := b.(inner.Holder[PlacedBackup])
+	if !isShipper {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "this program cannot read a backup that --from names"}
+	}
+	return inner.Of(holder), nil
 }

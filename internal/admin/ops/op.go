@@ -12,6 +12,7 @@
 //	table.go           the rows, with the records of the commands
 //	command.go         encodes and sends the typed request and reply of a command
 //	changes.go         whether the requests of a command have changed something
+//	conditions.go      what flotilla's own callers tell a client or an Admin
 //	seen.go            the tenant that an operator has seen under a name
 //	leaderwait.go      how long the client waits for a group without a leader
 //	part.go            commands that an optional part of a node carries out
@@ -26,7 +27,6 @@
 //	recovery.go        bringing groups back after the loss of their quorum
 //	recoverybackup.go  what the backup has of those groups
 //	backupplace.go     the place that a recovery compares them with
-//	uploaded.go        a recovery's word that the backup has a deleted keyspace
 //	lacking.go         the writes that only an earlier life of the backup has
 //	lastsettings.go    the last settings of the backup at a place
 //	missing.go         recording what a restore has not brought back

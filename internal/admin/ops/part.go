@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
 
@@ -86,20 +87,13 @@ func (p Parts) refusal(which part) *wire.Error {
 	return nil
 }
 
-type partsKey struct{}
+// FindParts returns the parts that run now, for a request with the condition seen. It is for a node
+// whose parts start after its server.
+type FindParts func(seen Seen) Parts
 
-// WithParts returns a context to pass to server.Open. The server then calls the function parts for
-// each request, and ignores the parts in its Config. This is for a node whose parts start after
-// its server.
-func WithParts(ctx context.Context, parts func() Parts) context.Context {
-	return context.WithValue(ctx, partsKey{}, parts)
-}
-
-// PartsFrom returns the function given to WithParts, or nil.
-func PartsFrom(ctx context.Context) func() Parts {
-	parts, _ := ctx.Value(partsKey{}).(func() Parts)
-	return parts
-}
+// SetParts makes a server with the configuration cfg, a *server.Config, call find for each request,
+// and ignore the parts in that configuration.
+func SetParts(cfg inner.Holder[FindParts], find FindParts) { *inner.Of(cfg) = find }
 
 // Node has what a PartCommand needs from the node that has received it. View is that node's
 // catalog.

@@ -13,5 +13,5 @@
 //	answers.go  what a canvass has found
 //	rules.go    the rule for each thing that can be given up
 //	refusal.go  the error, which says what has answered
-//	context.go  what a command tells the client about its requests
+//	check.go    makes a canvass, and applies a rule
 package canvass

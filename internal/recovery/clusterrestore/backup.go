@@ -12,6 +12,7 @@ import (
 
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/recovery/saved"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )
@@ -82,6 +83,9 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s",
 			ErrMismatch, r.Life(), sourcesLife)
 	}
+
+	// A dry run reads no keyspace, so it would not notice a missing object.
+	saved.SetOptions(r, saved.ReaderOptions{Thorough: q.DryRun})
 
 	// Describe the cluster as the backup has it at the time q.At, or its latest state if q.At is
 	// zero. On success, cluster owns r and closes it. After a failure, s.add returns err.

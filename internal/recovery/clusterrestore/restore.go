@@ -14,7 +14,6 @@ import (
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
-	"flotilla/internal/recovery/saved"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -126,11 +125,6 @@ func Run(ctx context.Context, q Request) (Result, error) {
 		return Result{}, err
 	}
 
-	if q.DryRun {
-		// A dry run reads no keyspace, so it would not notice a missing object. Thorough makes it
-		// look for the objects instead.
-		ctx = saved.Thorough(ctx)
-	}
 	s, err := openSources(ctx, &q)
 	defer s.close()
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
@@ -46,6 +47,8 @@ type BackupOptions struct {
 type Bucket struct {
 	cluster *client.Client
 	options BackupOptions
+	// isDryRun is that of the recovery's Request.
+	isDryRun bool
 	// place is the result of Locate.
 	place ops.BackupPlace
 	// readers caches an open reader for each life.
@@ -81,6 +84,12 @@ func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 		interrupted: map[wire.GroupID]bool{},
 		unrepeated:  map[string]string{},
 	}
+}
+
+// Begin implements Backup.
+func (b *Bucket) Begin(q Request) {
+	b.cluster = ops.Shunning(b.cluster, q.lostNodes())
+	b.isDryRun = q.DryRun
 }
 
 // Close frees the connections to the bucket.
@@ -185,6 +194,8 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		var problems []error
 		r, err := b.reader(ctx, life)
 		if err == nil {
+			// A dry run restores no keyspace, so it would not notice a missing object.
+			saved.SetOptions(r, saved.ReaderOptions{Thorough: b.isDryRun})
 			problems, err = r.CheckCopies(ctx, copiesOf(keyspaces))
 		}
 		if err == nil {
@@ -324,13 +335,13 @@ func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 }
 
 // restoreKeyspace gives the keyspace's name to a new group with the replayed data, and removes the
-// old group. That data has everything that the old group committed. saved supplies the keyspace's
-// policy. It returns notes for the operator.
+// old group. That data has everything that the old group committed. stored supplies the
+// keyspace's policy. It returns notes for the operator.
 func (b *Bucket) restoreKeyspace(
 	ctx context.Context,
 	g *ops.GroupRecovery,
 	replayed *backup.State,
-	saved keyspacerestore.Backup,
+	stored keyspacerestore.Backup,
 ) ([]string, error) {
 	// The cluster's name for the group differs from the backup's if a restore, perhaps an
 	// interrupted one, has already given the name to a new group, or if the keyspace's deletion has
@@ -365,7 +376,7 @@ func (b *Bucket) restoreKeyspace(
 	if b.nodesTakeTenants && !g.Backup.Only && replayed.Group != g.Group {
 		// The catalog has lost the change that gave the name to the saved keyspace, which may be
 		// another tenant. If no saved catalog has that change either, the name keeps its id.
-		terms, err := saved.Terms(ctx, g.Keyspace, replayed.Group)
+		terms, err := stored.Terms(ctx, g.Keyspace, replayed.Group)
 		if err != nil && !errors.Is(err, backup.ErrNoMoment) && !backup.IsUnsound(err) {
 			return nil, err
 		}
@@ -374,7 +385,7 @@ func (b *Bucket) restoreKeyspace(
 
 	// The recovered catalog may have lost revocations, so those in the backup must be repeated.
 	const clusterHasAllRevocations = false
-	source := keyspacerestore.FromBackup(saved, g.Keyspace, replayed, clusterHasAllRevocations)
+	source := keyspacerestore.FromBackup(stored, g.Keyspace, replayed, clusterHasAllRevocations)
 
 	var result keyspacerestore.Result
 	write := func(w io.Writer) error {

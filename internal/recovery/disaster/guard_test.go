@@ -108,7 +108,9 @@ func TestARecoveryKeepsAwayFromTheNodesThatItGivesUp(t *testing.T) {
 				return nil
 			})
 		}
-		_, err := disaster.Recover(s.ctx, comingBack{admin, wake}, q)
+		interrupted := q
+		interrupted.Intercept = func(c *client.Client) disaster.Cluster { return comingBack{c, wake} }
+		_, err := disaster.Recover(s.ctx, admin, interrupted)
 		testenv.Must(t, err)
 		s.put(3, "default", "recovered")
 

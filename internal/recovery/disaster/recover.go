@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
@@ -63,18 +63,21 @@ type run struct {
 // An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after
 // the first change. Any other error is a refusal or comes from q.Confirm, and means that nothing
 // has changed. In every case the call may be repeated.
-func Recover(ctx context.Context, c Cluster, q Request) (Result, error) {
+func Recover(ctx context.Context, c *client.Client, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
-	if q.DryRun {
-		// A dry run restores no keyspace, so it would not notice a missing object.
-		ctx = saved.Thorough(ctx)
-	}
+	c = ops.Shunning(c, q.lostNodes())
 	r := &run{
 		cluster:     c,
 		request:     q,
 		lostRequest: ops.LostNodes{Nodes: sortedSet(q.Gone), Disks: sortedSet(q.LostDisks), WithQuorum: true},
 	}
-	ctx = canvass.Shunning(ctx, slices.Concat(q.Gone, q.LostDisks))
+	if q.Intercept != nil {
+		r.cluster = q.Intercept(c)
+	}
+	if q.Backup != nil {
+		q.Backup.Begin(q)
+	}
+
 	if err := r.planGuarded(ctx); err != nil || q.DryRun {
 		return r.Result, err
 	}

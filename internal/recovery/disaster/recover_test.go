@@ -456,7 +456,8 @@ func (o oldNodes) Command(ctx context.Context, name string, request []byte) ([]b
 func TestOldNodesRecoverGroup0AndTheRestIsNamed(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		q := s.lose(2, 3)
-		r, err := disaster.Recover(s.ctx, oldNodes{s.Client()}, q)
+		q.Intercept = func(c *client.Client) disaster.Cluster { return oldNodes{c} }
+		r, err := disaster.Recover(s.ctx, s.Client(), q)
 		e, _ := errors.AsType[*disaster.IncompleteError](err)
 		if e == nil || !r.Done || len(e.Groups) != 2 || !strings.Contains(e.Error(), "group recover") {
 			t.Fatalf("%v: %+v", err, r)

@@ -22,7 +22,7 @@ import (
 // a success, the result is not nil.
 func PlanRemoved(ctx context.Context, c *client.Client, ids []wire.GroupID) ([]ops.GroupRecovery, error) {
 	answers := c.Canvass(ctx)
-	ctx = canvass.Shunning(ctx, removedAmong(answers))
+	c = ops.Shunning(c, removedAmong(answers))
 	if len(ids) == 0 {
 		st, err := c.Survey(ctx)
 		if err != nil {
@@ -64,9 +64,9 @@ func withRemovedMajority(st *client.Status) (ids []wire.GroupID) {
 // RecoverRemoved carries out the plans of PlanRemoved in order, each within timeout, and overwrites
 // each with its result. It stops at the first error. Like PlanRemoved, it first asks for the
 // removed voters, which may have come back since.
-func RecoverRemoved(ctx context.Context, c Cluster, plans []ops.GroupRecovery, timeout time.Duration) error {
+func RecoverRemoved(ctx context.Context, c *client.Client, plans []ops.GroupRecovery, timeout time.Duration) error {
 	answers := c.Canvass(ctx)
-	ctx = canvass.Shunning(ctx, removedAmong(answers))
+	c = ops.Shunning(c, removedAmong(answers))
 	err := canvass.Recovery{Groups: pendingGroups(plans)}.Check(answers)
 
 	r := &run{cluster: c, request: Request{Timeout: timeout}}

@@ -63,13 +63,13 @@ func TestAKeyspaceWithAQuorumPassesItsLostSuccessor(t *testing.T) {
 }
 
 // olderNode is a cluster whose node does not know RaiseRevision.
-type olderNode struct{ *client.Client }
+type olderNode struct{ disaster.Cluster }
 
 func (c olderNode) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	if name == ops.RaiseRevision.Name {
 		name = "a command of a later version"
 	}
-	return c.Client.Command(ctx, name, request)
+	return c.Cluster.Command(ctx, name, request)
 }
 
 func TestARevisionThatCannotBeRaisedIsWarnedOf(t *testing.T) {
@@ -78,13 +78,13 @@ func TestARevisionThatCannotBeRaisedIsWarnedOf(t *testing.T) {
 			onSite(t, 3, top, func(t *testing.T, s *site) {
 				_, gone, _ := s.loseSuccessor()
 				admin := s.Client()
-				var cluster disaster.Cluster = admin
-				if top == level.Top {
-					cluster = olderNode{admin}
-				}
 				b := disaster.NewBackup(admin, disaster.BackupOptions{})
 				defer b.Close()
-				result, err := disaster.Recover(s.ctx, cluster, disaster.Request{Gone: gone, Backup: b})
+				q := disaster.Request{Gone: gone, Backup: b}
+				if top == level.Top {
+					q.Intercept = func(c *client.Client) disaster.Cluster { return olderNode{c} }
+				}
+				result, err := disaster.Recover(s.ctx, admin, q)
 				if !strings.Contains(strings.Join(result.Notes, "\n"), "restart the clients of keyspace shop") {
 					t.Errorf("the notes are %q: %v", result.Notes, err)
 				}

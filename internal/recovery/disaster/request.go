@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla/client"
@@ -54,13 +55,20 @@ type Request struct {
 	// Backup restores the groups whose newest state is in the backup. If it is nil, those groups
 	// are not recovered.
 	Backup Backup
+	// Intercept, if set, wraps the recovery's client, so that a test sees its requests.
+	Intercept func(*client.Client) Cluster
 }
+
+// lostNodes returns the nodes to which the recovery sends no request.
+func (q Request) lostNodes() []wire.NodeID { return slices.Concat(q.Gone, q.LostDisks) }
 
 // Backup is the part of a recovery that reads the backup. The notes that its methods return are
 // shown to the operator.
 type Backup interface {
-	// Locate is called first. It describes the place that the operator has named, and returns the
-	// zero value if the nodes are to use the one in their settings.
+	// Begin is called first, with the request of the recovery.
+	Begin(Request)
+	// Locate describes the place that the operator has named, and returns the zero value if the
+	// nodes are to use the one in their settings.
 	Locate(ctx context.Context) (ops.BackupPlace, error)
 	// Check is called for each plan, and changes nothing in the cluster. groups are those that the
 	// plan restores from the backup, and may be empty. Check sets Problem in each that cannot be

@@ -15,7 +15,6 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -42,7 +41,7 @@ func (s *site) replaceShop(at flotilla.NodeID, file *bytes.Buffer) ops.LostSucce
 	testenv.Must(s.t, err)
 	defer operator.Close()
 	// This operator does not reach the nodes that are cut off, and so takes them for dead.
-	made, err := operator.RestoreKeyspace(canvass.Checked(s.ctx), "shop", file, client.RestoreOptions{Replace: true})
+	made, err := ops.Canvassed(operator).RestoreKeyspace(s.ctx, "shop", file, client.RestoreOptions{Replace: true})
 	testenv.Must(s.t, err)
 	revision := s.put(at, "shop", "late")
 	time.Sleep(20 * time.Second) // the successor is shipped

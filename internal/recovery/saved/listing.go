@@ -3,15 +3,16 @@ package saved
 import (
 	"context"
 	"time"
+
+	"flotilla/internal/util/inner"
 )
 
-// These context keys carry the options for listing the objects in a backup's bucket: callbacks for
-// its progress and its reason, and whether to look for each object. The options are not parameters,
-// because the listing happens deep inside the backup's readers, whose signatures are public.
+// These context keys carry the callbacks for the progress and the reason of a listing of a
+// backup's bucket. They are not parameters, because the listing happens deep inside the backup's
+// readers, whose signatures are public.
 type (
 	progressKey struct{}
 	reasonKey   struct{}
-	thoroughKey struct{}
 )
 
 // WithProgress returns a context that makes a listing of a backup call report as it goes, with the
@@ -59,12 +60,13 @@ func ExplainListing(ctx context.Context, why string) {
 	}
 }
 
-// Thorough returns a context that makes a reader look for the objects that its plan needs.
-// Otherwise it may rely on a stored list of them, and notices a missing one only when it reads it.
-// It is for dry runs, which read none.
-func Thorough(ctx context.Context) context.Context {
-	return context.WithValue(ctx, thoroughKey{}, true)
+// ReaderOptions are what flotilla's own commands tell a *backup.Reader beyond its Source.
+type ReaderOptions struct {
+	// Thorough makes the reader look for the objects that its plan needs. Otherwise it may rely on
+	// a stored list of them, and notices a missing one only when it reads it. It is for dry runs,
+	// which read none.
+	Thorough bool
 }
 
-// IsThorough reports whether ctx stems from Thorough.
-func IsThorough(ctx context.Context) bool { return ctx.Value(thoroughKey{}) != nil }
+// SetOptions gives the reader r its options. r must not be in use.
+func SetOptions(r inner.Holder[ReaderOptions], o ReaderOptions) { *inner.Of(r) = o }

@@ -143,10 +143,13 @@ type setKey struct{}
 // keep it from any other, which may need the whole answer.
 func With(ctx context.Context, s Set) context.Context {
 	if !s.Fits() {
-		return context.WithValue(ctx, setKey{}, nil)
+		return Everything(ctx)
 	}
 	return context.WithValue(ctx, setKey{}, codec.Marshal(&s))
 }
+
+// Everything undoes With.
+func Everything(ctx context.Context) context.Context { return context.WithValue(ctx, setKey{}, nil) }
 
 // Encoded returns the record of the Set in ctx, or nil if everything is asked for.
 func Encoded(ctx context.Context) []byte {

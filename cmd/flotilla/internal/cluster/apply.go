@@ -17,6 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/util/phrase"
 	"flotilla/server/survey"
@@ -121,7 +122,7 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes || dryRun, file.Names()...)
+		err := c.About(sh, yes || dryRun, file.Names()...)
 		if err != nil {
 			return err
 		}
@@ -168,7 +169,8 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 	var applied []declared.Change
 	line := sh.Progress()
 	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{
-		Timeout: c.Timeout,
+		Timeout:  c.Timeout,
+		TargetOf: func(keyspace string) declared.Target { return ops.ForName(c.Client, keyspace) },
 		Done: func(change declared.Change) {
 			applied = append(applied, change)
 			line.Counted("changes made", len(applied), len(plan.Changes))

@@ -208,8 +208,8 @@ func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		})
 		loss.Deletions = deletions
 
-		err := c.ConfirmGuarded(sh, loss, rule, func(ctx context.Context) error {
-			return remove(c.Client, ctx, group)
+		err := c.ConfirmGuarded(sh, loss, rule, func(ctx context.Context, c *client.Client) error {
+			return remove(c, ctx, group)
 		})
 		if err != nil {
 			return err

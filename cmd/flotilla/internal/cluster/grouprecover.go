@@ -116,7 +116,7 @@ func groupRecoveryCosts(plans []ops.GroupRecovery) (costs []string, empty []wire
 
 // recoverGroups carries out the plans, and overwrites each with its result.
 func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) error {
-	err := disaster.RecoverRemoved(c.BaseCtx, c, plans, c.Timeout)
+	err := disaster.RecoverRemoved(c.BaseCtx, c.Client, plans, c.Timeout)
 	if err == nil || exit.HasCause[*canvass.Refusal](err) {
 		return err
 	}

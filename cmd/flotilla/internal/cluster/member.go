@@ -184,7 +184,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		loss := shell.Loss{Question: fmt.Sprintf("Remove node %d?", id), Strict: force, Yes: yes}
 		loss.Rights = c.RenewalWarnings(ctx)
-		remove := c.RemoveNode
+		remove := (*client.Client).RemoveNode
 		message := fmt.Sprintf("node %d is being removed; 'member list' shows the progress", id)
 		var rule canvass.Rule
 		if force {
@@ -196,7 +196,7 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				return err
 			}
 			loss.Question = fmt.Sprintf("remove node %d by force?", id)
-			remove = c.ForceRemoveNode
+			remove = (*client.Client).ForceRemoveNode
 			message = fmt.Sprintf("node %d is out of the cluster", id)
 		} else {
 			loss.Costs = c.Costs(ctx, func(st *client.Status) []string {
@@ -204,7 +204,9 @@ func memberRemove(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			})
 		}
 
-		err := c.ConfirmGuarded(sh, loss, rule, func(ctx context.Context) error { return remove(ctx, id) })
+		err := c.ConfirmGuarded(sh, loss, rule, func(ctx context.Context, c *client.Client) error {
+			return remove(c, ctx, id)
+		})
 		// Start a new timeout, so that the time at the prompt does not count.
 		ctx, cancel := c.OperationContext()
 		defer cancel()

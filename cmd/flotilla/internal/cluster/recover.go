@@ -123,7 +123,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			}
 			return sh.Confirm(c.BaseCtx, recoveryQuestion(plan))
 		}
-		r, err := disaster.Recover(ctx, c, request)
+		r, err := disaster.Recover(ctx, c.Client, request)
 		endListing()
 		// Print the result also if only some groups were recovered. A dry run prints the plan, with
 		// all groups.

@@ -6,14 +6,15 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
 // Guard asks all nodes in reach, and returns the verdict of rule. A command calls it before it
-// shows what it will give up, and again before the change. It then marks the change as
-// canvass.Checked.
+// shows what it will give up, and again before the change. It then makes the change through
+// ops.Canvassed.
 //
 // A nil rule asks nobody. The time does not count towards --timeout. keyspaces is as for
 // canvass.Check.
@@ -25,12 +26,13 @@ func (c Connection) Guard(rule canvass.Rule, keyspaces ...string) error {
 }
 
 // ConfirmGuarded is ConfirmAndRun for a change that Guard has allowed under rule. It asks again
-// once the user has confirmed, and starts the timeout of do only after that.
+// once the user has confirmed, and starts the timeout of do only after that. do gets a client that
+// does not ask once more.
 func (c Connection) ConfirmGuarded(
 	sh *shell.Shell,
 	l shell.Loss,
 	rule canvass.Rule,
-	do func(context.Context) error,
+	do func(context.Context, *client.Client) error,
 ) error {
 	return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
 		if err := c.Guard(rule); err != nil {
@@ -38,7 +40,7 @@ func (c Connection) ConfirmGuarded(
 		}
 		ctx, cancel := c.OperationContext()
 		defer cancel()
-		return do(canvass.Checked(ctx))
+		return do(ctx, ops.Canvassed(c.Client))
 	})
 }
 

@@ -68,7 +68,7 @@ func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string,
 	if keyspace != "" {
 		f = declared.File{Keyspaces: []declared.Keyspace{{Name: keyspace, Settings: settings}}}
 	}
-	c, err := c.About(sh, yes, f.Names()...)
+	err := c.About(sh, yes, f.Names()...)
 	if err != nil {
 		return err
 	}

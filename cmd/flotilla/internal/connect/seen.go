@@ -11,36 +11,36 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// About returns the connection for a command that may ask a question about these keyspaces, and
-// then acts on them by name. Call it before anything is read for the question. The command is
-// refused if one of the names passes to another tenant, or is taken or freed, while the question
-// waits. From version 0.8 on, the nodes also check the tenant of each request (ADR 0074).
+// About prepares c and sh for a command that may ask a question about these keyspaces, and then
+// acts on them by name. Call it before anything is read for the question. The command is refused if
+// one of the names passes to another tenant, or is taken or freed, while the question waits. From
+// version 0.8 on, the nodes also check the tenant of each request (ADR 0074).
 //
-// A command that asks nothing means whichever keyspace has the name, so it gets c back.
-func (c Connection) About(sh *shell.Shell, yes bool, names ...string) (Connection, error) {
+// A command that asks nothing means whichever keyspace has the name, so About does nothing then.
+func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
 	if yes || !sh.Interactive || len(names) == 0 {
-		return c, nil
+		return nil
 	}
 	before, err := c.holders(names)
 	if errors.Is(err, client.ErrUsage) {
-		return c, nil // Nodes before version 0.4 do not describe keyspaces.
+		return nil // Nodes before version 0.4 do not describe keyspaces.
 	} else if err != nil {
-		return c, err
+		return err
 	}
 
 	var seen []ops.Seen
 	for name, k := range before {
 		seen = append(seen, ops.Seen{Name: name, Tenant: k.Tenant})
 	}
-	lookAgain := func() error {
+	ops.SetSeen(c.Client, seen...)
+	sh.CheckAfterAnswers(func() error {
 		now, err := c.holders(names)
 		if err != nil {
 			return err
 		}
 		return checkSameHolders(names, before, now)
-	}
-	c.BaseCtx = shell.WithCheckAfterAnswer(ops.WithSeen(c.BaseCtx, seen...), lookAgain)
-	return c, nil
+	})
+	return nil
 }
 
 // holders returns the keyspaces that have these names now.

@@ -26,11 +26,11 @@ func TestAnAnswerHoldsOnlyForTheTenantThatWasSeen(t *testing.T) {
 		"taken":                     {now: holder{Group: 2, Tenant: 9}},
 		"freed":                     {before: holder{Group: 1, Tenant: 7}},
 	} {
-		ctx := shell.WithCheckAfterAnswer(t.Context(), func() error {
+		sh := &shell.Shell{In: strings.NewReader("y\n"), Err: io.Discard, Interactive: true}
+		sh.CheckAfterAnswers(func() error {
 			return checkSameHolders([]string{"a"}, map[string]holder{"a": c.before}, map[string]holder{"a": c.now})
 		})
-		sh := &shell.Shell{In: strings.NewReader("y\n"), Err: io.Discard, Interactive: true}
-		if err := sh.Confirm(ctx, "Delete a?"); (err == nil) != c.holds {
+		if err := sh.Confirm(t.Context(), "Delete a?"); (err == nil) != c.holds {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

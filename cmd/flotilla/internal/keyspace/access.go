@@ -173,7 +173,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes || dryRun, name)
+		err := c.About(sh, yes || dryRun, name)
 		if err != nil {
 			return err
 		}
@@ -241,7 +241,7 @@ func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, loss.Yes, name)
+		err := c.About(sh, loss.Yes, name)
 		if err != nil {
 			return err
 		}

@@ -77,7 +77,7 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes, names...)
+		err := c.About(sh, yes, names...)
 		if err != nil {
 			return err
 		}
@@ -93,7 +93,8 @@ func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, 
 			loss.Yes = loss.Yes || (sh.Interactive && !locksOutNow(c, names))
 		}
 		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
-			return eachKeyspace(c, sh, names, openOrClosed(open), func(ctx context.Context, r *result) error {
+			state := openOrClosed(open)
+			return eachKeyspace(c, sh, names, state, func(ctx context.Context, c connect.Connection, r *result) error {
 				r.Open = &open
 				return c.SetKeyspaceOpen(ctx, r.Name, open)
 			})
@@ -125,7 +126,7 @@ func suspendCommands(sh *shell.Shell) []*cli.Command {
 				loss := connect.WarnAfter(planChange(c, declared.Keyspace{Suspended: &suspended}, names...))
 				return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
 					setAside := c.SetAsideAmong(names)
-					return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
+					return eachKeyspace(c, sh, names, state, func(ctx context.Context, c connect.Connection, r *result) error {
 						r.Suspended = &suspended
 						if k, found := setAside[r.Name]; found && !suspended {
 							return resumeSetAside(c, k, r)

@@ -20,7 +20,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 	revision := int64(s.Number("revision", 1, math.MaxInt64))
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes, names...)
+		err := c.About(sh, yes, names...)
 		if err != nil {
 			return err
 		}

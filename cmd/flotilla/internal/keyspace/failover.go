@@ -303,7 +303,7 @@ func finishAll(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 		for _, t := range switched {
 			names = append(names, t.Name)
 		}
-		c, err := c.About(sh, yes, names...)
+		err := c.About(sh, yes, names...)
 		if err != nil {
 			return err
 		}

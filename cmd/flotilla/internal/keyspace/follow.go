@@ -120,7 +120,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	// configure --anew", and must not discard a copy here.
 	anew := s.On("anew") && !s.Inherited(s.Find("anew"))
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes, name)
+		err := c.About(sh, yes, name)
 		if err != nil {
 			return err
 		}

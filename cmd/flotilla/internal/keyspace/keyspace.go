@@ -121,15 +121,15 @@ type result struct {
 }
 
 // eachKeyspace runs do for each name, several at a time, and prints each success as "keyspace NAME
-// is STATE". do fills in the result for its keyspace. A failure because the name is already taken,
-// or does not exist, does not stop the other names. After any other failure eachKeyspace starts no
-// more calls.
+// is STATE". do gets the connection for its keyspace, and fills in the result. A failure because
+// the name is already taken, or does not exist, does not stop the other names. After any other
+// failure eachKeyspace starts no more calls.
 func eachKeyspace(
 	c connect.Connection,
 	sh *shell.Shell,
 	names []string,
 	state string,
-	do func(context.Context, *result) error,
+	do func(context.Context, connect.Connection, *result) error,
 ) error {
 	outcomes := keyspaceOutcomes{sh: sh, mode: c.Mode, state: state}
 	starting, stopStarting := context.WithCancel(c.BaseCtx)
@@ -149,7 +149,9 @@ func eachKeyspace(
 			defer func() { <-slots }()
 			ctx, cancel := c.OperationContext()
 			defer cancel()
-			err := do(ops.ForName(ctx, r.Name), &r)
+			own := c
+			own.Client = ops.ForName(c.Client, r.Name)
+			err := do(ctx, own, &r)
 			failsOtherNamesToo := err != nil && connect.Severity(err) > 0
 			if failsOtherNamesToo {
 				stopStarting()
@@ -254,7 +256,7 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 		earlier[k.Name] = k.Warning()
 	}
 
-	return eachKeyspace(c, sh, names, "made", func(ctx context.Context, r *result) (err error) {
+	return eachKeyspace(c, sh, names, "made", func(ctx context.Context, c connect.Connection, r *result) (err error) {
 		r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name)
 		if err != nil {
 			return err
@@ -318,7 +320,7 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes, names...)
+		err := c.About(sh, yes, names...)
 		if err != nil {
 			return err
 		}
@@ -362,10 +364,10 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			if !yes || c.Mode != "json" {
 				defer func() { sh.PrintNotes(places.OfDeleted()) }()
 			}
-			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
+			return eachKeyspace(c, sh, names, state, func(ctx context.Context, c connect.Connection, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
-				ctx, said := remarks.Collect(canvass.Checked(ctx))
-				err := remove(c.Client, ctx, r.Name)
+				ctx, said := remarks.Collect(ctx)
+				err := remove(ops.Canvassed(c.Client), ctx, r.Name)
 				r.Warning = said.String()
 				if err == nil {
 					r.StillIn = places.Deleted(r.Name)

@@ -42,7 +42,7 @@ func TestNoCallStartsAfterAFailure(t *testing.T) {
 			names = append(names, fmt.Sprint("k", i))
 		}
 		var calls atomic.Int64
-		failFirst := func(_ context.Context, r *result) error {
+		failFirst := func(_ context.Context, _ connect.Connection, r *result) error {
 			calls.Add(1)
 			time.Sleep(time.Second)
 			if r.Name == names[0] {
@@ -52,7 +52,7 @@ func TestNoCallStartsAfterAFailure(t *testing.T) {
 			return client.ErrNotFound
 		}
 
-		c := connect.Connection{BaseCtx: t.Context(), Timeout: time.Minute}
+		c := connect.Connection{Client: new(client.Client), BaseCtx: t.Context(), Timeout: time.Minute}
 		err := eachKeyspace(c, &shell.Shell{Out: io.Discard, Err: io.Discard}, names, "made", failFirst)
 		want := "3 more were not tried, from " + names[connect.MaxParallel] + " on"
 		if calls.Load() != connect.MaxParallel || !strings.HasSuffix(fmt.Sprint(err), want) {

@@ -29,12 +29,12 @@ func keyspaceSetAside(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 		Yes:      s.On("yes"),
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, loss.Yes, names...)
+		err := c.About(sh, loss.Yes, names...)
 		if err != nil {
 			return err
 		}
 		return sh.ConfirmAndRun(c.BaseCtx, loss, func() error {
-			return eachKeyspace(c, sh, names, "set aside", func(ctx context.Context, r *result) error {
+			return eachKeyspace(c, sh, names, "set aside", func(ctx context.Context, c connect.Connection, r *result) error {
 				reply, err := ops.SetAside.Call(ctx, c, ops.KeyspaceRequest{Keyspace: r.Name})
 				r.KeptAs = reply.Name
 				return err

@@ -65,7 +65,7 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		},
 	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		c, err := c.About(sh, loss.Yes, q.Keyspace)
+		err := c.About(sh, loss.Yes, q.Keyspace)
 		if err != nil {
 			return err
 		}

@@ -104,7 +104,7 @@ func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes || dryRun, q.Keyspace)
+		err := c.About(sh, yes || dryRun, q.Keyspace)
 		if err != nil {
 			return err
 		}
@@ -233,7 +233,7 @@ func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		c, err := c.About(sh, yes, name)
+		err := c.About(sh, yes, name)
 		if err != nil {
 			return err
 		}

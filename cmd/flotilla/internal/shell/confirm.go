@@ -132,7 +132,7 @@ func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	select {
 	case a := <-answer:
 		if a == "y" || a == "yes" {
-			return checkAfterAnswer(ctx)
+			return sh.checkAfterAnswer()
 		}
 		return exit.New(exit.Refused, errors.New("not confirmed: nothing was changed"), "answer y, or add --yes")
 	case <-ctx.Done():
@@ -140,17 +140,13 @@ func (sh *Shell) Confirm(ctx context.Context, question string) error {
 	}
 }
 
-type checkKey struct{}
+// CheckAfterAnswers makes Confirm call check whenever the user has agreed, and return its error.
+// check makes sure that the question is still about the same thing.
+func (sh *Shell) CheckAfterAnswers(check func() error) { sh.afterAnswer = check }
 
-// WithCheckAfterAnswer returns a context in which Confirm calls check once the user has agreed, and
-// returns its error. check makes sure that the question is still about the same thing.
-func WithCheckAfterAnswer(ctx context.Context, check func() error) context.Context {
-	return context.WithValue(ctx, checkKey{}, check)
-}
-
-func checkAfterAnswer(ctx context.Context) error {
-	if check, found := ctx.Value(checkKey{}).(func() error); found {
-		return check()
+func (sh *Shell) checkAfterAnswer() error {
+	if sh.afterAnswer == nil {
+		return nil
 	}
-	return nil
+	return sh.afterAnswer()
 }

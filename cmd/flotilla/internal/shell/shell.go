@@ -35,6 +35,8 @@ type Shell struct {
 	queues []*logpipe.Writer
 	// warned has the warnings that WarnOnce has printed, as its keys.
 	warned sync.Map
+	// afterAnswer is the function of CheckAfterAnswers, or nil.
+	afterAnswer func() error
 }
 
 // Progress returns a reporter of progress. It writes to stderr, because stdout has the result.

@@ -1,0 +1,34 @@
+// Package byname looks keyspaces up by name for one request of an operator, and refuses another
+// tenant than that operator has seen under the name (ADR 0074).
+package byname
+
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/internal/admin/ops"
+)
+
+// Host is a node as one request sees it. It replaces both methods through which a flotilla.Host
+// looks up a name.
+type Host struct {
+	*flotilla.Host
+	Seen ops.Seen
+}
+
+// Admin returns an Admin whose lookups check h.Seen.
+func (h Host) Admin() *flotilla.Admin { return ops.WithSeen(h.Host.Admin(), h.Seen) }
+
+// Keyspace is like flotilla.Host.Keyspace, and checks h.Seen. This node's catalog may be behind, so
+// it is brought up to date before a refusal.
+func (h Host) Keyspace(ctx context.Context, name string) (*flotilla.Group, error) {
+	view := h.View()
+	if id, known := view.Keyspace(name); known && h.Seen.Check(view, name, id) == nil {
+		return h.Group(id), nil
+	}
+	id, err := h.Admin().FindKeyspace(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return h.Group(id), nil
+}

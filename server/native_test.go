@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
 
@@ -249,44 +250,61 @@ func TestOutcomes(t *testing.T) {
 		"fault of the server": {faultInternal, client.ErrOutcomeUnknown, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := newBackend(1)
-			var broken atomic.Bool
-			b.fault = func(wire.NodeID, wire.GroupID) fault {
-				if broken.Load() {
-					return test.fault
+			testenv.Bubble(t, func(t *testing.T) {
+				err := putDuringFault(t, test.fault)
+				var e *client.Error
+				if !errors.Is(err, test.want) || !errors.As(err, &e) || e.ExitCode() != test.exit ||
+					e.Ambiguous() != (test.exit == 7) || !e.Retryable() {
+					t.Errorf("got %v", err)
 				}
-				return faultNone
-			}
-			cl := newCluster(t, b, 1, defaultLimits()).dial(t)
-			if _, err := cl.Put(t.Context(), key(1), nil); err != nil {
-				t.Fatal(err)
-			}
-
-			broken.Store(true)
-			err := putWithDeadline(t, cl, 100*time.Millisecond, test.want)
-			var e *client.Error
-			if !errors.Is(err, test.want) || !errors.As(err, &e) || e.ExitCode() != test.exit ||
-				e.Ambiguous() != (test.exit == 7) || !e.Retryable() {
-				t.Errorf("got %v", err)
-			}
-
-			broken.Store(false)
-			if _, err := cl.Put(t.Context(), key(3), nil); err != nil {
-				t.Errorf("afterwards: %v", err)
-			}
+			})
 		})
 	}
 }
 
-// putWithDeadline puts with a deadline and returns the error. If the deadline passes during a try,
-// the outcome is unknown whatever the answer would have been, and if it passes before the first
-// try, nothing has happened. In those cases it tries again with a longer timeout, a few times.
-func putWithDeadline(t *testing.T, cl *client.Client, timeout time.Duration, want error) (err error) {
+// putDuringFault returns the error of one put, each of whose tries meets the fault f. The puts
+// before and after it must succeed.
+//
+// If the deadline passes during a try, the outcome is unknown whatever the answer would have been.
+// So nothing delays an answer here: neither the network, nor the node's wait for a leader.
+func putDuringFault(t *testing.T, f fault) error {
+	b := newBackend(1)
+	var broken atomic.Bool
+	b.fault = func(wire.NodeID, wire.GroupID) fault {
+		if broken.Load() {
+			return f
+		}
+		return faultNone
+	}
+	l := defaultLimits()
+	l.leaderWait = 0
+	cl, err := newClusterOn(t, quictest.NewNetwork(0), b, 1, l).dialSimulated(t, 0)
+	check(t, err)
+	_, err = cl.Put(t.Context(), key(1), nil)
+	check(t, err)
+
+	broken.Store(true)
+	before := b.proposals.Load()
+	_, failure := cl.Put(testenv.Context(t, time.Second), key(2), nil)
+	if b.proposals.Load() == before {
+		t.Errorf("the put has not met the fault: %v", failure)
+	}
+
+	broken.Store(false)
+	if _, err := cl.Put(t.Context(), key(3), nil); err != nil {
+		t.Errorf("afterwards: %v", err)
+	}
+	return failure
+}
+
+// putWithDeadline puts with a deadline, and returns the error. If the deadline passes during a try,
+// the outcome is unknown whatever the answer would have been. So it then tries again with a longer
+// timeout, a few times, but only while the backend b has seen no proposal.
+func putWithDeadline(t *testing.T, b *backend, cl *client.Client, timeout time.Duration) (err error) {
+	before := b.proposals.Load()
 	for range 8 {
-		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		_, err = cl.Put(ctx, key(2), nil)
-		cancel()
-		if errors.Is(err, want) {
+		_, err = cl.Put(testenv.Context(t, timeout), key(2), nil)
+		if !errors.Is(err, client.ErrOutcomeUnknown) || b.proposals.Load() != before {
 			break
 		}
 		timeout *= 2
@@ -375,7 +393,7 @@ func TestNotServedBeforeReady(t *testing.T) {
 	}
 	c.nodes[0].refusal.Store(&wire.Error{Code: wire.CodeStopped})
 	before := b.proposals.Load()
-	err := putWithDeadline(t, d.cl, 50*time.Millisecond, client.ErrUnavailable)
+	err := putWithDeadline(t, b, d.cl, 50*time.Millisecond)
 	if !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("while draining: %v", err)
 	}

@@ -15,12 +15,17 @@ import (
 
 // newSimulatedCluster is newCluster for a synctest bubble. Node 1 leads group 1.
 func newSimulatedCluster(t *testing.T, b *backend, n int, l limits) *fakeCluster {
+	return newClusterOn(t, quictest.NewNetwork(time.Millisecond), b, n, l)
+}
+
+// newClusterOn is newSimulatedCluster on the network sim, which it closes when the test ends.
+func newClusterOn(t *testing.T, sim *quictest.Network, b *backend, n int, l limits) *fakeCluster {
 	emptyPools()
 	t.Cleanup(emptyPools)
 	c := &fakeCluster{
 		backend: b,
 		ca:      must[*pki.Authority](t)(pki.CreateCA("test")),
-		sim:     quictest.NewNetwork(time.Millisecond),
+		sim:     sim,
 	}
 	t.Cleanup(c.sim.Close)
 	b.mu.leaders[1] = 1

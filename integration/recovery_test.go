@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -336,7 +337,7 @@ func (l *loss) awaitWrites(tenants []*witness) error {
 
 // startWriters waits until the tenants with a quorum have got over the death of their leaders. From
 // then on they write, about a hundred times a second together, and no request may fail. A busy
-// machine causes timeouts, so those count only with -timing.
+// machine causes timeouts and elections, so their errors count only with -timing.
 func (l *loss) startWriters() (stop func()) {
 	l.stage("the tenants with a quorum have new leaders", func() { must(l.t, l.awaitWrites(l.withQuorum)) })
 	ctx, cancel := context.WithCancel(l.t.Context())
@@ -349,9 +350,9 @@ func (l *loss) startWriters() (stop func()) {
 		writers.Go(func() {
 			for testbed.Sleep(ctx, rand.N(2*pause)) {
 				began := time.Now()
-				switch err := w.writeOnce(context.WithoutCancel(ctx)); status.Code(err) {
-				case codes.OK:
-				case codes.Unavailable, codes.DeadlineExceeded:
+				switch err := w.writeOnce(context.WithoutCancel(ctx)); {
+				case err == nil:
+				case isTimeoutOrElection(err):
 					missedTiming(l.t, "%s has kept its quorum, but a write of %s fails: %v",
 						w.name, began.Format(time.StampMilli), err)
 				default:
@@ -373,6 +374,15 @@ func (l *loss) startWriters() (stop func()) {
 	})
 	l.t.Cleanup(stop)
 	return stop
+}
+
+// isTimeoutOrElection reports whether a write has run out of time, here or at the node, or has
+// found no leader. Other errors with the code Unavailable, such as that of a node which refuses
+// connections or is stopping, are no matter of speed.
+func isTimeoutOrElection(err error) bool {
+	return status.Code(err) == codes.DeadlineExceeded ||
+		errors.Is(err, rpctypes.ErrGRPCTimeout) ||
+		errors.Is(err, rpctypes.ErrGRPCNoLeader)
 }
 
 func (l *loss) recoverArgs() []string {

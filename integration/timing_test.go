@@ -10,7 +10,8 @@ import (
 var timing = flag.Bool("timing", false, "run one test at a time, at full speed, and enforce the bounds that need a quiet machine")
 
 // missedTiming reports a missed time bound or an unexpected election. A busy machine causes both,
-// so the test fails only with -timing.
+// so the test fails only with -timing. A failed request counts as such a miss only if the caller
+// has found its error among those that it names.
 func missedTiming(t *testing.T, format string, args ...any) {
 	t.Helper()
 	t.Logf("timing: "+format, args...)

@@ -379,9 +379,9 @@ func (p *plan) mayHaveExisted(history *keyspaceHistory) bool {
 // findKeyspace adds a keyspace's chain to the plan, or a remark that says why it has none.
 //
 // A missing chain is only a warning if the keyspace's first base was never uploaded. If the records
-// have it, or if there are changes, then a base has existed and is lost, which is a fault. It is
-// also only a warning if the keyspace's backup begins after the moment. That can happen because the
-// catalog that is used may have been saved after the moment.
+// have it, or if there are bases or changes, then the keyspace's state of that moment is lost,
+// which is a fault. It is also only a warning if the keyspace's backup begins after the moment.
+// That can happen because the catalog that is used may have been saved after the moment.
 func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory) {
 	if len(histories) > 0 && !slices.ContainsFunc(histories, p.existedByMoment) {
 		p.addWarning(id, "keyspace %s is left out: its backup begins after that time", name)
@@ -389,10 +389,12 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	}
 
 	c, err := p.chainOf(histories)
-	hasChanges := func(history *keyspaceHistory) bool { return len(history.ofKind(records.KindChanges)) > 0 }
+	hasData := func(history *keyspaceHistory) bool {
+		return len(history.ofKind(records.KindBase)) > 0 || len(history.ofKind(records.KindChanges)) > 0
+	}
 	now, _ := p.newest.FindGroup(id)
 	wasUploaded := p.marks[id].To > 0 || p.vanished[records.HistoryID{Name: name, Group: id}]
-	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, hasChanges)
+	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, hasData)
 	switch {
 	case err != nil && waitsForBase:
 		p.addWarning(id, "keyspace %s is left out: it has no base snapshot", name)

@@ -107,3 +107,33 @@ func TestRestoreToBeforeAWrongVolumeHasTheOwnKeys(t *testing.T) {
 		s.restoredAt(reader, spans[0].To).expectOnlyKeys("default", "own")
 	})
 }
+
+// A keyspace without writes has only bases in the backup. A restore that cannot give its state must
+// not take it for one that still waits for its first base, which would be no fault.
+func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
+	onSite(t, 1, 0, func(t *testing.T, s *site) {
+		const timeToShip = 11 * time.Second
+		place := t.TempDir()
+		s.put(1, "default", "own")
+		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: place}))
+		time.Sleep(timeToShip)
+		inGap := time.Now()
+
+		foreign := s.foreignSnapshots()
+		s.swapDirectories(nodeIDs{1}, func(dir string) error {
+			own := filepath.Join(dir, "snap")
+			return errors.Join(os.RemoveAll(own), os.Rename(foreign, own))
+		})
+		time.Sleep(timeToShip)
+		s.Kill(1)
+
+		reader, err := backup.Open(s.ctx, from(place).Source)
+		testenv.Must(t, err)
+		defer reader.Close()
+		path := filepath.Join(t.TempDir(), "archive")
+		made, err := reader.AssembleAt(s.ctx, inGap, path, archive.Fresh, "test", nil)
+		if !errors.Is(err, backup.ErrPartial) {
+			t.Fatalf("a restore that lacks %q ends with %v, and should be partial", made.Lacking, err)
+		}
+	})
+}

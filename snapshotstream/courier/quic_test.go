@@ -261,6 +261,14 @@ func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
 	}
 }
 
+// isReconnection reports whether an attempt has failed because the transport has changed to another
+// connection. After a cut both sides dial, and the second connection may replace the first when
+// that carries the stream already. A busy machine may also keep a side silent for too long.
+func isReconnection(err error) bool {
+	closed, isClosed := errors.AsType[*quictransport.CloseError](err)
+	return isClosed && (closed.Reason == quictransport.ReasonDuplicate || closed.Reason == quictransport.ReasonSilence)
+}
+
 // Over real connections that are cut at 20 random points, with receivers that are killed there,
 // with senders that take turns: what is sent in all is less than a fifth above the snapshot.
 func TestOverQUIC(t *testing.T) {
@@ -283,8 +291,6 @@ func TestOverQUIC(t *testing.T) {
 			}
 
 			rng := rand.New(rand.NewPCG(11, uint64(len(name))))
-			// An attempt that fails before its cut is logged. The loop would try again after any
-			// error, and so does this test.
 			cuts := 0
 			for attempt := 0; cuts < 20 && attempt < 30; attempt++ {
 				sender, cutsBefore := c.members[0], cuts
@@ -298,13 +304,17 @@ func TestOverQUIC(t *testing.T) {
 				if err == nil {
 					t.Fatal("it got there although it was cut")
 				}
-				if cuts == cutsBefore {
-					t.Logf("attempt %d has failed before its cut: %v", attempt, err)
+				if cuts == cutsBefore && !isReconnection(err) {
+					t.Fatalf("attempt %d has failed before its cut: %v", attempt, err)
 				}
 				sender.wrap = nil
 			}
 
-			must(t, c.members[0].deliverWhenFree(receiver.id, 20))
+			err := c.members[0].deliverWhenFree(receiver.id, 20)
+			if isReconnection(err) {
+				err = c.members[0].deliverWhenFree(receiver.id, 20)
+			}
+			must(t, err)
 			receiver.waitInstalled(10)
 			receiver.check(10, size)
 			sent := c.members[0].Stats().SentBytes + c.members[2].Stats().SentBytes

@@ -561,7 +561,10 @@ func TestADrainedNodeSendsACopyToAnother(t *testing.T) {
 		defer only.Close()
 
 		_, err = only.CopyKeyspace(testenv.Context(t, time.Second), "default", "copy", 0)
-		if !errors.Is(err, client.ErrUnavailable) {
+		// The client's pauses are random, so the deadline may fall into a try. The next copy shows
+		// that such a try has made nothing.
+		endedInATry := errors.Is(err, client.ErrOutcomeUnknown) && errors.Is(err, context.DeadlineExceeded)
+		if !errors.Is(err, client.ErrUnavailable) && !endedInATry {
 			t.Errorf("a client that knows only the drained node does not go on trying: %v", err)
 		}
 

@@ -216,6 +216,9 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 	plan := planRestrictions(changes)
 	if err != nil && ctx.Err() == nil {
 		plan.Failure = err.Error()
+		if holdsBackRestores(err) {
+			plan.Failure += "; no keyspace or group of kv is restored from the backup until this works"
+		}
 	}
 	return plan, ctx.Err()
 }

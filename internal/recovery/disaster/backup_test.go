@@ -380,6 +380,37 @@ func TestNoKeyspaceIsRestoredWithoutItsRestrictions(t *testing.T) {
 	})
 }
 
+func TestADamagedCatalogHoldsBackNoRestore(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		testenv.Must(t, c.admin.SetKeyspaceSuspended(t.Context(), "default", true))
+		c.put(2, "shop", "late")
+		c.loseOthers()
+		catalogs, err := filepath.Glob(filepath.Join(c.bucket, "*/groups/0/*"))
+		testenv.Must(t, err)
+		newest := slices.Max(catalogs)
+		content, err := os.ReadFile(newest)
+		testenv.Must(t, err)
+		content[len(content)/2] ^= 1
+		testenv.Must(t, os.WriteFile(newest, content, 0o600))
+
+		result, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
+		if err == nil || !strings.Contains(err.Error(), "the backup may have revocations") {
+			t.Errorf("the recovery ends with %v", err)
+		}
+		if strings.Contains(strings.Join(result.Notes, "\n"), heldBackNote) {
+			t.Errorf("the notes are %q", result.Notes)
+		}
+		c.expect("shop", "early", "late")
+
+		_, err = c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+		c.expect("shop", "early", "late")
+	})
+}
+
+// heldBackNote is how a plan says that its restores depend on restrictions that it cannot read.
+const heldBackNote = "is restored from the backup until this works"
+
 func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 	key, err := age.GenerateX25519Identity()
 	testenv.Must(t, err)
@@ -397,6 +428,10 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 			_, err = c.admin.Put(t.Context(), []byte("late"), []byte("v"))
 			testenv.Must(t, err)
 			c.loseOthers()
+			plan, err := c.recover(t.Context(), disaster.BackupOptions{}, true)
+			testenv.Must(t, err)
+			c.expectNotes(plan, heldBackNote)
+
 			_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
 			e, ok := errors.AsType[*disaster.IncompleteError](err)
 			if !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {

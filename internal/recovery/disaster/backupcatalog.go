@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/recovery/saved"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
 	"flotilla/snapshotstream"
 )
 
@@ -42,14 +43,15 @@ import (
 type lostChange struct {
 	what   string
 	repeat func(context.Context) error
-	// keyspace is the only keyspace that repeat changes, or wholeCluster.
+	// keyspace is the only keyspace that the change concerns, or wholeCluster.
 	keyspace string
 	// kept is the keyspace that expires in the cluster's catalog and stays for good in the
 	// backup's, if that is the change.
 	kept wire.GroupID
 }
 
-// wholeCluster stands in the place of a keyspace's name for what may concern any keyspace.
+// wholeCluster stands in the place of a keyspace's name for what may concern any keyspace, and
+// also kv.
 const wholeCluster = ""
 
 // review asks a node what the backup has that recoveries of group 0 have lost, or would lose. The
@@ -100,8 +102,9 @@ func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ e
 }
 
 // compareCatalogs compares the cluster's catalog with the newest catalog of each of the given
-// lives. After an error, it returns the changes that it has found so far.
-func (b *Bucket) compareCatalogs(ctx context.Context, lives []string) (changes []lostChange, _ error) {
+// lives. After an error, it returns the changes that it has found so far. It goes on past a damaged
+// catalog, and returns that error only if there is no other.
+func (b *Bucket) compareCatalogs(ctx context.Context, lives []string) (changes []lostChange, damage error) {
 	if len(lives) == 0 {
 		return nil, nil
 	}
@@ -111,13 +114,27 @@ func (b *Bucket) compareCatalogs(ctx context.Context, lives []string) (changes [
 	}
 	for _, life := range lives {
 		later, err := b.savedCatalog(ctx, life)
-		if err != nil {
+		switch {
+		case isDamage(err):
+			damage = err
+		case err != nil:
 			return changes, err
+		default:
+			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
 		}
-		changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
 	}
-	return changes, nil
+	return changes, damage
 }
+
+// isDamage reports whether err is a fault of the backup itself, which no repetition of the command
+// gets past. An object that needs another key or a newer program is unsound too, but is intact.
+func isDamage(err error) bool {
+	return backup.IsUnsound(err) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, catalog.ErrNewerFormat)
+}
+
+// holdsBackRestores reports whether nothing may be restored after findLostChanges has returned err.
+// Damage holds back nothing: waiting would not bring the restrictions back, and the data is intact.
+func holdsBackRestores(err error) bool { return err != nil && !isDamage(err) }
 
 // savedCatalog returns the newest catalog that the backup has in the given life.
 func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, error) {
@@ -154,14 +171,18 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 		if c.Effect != certauth.Restricts {
 			continue
 		}
-		what := "the revocation " + c.Revocation.String()
-		changes = append(changes, lostChange{what: what, repeat: func(ctx context.Context) error {
+		lost := lostChange{what: "the revocation " + c.Revocation.String(), keyspace: wholeCluster}
+		if c.Revocation.Kind == catalog.RevokedKeyspace {
+			lost.keyspace = c.Revocation.Name
+		}
+		lost.repeat = func(ctx context.Context) error {
 			// The first result of RepeatRevocation has warnings about nodes that are too old for
 			// the revocation. Nodes that can review a backup are never that old, so the warnings
 			// are dropped.
 			_, err := keyspacerestore.RepeatRevocation(ctx, b.cluster, c.Revocation)
 			return err
-		}})
+		}
+		changes = append(changes, lost)
 	}
 	return changes
 }
@@ -333,11 +354,11 @@ func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 
 // Restrict implements Backup. It repeats the lost changes that keep clients out or keep a keyspace,
 // and returns a note for each lost change. If one cannot be repeated, it goes on with the others
-// and returns the error. Restore then leaves out the keyspaces that the change may concern.
+// and returns the error. Restore then leaves out the groups that the change may concern.
 func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	clear(b.unrepeated)
 	changes, findErr := b.findLostChanges(ctx)
-	if findErr != nil {
+	if holdsBackRestores(findErr) {
 		b.unrepeated[wholeCluster] = findErr.Error()
 	}
 	notes, repeatErr := b.repeatChanges(ctx, changes)
@@ -360,7 +381,7 @@ func (b *Bucket) repeatChanges(ctx context.Context, changes []lostChange) (notes
 	return notes, failures
 }
 
-// holdBackUnrestricted gives a Problem to each keyspace among groups that may lack a restriction.
+// holdBackUnrestricted gives a Problem to each of the groups that may lack a restriction.
 // A restored keyspace gets the access that its name has in the cluster. So it would show the
 // backup's later writes to clients that were shut out before those were made.
 //
@@ -369,7 +390,7 @@ func (b *Bucket) repeatChanges(ctx context.Context, changes []lostChange) (notes
 func (b *Bucket) holdBackUnrestricted(groups []*ops.GroupRecovery) {
 	for _, g := range groups {
 		why := cmp.Or(b.unrepeated[g.Keyspace], b.unrepeated[wholeCluster])
-		if g.Keyspace != "" && why != "" {
+		if why != "" {
 			g.Problem = fmt.Sprintf("%s, but restoring it now could admit clients that were shut out: %s",
 				g.Backup.Describe(), why)
 		}

@@ -5,6 +5,7 @@ package disaster
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -38,12 +39,22 @@ func TestLostSettingAsideIsReported(t *testing.T) {
 
 func TestAFailedRestrictionHoldsBackOnlyWhatItConcerns(t *testing.T) {
 	suspension := NewBackup(nil, BackupOptions{}).lostAccessChanges("a", catalog.Access{}, catalog.Access{Suspended: true})
+	revocation := func(kind, name string) lostChange {
+		later := &catalog.View{}
+		later.Groups = []catalog.Group{{Access: catalog.Access{
+			Revoked: []catalog.Revocation{{Kind: kind, Name: name, Until: math.MaxInt32}},
+		}}}
+		live := &catalog.View{}
+		live.Groups = []catalog.Group{{}}
+		return new(Bucket).lostRevocations(live, later)[0]
+	}
 	for _, c := range []struct {
 		change lostChange
 		want   []wire.GroupID
 	}{
 		{suspension[0], []wire.GroupID{1}},
-		{lostChange{what: "a revocation"}, []wire.GroupID{1, 2}},
+		{revocation(catalog.RevokedKeyspace, "b"), []wire.GroupID{2}},
+		{revocation(catalog.RevokedSerial, "abc"), []wire.GroupID{1, 2, 3}},
 	} {
 		b := NewBackup(nil, BackupOptions{})
 		c.change.repeat = func(context.Context) error { return errors.New("refused") }

@@ -178,12 +178,7 @@ func (r *run) carryOut(ctx context.Context) error {
 	backup := r.request.Backup
 	var restrictErr error
 	if backup != nil {
-		var notes []string
-		notes, restrictErr = backup.Restrict(ctx)
-		if restrictErr == nil {
-			r.noteFailure("")
-		}
-		r.note(notes...)
+		restrictErr = r.restrict(ctx)
 	}
 
 	raiseErr := r.raiseRevisions(ctx)

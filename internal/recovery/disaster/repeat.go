@@ -9,7 +9,7 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// maxRepeats is how often one run repeats the restores that were interrupted.
+// maxRepeats is how often one run repeats the restrictions or the restores that were interrupted.
 const maxRepeats = 2
 
 // interruptible is a Backup that can tell why a restore has failed.
@@ -21,10 +21,30 @@ type interruptible interface {
 
 var _ interruptible = (*Bucket)(nil)
 
+// isInterruption reports whether err is a failure of a request to the cluster that may have passed.
+func isInterruption(err error) bool {
+	failure, fromCluster := errors.AsType[*client.Error](err)
+	return fromCluster && failure.Retryable()
+}
+
+// restrict calls Backup.Restrict, and repeats it if it was interrupted. Otherwise a short silence
+// of the network would hold back all restores.
+func (r *run) restrict(ctx context.Context) error {
+	for repeats := 0; ; repeats++ {
+		notes, err := r.request.Backup.Restrict(ctx)
+		if err == nil {
+			r.noteFailure("")
+		}
+		r.note(notes...)
+		if !isInterruption(err) || repeats == maxRepeats || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
 // noteOutcome records how a restore of g has ended.
 func (b *Bucket) noteOutcome(g *ops.GroupRecovery, err error) {
-	failure, fromCluster := errors.AsType[*client.Error](err)
-	b.interrupted[g.Group] = fromCluster && failure.Retryable()
+	b.interrupted[g.Group] = isInterruption(err)
 }
 
 func (b *Bucket) wasInterrupted(g *ops.GroupRecovery) bool { return b.interrupted[g.Group] }

@@ -3,16 +3,19 @@
 package disaster_test
 
 import (
+	"context"
 	"net"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
+	"flotilla/server/backup"
 )
 
 // mutableSocket drops all packets while it is mute.
@@ -36,18 +39,24 @@ func (s *mutableSocket) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
+// useMutableSocket connects c.admin to the survivor anew, and returns its socket.
+func (c *lagging) useMutableSocket() *mutableSocket {
+	config := c.NativeConfig(1, pki.AllRights())
+	socket := &mutableSocket{PacketConn: config.Conn}
+	config.Conn = socket
+	admin, err := client.Dial(c.t.Context(), config)
+	testenv.Must(c.t, err)
+	c.t.Cleanup(func() { _ = admin.Close() })
+	c.setAdmin(admin)
+	return socket
+}
+
 func TestRestoresThatLoseTheirConnectionAreRepeated(t *testing.T) {
 	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
 		c.put(2, "shop", "late")
 		c.put(2, "default", "late")
 		c.loseOthers()
-		config := c.NativeConfig(1, pki.AllRights())
-		socket := &mutableSocket{PacketConn: config.Conn}
-		config.Conn = socket
-		admin, err := client.Dial(t.Context(), config)
-		testenv.Must(t, err)
-		defer admin.Close()
-		c.setAdmin(admin)
+		socket := c.useMutableSocket()
 
 		var wasMute atomic.Bool
 		go func() {
@@ -60,11 +69,46 @@ func TestRestoresThatLoseTheirConnectionAreRepeated(t *testing.T) {
 				}
 			}
 		}()
-		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
+		_, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
 		if err != nil || !wasMute.Load() {
 			t.Fatalf("the recovery ends with %v, and the connection was silent: %v", err, wasMute.Load())
 		}
 		c.expect("shop", "early", "late")
 		c.expect("default", "early", "late")
+	})
+}
+
+// silentRestrictions is a backup whose first call of Restrict meets a silent network.
+type silentRestrictions struct {
+	*disaster.Bucket
+	socket *mutableSocket
+	calls  int
+}
+
+func (b *silentRestrictions) Restrict(ctx context.Context) ([]string, error) {
+	b.calls++
+	b.socket.mute.Store(b.calls == 1)
+	defer b.socket.mute.Store(false)
+	return b.Bucket.Restrict(ctx)
+}
+
+func TestRestrictionsThatLoseTheirConnectionAreRepeated(t *testing.T) {
+	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
+		testenv.Must(t, c.admin.SetKeyspaceSuspended(t.Context(), "default", true))
+		c.put(2, "shop", "late")
+		c.loseOthers()
+		socket := c.useMutableSocket()
+		b := disaster.NewBackup(c.admin, disaster.BackupOptions{Source: backup.Source{TempDir: t.TempDir()}})
+		defer b.Close()
+
+		q := disaster.Request{Gone: []flotilla.NodeID{2, 3}, Backup: &silentRestrictions{Bucket: b, socket: socket}}
+		_, err := disaster.Recover(t.Context(), c.admin, q)
+		testenv.Must(t, err)
+		c.expect("shop", "early", "late")
+		view := c.Node(1).Host.View()
+		id, _ := view.Keyspace("default")
+		if g, _ := view.FindGroup(id); !g.Access.Suspended {
+			t.Error("the suspension is lost")
+		}
 	})
 }

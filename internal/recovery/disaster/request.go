@@ -77,7 +77,7 @@ type Backup interface {
 	// Restrict repeats the changes that keep clients out, such as revocations, if the backup has
 	// them and the recovered catalog has lost them. It runs once group 0 is back, before any other
 	// group. An error does not stop the recovery, but is returned at its end. Restore must then
-	// restore no keyspace that may lack a restriction.
+	// restore no group that may lack a restriction, if a later call could still repeat that.
 	Restrict(ctx context.Context) (notes []string, _ error)
 	// LostKeyspaces returns the keyspaces that lost changes of the catalog have created or
 	// restored, as the last call of Check or Restrict has found them.

@@ -232,6 +232,8 @@ func (s *Store) switchTo(next *segment) {
 	s.housekeeper.prepared = nil
 	s.housekeeper.rotateEarly = false
 	s.opts.Events(Rotated{Generation: next.num})
+	// The log grows for as long as a link is missing, so each new file reminds the operator.
+	s.linkOrReport()
 	if previous != nil {
 		src := previous.source
 		src.acquire()
@@ -296,7 +298,7 @@ func cutToLength(path string, size int64) error {
 // restart can replay them in order.
 func (s *Store) unlinkUnneeded() int {
 	// A quarantined group's entries do not count as live, so only links preserve them. The failure
-	// was reported when it first occurred.
+	// is reported when it first occurs, and at each rotation.
 	if s.makeAwaitedLinks() != nil {
 		return 0
 	}

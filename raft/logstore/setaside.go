@@ -28,6 +28,11 @@ func (s *Store) linkDamagedFiles(segments []*segment) {
 	for _, seg := range segments {
 		w.awaitingLinks = append(w.awaitingLinks, seg.path)
 	}
+	s.linkOrReport()
+}
+
+// linkOrReport makes the awaited links, and emits an event if that fails.
+func (s *Store) linkOrReport() {
 	if err := s.makeAwaitedLinks(); err != nil {
 		err = fmt.Errorf("%w; the log removes no old file until that works", err)
 		s.opts.Events(HousekeepingFailed{What: "set damaged files aside", Err: err})

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/internal/node/nodelog"
+	"flotilla/internal/sys/udpsock"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
@@ -122,7 +123,11 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	}
 	switch e.Kind {
 	case quictransport.EventSmallBuffer: // it is about this node, not a peer
-		h.log.Log(context.Background(), level, nodelog.SmallBufferMessage, "addr", e.Addr, "error", e.Err)
+		message := nodelog.SmallReceiveBufferMessage
+		if errors.Is(e.Err, udpsock.ErrSmallSendBuffer) {
+			message = nodelog.SmallSendBufferMessage
+		}
+		h.log.Log(context.Background(), level, message, "addr", e.Addr, "error", e.Err)
 	case quictransport.EventSocketError:
 		h.log.Log(context.Background(), level, "the UDP socket reports an error", "to", e.Addr, "error", e.Err)
 	default:

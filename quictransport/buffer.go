@@ -3,6 +3,8 @@ package quictransport
 import (
 	"fmt"
 	"syscall"
+
+	"flotilla/internal/sys/udpsock"
 )
 
 // checkBuffers emits an event if the system grants a smaller UDP buffer than QUIC asked for. A
@@ -23,10 +25,21 @@ func (t *Transport) checkBuffers() {
 
 	receive, send := bufferSizes(raw)
 	t.receiveBuffer.Store(int64(receive))
-	if smaller := min(receive, send); smaller > 0 && smaller < enoughBuffer {
-		t.emit(Event{Kind: EventSmallBuffer, Peer: t.cfg.Self, Addr: t.Addr().String(), Err: fmt.Errorf(
-			"the kernel allows %d bytes for receiving and %d for sending, and QUIC wants %d; "+
-				"to raise the limit, run sysctl -w net.core.rmem_max=%[3]d net.core.wmem_max=%[3]d",
-			receive, send, wantBuffer)})
+	if err := judgeBuffers(receive, send); err != nil {
+		t.emit(Event{Kind: EventSmallBuffer, Peer: t.cfg.Self, Addr: t.Addr().String(), Err: err})
 	}
+}
+
+// judgeBuffers returns an error if a buffer is too small. A size of 0 is unknown. If both are too
+// small, the error is about the receive buffer, and its advice mends both.
+func judgeBuffers(receive, send int) error {
+	const advice = "the kernel allows %d bytes, and QUIC wants %d; " +
+		"to raise the limit, run sysctl -w net.core.rmem_max=%[2]d net.core.wmem_max=%[2]d"
+	switch {
+	case receive > 0 && receive < enoughBuffer:
+		return fmt.Errorf(advice, receive, wantBuffer)
+	case send > 0 && send < enoughBuffer:
+		return fmt.Errorf("%w: %s", udpsock.ErrSmallSendBuffer, fmt.Sprintf(advice, send, wantBuffer))
+	}
+	return nil
 }

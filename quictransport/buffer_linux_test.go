@@ -4,8 +4,9 @@ import (
 	"errors"
 	"net"
 	"strings"
-	"sync/atomic"
 	"testing"
+
+	"flotilla/internal/sys/udpsock"
 )
 
 func TestBufferIsCountedAsItIsSet(t *testing.T) {
@@ -22,19 +23,12 @@ func TestBufferIsCountedAsItIsSet(t *testing.T) {
 
 // Packets to a dead peer can fill a small send buffer, however large the receive buffer is.
 func TestSmallSendBufferIsReported(t *testing.T) {
-	var (
-		socket   net.PacketConn
-		reported atomic.Pointer[Event]
-	)
-	n := realNetwork(t).node(1, func(c *Config) {
-		socket = c.Conn
-		c.Events = func(e Event) { reported.Store(&e) }
-	})
-	must(t, socket.(interface{ SetWriteBuffer(int) error }).SetWriteBuffer(32<<10))
-	n.checkBuffers()
-
-	e := reported.Load()
-	if e == nil || e.Kind != EventSmallBuffer || !strings.Contains(e.Err.Error(), "32768 for sending") {
-		t.Errorf("reported %+v", e)
+	const small = 32 << 10
+	for receive, isAboutSending := range map[int]bool{enoughBuffer: true, small: false} {
+		err := judgeBuffers(receive, small)
+		if err == nil || !strings.Contains(err.Error(), "allows 32768 bytes") ||
+			errors.Is(err, udpsock.ErrSmallSendBuffer) != isAboutSending {
+			t.Errorf("with a receive buffer of %d bytes: %v", receive, err)
+		}
 	}
 }

@@ -14,8 +14,11 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// SmallBufferMessage is the message of the warning that the system grants small UDP buffers.
-const SmallBufferMessage = "the UDP receive buffer or send buffer is too small, which can lower throughput"
+// These are the messages of the warnings that the system grants a small UDP buffer.
+const (
+	SmallReceiveBufferMessage = "the UDP receive buffer is too small, which can lower throughput"
+	SmallSendBufferMessage    = "the UDP send buffer is too small, so a dead peer can delay the packets to live ones"
+)
 
 // Level returns the level of an event of the log store, the engine, the courier, the steward or
 // the scrub.

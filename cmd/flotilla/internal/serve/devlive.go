@@ -131,7 +131,9 @@ func (h withoutBufferWarnings) Handle(ctx context.Context, r slog.Record) error 
 // page that it links to.
 func isBufferWarning(r slog.Record) bool {
 	const quicGoPage = "UDP-Buffer-Sizes"
-	return r.Message == nodelog.SmallBufferMessage || strings.Contains(r.Message, quicGoPage)
+	return r.Message == nodelog.SmallReceiveBufferMessage ||
+		r.Message == nodelog.SmallSendBufferMessage ||
+		strings.Contains(r.Message, quicGoPage)
 }
 
 func (h withoutBufferWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {

@@ -30,6 +30,9 @@ import (
 // error or panic. If this node's replica has run the command, errors.Is and errors.As also find
 // that error. They do not find an *Error in it, which would pass for a refusal.
 //
+// That error may be about another command, since one failure ends all commands that wait for the
+// replica. So test the code first, and never conclude from the cause that this command was refused.
+//
 // Propose copies data, so the caller may reuse it when Propose has returned, even with an error.
 // The caller may keep and change the result.
 func (g *Group) Propose(ctx context.Context, data []byte) (Result, error) {

@@ -110,8 +110,9 @@ func (h *Host) startEmpty(ctx context.Context) error {
 	case errors.Is(err, catalog.ErrInUse):
 		return err
 	}
-	// A node that could not start afterwards moves nothing. That also spares a swapped volume whose
-	// catalog has not given it away, if it has the peer's certificate.
+	// Nothing is moved if the settings, the certificate or the UDP socket would not do for a first
+	// start. That also spares a swapped volume whose catalog has not given it away, if it has the
+	// peer's certificate.
 	if err := h.checkSettingsOfFirstStart(ctx); err != nil {
 		return fmt.Errorf("%w; nothing was moved", err)
 	}

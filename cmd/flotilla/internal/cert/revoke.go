@@ -149,9 +149,6 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		return err
 	}
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		if mayBeRenewed(ctx, c, s.Args, all) {
-			sh.WarnOnce(connect.RenewalEscapes)
-		}
 		for _, r := range all {
 			if r.Kind != catalog.RevokedKeyspace {
 				continue
@@ -162,7 +159,14 @@ func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 				sh.PrintNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
 			}
 		}
-		return changeRevocations(c, sh, s.Args, all, true, c.Revoke)
+		if err := changeRevocations(c, sh, s.Args, all, true, c.Revoke); err != nil {
+			return err
+		}
+		// The question may take seconds in a large cluster, for which no revocation should wait.
+		if mayBeRenewed(ctx, c, s.Args, all) {
+			sh.WarnOnce(connect.RenewalEscapes)
+		}
+		return nil
 	})
 }
 

@@ -29,11 +29,16 @@ func (c Connection) RenewalWarnings(ctx context.Context, keyspaces ...string) []
 	return c.renewalWarnings(c.IssuersOf(ctx, keyspaces...))
 }
 
-// RenewalWarningsOfAll is RenewalWarnings for a holder that may belong to any keyspace.
+// RenewalWarningsOfAll is RenewalWarnings for a holder that may belong to any keyspace. It asks
+// for the issuers of all keyspaces only if the cluster's own CAs give no reason to warn.
 func (c Connection) RenewalWarningsOfAll(ctx context.Context) []string {
+	if warnings := c.renewalWarnings(nil); warnings != nil {
+		return warnings
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, CostTimeout)
 	defer cancel()
-	issuers, _ := declared.Issuers(ctx, c.Client) // A warning must not hold up a revocation.
+	issuers, _ := declared.Issuers(ctx, c.Client) // A missing warning must not fail a revocation.
 	return c.renewalWarnings(issuers)
 }
 

@@ -1,8 +1,6 @@
 package ops
 
 import (
-	"slices"
-
 	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
@@ -14,8 +12,9 @@ import (
 
 // ClientConditions hold for all requests of one *client.Client. The zero value is that of a user.
 type ClientConditions struct {
-	// seen has no entry whose Tenant is 0.
-	seen []Seen
+	// seen has the conditions by name, and none whose Tenant is 0. Copies of a client share the
+	// map, so it is replaced and never changed.
+	seen map[string]Seen
 	// Canvassed says that the caller has just asked all nodes, so the client's own guards need not.
 	Canvassed bool
 	// Shunned are the nodes to which no request may go. A canvass still asks them.
@@ -25,23 +24,33 @@ type ClientConditions struct {
 // Seen returns the condition for a request that changes something. A request has room for only one,
 // so it is zero if there are several (see ForName).
 func (c *ClientConditions) Seen() Seen {
-	if len(c.seen) != 1 {
-		return Seen{}
+	if len(c.seen) == 1 {
+		for _, only := range c.seen {
+			return only
+		}
 	}
-	return c.seen[0]
+	return Seen{}
 }
 
 // SetSeen makes each of these names stand only for its tenant, in all later changes through c. No
 // change may be under way.
 func SetSeen(c inner.Holder[ClientConditions], all ...Seen) {
-	inner.Of(c).seen = slices.DeleteFunc(slices.Clone(all), func(s Seen) bool { return s.Tenant == 0 })
+	inner.Of(c).seen = seenByName(all...)
+}
+
+func seenByName(all ...Seen) map[string]Seen {
+	byName := map[string]Seen{}
+	for _, s := range all {
+		if s.Tenant != 0 {
+			byName[s.Name] = s
+		}
+	}
+	return byName
 }
 
 // ForName returns the client for the requests about one of the keyspaces that c has seen.
 func ForName[C any, P inner.Pointer[C, ClientConditions]](c P, name string) P {
-	return inner.With(c, func(with *ClientConditions) {
-		with.seen = slices.DeleteFunc(slices.Clone(with.seen), func(s Seen) bool { return s.Name != name })
-	})
+	return inner.With(c, func(with *ClientConditions) { with.seen = seenByName(with.seen[name]) })
 }
 
 // Canvassed returns a client whose guards ask nobody. It is for a caller that has just made one

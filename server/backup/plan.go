@@ -389,12 +389,9 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceH
 	}
 
 	c, err := p.chainOf(histories)
-	hasData := func(history *keyspaceHistory) bool {
-		return len(history.ofKind(records.KindBase)) > 0 || len(history.ofKind(records.KindChanges)) > 0
-	}
 	now, _ := p.newest.FindGroup(id)
 	wasUploaded := p.marks[id].To > 0 || p.vanished[records.HistoryID{Name: name, Group: id}]
-	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, hasData)
+	waitsForBase := now.Name == name && !wasUploaded && !slices.ContainsFunc(histories, (*keyspaceHistory).hasData)
 	switch {
 	case err != nil && waitsForBase:
 		p.addWarning(id, "keyspace %s is left out: it has no base snapshot", name)

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -42,6 +43,7 @@ var waysToPropose = map[string]proposeFunc{
 // failEverywhere makes apply decide about the next batch of group 1 at each member.
 func (c *tagCluster) failEverywhere(apply func([]Command) error) {
 	time.Sleep(time.Second) // the followers apply what is committed
+	synctest.Wait()
 	for _, id := range c.members {
 		c.nodes[id].machines[1].onApply = apply
 	}

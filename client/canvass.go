@@ -151,7 +151,7 @@ func (run *canvassRun) result() canvass.Answers {
 // checkNotShunned returns an error if bc leads to a node that c must keep away from. p is the peer
 // of bc, and other peers are preferred from then on.
 func (c *Client) checkNotShunned(p *peer, bc *bareConn) error {
-	if !slices.Contains(inner.Of(c).Shunned, bc.node) {
+	if !slices.Contains(inner.Of(&c.conditions).Shunned, bc.node) {
 		return nil
 	}
 	p.avoid()
@@ -161,7 +161,7 @@ func (c *Client) checkNotShunned(p *peer, bc *bareConn) error {
 // guard makes a canvass before the operation op, and returns an *Error if rule refuses it. name is
 // the keyspace that op is about, or "".
 func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvass.Rule) error {
-	if inner.Of(c).Canvassed {
+	if inner.Of(&c.conditions).Canvassed {
 		return nil
 	}
 	var names []string

@@ -238,8 +238,10 @@ func TestLargeValuesPassALongDetourOneAtATime(t *testing.T) {
 		}
 
 		// The values that have timed out are still sent, so the first repetition waits behind them.
-		if !r.a.write(r.b, size) && !r.a.write(r.b, size) && !r.a.write(r.b, size) {
-			t.Fatal("the first write has timed out three more times")
+		for tries := 1; !r.a.write(r.b, size); tries++ {
+			if tries == 3 {
+				t.Fatal("the first write has timed out three more times")
+			}
 		}
 		for range timedOut - 1 {
 			if !r.a.write(r.b, size) {

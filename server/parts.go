@@ -10,7 +10,7 @@ import (
 // parts returns the optional parts of the node (backup, links and standby) that are running.
 func (t *task) parts() ops.Parts {
 	cfg := &t.conn.server.cfg
-	if find := *inner.Of(cfg); find != nil {
+	if find := *inner.Of(&cfg.findParts); find != nil {
 		return find(t.seen)
 	}
 	return ops.Parts{Backup: cfg.Backup, Links: cfg.Links, Standby: cfg.Standby}

@@ -38,5 +38,5 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 func (a *Admin) nextHolder(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
 	v := a.s.cfg.Meta.View()
 	holder, found := v.Keyspace(name)
-	return holder, found && holder != id && inner.Of(a).Seen.Check(v, name, holder) == nil
+	return holder, found && holder != id && inner.Of(&a.conditions).Seen.Check(v, name, holder) == nil
 }

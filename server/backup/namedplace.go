@@ -31,7 +31,7 @@ type placed = inner.Field[ops.PlacedBackup]
 var _ inner.Holder[ops.PlacedBackup] = (*Shipper)(nil)
 
 func (s *Shipper) offerPlacedMethods() {
-	*inner.Of(s) = ops.PlacedBackup{
+	*inner.Of(&s.placed) = ops.PlacedBackup{
 		Compare:         s.compareAt,
 		Review:          s.reviewAt,
 		Settle:          s.settleAt,

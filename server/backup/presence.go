@@ -23,7 +23,7 @@ const searchesAtOnce = 100
 
 // mustLookForObjects reports whether a dry run has planned from the inventory.
 func (a *account) mustLookForObjects() bool {
-	return a.fromInventory && inner.Of(a.Reader).Thorough
+	return a.fromInventory && inner.Of(&a.readerOptions).Thorough
 }
 
 // failLostPlans gives an error to each plan whose objects are not all found.

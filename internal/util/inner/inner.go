@@ -12,7 +12,7 @@
 //		conditions
 //	}
 //
-// The methods of Admin read inner.Of(a), and another package calls inner.With.
+// The methods of Admin read inner.Of(&a.conditions), and another package calls inner.With.
 package inner
 
 // Field holds a T. It has no exported field or method, so embedding it exports nothing.

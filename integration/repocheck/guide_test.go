@@ -97,7 +97,6 @@ var mayNameOldVersions = []string{
 // notMeasuredYet lists the pages whose figures are still those of older releases.
 var notMeasuredYet = []string{
 	"docs/reference/performance.md",
-	"docs/internals/verification.md",
 }
 
 var (

@@ -43,6 +43,10 @@ var sourcesOfComparison = map[string][]measurement{
 	"where it loses: the p99 of that quiet tenant's puts": {
 		{[]string{"beside one quiet tenant"}, "their p99", 1},
 	},
+	"both again with a cloud's disk, whose syncs take 3 ms": {
+		{[]string{"beside one, and a sync takes 3 ms"}, "the busy tenant's puts a second", 1},
+		{[]string{"beside one, and a sync takes 3 ms"}, "their p99", 1},
+	},
 	"pause in writes when a leader crashes": {
 		{[]string{"crash"}, "p99 in ms", 1000},
 	},

@@ -94,11 +94,6 @@ var mayNameOldVersions = []string{
 	"docs/internals/adr/",
 }
 
-// notMeasuredYet lists the pages whose figures are still those of older releases.
-var notMeasuredYet = []string{
-	"docs/reference/performance.md",
-}
-
 var (
 	// notProse matches code, comments and the targets of links.
 	notProse = regexp.MustCompile("(?s:```.*?```|<!--.*?-->)|`[^`\n]*`|" + `\]\([^)\s]*\)`)
@@ -145,9 +140,10 @@ func TestOldVersionsAreToldFromMeasurements(t *testing.T) {
 
 // A new user has no old nodes, and one who upgrades must find all that concerns them on one page.
 func TestOldVersionsAreNamedOnOnePage(t *testing.T) {
-	exempt := slices.Concat(mayNameOldVersions, notMeasuredYet)
 	for _, page := range filesOfModule(t) {
-		isExempt := slices.ContainsFunc(exempt, func(prefix string) bool { return strings.HasPrefix(page, prefix) })
+		isExempt := slices.ContainsFunc(mayNameOldVersions, func(prefix string) bool {
+			return strings.HasPrefix(page, prefix)
+		})
 		if filepath.Ext(page) != ".md" || isExempt {
 			continue
 		}

@@ -132,7 +132,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 	recovery.Forks = append(slices.Clip(recovery.Forks), fork)
 	s.putGroup(meta)
 	if !repeated {
-		s.keepFrozen(term)
+		s.keepImmutable(term)
 	}
 	crashpoint.Here(crashpoint.RecoveryRemoved)
 	return Result{Done, uint64(s.Epoch)}

@@ -151,7 +151,7 @@ type Unrevoke struct {
 
 // SetSuspended sets Access.Suspended of a keyspace. At upgrade level 8, it also ends the expiry of
 // a keyspace that is set aside, if that is resumed before or after the command. From level 9 on,
-// such a keyspace is frozen, and the outcome of its resumption is RefusedVersion.
+// such a keyspace is immutable, and the outcome of its resumption is RefusedVersion.
 type SetSuspended struct {
 	ID        wire.GroupID
 	Suspended bool

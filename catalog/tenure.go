@@ -45,7 +45,7 @@ func (t *Tenure) equal(o *Tenure) bool {
 		t.NeedsNoBackup == o.NeedsNoBackup
 }
 
-// recordsTenures reports whether a keyspace that loses its name gets a Tenure, and is frozen.
+// recordsTenures reports whether a keyspace that loses its name gets a Tenure, and is immutable.
 func (s *View) recordsTenures() bool { return s.Level() >= level.Version09 }
 
 // endTenure returns g with the record that it loses its name at the time at. A keyspace that has
@@ -85,10 +85,10 @@ func (s *pendingView) deleting(g Group, name string, at int64) Group {
 	return g
 }
 
-// keepFrozen ends the expiry of the keyspaces that have lost their name, for a recovery of group 0.
-// An operator may have kept any of them by a change that is lost. Those whose replicas are all lost
-// have nothing left to keep.
-func (s *pendingView) keepFrozen(term wire.Term) {
+// keepImmutable ends the expiry of the keyspaces that have lost their name, for a recovery of group
+// 0. An operator may have kept any of them by a change that is lost. Those whose replicas are all
+// lost have nothing left to keep.
+func (s *pendingView) keepImmutable(term wire.Term) {
 	if !s.recordsTenures() {
 		return
 	}
@@ -99,7 +99,7 @@ func (s *pendingView) keepFrozen(term wire.Term) {
 	}
 }
 
-// validTenures checks the first invariant of Tenure, and that no frozen keyspace admits clients.
+// validTenures checks the first invariant of Tenure, and that no immutable keyspace admits clients.
 func validTenures(s *View) error {
 	for i := range s.Groups {
 		switch g := &s.Groups[i]; {

@@ -11,8 +11,8 @@ import (
 
 // migrateToTenures runs once, when the level rises to 9.
 //
-// A resumed keyspace has clients, so it cannot be frozen. It becomes a live one under the name that
-// it has. The others stay as they are, and learn who has their name now.
+// A resumed keyspace has clients, so it cannot be immutable. It becomes a live one under the name
+// that it has. The others stay as they are, and learn who has their name now.
 func (s *pendingView) migrateToTenures() {
 	for i := range s.Groups {
 		g := s.Groups[i]

@@ -61,7 +61,7 @@ func TestTenureNamesOnlyTheNextHolder(t *testing.T) {
 	}
 }
 
-func TestFrozenKeyspaceGivesItsNameOnlyToItsCopy(t *testing.T) {
+func TestImmutableKeyspaceGivesItsNameOnlyToItsCopy(t *testing.T) {
 	c, path := atLevel(t, level.Version09)
 	over := Swap{ID: 4, Old: 3, Name: "a-replaced-3", OldName: "a-replaced-3-deleted-3", Until: 6}
 	resumeLive := replaceA
@@ -72,12 +72,12 @@ func TestFrozenKeyspaceGivesItsNameOnlyToItsCopy(t *testing.T) {
 	tenure := wantStage(t, c, 3, stage.Kept).Last
 	over.Resumes = true
 	wantOutcomes(t, apply(t, c, 1, over), Done)
-	frozen, live := wantStage(t, c, 3, stage.Deleting), wantStage(t, c, 4, stage.Live)
-	if !live.Access.Equal(Access{Open: true}) || live.Tenant == frozen.Tenant {
+	immutable, live := wantStage(t, c, 3, stage.Deleting), wantStage(t, c, 4, stage.Live)
+	if !live.Access.Equal(Access{Open: true}) || live.Tenant == immutable.Tenant {
 		t.Errorf("the copy is %+v", live)
 	}
-	if frozen.FormerName != "a" || frozen.Last.Order != tenure.Order || frozen.Last.Next != 0 {
-		t.Errorf("the tenure of %s has become %+v", frozen.FormerName, frozen.Last)
+	if immutable.FormerName != "a" || immutable.Last.Order != tenure.Order || immutable.Last.Next != 0 {
+		t.Errorf("the tenure of %s has become %+v", immutable.FormerName, immutable.Last)
 	}
 	wantRoundTrips(t, c, path)
 }

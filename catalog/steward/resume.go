@@ -39,7 +39,7 @@ func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended
 		if !ok {
 			return nil, errNoEtcdFiles
 		}
-		err := keyspaces.ResumeFrozen(ctx, g.ID, name)
+		err := keyspaces.ResumeAsCopy(ctx, g.ID, name)
 		// Another node may have proposed the swap, perhaps for an earlier call. A failure here
 		// only leaves this node's catalog behind for a moment.
 		_ = a.s.cfg.Meta.CatchUp(ctx)

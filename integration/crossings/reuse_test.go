@@ -54,8 +54,8 @@ var reuseSteps = []crossingStep{
 		w.restoreStay(k, oneOf(w, all...), oneOf(w, false, false, true))
 	}},
 	{"resume what is set aside", rows(ops.Resume), onTenant(4, func(w *crossing, k *tenant) bool {
-		return w.other == nil && w.recordsTenures() && w.takesGroups() && len(w.frozenOf(k)) > 0
-	}), (*crossing).resumeFrozen},
+		return w.other == nil && w.recordsTenures() && w.takesGroups() && len(w.immutableOf(k)) > 0
+	}), (*crossing).resumeImmutable},
 	{moveBackup, rows(ops.ConfigureBackup), func(w *crossing, _ *tenant) int {
 		return weightIf(w.other == nil && !w.backup.IsZero() && w.isWell(), 2+weightIf(w.bucketAway, 8))
 	}, (*crossing).moveBackup},
@@ -184,44 +184,45 @@ func (w *crossing) restoreStayInPlace(k *tenant, s *stay, saved savedMoment, ins
 	w.reused[allowedInPlace] += weightIf(isOther && !isRefused, 1)
 }
 
-// frozenOf returns the keyspaces that have lost a name, have a quorum, and are not being deleted.
-func (w *crossing) frozenOf(k *tenant) (all []catalog.Group) {
+// immutableOf returns the keyspaces that have lost a name, have a quorum, and are not being
+// deleted.
+func (w *crossing) immutableOf(k *tenant) (all []catalog.Group) {
 	for g := range w.view().Live() {
-		isFrozen := g.Stage() == stage.Replaced || g.Stage() == stage.Kept
-		if isFrozen && g.FormerName == k.name && w.hasQuorum(g.ID) {
+		isImmutable := g.Stage() == stage.Replaced || g.Stage() == stage.Kept
+		if isImmutable && g.FormerName == k.name && w.hasQuorum(g.ID) {
 			all = append(all, *g)
 		}
 	}
 	return all
 }
 
-// resumeFrozen resumes a keyspace that has lost its name. The result must have the same keys, show
-// them to no stranger, and take a write that the backup gets. From then on only the ledger and the
-// readers of the whole cluster look at it.
-func (w *crossing) resumeFrozen(k *tenant) {
-	frozen := oneOf(w, w.frozenOf(k)...)
-	w.note("%s", frozen.Name)
-	want := w.stored(frozen.ID).keys
+// resumeImmutable resumes a keyspace that has lost its name. The result must have the same keys,
+// show them to no stranger, and take a write that the backup gets. From then on only the ledger and
+// the readers of the whole cluster look at it.
+func (w *crossing) resumeImmutable(k *tenant) {
+	immutable := oneOf(w, w.immutableOf(k)...)
+	w.note("%s", immutable.Name)
+	want := w.stored(immutable.ID).keys
 	w.must(w.giveAt(w.operator, lengthy, func(ctx context.Context, c *client.Client) error {
-		return c.SetKeyspaceSuspended(ctx, frozen.Name, false)
+		return c.SetKeyspaceSuspended(ctx, immutable.Name, false)
 	}))
 	w.awaitCatalog()
-	group, _ := w.view().Keyspace(frozen.Name)
-	w.awaitQuorum(frozen.Name, group)
+	group, _ := w.view().Keyspace(immutable.Name)
+	w.awaitQuorum(immutable.Name, group)
 	if got := w.stored(group).keys; !maps.Equal(got, want) {
-		w.failf("%s is resumed with the keys %v, want %v", frozen.Name, got, want)
+		w.failf("%s is resumed with the keys %v, want %v", immutable.Name, got, want)
 	}
-	w.checkVisitors(frozen.Name, w.visitors(k.name))
+	w.checkVisitors(immutable.Name, w.visitors(k.name))
 
 	key := w.nextKey()
-	conn := w.dialKeyspace(w.anyNode(), frozen.Name)
+	conn := w.dialKeyspace(w.anyNode(), immutable.Name)
 	defer conn.Close()
 	put := &pb.PutRequest{Key: []byte(key), Value: []byte(key)}
 	w.eventually(time.Second, func() error { return errOf(pb.NewKVClient(conn).Put(w.within(putTimeout), put)) })
-	w.acknowledged(key, frozen.Name, group)
+	w.acknowledged(key, immutable.Name, group)
 	w.reused[resumedCopy]++
 	if w.backupRuns() {
-		w.awaitInBackup(frozen.Name, w.stored(group).keys)
+		w.awaitInBackup(immutable.Name, w.stored(group).keys)
 	}
 }
 
@@ -245,11 +246,11 @@ func (w *crossing) moveBackup(*tenant) {
 	// The former place knows the last policy only of the tenants that have left for good.
 	isSaved := w.isSaved()
 	w.forgetStays(func(s *stay) bool { return !isSaved || s.at.IsZero() || w.tenant(s.name).occupant == s.occupant })
-	frozenKeys := map[*tenant]map[string]int64{}
+	immutableKeys := map[*tenant]map[string]int64{}
 	for _, k := range w.tenants {
 		k.saved = nil
 		if k.previous != nil && w.recordsTenures() && w.view().NameOf(k.former) != "" {
-			frozenKeys[k] = w.stored(k.former).keys
+			immutableKeys[k] = w.stored(k.former).keys
 		}
 	}
 
@@ -261,8 +262,8 @@ func (w *crossing) moveBackup(*tenant) {
 	w.noteNewPlace(settings.To)
 
 	for _, k := range w.tenants {
-		keys, isFrozen := frozenKeys[k]
-		if !isFrozen {
+		keys, isImmutable := immutableKeys[k]
+		if !isImmutable {
 			continue
 		}
 		w.awaitInBackup(k.name, keys)

@@ -100,8 +100,8 @@ func (s *scene) setFence(name string, isUp bool) {
 	}
 }
 
-// readFrozen reads a keyspace that serves no clients, through a copy.
-func (s *scene) readFrozen(name string) contents {
+// readImmutable reads a keyspace that serves no clients, through a copy.
+func (s *scene) readImmutable(name string) contents {
 	s.t.Helper()
 	twin := s.newName()
 	_, err := s.admin.CopyKeyspace(s.bounded(), name, twin, 0)

@@ -66,7 +66,7 @@ func (s *scene) expectRevived() {
 	backedUp, _ := s.readBackup(s.name, 0)
 	s.expect("the backup of the copy", backedUp, s.read(s.name))
 	if s.stageNow() != stage.Deleted {
-		s.t.Errorf("the frozen keyspace is left at the stage %q", s.stageNow())
+		s.t.Errorf("the immutable keyspace is left at the stage %q", s.stageNow())
 	}
 }
 
@@ -84,7 +84,7 @@ func (s *scene) restoreOver() outcome {
 		s.expectUnchanged()
 		return created
 	}
-	s.expect("the replaced keyspace", s.readFrozen(s.view().NameOf(s.group)), s.last)
+	s.expect("the replaced keyspace", s.readImmutable(s.view().NameOf(s.group)), s.last)
 	return swapped
 }
 
@@ -153,7 +153,7 @@ func (s *scene) standby() outcome {
 		return noCopy
 	}
 	atStandby := &scene{Cluster: other, t: s.t, ctx: s.ctx, admin: operator}
-	s.expect("the standby's copy", atStandby.readFrozen(s.name), s.last)
+	s.expect("the standby's copy", atStandby.readImmutable(s.name), s.last)
 	return hasCopy
 }
 
@@ -253,12 +253,12 @@ func (s *scene) expectUnchanged() {
 
 func (s *scene) expectAllKeys() {
 	s.t.Helper()
-	got := s.readFrozen(s.name)
+	got := s.readImmutable(s.name)
 	if !got.isRestoredFrom(s.last) {
 		s.t.Errorf("the keyspace has %+v, and had %+v", got, s.last)
 	}
-	isFrozen := s.stageNow().IsSetAside() && s.stageNow() != stage.Resumed
-	if isFrozen && s.tryPut(s.name, "intruder") == nil {
+	isImmutable := s.stageNow().IsSetAside() && s.stageNow() != stage.Resumed
+	if isImmutable && s.tryPut(s.name, "intruder") == nil {
 		s.t.Errorf("it takes a write at the stage %q", s.stageNow())
 	}
 }

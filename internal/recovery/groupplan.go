@@ -481,7 +481,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 		)
 	case g.Stage().HasLostName():
 		p.From = ops.FromNothing
-		p.err = p.giveUpFrozen(&g, p.hasUnusableFiles(v))
+		p.err = p.giveUpImmutable(&g, p.hasUnusableFiles(v))
 	case p.Keyspace != "" && p.hasUnusableFiles(v):
 		p.From = ops.FromNothing
 		p.err = refusal(
@@ -528,9 +528,9 @@ func (p *groupPlan) cautionOnFormerMembers() string {
 		ops.NodePhrase(union(former)))
 }
 
-// giveUpFrozen returns the refusal for a keyspace that has lost its name, and has no replica left.
-// Nothing can be restored in its place, and the backup knows it by its former name.
-func (p *groupPlan) giveUpFrozen(g *catalog.Group, hasFiles bool) error {
+// giveUpImmutable returns the refusal for a keyspace that has lost its name, and has no replica
+// left. Nothing can be restored in its place, and the backup knows it by its former name.
+func (p *groupPlan) giveUpImmutable(g *catalog.Group, hasFiles bool) error {
 	first := lookAside
 	if hasFiles {
 		first = "its files are set aside when this command runs, so first save them with `flotilla aside save`"

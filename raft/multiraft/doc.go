@@ -55,7 +55,7 @@
 //	forward.go          sending a request to another node
 //	serve.go            serving a request that came from another node
 //	failover.go         what may follow a failed attempt; the stages that both cases go through
-//	tenure.go           how long proposals wait for a leader that was replaced
+//	reign.go            how long proposals wait for a leader that was replaced
 //	claim.go            finding the outcome of a forwarded command in this node's log
 //	remote.go           a proposal at a node without a replica, and a member's answers to it
 //	remotegroup.go      the leaders that such a node remembers and watches

@@ -144,7 +144,7 @@ func (r replicaRequest) beginProposal() error {
 	}
 	// The proposal now holds the bytes, and the request waits for this node's worker.
 	r.heldIn = nil
-	r.until = g.tenureContext(g.e.cfg.Self)
+	r.until = g.reignContext(g.e.cfg.Self)
 	r.proposal, r.local = p, &p.caller
 	return nil
 }

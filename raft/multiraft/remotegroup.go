@@ -12,7 +12,7 @@ import (
 )
 
 // remoteGroups is what this node knows of the groups to which it sends commands without having a
-// replica in service. It takes the place of a replica's view and tenure. It is safe for concurrent
+// replica in service. It takes the place of a replica's view and reign. It is safe for concurrent
 // use.
 type remoteGroups struct {
 	e  *Engine
@@ -70,7 +70,7 @@ type remoteGroup struct {
 type remoteLeader struct {
 	node wire.NodeID
 	term wire.Term // 0 if the members do not tell it, as below upgrade level 7
-	// ctx ends when attempts should no longer wait for this leader's answer, as a tenure does.
+	// ctx ends when attempts should no longer wait for this leader's answer, as a reign does.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 

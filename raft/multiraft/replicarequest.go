@@ -110,7 +110,7 @@ func (r replicaRequest) handleReadEnd(out outcome) {
 
 // forwardRequest returns r itself or the withdrawal of its command, for the leader.
 func (r replicaRequest) forwardRequest(memory *budget.Reservation) (req forwardRequest, ready bool) {
-	r.until = r.g.tenureContext(r.forwardTo)
+	r.until = r.g.reignContext(r.forwardTo)
 	req = forwardRequest{group: r.group, op: r.op}
 	switch {
 	case r.stage == withdrawing:
@@ -135,7 +135,7 @@ func (r replicaRequest) prepareAttempt(memory *budget.Reservation) (req forwardR
 	if r.survivesLeader() {
 		if v := r.g.view.Load(); v.leader == r.forwardTo {
 			isTagged = true
-			r.term, r.until = v.term, v.tenure.context()
+			r.term, r.until = v.term, v.reign.context()
 		} else if r.retries < maxRetries {
 			r.setback = r.errorf(wire.CodeNoLeader, "the leader is changing")
 			if r.awaitLeader() {

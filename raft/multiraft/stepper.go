@@ -258,7 +258,7 @@ func (c *Call) proceed() {
 	}
 }
 
-// tick does for c what the ticks and the tenure's context do for a goroutine that waits.
+// tick does for c what the ticks and the reign's context do for a goroutine that waits.
 func (c *Call) tick() {
 	switch r := &c.r; {
 	case c.done == nil:

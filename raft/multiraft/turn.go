@@ -86,9 +86,9 @@ func (w *worker) tick() {
 		return
 	}
 
-	// A tenure is one leader's time in office. Count this tick for the tenures whose leader is
+	// A reign is one leader's time in office. Count this tick for the reigns whose leader is
 	// gone, so that the proposals which still wait for that leader's answer time out.
-	w.ageTenures()
+	w.ageReigns()
 	w.e.stats.visits.Add(uint64(len(w.ticking)))
 	for _, g := range w.ticking {
 		if g.core != nil {

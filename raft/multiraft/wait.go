@@ -85,7 +85,7 @@ func (r *request) waitHere(ctx context.Context) (out outcome, cancelErr *wire.Er
 	case r.stage == awaitingRoom:
 		return r.waitForRoom(ctx)
 	case r.proposal != nil:
-		// Nothing makes a proposal give up while its tenure lasts, so ticks need not wake it.
+		// Nothing makes a proposal give up while its reign lasts, so ticks need not wake it.
 		select {
 		case out = <-r.local.done:
 			return out, nil

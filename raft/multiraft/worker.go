@@ -42,10 +42,10 @@ type worker struct {
 	drained  chan struct{} // closed when a draining worker has no work left
 
 	// These are the worker's groups, by how much attention they need.
-	groups         []*group  // all of them
-	ticking        []*group  // those that get ticks: all but the sleeping ones
-	active         []*group  // those to be visited in this turn, each once
-	expiredTenures []*tenure // past leaderships whose proposals may still be answered
+	groups        []*group // all of them
+	ticking       []*group // those that get ticks: all but the sleeping ones
+	active        []*group // those to be visited in this turn, each once
+	expiredReigns []*reign // past leaderships whose proposals may still be answered
 	// withdrawn holds the commands that other nodes have withdrawn, for groups that are led here.
 	withdrawn map[wire.GroupID]withdrawals
 

@@ -387,8 +387,8 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (records.Ext
 	}
 	// A keyspace has had this state since it has lost its name. Dated so, its first base comes
 	// before those of a later keyspace of the name.
-	if g, _ := s.host.View().FindGroup(at.Group); frozenSince(&g) != 0 && at.Shipped == 0 {
-		last = min(frozenSince(&g), now)
+	if g, _ := s.host.View().FindGroup(at.Group); unchangedSince(&g) != 0 && at.Shipped == 0 {
+		last = min(unchangedSince(&g), now)
 		first = min(first, last)
 	}
 
@@ -419,8 +419,8 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (records.Ext
 	}, at
 }
 
-// frozenSince returns a time from which g has not changed any more, in Unix milliseconds, or 0.
-func frozenSince(g *catalog.Group) int64 {
+// unchangedSince returns a time from which g has not changed any more, in Unix milliseconds, or 0.
+func unchangedSince(g *catalog.Group) int64 {
 	if g.Last.Ended == 0 && g.Stage() == stage.Deleting {
 		return time.Unix(g.Until, 0).UnixMilli() // It has lost its name below upgrade level 9.
 	}

@@ -15,9 +15,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace that is set aside is frozen (ADR 0077). To resume it, its leader builds a successor
-// from its state, and one swap gives that the name and begins the deletion of the frozen one. Until
-// the swap nothing has changed, and a successor that does not get there is discarded.
+// A keyspace that is set aside is immutable (ADR 0077). To resume it, its leader builds a successor
+// from its state, and one swap gives that the name and begins the deletion of the immutable one.
+// Until the swap nothing has changed, and a successor that does not get there is discarded.
 //
 // A large copy outlasts a request, and a client then asks again, perhaps at another node. So the
 // copy does not end with the request, and a later one waits for it.
@@ -28,9 +28,9 @@ type resumeRequest struct {
 	Name  string
 }
 
-// ResumeFrozen puts a live copy in the place of the keyspace id, which is set aside under name. The
+// ResumeAsCopy puts a live copy in the place of the keyspace id, which is set aside under name. The
 // steward calls it.
-func (n *Node) ResumeFrozen(ctx context.Context, id flotilla.GroupID, name string) error {
+func (n *Node) ResumeAsCopy(ctx context.Context, id flotilla.GroupID, name string) error {
 	if err := n.ensureSealed(ctx, id); err != nil {
 		return err
 	}
@@ -97,11 +97,11 @@ func stillResuming(id flotilla.GroupID) error {
 // resume makes the copy from this node's replica.
 func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 	id := q.Group
-	frozen, _ := n.host.View().FindGroup(id)
-	if frozen.Name != q.Name || !frozen.Stage().IsSetAside() {
+	immutable, _ := n.host.View().FindGroup(id)
+	if immutable.Name != q.Name || !immutable.Stage().IsSetAside() {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: steward.ErrNameMoved}
 	}
-	if frozen.Last.NeedsNoBackup {
+	if immutable.Last.NeedsNoBackup {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "its deletion waits for no backup, and cannot be taken back"}
 	}
 	if err := n.AdmitKeyspace(ctx); err != nil {
@@ -119,7 +119,7 @@ func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 	produce := edited(whole, func(*state.Head) error { return nil })
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
 		imported.Group, _, err = n.host.Admin().Replace(ctx, steward.Replacement{
-			Name:    frozen.Name,
+			Name:    immutable.Name,
 			State:   r,
 			Old:     &id,
 			Resumes: true,
@@ -127,12 +127,12 @@ func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 		})
 		return imported, err
 	}
-	imported, err := n.createWith(ctx, frozen.Name, n.tenants.scheduler.Share(), produce, install)
+	imported, err := n.createWith(ctx, immutable.Name, n.tenants.scheduler.Share(), produce, install)
 	if err != nil {
 		return err
 	}
 
-	n.log.Info("a keyspace that was set aside is resumed as a copy", "keyspace", frozen.Name, "group", imported.Group)
+	n.log.Info("a keyspace that was set aside is resumed as a copy", "keyspace", immutable.Name, "group", imported.Group)
 	n.awaitCatalogAtAllNodes(ctx)
 	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
 	defer cancel()

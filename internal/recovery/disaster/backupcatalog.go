@@ -428,7 +428,8 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 				how,
 			))
 		case !k.Only && stage.MayBeTemporary(k.Name):
-			// The gone nodes had resumed it as a copy, and nothing is restored over a frozen one.
+			// The gone nodes had resumed it as a copy, and nothing is restored over an immutable
+			// one.
 			notes = append(notes, fmt.Sprintf(
 				"keyspace %s goes on as the survivors have it, but the gone nodes had resumed it: %s; "+
 					"`flotilla keyspace restore %[1]s --life %[3]s --as NEW` gets that",

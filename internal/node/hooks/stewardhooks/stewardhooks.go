@@ -48,8 +48,8 @@ type RetirementReporter interface {
 
 // Resumer resumes a keyspace that is set aside. Without it, no such keyspace can be resumed.
 type Resumer interface {
-	// ResumeFrozen puts a live copy in the place of the keyspace, through Replacement.Resumes.
-	ResumeFrozen(ctx context.Context, id wire.GroupID, name string) error
+	// ResumeAsCopy puts a live copy in the place of the keyspace, through Replacement.Resumes.
+	ResumeAsCopy(ctx context.Context, id wire.GroupID, name string) error
 }
 
 // LagReporter is asked before the deletion of a keyspace. Without it, no deletion waits.

@@ -62,14 +62,11 @@ func (t *task) backupComparer(place ops.BackupPlace) ops.CompareBackup {
 		if parts.Backup == nil {
 			return none, ops.ErrStarting
 		}
-		if !place.IsNamed() {
-			return parts.Backup.Compare(ctx, remains)
-		}
-		placed, err := ops.Placed(parts.Backup)
+		atPlace, err := ops.BackupAt(parts.Backup, place)
 		if err != nil {
 			return none, err
 		}
-		return placed.Compare(ctx, place, remains)
+		return atPlace.Compare(ctx, remains)
 	}
 }
 

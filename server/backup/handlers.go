@@ -28,14 +28,11 @@ func handleReview(b ops.BackupRecovery, ctx context.Context, q ops.KeyspaceReque
 }
 
 func handleReviewAt(b ops.BackupRecovery, ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
-	if !place.IsNamed() {
-		return handleReview(b, ctx, ops.KeyspaceRequest{})
-	}
-	placed, err := ops.Placed(b)
+	atPlace, err := ops.BackupAt(b, place)
 	if err != nil {
 		return ops.BackupReview{}, err
 	}
-	return reviewReply(placed.Review(ctx, place, "")), nil
+	return handleReview(atPlace, ctx, ops.KeyspaceRequest{})
 }
 
 // reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
@@ -53,14 +50,11 @@ func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
 // handleSettle records that the operator has dealt with the data that recoveries have lost from the
 // given lives. A life is one history of the cluster in the bucket.
 func handleSettle(b ops.BackupRecovery, ctx context.Context, q ops.Lives) (ops.None, error) {
-	if !q.From.IsNamed() {
-		return ops.None{}, b.Settle(ctx, q.IDs)
-	}
-	placed, err := ops.Placed(b)
+	atPlace, err := ops.BackupAt(b, q.From)
 	if err != nil {
 		return ops.None{}, err
 	}
-	return ops.None{}, placed.Settle(ctx, q.From, q.IDs)
+	return ops.None{}, atPlace.Settle(ctx, q.IDs)
 }
 
 // handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the

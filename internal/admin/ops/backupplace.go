@@ -61,3 +61,34 @@ func Placed(b BackupRecovery) (*PlacedBackup, error) {
 	}
 	return inner.Of(holder), nil
 }
+
+// BackupAt returns b as it compares with place. That is b itself unless the operator has named one.
+func BackupAt(b BackupRecovery, place BackupPlace) (BackupRecovery, error) {
+	if !place.IsNamed() {
+		return b, nil
+	}
+	placed, err := Placed(b)
+	if err != nil {
+		return nil, err
+	}
+	return backupAt{BackupRecovery: b, placed: placed, place: place}, nil
+}
+
+// backupAt replaces the methods of a BackupRecovery that depend on the place.
+type backupAt struct {
+	BackupRecovery
+	placed *PlacedBackup
+	place  BackupPlace
+}
+
+func (b backupAt) Compare(ctx context.Context, remains []Remains) (BackupComparison, error) {
+	return b.placed.Compare(ctx, b.place, remains)
+}
+
+func (b backupAt) Review(ctx context.Context, keyspace string) (BackupReview, error) {
+	return b.placed.Review(ctx, b.place, keyspace)
+}
+
+func (b backupAt) Settle(ctx context.Context, lives []string) error {
+	return b.placed.Settle(ctx, b.place, lives)
+}

@@ -359,6 +359,9 @@ func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
 // fetchSettings returns the settings of a keyspace, or none if they cannot be read. Its timeout is
 // short, because group 0 may have no leader.
 func fetchSettings(c connect.Connection, name string) map[string]string {
+	if c.Mode == "json" {
+		return nil // Only the text shows them.
+	}
 	ctx, cancel := context.WithTimeout(c.BaseCtx, time.Second)
 	defer cancel()
 	values, _ := c.KeyspaceSettings(ctx, name)

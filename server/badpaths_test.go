@@ -217,19 +217,19 @@ func TestNodeMayLeaveOnceItsDetourHasEnded(t *testing.T) {
 				c.sim.AllowDetours()
 				c.startAll()
 				c.sim.Cut(c.peers[1], c.peers[2])
-				time.Sleep(5 * time.Second)
+				time.Sleep(5 * time.Second) // until the detour stands
 				wantNetworkBlamed(t, c.wantCauses(3, "path_detour"), "node 3 carries their traffic")
 				if !c.takesWrite(1) || !c.takesWrite(2) {
 					t.Fatal("a write has failed beside the detour")
 				}
 				if mendsPath {
 					c.sim.Heal()
-					time.Sleep(7 * time.Second)
+					time.Sleep(7 * time.Second) // until the detour has ended
 					c.wantCauses(3)
 				}
 
 				orFatal(t, c.nodes[3].host.Admin().RemoveNode(t.Context(), 3, flotilla.Gently))
-				time.Sleep(10 * time.Second)
+				time.Sleep(10 * time.Second) // until the node has left
 				// Without the detour, one of the two ends may not learn of the removal.
 				knowsRemoval := func(at wire.NodeID) bool {
 					n, _ := c.nodes[at].host.View().Topology.Find(3)

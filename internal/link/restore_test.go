@@ -111,7 +111,7 @@ func TestStandbyWhoseOnlyNodeIsStartedAgainIsNotReplaced(t *testing.T) {
 				})
 				other := holder%3 + 1
 				w.Kill(holder)
-				time.Sleep(5 * time.Second)
+				time.Sleep(5 * time.Second) // until the others know that it is down
 				if isStarted {
 					w.Restart(holder)
 					w.ok(nil, w.Node(holder).Host.WaitReady(t.Context()))

@@ -120,7 +120,7 @@ func TestKeyWithANewLeaseOutlivesAGuessedTTL(t *testing.T) {
 		w.wantSwitch(link.SwitchOptions{SourceLost: true})
 
 		putWithNewLease(w.copy, "moved")
-		time.Sleep((linkwire.PlaceholderTTL + 5) * time.Second)
+		time.Sleep((linkwire.PlaceholderTTL + 5) * time.Second) // past the guessed TTL
 		// The end of the other key is the known gap.
 		for key, want := range map[string]int64{"moved": 1, "left": 0} {
 			r, err := w.copy.Range(ctx, &pb.RangeRequest{Key: []byte(key)})

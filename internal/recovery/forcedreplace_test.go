@@ -51,7 +51,7 @@ func TestCopiedDirectoryOutlastsAForcedReplacement(t *testing.T) {
 		_, err := c.Node(down).Group(1).ProposeWait(ctx, put)
 		check(t, err)
 		c.Kill(down)
-		time.Sleep(5 * time.Second)
+		time.Sleep(5 * time.Second) // until the others know that it is down
 
 		copied := filepath.Join(t.TempDir(), "copy")
 		check(t, os.CopyFS(copied, os.DirFS(c.Dir(down))))
@@ -60,7 +60,7 @@ func TestCopiedDirectoryOutlastsAForcedReplacement(t *testing.T) {
 
 		// This is the known gap: the node deletes the replica, and sets nothing aside.
 		c.Restart(down)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // until it has followed the catalog
 		c.Stop(down)
 		folders, _ := filepath.Glob(filepath.Join(c.Dir(down), "aside", "*"))
 		if salvaged(t, c.Dir(down), 1) != nil || folders != nil {

@@ -138,7 +138,7 @@ func TestQuarantinedMemberAnswersFromItsKeptResults(t *testing.T) {
 		_, outsider := startWithOutsider(c)
 		c.intercept(func(request []byte, pass func() ([]byte, error)) ([]byte, error) {
 			reply, err := loseReply(request, pass)
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // until all members have applied it
 			for _, id := range c.members {
 				c.nodes[id].engine.Quarantine(1, errBroken)
 			}

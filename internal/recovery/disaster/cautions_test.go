@@ -26,7 +26,7 @@ func TestARecoveryWarnsOfNewerDirectories(t *testing.T) {
 		}
 		s.put(1, "default", "later")
 		s.swapDirectories(s.Running(), exchangeVolume)
-		time.Sleep(15 * time.Second)
+		time.Sleep(15 * time.Second) // until the nodes have compared their directories
 
 		// Only the earlier directory of node 3 has seen the newer ones of both others.
 		_, err := disaster.Recover(s.ctx, s.clientAt(3), disaster.Request{Gone: nodeIDs{1, 2}})

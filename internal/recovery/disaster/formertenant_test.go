@@ -20,6 +20,9 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
+// waitForShipping lets more simulated time pass than the backup takes to upload a change.
+func waitForShipping() { time.Sleep(11 * time.Second) }
+
 // restoreInPlace is `keyspace restore NAME --at TIME`, from the cluster's own backup at place.
 func (s *site) restoreInPlace(place, name string, at time.Time) error {
 	s.t.Helper()
@@ -59,7 +62,6 @@ func (s *site) newCertificateFinds(keyspace, key string) bool {
 // deleted with --revoke.
 func TestDeletionThatRevokesAgainKeepsAFormerTenantsKeysClosed(t *testing.T) {
 	onSiteWith(t, etcdtest.Options{TLS: true}, 0, func(t *testing.T, s *site) {
-		const timeToShip = 11 * time.Second
 		admin, place := s.Client(), t.TempDir()
 		names := []string{"revoked", "deleted"}
 		for _, name := range names {
@@ -67,23 +69,23 @@ func TestDeletionThatRevokesAgainKeepsAFormerTenantsKeysClosed(t *testing.T) {
 			s.put(1, name, "former")
 		}
 		testenv.Must(t, admin.ConfigureBackup(s.ctx, catalog.Backup{To: t.TempDir()}))
-		time.Sleep(timeToShip)
+		waitForShipping()
 		for _, name := range names {
 			testenv.Must(t, admin.Revoke(s.ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}))
 		}
-		time.Sleep(timeToShip)
+		waitForShipping()
 		testenv.Must(t, admin.ConfigureBackup(s.ctx, catalog.Backup{To: place}))
-		time.Sleep(timeToShip)
+		waitForShipping()
 		at := time.Now()
-		time.Sleep(timeToShip)
+		waitForShipping()
 
 		testenv.Must(t, admin.DeleteKeyspaceAndRevoke(s.ctx, "revoked"))
 		testenv.Must(t, admin.DeleteKeyspace(s.ctx, "deleted"))
-		time.Sleep(timeToShip)
+		waitForShipping()
 		for _, name := range names {
 			s.Create(name)
 		}
-		time.Sleep(timeToShip)
+		waitForShipping()
 
 		err := s.restoreInPlace(place, "revoked", at)
 		_, isRefused := errors.AsType[*keyspacerestore.OtherTenantError](err)

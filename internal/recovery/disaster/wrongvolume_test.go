@@ -78,12 +78,11 @@ func (s *site) restoredAt(reader *backup.Reader, at time.Time) *site {
 
 func TestRestoreToBeforeAWrongVolumeHasTheOwnKeys(t *testing.T) {
 	onSite(t, 1, 0, func(t *testing.T, s *site) {
-		const timeToShip = 11 * time.Second
 		place := t.TempDir()
 		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: place}))
-		time.Sleep(timeToShip)
+		waitForShipping()
 		s.put(1, "default", "own")
-		time.Sleep(timeToShip)
+		waitForShipping()
 
 		// This is the known gap: the node loads the other cluster's data.
 		foreign := s.foreignSnapshots()
@@ -93,7 +92,7 @@ func TestRestoreToBeforeAWrongVolumeHasTheOwnKeys(t *testing.T) {
 		})
 		s.put(1, "default", "later")
 		s.expectOnlyKeys("default", "foreign", "later")
-		time.Sleep(timeToShip)
+		waitForShipping()
 		s.Kill(1)
 
 		// The backup has a gap from the last write to the wrong start, and restores no time in it.
@@ -112,11 +111,10 @@ func TestRestoreToBeforeAWrongVolumeHasTheOwnKeys(t *testing.T) {
 // not take it for one that still waits for its first base, which would be no fault.
 func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 	onSite(t, 1, 0, func(t *testing.T, s *site) {
-		const timeToShip = 11 * time.Second
 		place := t.TempDir()
 		s.put(1, "default", "own")
 		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: place}))
-		time.Sleep(timeToShip)
+		waitForShipping()
 		inGap := time.Now()
 
 		foreign := s.foreignSnapshots()
@@ -124,7 +122,7 @@ func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 			own := filepath.Join(dir, "snap")
 			return errors.Join(os.RemoveAll(own), os.Rename(foreign, own))
 		})
-		time.Sleep(timeToShip)
+		waitForShipping()
 		s.Kill(1)
 
 		reader, err := backup.Open(s.ctx, from(place).Source)

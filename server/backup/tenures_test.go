@@ -410,3 +410,27 @@ func TestOnlyASuccessorHasATemporaryName(t *testing.T) {
 		}
 	}
 }
+
+// The command takes a running keyspace without a verdict for one whose objects are missing.
+func TestVerifyLatestComparesARunningKeyspaceThatHasLostItsName(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		kept := c.createBackedUp("a")
+		c.putAndShip(kept, "kept")
+		c.setAside("a")
+		c.createBackedUp("a")
+		c.wait(2 * shipInterval)
+
+		host := c.nodes[1].host
+		hash, err := host.Admin().HashKeyspace(t.Context(), host.View().NameOf(kept))
+		check(t, err)
+		live := map[flotilla.GroupID]flotilla.StateHash{kept: hash}
+		isCompared := false
+		check(t, c.reader().VerifyLatest(t.Context(), "", live, func(v Verdict) {
+			check(t, v.Err)
+			isCompared = isCompared || (v.Group == kept && v.Live)
+		}))
+		if !isCompared {
+			t.Error("the kept keyspace was not compared with its backup")
+		}
+	})
+}

@@ -57,7 +57,8 @@ func (r *Reader) Verify(
 }
 
 // VerifyLatest is like Verify, but checks only what a recovery of the latest state reads: the
-// newest base of each keyspace that exists, and the changes after it.
+// newest base of each keyspace that exists, and the changes after it. A keyspace that has lost its
+// name counts only if it is in live.
 func (r *Reader) VerifyLatest(
 	ctx context.Context,
 	name string,
@@ -340,18 +341,24 @@ func (history *keyspaceHistory) countGaps() int {
 	return len(slices.DeleteFunc(history.chains(), func(c chain) bool { return c.afterGap == nil }))
 }
 
-// historiesToVerify returns the histories of a name that are verified. For VerifyLatest that is
-// only the last, and that of a deleted or replaced keyspace only if it was asked for by name.
+// historiesToVerify returns the histories of a name that are verified. For VerifyLatest those are
+// the ones of running keyspaces, and the last. If the last one's keyspace has lost the name, it
+// must have been asked for by that name.
 func (x *verification) historiesToVerify(a *account, name string) []*keyspaceHistory {
 	histories := a.historiesOf(name)
 	if !x.latest || len(histories) == 0 {
 		return histories
 	}
 	last := histories[len(histories)-1]
-	if x.name == "" && a.newest.View != nil && standingOf(a.newest.View, last.id()) == formerHolder {
-		return nil
+	wantsLast := x.name != "" || a.newest.View == nil || standingOf(a.newest.View, last.id()) != formerHolder
+	var wanted []*keyspaceHistory
+	for _, history := range histories {
+		_, isRunning := x.live[history.id().Group]
+		if isRunning || (history == last && wantsLast) {
+			wanted = append(wanted, history)
+		}
 	}
-	return []*keyspaceHistory{last}
+	return wanted
 }
 
 // replayHistory verifies one history. It returns only errors that would affect the other keyspaces

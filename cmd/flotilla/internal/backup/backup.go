@@ -400,7 +400,9 @@ func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[w
 
 	var wanted []protocol.KeyspaceStatus
 	for _, k := range runningKeyspaces(c, name) {
-		if canBeCompared(k) && (name == "" || k.Name == name) {
+		// The backup has nothing under the temporary name of a keyspace that is set aside.
+		isNamed := k.Name == name && !serving.IsSetAside(k)
+		if canBeCompared(k) && (name == "" || isNamed) {
 			wanted = append(wanted, k)
 		}
 	}

@@ -289,14 +289,18 @@ func (s *stagedCluster) restoreEach(t *testing.T, keyspaces ...*stagedKeyspace) 
 // restoreCluster loses all nodes, and makes a new cluster from the backup alone.
 func (s *stagedCluster) restoreCluster(t *testing.T) {
 	t.Helper()
+	// The saved catalog may name a new keyspace before its first base is uploaded, which is a loss.
+	s.mustCommand(t, "backup", "verify", "--latest")
 	s.Kill()
 	c := newTestCluster(t, s.CertDir, 1)
 	n := c.nodes[0]
 	n.etcd = n.Addr
 	n.SetOrigin(testbed.Restored)
-	_, err := run(c.bin, "cluster", "restore", "--from", s.place,
+	out, err := run(c.bin, "cluster", "restore", "--from", s.place,
 		"--node-id", "1", "--data", n.Data, "--tls-dir", n.TLSDir, "--listen", n.Peer)
-	must(t, err)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 	c.startAll(t)
 	s.expectResumed(t, c)
 }

@@ -4,13 +4,19 @@ package backup
 
 import (
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"flotilla"
+	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/archive"
 )
 
 // rehearseRecovery recovers a clone of node 1 without the other nodes, and writes to the keyspace g
@@ -63,4 +69,96 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 		})
 		c.expectLacking()
 	})
+}
+
+// restoreCluster is `cluster restore --at TIME` from c.source. It returns a new cluster of one
+// node, which the caller must kill.
+func (c *cluster) restoreCluster(at time.Time) *cluster {
+	c.t.Helper()
+	path := filepath.Join(c.dir, "all.snap")
+	_, err := c.reader().AssembleAt(c.t.Context(), at, path, archive.Fresh, "test", nil)
+	check(c.t, err)
+
+	restored := newCluster(c.t, 1)
+	restored.ca = c.ca
+	restored.change = func(cfg *flotilla.Config) {
+		_, err := flotilla.Restore(c.t.Context(), flotilla.RestoreConfig{
+			Archive: path,
+			Dir:     cfg.Dir,
+			NodeID:  1,
+			Nodes:   cfg.InitialCluster,
+			TLS:     cfg.TLS,
+		})
+		check(c.t, err)
+		cfg.InitialCluster = nil
+	}
+	restored.startAll()
+	return restored
+}
+
+// listWithAccess is `keyspace list`, and then `keyspace access` for each keyspace. It returns
+// whether each is open to callers without a certificate.
+func (c *cluster) listWithAccess() (isOpen map[string]bool) {
+	c.t.Helper()
+	admin, err := client.Dial(c.t.Context(), client.Config{
+		Endpoints: []string{c.addrs[1]},
+		TLS:       c.nodes[1].host.TLS().DialNode(protocol.ALPN, 0),
+		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
+	})
+	check(c.t, err)
+	defer admin.Close()
+
+	keyspaces, err := admin.Keyspaces(c.t.Context())
+	check(c.t, err)
+	isOpen = map[string]bool{}
+	for _, k := range keyspaces {
+		access, err := admin.KeyspaceAccess(c.t.Context(), k.Name)
+		check(c.t, err)
+		isOpen[k.Name] = access.Open
+	}
+	return isOpen
+}
+
+// This follows the advice of "A folder shared with lost nodes" in the known gaps. The recovered
+// cluster has only the keyspace "a", which is closed. The lost nodes open it, and create another.
+func TestListAndAccessShowACatalogOfLostNodesAfterARestore(t *testing.T) {
+	for name, tc := range map[string]struct {
+		// uploads stands for uploads that are under way when the survivors store their markers.
+		// Without it, the lost nodes find those and stop, which is the control.
+		uploads  bool
+		lives    int
+		wantOpen map[string]bool
+	}{
+		"the lost nodes upload": {true, 2, map[string]bool{"a": true, "stray": false}},
+		"they are shut out":     {false, 1, map[string]bool{"a": false}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+				_, lost := c.giveUpRunning()
+				defer lost.killAll()
+				if tc.uploads {
+					lost.ignoreMarkers()
+				}
+				// Catalogs are ordered by their index. A restore notices one of the lost nodes
+				// that is out of order, so put theirs after the survivor's.
+				own, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
+				lost.growCatalogLog(own.Applied + 10)
+				check(t, lost.nodes[2].host.Admin().SetKeyspaceOpen(t.Context(), "a", true))
+				lost.create("stray")
+				c.wait(shipInterval) // the lost nodes ship, unless they are shut out
+				at := time.Now()
+				c.wait(4 * shipInterval) // the survivor finds any upload, and begins a new life
+				lost.killAll()
+				c.killAll()
+
+				lives := c.lives(tc.lives)
+				c.source.Life = lives[0].ID
+				restored := c.restoreCluster(at)
+				defer restored.killAll()
+				if got := restored.listWithAccess(); !maps.Equal(got, tc.wantOpen) {
+					t.Errorf("the keyspaces, and whether they are open: %v, want %v", got, tc.wantOpen)
+				}
+			})
+		})
+	}
 }

@@ -399,6 +399,38 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 	}
 }
 
+// Another file under a link's name preserves nothing, so it must not pass for the link.
+func TestDamagedFilesAreLinkedAlthoughTheNamesAreTaken(t *testing.T) {
+	dir := t.TempDir()
+	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
+	mustCommit(t, s, newGroup(1), newGroup(2))
+	for i := range wire.Index(20) {
+		mustCommit(t, s, appendEntry(1, i+1, 5000))
+		s.Quiesce()
+	}
+	for _, path := range segmentFiles(t, dir) {
+		must(t, os.WriteFile(path+".bad", nil, 0o600))
+	}
+	first := segmentFiles(t, dir)[0]
+
+	corrupt(t, dir, appendEntry(1, 10, 5000).Entries[0].Data)
+	if res, err := s.Scrub(t.Context(), unpaced); err != nil || res.Damaged[1] == nil {
+		t.Fatalf("%+v, %v", res, err)
+	}
+	for last := range wire.Index(40) {
+		u := appendEntry(2, last+1, 4000)
+		u.CompactTo = last
+		mustCommit(t, s, u)
+		s.Quiesce()
+	}
+	if n := entriesIn(t, dir, 20); n != 19 {
+		t.Errorf("%d entries of 19 are left", n)
+	}
+	if _, err := os.Stat(first); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the first file is still part of the log: %v", err)
+	}
+}
+
 // TestDamagedFilesStayUntilTheyAreLinked: while hard links fail, no file is removed, also after a
 // restart. Once they work, only the files from before the damage get one, and the log shrinks.
 func TestDamagedFilesStayUntilTheyAreLinked(t *testing.T) {

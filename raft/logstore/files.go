@@ -55,7 +55,7 @@ type fileSystem interface {
 	// open opens or creates a file, mode 0600.
 	open(path string, flag int) (*os.File, error)
 	rename(from, to string) error
-	// link makes a hard link. It is no error if to exists.
+	// link makes a hard link. If from exists, it replaces any other file called to.
 	link(from, to string) error
 	remove(path string) error
 	// resync reads n bytes at off, writes them back unchanged, and syncs the file. That also makes
@@ -84,10 +84,25 @@ func (osFiles) syncData(f *os.File) error    { return syncData(f) }
 func (osFiles) commit(tx *bolt.Tx) error     { return tx.Commit() }
 
 func (osFiles) link(from, to string) error {
-	if err := os.Link(from, to); err != nil && !errors.Is(err, os.ErrExist) {
+	err := os.Link(from, to)
+	if !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	return nil
+	if isSameFile(from, to) {
+		return nil
+	}
+	// The name is another file's, as after a copy of the directory that kept no links.
+	if err := os.Remove(to); err != nil {
+		return err
+	}
+	return os.Link(from, to)
+}
+
+// isSameFile reports whether two paths are names of one file.
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Lstat(a)
+	infoB, errB := os.Lstat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 func (osFiles) resync(path string, off, n int64) error {

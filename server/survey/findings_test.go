@@ -133,3 +133,18 @@ func TestRevertedNodeIsToldWhatToDoIfItStaysOut(t *testing.T) {
 		t.Errorf("the advice is: %s", f.Next)
 	}
 }
+
+// A replica whose log cannot be read at a start knows no term and no members.
+func TestGroupWhoseLogsAreAllUnreadableIsOutOfService(t *testing.T) {
+	w := healthy(1)
+	for at := range w {
+		*w.group(at) = protocol.GroupStatus{ID: 1, Kind: catalog.KeyspaceKind, WantedVoters: []wire.NodeID{1, 2, 3}}
+	}
+	for at := wire.NodeID(1); at <= 3; at++ {
+		w.setUnhealthy(at, at, protocol.ReplicaOutOfService)
+	}
+	f := w.mergeAt(1).Findings[0]
+	if f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "keyspace restore") {
+		t.Errorf("the first finding is %+v", f)
+	}
+}

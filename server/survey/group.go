@@ -27,16 +27,20 @@ type replicaReports struct {
 	// electionOverdue is set if some replica has been without a leader for longer than an election
 	// takes.
 	electionOverdue bool
+	// someOutOfService is set if some node says that its own replica is out of service.
+	someOutOfService bool
 }
 
-// collectReports combines the reports on one group. It ignores replicas that are empty or out of
-// service.
+// collectReports combines the reports on one group. It takes no term and no members from replicas
+// that are empty or out of service.
 func (m *merger) collectReports(id wire.GroupID) (combined replicaReports) {
 	for _, node := range m.reporters {
 		g := groupIn(m.reports[node], id)
 		combined.electionOverdue = combined.electionOverdue || g.State == protocol.GroupLeaderless
+		isOutOfService := problemIn(g, node).State == protocol.ReplicaOutOfService
+		combined.someOutOfService = combined.someOutOfService || isOutOfService
 		// A term of 0 means that the node has no replica, or an empty one.
-		if g.Term == 0 || problemIn(g, node).State == protocol.ReplicaOutOfService {
+		if g.Term == 0 || isOutOfService {
 			continue
 		}
 		if combined.furthest == nil || g.Applied > combined.furthest.Applied {
@@ -77,6 +81,9 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Voters = combined.furthest.Voters
 		g.Learners = combined.furthest.Learners
 		g.Applied = combined.furthest.Applied
+	} else if len(g.Voters) == 0 && combined.someOutOfService {
+		// A replica whose log cannot be read does not know its members, so go by the catalog.
+		g.Voters = g.WantedVoters
 	}
 
 	members := slices.Concat(g.Voters, g.Learners)

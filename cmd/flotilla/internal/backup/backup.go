@@ -537,6 +537,9 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			tally.checkReached(id, runningKeyspaces[id])
 		}
 		tally.checkLags(name)
+		if tally.verdicts == 0 && name != "" {
+			return notInBackup(name, runningKeyspaces)
+		}
 		return tally.result()
 	})
 }

@@ -400,7 +400,7 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 }
 
 // Another file under a link's name preserves nothing, so it must not pass for the link.
-func TestDamagedFilesAreLinkedAlthoughTheNamesAreTaken(t *testing.T) {
+func TestDamagedFilesStayWhileTheirLinksNamesAreTaken(t *testing.T) {
 	dir := t.TempDir()
 	s := openStore(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
 	mustCommit(t, s, newGroup(1), newGroup(2))
@@ -411,7 +411,6 @@ func TestDamagedFilesAreLinkedAlthoughTheNamesAreTaken(t *testing.T) {
 	for _, path := range segmentFiles(t, dir) {
 		must(t, os.WriteFile(path+".bad", nil, 0o600))
 	}
-	first := segmentFiles(t, dir)[0]
 
 	corrupt(t, dir, appendEntry(1, 10, 5000).Entries[0].Data)
 	if res, err := s.Scrub(t.Context(), unpaced); err != nil || res.Damaged[1] == nil {
@@ -425,9 +424,6 @@ func TestDamagedFilesAreLinkedAlthoughTheNamesAreTaken(t *testing.T) {
 	}
 	if n := entriesIn(t, dir, 20); n != 19 {
 		t.Errorf("%d entries of 19 are left", n)
-	}
-	if _, err := os.Stat(first); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the first file is still part of the log: %v", err)
 	}
 }
 

@@ -55,7 +55,7 @@ type fileSystem interface {
 	// open opens or creates a file, mode 0600.
 	open(path string, flag int) (*os.File, error)
 	rename(from, to string) error
-	// link makes a hard link. If from exists, it replaces any other file called to.
+	// link makes a hard link. It is no error if to is that link already.
 	link(from, to string) error
 	remove(path string) error
 	// resync reads n bytes at off, writes them back unchanged, and syncs the file. That also makes
@@ -85,23 +85,16 @@ func (osFiles) commit(tx *bolt.Tx) error     { return tx.Commit() }
 
 func (osFiles) link(from, to string) error {
 	err := os.Link(from, to)
-	if !errors.Is(err, os.ErrExist) {
-		return err
-	}
-	if isSameFile(from, to) {
+	if errors.Is(err, os.ErrExist) && isSameFile(from, to) {
 		return nil
 	}
-	// The name is another file's, as after a copy of the directory that kept no links.
-	if err := os.Remove(to); err != nil {
-		return err
-	}
-	return os.Link(from, to)
+	return err
 }
 
 // isSameFile reports whether two paths are names of one file.
 func isSameFile(a, b string) bool {
-	infoA, errA := os.Lstat(a)
-	infoB, errB := os.Lstat(b)
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
 	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 

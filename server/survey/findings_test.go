@@ -134,17 +134,22 @@ func TestRevertedNodeIsToldWhatToDoIfItStaysOut(t *testing.T) {
 	}
 }
 
-// A replica whose log cannot be read at a start knows no term and no members.
-func TestGroupWhoseLogsAreAllUnreadableIsOutOfService(t *testing.T) {
+// A replica whose log cannot be read at a start knows no term and no members. Node 1 is down and is
+// to be replaced, but may have the only intact replica.
+func TestGroupWhoseLogsAreUnreadableIsOutOfService(t *testing.T) {
 	w := healthy(1)
 	for at := range w {
-		*w.group(at) = protocol.GroupStatus{ID: 1, Kind: catalog.KeyspaceKind, WantedVoters: []wire.NodeID{1, 2, 3}}
+		*w.group(at) = protocol.GroupStatus{ID: 1, Kind: catalog.KeyspaceKind, WantedVoters: []wire.NodeID{2, 3, 4}}
 	}
-	for at := wire.NodeID(1); at <= 3; at++ {
-		w.setUnhealthy(at, at, protocol.ReplicaOutOfService)
-	}
-	f := w.mergeAt(1).Findings[0]
-	if f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "keyspace restore") {
+	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
+	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
+	w.stop(1)
+
+	members := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
+	known := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1, Members: members}}}
+	others := []*protocol.Status{w[3], w[4], w[5]}
+	f := MergeWithCatalog(known, w[2], others, map[wire.NodeID]error{1: ErrNoAnswer}).Findings[0]
+	if f.Code != "majority_out_of_service" || !strings.HasPrefix(f.Next, "first start their nodes that are down") {
 		t.Errorf("the first finding is %+v", f)
 	}
 }

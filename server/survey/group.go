@@ -83,7 +83,8 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Applied = combined.furthest.Applied
 	} else if len(g.Voters) == 0 && combined.someOutOfService {
 		// A replica whose log cannot be read does not know its members, so go by the catalog.
-		g.Voters = g.WantedVoters
+		entry, _ := m.catalog.FindGroup(g.ID)
+		g.Voters, g.Learners = entry.Members.Voters, entry.Members.Learners
 	}
 
 	members := slices.Concat(g.Voters, g.Learners)

@@ -51,8 +51,9 @@ func (x *verification) losses(ctx context.Context, a *account) (map[string][]Ver
 	}
 
 	for _, id := range a.baselessKeyspaces() {
-		// As in historiesToVerify, a kept keyspace is no part of the latest state.
-		if x.latest && x.name == "" && standingOf(a.newest.View, id) == formerHolder {
+		// As in historiesToVerify, a kept keyspace is part of the latest state only if it runs.
+		isKept := standingOf(a.newest.View, id) == formerHolder
+		if x.latest && x.name == "" && isKept && !x.isRunning(a, id) {
 			continue
 		}
 		add(id, 0, fmt.Errorf("%w: keyspace %s is in the saved catalog, but has no base snapshot",

@@ -411,26 +411,56 @@ func TestOnlyASuccessorHasATemporaryName(t *testing.T) {
 	}
 }
 
+// latestVerdicts returns what VerifyLatest says of the keyspace g, if it gets that one's hash.
+func (c *cluster) latestVerdicts(g flotilla.GroupID) (verdicts []Verdict) {
+	c.t.Helper()
+	host := c.nodes[1].host
+	hash, err := host.Admin().HashKeyspace(c.t.Context(), host.View().NameOf(g))
+	check(c.t, err)
+	live := map[flotilla.GroupID]flotilla.StateHash{g: hash}
+	check(c.t, c.reader().VerifyLatest(c.t.Context(), "", live, func(v Verdict) {
+		if v.Group == g {
+			verdicts = append(verdicts, v)
+		}
+	}))
+	return verdicts
+}
+
 // The command takes a running keyspace without a verdict for one whose objects are missing.
-func TestVerifyLatestComparesARunningKeyspaceThatHasLostItsName(t *testing.T) {
+func TestVerifyLatestChecksAKeptKeyspaceThatRuns(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		kept := c.createBackedUp("a")
 		c.putAndShip(kept, "kept")
 		c.setAside("a")
 		c.createBackedUp("a")
 		c.wait(2 * shipInterval)
+		if got := c.latestVerdicts(kept); len(got) != 1 || got[0].Err != nil || !got[0].Live {
+			t.Errorf("the verdicts are %+v", got)
+		}
 
-		host := c.nodes[1].host
-		hash, err := host.Admin().HashKeyspace(t.Context(), host.View().NameOf(kept))
-		check(t, err)
-		live := map[flotilla.GroupID]flotilla.StateHash{kept: hash}
-		isCompared := false
-		check(t, c.reader().VerifyLatest(t.Context(), "", live, func(v Verdict) {
-			check(t, v.Err)
-			isCompared = isCompared || (v.Group == kept && v.Live)
-		}))
-		if !isCompared {
-			t.Error("the kept keyspace was not compared with its backup")
+		c.sort()
+		check(t, os.RemoveAll(c.files(fmt.Sprint("keyspaces/a/", kept))[0]))
+		if got := c.latestVerdicts(kept); !hasFault(got) {
+			t.Errorf("without its objects, the verdicts are %+v", got)
+		}
+	})
+}
+
+// A keyspace that was resumed below level 9 has two histories, of which the first has ended.
+func TestVerifyLatestChecksOnlyTheLastHistoryOfAResumedKeyspace(t *testing.T) {
+	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.setAside("a")
+		name := c.nodes[1].host.View().NameOf(g)
+		check(t, c.nodes[1].host.Admin().SetKeyspaceSuspended(t.Context(), name, false))
+		c.top = level.Top
+		c.restartAll()
+		c.raiseTo(level.Top)
+		c.wait(4 * shipInterval)
+		c.putAndShip(g, "later")
+
+		if got := c.latestVerdicts(g); len(got) != 1 || got[0].Err != nil || got[0].Name != name {
+			t.Errorf("the verdicts are %+v", got)
 		}
 	})
 }

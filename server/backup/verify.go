@@ -353,12 +353,17 @@ func (x *verification) historiesToVerify(a *account, name string) []*keyspaceHis
 	wantsLast := x.name != "" || a.newest.View == nil || standingOf(a.newest.View, last.id()) != formerHolder
 	var wanted []*keyspaceHistory
 	for _, history := range histories {
-		_, isRunning := x.live[history.id().Group]
-		if isRunning || (history == last && wantsLast) {
+		if x.isRunning(a, history.id()) || (history == last && wantsLast) {
 			wanted = append(wanted, history)
 		}
 	}
 	return wanted
+}
+
+// isRunning reports whether the history is the one in which a running keyspace goes on.
+func (x *verification) isRunning(a *account, id records.HistoryID) bool {
+	_, hasHash := x.live[id.Group]
+	return hasHash && a.laterName(id) == ""
 }
 
 // replayHistory verifies one history. It returns only errors that would affect the other keyspaces

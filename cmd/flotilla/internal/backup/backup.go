@@ -361,14 +361,12 @@ func describeSpan(
 // notInBackup returns the error for a keyspace that the backup does not contain. It wraps
 // backup.ErrNoMoment, which means that the backup lacks the state that was asked for. If the
 // keyspace is running, its first upload has probably not finished. A listing looks the same after
-// the loss of its only base, so the error names both if the keyspace reports an upload. A keyspace
-// that has lost its name is never uploaded under its present one.
+// the loss of its only base, so the error names both if the keyspace reports an upload.
 func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
+	if err := underFormerName(name, running); err != nil {
+		return err
+	}
 	for _, k := range running {
-		if at, former := serving.StageOf(k); k.Name == name && at.HasLostName() {
-			return fmt.Errorf("%w: whatever it has of %s is under the former name, as group %d; see 'flotilla backup list %s'",
-				backup.ErrNoMoment, name, k.Group, former)
-		}
 		if k.Name == name && (k.Backup == nil || k.Backup.Revision == 0) {
 			return fmt.Errorf("%w: keyspace %s is not backed up yet; try again shortly, and if this lasts see 'flotilla status'",
 				backup.ErrNoMoment, name)
@@ -384,6 +382,18 @@ func notInBackup(name string, running map[wire.GroupID]protocol.KeyspaceStatus) 
 			backup.ErrNoMoment, name)
 	}
 	return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
+}
+
+// underFormerName returns an error if name is that of a running keyspace that has lost its own.
+// Such a keyspace is never uploaded under its present name.
+func underFormerName(name string, running map[wire.GroupID]protocol.KeyspaceStatus) error {
+	for _, k := range running {
+		if at, former := serving.StageOf(k); k.Name == name && at.HasLostName() {
+			return fmt.Errorf("%w: whatever it has of %s is under the former name, as group %d; see 'flotilla backup list %s'",
+				backup.ErrNoMoment, name, k.Group, former)
+		}
+	}
+	return nil
 }
 
 // liveHashes returns the state hashes of the running keyspaces, for "backup verify" to compare
@@ -537,8 +547,8 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			tally.checkReached(id, runningKeyspaces[id])
 		}
 		tally.checkLags(name)
-		if tally.verdicts == 0 && name != "" {
-			return notInBackup(name, runningKeyspaces)
+		if err := underFormerName(name, runningKeyspaces); err != nil && tally.verdicts == 0 {
+			return err
 		}
 		return tally.result()
 	})
@@ -554,7 +564,7 @@ type verifyTally struct {
 	// those of the name that is verified. clusterHasAny says that a cluster has any, of any name.
 	running       map[wire.GroupID]protocol.KeyspaceStatus
 	clusterHasAny bool
-	// reached has the revision at which the last reported span of each group ends.
+	// reached has the highest revision at which a reported span of each group ends.
 	reached map[wire.GroupID]int64
 }
 
@@ -566,7 +576,7 @@ func (t *verifyTally) report(v backup.Verdict) {
 		t.failures = append(t.failures, v.Err)
 		line.Error = v.Err.Error()
 	}
-	t.reached[v.Group] = v.ToRevision
+	t.reached[v.Group] = max(t.reached[v.Group], v.ToRevision)
 	text := describeVerification(v)
 	if behind := line.lag.describe(); behind != "" && v.Err == nil {
 		text += "; " + behind

@@ -112,8 +112,8 @@ type planner struct {
 	// planned so far.
 	group0 plannedGroup
 	data   []plannedGroup
-	// moving counts the data groups that are moving. A group that waits for nodes that are down
-	// (stalled) does not count, because it copies nothing.
+	// moving counts the data groups that are moving. A group that waits for a recovery, or for
+	// nodes that are down (stalled), does not count, because it copies nothing.
 	moving int
 	// movingInDoubt counts the moving groups whose quorum is in doubt. They may copy or wait for
 	// ever, so they have a limit of their own, and hold up no other group.

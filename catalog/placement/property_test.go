@@ -126,6 +126,13 @@ func subset(list, of ids) bool {
 	return len(filter(list, func(n wire.NodeID) bool { return slices.Contains(of, n) })) == len(list)
 }
 
+// awaitsRecovery reports whether g has no majority without the voters that were removed or have
+// lost their replica. Such a group copies nothing, so it does not count towards the limit on moves.
+func awaitsRecovery(v *catalog.View, g *catalog.Group) bool {
+	voters := len(g.Members.Voters)
+	return voters-v.LostVoters(g) <= voters/2
+}
+
 // checkPlan checks a plan that was made on v.
 func (w *simCluster) checkPlan(v *catalog.View, plan []catalog.Change) {
 	can := eligible(v)
@@ -134,7 +141,7 @@ func (w *simCluster) checkPlan(v *catalog.View, plan []catalog.Change) {
 	balanced := good && high-low < 2
 	moving, started := 0, 0
 	for g := range v.Live() {
-		if g.ID != 0 && !g.Settled() {
+		if g.ID != 0 && !g.Settled() && !awaitsRecovery(v, g) {
 			moving++
 		}
 	}

@@ -73,7 +73,10 @@ func (w *crossing) restoreInAllWays(ways []way) outcome {
 	o := outcome{ways: ways, spans: w.spans(ways[0].query.source)}
 	for _, y := range ways {
 		got := y.run(w.ctx(), y.query)
-		if w.onlyPurgedIsUnsound(got) {
+		// Without the catalog that has its deletion, a purged keyspace is missing, and no
+		// remainder.
+		isMissing := strings.Contains(fmt.Sprint(got.err), "is in the saved catalog")
+		if w.onlyPurgedIsUnsound(got) && !isMissing {
 			got.err = nil
 		}
 		o.readings = append(o.readings, got)

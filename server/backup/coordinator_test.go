@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -68,17 +69,28 @@ func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 	c.wait(6 * shipInterval)
 }
 
+// dial returns a client of one node, which the caller must close.
+func (c *cluster) dial(at flotilla.NodeID) *client.Client {
+	c.t.Helper()
+	// Package client pools channels, which belong to the bubble of an earlier test. Emptying the
+	// pool takes two garbage collections.
+	runtime.GC()
+	runtime.GC()
+	cl, err := client.Dial(c.t.Context(), client.Config{
+		Endpoints: []string{c.addrs[at]},
+		TLS:       c.nodes[at].host.TLS().DialNode(protocol.ALPN, 0),
+		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
+	})
+	check(c.t, err)
+	return cl
+}
+
 // expectPartialArchive saves keyspace g as `snapshot save --partial` does when group 0 and the only
 // group of kv have no leader.
 func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	c.t.Helper()
 	host := c.nodes[at].host
-	cl, err := client.Dial(c.t.Context(), client.Config{
-		Endpoints: []string{c.addrs[at]},
-		TLS:       host.TLS().DialNode(protocol.ALPN, 0),
-		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
-	})
-	check(c.t, err)
+	cl := c.dial(at)
 	defer cl.Close()
 
 	m := archive.Manifest{

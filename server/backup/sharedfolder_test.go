@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/client"
-	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
@@ -100,12 +98,7 @@ func (c *cluster) restoreCluster(at time.Time) *cluster {
 // whether each is open to callers without a certificate.
 func (c *cluster) listWithAccess() (isOpen map[string]bool) {
 	c.t.Helper()
-	admin, err := client.Dial(c.t.Context(), client.Config{
-		Endpoints: []string{c.addrs[1]},
-		TLS:       c.nodes[1].host.TLS().DialNode(protocol.ALPN, 0),
-		Conn:      c.net.Listen(c.t, "127.0.10.99:7400"),
-	})
-	check(c.t, err)
+	admin := c.dial(1)
 	defer admin.Close()
 
 	keyspaces, err := admin.Keyspaces(c.t.Context())

@@ -85,17 +85,10 @@ func (osFiles) commit(tx *bolt.Tx) error     { return tx.Commit() }
 
 func (osFiles) link(from, to string) error {
 	err := os.Link(from, to)
-	if errors.Is(err, os.ErrExist) && isSameFile(from, to) {
+	if errors.Is(err, os.ErrExist) && fileutil.IsSameFile(from, to) {
 		return nil
 	}
 	return err
-}
-
-// isSameFile reports whether two paths are names of one file.
-func isSameFile(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 func (osFiles) resync(path string, off, n int64) error {

@@ -1,6 +1,7 @@
 // Package fileutil replaces files atomically, checks free disk space and the permissions of
-// secrets, and makes paths absolute. What root creates through it gets the owner of its directory
-// (inherit.go), so create every file and directory that is to last through this package.
+// secrets, and compares paths or makes them absolute. What root creates through it gets the owner
+// of its directory (inherit.go), so create every file and directory that is to last through this
+// package.
 //
 // After an atomic replacement, a power cut leaves the old content or the new one, never a mixture.
 //

@@ -3,7 +3,6 @@ package aside
 import (
 	"context"
 	"fmt"
-	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/sys/fileutil"
 )
 
 // find returns the item that the argument PATH names. With mayGuess, it accepts a path that only
@@ -50,15 +50,9 @@ func (t target) match(items []ops.Aside, typed string) (_ ops.Aside, isCertain b
 		case !strings.HasSuffix(typed, "/"+item.Path):
 		case t.dir == "" && !slices.ContainsFunc(items, isInside):
 			return item, false
-		case t.dir != "" && isSameFile(typed, filepath.Join(t.dir, item.Path)):
+		case t.dir != "" && fileutil.IsSameFile(typed, filepath.Join(t.dir, item.Path)):
 			return item, true
 		}
 	}
 	return ops.Aside{}, false
-}
-
-func isSameFile(a, b string) bool {
-	first, errFirst := os.Lstat(a)
-	second, errSecond := os.Lstat(b)
-	return errFirst == nil && errSecond == nil && os.SameFile(first, second)
 }

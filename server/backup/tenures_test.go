@@ -440,7 +440,8 @@ func TestVerifyLatestChecksAKeptKeyspaceThatRuns(t *testing.T) {
 
 		c.sort()
 		check(t, os.RemoveAll(c.files(fmt.Sprint("keyspaces/a/", kept))[0]))
-		if got := c.latestVerdicts(kept); !hasFault(got) {
+		lacksBase := func(v Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
+		if got := c.latestVerdicts(kept); !slices.ContainsFunc(got, lacksBase) {
 			t.Errorf("without its objects, the verdicts are %+v", got)
 		}
 	})

@@ -45,8 +45,8 @@ type pathCluster struct {
 }
 
 func onSimulatedPaths(t *testing.T, test func(*testing.T, *pathCluster)) {
-	emptyPools()
-	defer emptyPools()
+	testenv.EmptyPools()
+	defer testenv.EmptyPools()
 	testenv.Bubble(t, func(t *testing.T) {
 		c := &pathCluster{
 			realCluster: newRealCluster(t),

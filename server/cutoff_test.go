@@ -25,8 +25,8 @@ import (
 // The keyspace has one replica. Its node loses the only peer, and with it the majority of group 0.
 // An export that is not stale is left out: a node without peers cannot look up the name for it.
 func TestANodeThatIsCutOffExportsOnlyForAnAdministrator(t *testing.T) {
-	emptyPools()
-	t.Cleanup(emptyPools)
+	testenv.EmptyPools()
+	t.Cleanup(testenv.EmptyPools)
 	testenv.Bubble(t, func(t *testing.T) {
 		const limit = 5 * time.Second
 		ctx := testenv.Context(t, 10*time.Minute)

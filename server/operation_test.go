@@ -61,8 +61,8 @@ func bindTestCommand(row ops.Op) ops.Command[testRequest, testReply] {
 }
 
 func (n *auditedNode) dial(rights pki.Rights) *client.Client {
-	emptyPools()
-	n.t.Cleanup(emptyPools)
+	testenv.EmptyPools()
+	n.t.Cleanup(testenv.EmptyPools)
 	cfg := restrictedClient(n.t, n.ca, rights, auditedAddr)
 	cfg.Conn = n.socket()
 	c := must[*client.Client](n.t)(client.Dial(n.t.Context(), cfg))

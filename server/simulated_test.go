@@ -3,11 +3,11 @@ package server
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"testing"
 	"time"
 
 	"flotilla/client"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -20,8 +20,8 @@ func newSimulatedCluster(t *testing.T, b *backend, n int, l limits) *fakeCluster
 
 // newClusterOn is newSimulatedCluster on the network sim, which it closes when the test ends.
 func newClusterOn(t *testing.T, sim *quictest.Network, b *backend, n int, l limits) *fakeCluster {
-	emptyPools()
-	t.Cleanup(emptyPools)
+	testenv.EmptyPools()
+	t.Cleanup(testenv.EmptyPools)
 	c := &fakeCluster{
 		backend: b,
 		ca:      must[*pki.Authority](t)(pki.CreateCA("test")),
@@ -33,13 +33,6 @@ func newClusterOn(t *testing.T, sim *quictest.Network, b *backend, n int, l limi
 		c.start(t, wire.NodeID(i+1), fmt.Sprintf("127.0.0.%d:7400", i+1), l)
 	}
 	return c
-}
-
-// emptyPools drops the client's pooled channels, which must not pass into or out of a bubble. A
-// sync.Pool survives one collection.
-func emptyPools() {
-	runtime.GC()
-	runtime.GC()
 }
 
 func simulatedClient(i int) string { return fmt.Sprintf("127.0.1.%d:7400", i+1) }

@@ -5,7 +5,6 @@ package library_test
 import (
 	"context"
 	"fmt"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
@@ -22,13 +22,8 @@ import (
 // A Service closes its host before its server, and so refuses or cuts off native writes. The client
 // repeats them elsewhere under its session. Each PutIf succeeds only if the last one counted once.
 func TestRollingRestartFailsNoNativeWrite(t *testing.T) {
-	// The client pools channels, which must not pass into or out of a bubble.
-	emptyPools := func() {
-		runtime.GC()
-		runtime.GC()
-	}
-	emptyPools()
-	defer emptyPools()
+	testenv.EmptyPools()
+	defer testenv.EmptyPools()
 
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -25,14 +24,8 @@ import (
 )
 
 func TestKeyspacesWithoutAnEtcdPortAreNotAvailable(t *testing.T) {
-	// Package client pools channels, and a channel belongs to the bubble that made it. Emptying the
-	// pool takes two garbage collections.
-	emptyPools := func() {
-		runtime.GC()
-		runtime.GC()
-	}
-	emptyPools()
-	defer emptyPools()
+	testenv.EmptyPools()
+	defer testenv.EmptyPools()
 
 	testenv.Bubble(t, func(t *testing.T) {
 		dir := t.TempDir()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/saved"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/server/backup/internal/records"
 	"flotilla/snapshotstream"
@@ -72,10 +72,7 @@ func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 // dial returns a client of one node, which the caller must close.
 func (c *cluster) dial(at flotilla.NodeID) *client.Client {
 	c.t.Helper()
-	// Package client pools channels, which belong to the bubble of an earlier test. Emptying the
-	// pool takes two garbage collections.
-	runtime.GC()
-	runtime.GC()
+	testenv.EmptyPools()
 	cl, err := client.Dial(c.t.Context(), client.Config{
 		Endpoints: []string{c.addrs[at]},
 		TLS:       c.nodes[at].host.TLS().DialNode(protocol.ALPN, 0),

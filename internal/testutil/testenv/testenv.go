@@ -102,8 +102,7 @@ func Rounds(full int) int {
 // LiveHeap collects all garbage, and returns the bytes that are left on the heap.
 func LiveHeap() int64 {
 	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // a sync.Pool keeps its objects through one collection
+	EmptyPools()
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
@@ -115,17 +115,10 @@ func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 // Options.Complete, so that its nodes serve that protocol. The configuration has a new socket on
 // the cluster's network, which the client closes.
 func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
-	// Package client keeps channels in a sync.Pool, and synctest does not allow a channel to be
-	// used both inside and outside a bubble. So empty all pools now and at the end of the test.
-	// That takes two garbage collections.
 	if s, ok := c.network.(*simulated); ok && !s.poolsEmptied {
 		s.poolsEmptied = true
-		emptyPools := func() {
-			runtime.GC()
-			runtime.GC()
-		}
-		emptyPools()
-		c.t.Cleanup(emptyPools)
+		testenv.EmptyPools()
+		c.t.Cleanup(testenv.EmptyPools)
 	}
 
 	conf := c.ClientTLS(rights)

@@ -259,7 +259,7 @@ lost_disk_and_restore() {
 }
 
 check_deb() {
-	local deb pid type=notify client=(--endpoints node1:7400 --tls-dir client --timeout 1m)
+	local deb pid renewed type=notify client=(--endpoints node1:7400 --tls-dir client --timeout 1m)
 	deb=$(package deb)
 	dpkg-deb --extract "$deb" deb
 	certificates deb/usr/bin/flotilla
@@ -296,10 +296,12 @@ check_deb() {
 	says '^\S+ / \S+ ro,' on node1 cat "/proc/$pid/mounts"
 
 	echo "a reload and an upgrade keep the process; a crash brings a new one"
-	deb/usr/bin/flotilla cert node --ca ca --node-id 1 --host node1 --validity 48h --out renewed >/dev/null
+	renewed=$(deb/usr/bin/flotilla cert node --ca ca --node-id 1 --host node1 --validity 48h --out renewed -o json)
+	[[ $renewed =~ \"not_after\":(\"[^\"]+\") ]]
+	local expiry="\"certificate_expires\":${BASH_REMATCH[1]}"
 	on node1 install -o flotilla -m 600 renewed/* /etc/flotilla/tls
 	on node1 timeout 120 systemctl reload flotilla
-	eventually says 'certificate ok: ' on node1 flotilla health --config $config
+	eventually says "$expiry" on node2 flotilla status -o json "${client[@]}"
 	says 'keeps its old version' on node1 dpkg --install "$deb"
 	says "^$pid\$" unit node1 MainPID
 	on node1 sh -c "kill -QUIT $pid" # the Go runtime ends as it does after a panic
@@ -420,6 +422,13 @@ query() { promtool query instant "http://$prometheus" "$1"; }
 fires() { eventually says "\"Flotilla$1\"" query 'ALERTS{alertstate="firing"}' && echo "fires: $1"; }
 quiet() { eventually says '=> 1' query "absent(ALERTS{alertname=~'Flotilla($1)'})" || { query ALERTS >&2 && false; }; }
 
+# renew_node_1 VALIDITY gives that node of check_alerts a new certificate.
+renew_node_1() {
+	cluster/flotilla cert node --ca cluster/ca --node-id 1 --host 127.0.0.1 --validity "$1" --out "valid-$1" >/dev/null
+	cp "valid-$1"/* cluster/tls-1
+	cluster signal 1 HUP
+}
+
 check_alerts() {
 	local rules=$root/deploy/prometheus/alerts.yaml http=$((${FLOTILLA_BASE_PORT:-24400} + 80)) metric client
 	promtool test rules "${rules%.yaml}_test.yaml"
@@ -447,12 +456,13 @@ check_alerts() {
 	cluster/flotilla group snapshot 1 "${client[@]}" >/dev/null
 	for file in cluster/node-1/snap/*/*.snap; do printf damage | dd of="$file" bs=1 seek=40 conv=notrunc status=none; done
 	fires DamageFound
-	cluster/flotilla cert node --ca cluster/ca --node-id 1 --host 127.0.0.1 --validity 48h --out brief >/dev/null
-	cp brief/* cluster/tls-1
-	cluster signal 1 HUP
+	# A certificate is overdue only in the last quarter of its life.
+	renew_node_1 1m
 	fires CertificateEnding
 	fires CertificateEndingNow
-	for n in 1 2 3 1 2 3 1 2; do cluster/flotilla group transfer 0 $n "${client[@]}" >/dev/null; done
+	renew_node_1 48h
+	quiet 'CertificateEnding|CertificateEndingNow'
+	for n in 1 2 3 1 2 3 1 2; do eventually cluster/flotilla group transfer 0 $n "${client[@]}"; done
 	fires FrequentElections
 	cluster kill 3
 	fires NodeDown

@@ -88,8 +88,11 @@ func TestPathBelowTheLeastMTUIsGivenUpAndNamed(t *testing.T) {
 		a, b := w.connectedPair(t)
 		w.sim.DropAbove(1000)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 1, make([]byte, 1100)))
-		// Small messages pass all the time, and QUIC has taken all that was written.
 		began := time.Now()
+		// A heartbeat in the append's packet would be lost with it, and the silence that follows
+		// would end the connection even without receipts.
+		after(time.Millisecond)
+		// Small messages pass all the time, and QUIC has taken all that was written.
 		for n := uint64(2); a.Send(2, wire.LaneControl, heartbeat(1, 2, n)) == nil; n++ {
 			if time.Since(began) > stallTimeout+time.Second {
 				t.Fatal("the connection is kept")

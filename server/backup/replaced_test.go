@@ -13,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/clocks"
 	"flotilla/internal/format/level"
 	"flotilla/mvcc/mvccwire"
@@ -55,6 +56,27 @@ func (c *cluster) lead(g flotilla.GroupID, node flotilla.NodeID) {
 			return errors.Join(s.host.Admin().TransferLeader(ctx, g, node), errors.New("another node leads"))
 		}
 		return nil
+	})
+}
+
+// The order is from a recovery that has planned while the replaced keyspace had no quorum.
+func TestLateOrderDiscardsNoReplacedKeyspaceThatHasAQuorum(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		old, s := c.create("a"), c.nodes[1]
+		c.apply(old, put("k", "saved", 0))
+		c.replace(s, "a", old)
+		replica, _ := s.host.Replica(old)
+		planned := ops.LostState{Named: true, Group: old, LastTerm: replica.Term}
+
+		operator := c.dial(1)
+		defer operator.Close()
+		_, err := ops.DiscardLost.Call(t.Context(), operator, planned)
+		if err == nil || !strings.Contains(err.Error(), "it has a quorum") {
+			t.Errorf("the order gives %v", err)
+		}
+		if s.host.View().NameOf(old) == "" {
+			t.Error("the replaced keyspace is gone")
+		}
 	})
 }
 

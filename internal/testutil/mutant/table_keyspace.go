@@ -150,8 +150,8 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name:   "late-discard-obeyed",
-		Breaks: "lets the order of one run of a recovery delete a keyspace that another has brought back",
-		Killer: "integration/crossings TestLateOrders/discard",
+		Breaks: "lets the order of one run of a recovery delete a keyspace that has come back",
+		Killer: "server/backup TestLateOrderDiscardsNoReplacedKeyspaceThatHasAQuorum",
 		Edits: []Edit{{
 			"server/recovery.go",
 			"planned.Group, planned); err != nil {",

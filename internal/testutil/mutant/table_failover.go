@@ -59,7 +59,7 @@ var failoverFaults = []Mutant{
 	},
 	{
 		Name: "results-before-start", Breaks: "takes a list of results for complete that began at the replica's start",
-		Killer: "raft/multiraft TestOutcomeStaysUnknownIfTheResultsAreIncomplete/restarted", Also: ByHosts,
+		Killer: "raft/multiraft TestOutcomeStaysUnknownIfTheResultsAreIncomplete/restarted",
 		Edits: []Edit{{
 			"raft/multiraft/group.go",
 			"g.resultsFrom = applied",

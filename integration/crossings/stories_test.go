@@ -35,7 +35,8 @@ type story struct {
 	steps []string
 }
 
-// The planted faults that take the guards from the orders name these stories.
+// The planted faults that take the guards from the orders name these stories, except "discard".
+// Its keyspace is kept, and so has a second guard. Package backup tests the order's own.
 func TestLateOrders(t *testing.T) {
 	tell(t, []story{
 		{"election", oneSite, steps("lose most nodes", "cluster recover", "join", "cut off a survivor", "heal")},

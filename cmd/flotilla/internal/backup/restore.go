@@ -220,7 +220,9 @@ func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 // recoverHint names the command that recovers a keyspace from a surviving replica.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
-// noBackupHint says what to do if the cluster has no backup to restore from.
+// noBackupHint says what to do if the cluster has no backup to restore from. It takes a keyspace
+// without a leader for one whose nodes are gone. If its log is damaged on all of them instead, the
+// right advice is that of the finding majority_out_of_service.
 func (x *restorer) noBackupHint(ctx context.Context) string {
 	const hint = "name a backup or a file with --from"
 	// Without the list, the short hint is still right.

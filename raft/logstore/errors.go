@@ -38,9 +38,11 @@ type CorruptionError struct {
 }
 
 // Error returns a text that says where the damage is, what is wrong, which groups are affected, and
-// what the operator should do.
+// what the operator should do. The error outlives the file's name, because an open store keeps only
+// a link to a damaged file (setaside.go).
 func (e *CorruptionError) Error() string {
-	return e.describe() + "; rebuild from its peers any group that this takes out of service"
+	return e.describe() + "; rebuild from its peers any group that this takes out of service" +
+		"; once the file is set aside, its name ends in " + badSuffix
 }
 
 // describe returns the text of Error without its advice.

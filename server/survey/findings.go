@@ -457,7 +457,8 @@ func (l *lostGroups) advice() phrase.Step {
 		return phrase.Next("repair_replaced",
 			"it is set aside, but may have writes that no other keyspace has: start its nodes that are down, "+
 				"fix what the others log, and restart them; if no replica is intact, save what is left with "+
-				"`flotilla keyspace export {keyspace} {keyspace}.db --stale`").For(l.replaced[0])
+				"`flotilla keyspace export {keyspace} {keyspace}.db --stale`, "+
+				"or with `flotilla offline save` at a stopped node if none is in service").For(l.replaced[0])
 	}
 	if l.hasOtherKind {
 		return phrase.Next("restore_cluster",

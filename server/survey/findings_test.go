@@ -96,6 +96,10 @@ func TestReplacedKeyspaceIsToldToBeSaved(t *testing.T) {
 	if f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "`flotilla keyspace export a-replaced-1 ") {
 		t.Errorf("the first finding is %+v", f)
 	}
+	// An export needs a replica in service.
+	if !strings.Contains(f.Next, "`flotilla offline save`") {
+		t.Errorf("the advice is %q", f.Next)
+	}
 }
 
 // The replica on the stopped node may be the intact one, and have writes that the backup lacks.

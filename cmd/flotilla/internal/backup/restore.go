@@ -220,16 +220,15 @@ func (x *restorer) isLostKeyspace(r *backup.Reader) bool {
 // recoverHint names the command that recovers a keyspace from a surviving replica.
 const recoverHint = "run 'flotilla cluster recover' with the nodes that are gone"
 
-// noBackupHint says what to do if the cluster has no backup to restore from. It takes a keyspace
-// without a leader for one whose nodes are gone. If its log is damaged on all of them instead, the
-// right advice is that of the finding majority_out_of_service.
+// noBackupHint says what to do if the cluster has no backup to restore from.
 func (x *restorer) noBackupHint(ctx context.Context) string {
 	const hint = "name a backup or a file with --from"
 	// Without the list, the short hint is still right.
 	keyspaces, _ := x.Keyspaces(selection.With(ctx, selection.Names(x.name)))
 	for _, k := range keyspaces {
 		if k.Name == x.name && k.State == protocol.GroupLeaderless {
-			return hint + "; the keyspace has no leader: if its quorum is lost for good, " + recoverHint
+			return hint + "; the keyspace has no leader: if its quorum is lost for good, " + recoverHint +
+				"; if its nodes run, but no replica is intact, see 'flotilla explain majority_out_of_service'"
 		}
 	}
 	return hint

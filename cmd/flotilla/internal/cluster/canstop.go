@@ -59,9 +59,8 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		}
 
 		result := checkStop(st, ids)
-		// If a group's log is damaged on all its nodes, this refuses too, and the hint does not
-		// help. Status then advises a restore.
-		hint := "stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up"
+		hint := "stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up; " +
+			"if it reports a fault, do what it advises, because waiting may not help"
 		// A zone can stop only if that is also safe with the nodes that may be in it.
 		unclear := maybeInZones(st, ids, zones)
 		if result.CanStop && len(unclear) > 0 {

@@ -88,15 +88,19 @@ func TestDetourEndsWithItsCutOnALossyLink(t *testing.T) {
 func TestLossyLinkOfANodeGetsNoDetour(t *testing.T) {
 	mesh(t, 3, nil, func(t *testing.T, w *testNetwork, nodes []*node) {
 		w.sim.Disturb(onLinkOf(nodes[0], 0.3))
-		var load sync.WaitGroup
-		for range 4 {
-			load.Go(func() { keepBusy(t, nodes[0], nodes[1], 3000, 15*time.Second) })
+		// The losses decide when a detour is tried, and about one round in 30 passes without that.
+		for range 8 {
+			var load sync.WaitGroup
+			for range 4 {
+				load.Go(func() { keepBusy(t, nodes[0], nodes[1], 3000, 15*time.Second) })
+			}
+			expectNoDetoursFor(t, 15*time.Second, nodes)
+			load.Wait()
+			if nodes[0].Stats().Envelopes.Sent > 0 {
+				return
+			}
 		}
-		expectNoDetoursFor(t, 15*time.Second, nodes)
-		load.Wait()
-		if nodes[0].Stats().Envelopes.Sent == 0 {
-			t.Error("no detour was tried")
-		}
+		t.Error("no detour was tried")
 	})
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 // Level is an upgrade level: it says which commands and formats a cluster may write, and so which
-// versions can take part in it. docs/reference/upgrades.md lists the levels.
+// versions can take part in it. docs/reference/changelog.md lists the levels.
 //
 // A node that cannot read a command takes its replica of group 0 out of service. So a command that
 // needs a higher level is proposed only after the level has been raised, and the level is raised

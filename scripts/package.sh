@@ -27,7 +27,7 @@ for kind; do
 	*) usage >&2; exit 2 ;;
 	esac
 done
-# version names the files, and stamp is what the program reports. dpkg sorts 0.9+TIME.HASH after 0.9 and before 0.9.0.
+# version names the files, and stamp is what the program reports. dpkg sorts 0.10+TIME.HASH after 0.10 and before 0.10.0.
 version=${VERSION:-$(git -C "$root" describe --tags --exact-match --match 'v[0-9]*' 2>/dev/null || true)}
 version=${version#v}
 stamp=v$version

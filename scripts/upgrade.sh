@@ -8,10 +8,10 @@
 # The programs of releases are kept in bin/. A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-v01=9afe1c3 v02=36900b6 v03=2f946b7 v04=d2de8835 v05=d245e5d7 v06=bf28cffce v07=b152776e0 v08=dc8754a3d
+v01=9afe1c3 v02=36900b6 v03=2f946b7 v04=d2de8835 v05=d245e5d7 v06=bf28cffce v07=b152776e0 v08=dc8754a3d v09=6011c82cd
 usage() { sed -n '2,8p' scripts/upgrade.sh | sed 's/^# \{0,1\}//'; }
 [ $# -le 1 ] || { usage >&2; exit 2; }
-releases=("$v08" "$v07" "$v06" "$v05" "$v04" "$v03" "$v02" "$v01") # the last one first
+releases=("$v09" "$v08" "$v07" "$v06" "$v05" "$v04" "$v03" "$v02" "$v01") # the last one first
 refs=("${releases[@]}") all=true tags=e2e,upgrade,long
 case "${1:-}" in
 "") all=false tags=e2e,upgrade ;;
@@ -71,7 +71,7 @@ build_old() {
 
 # Prints the tests that apply to the version of $ref, besides OlderBackupRestores.
 tests() {
-	if git merge-base --is-ancestor "$v08" "$ref"; then
+	if [ "$ref" = "$v08" ]; then # only that release resumes a keyspace in place
 		printf 'SetAsideKeyspacesUpgrade|'
 		! $all || printf 'SetAsideKeyspacesStayInTheBackup|'
 	fi

@@ -52,7 +52,7 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 func TestWrongFlagsAreRefused(t *testing.T) {
 	for _, args := range []string{
 		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed",
-		"--from 0.9",
+		"--from 0.10",
 		"--faults kill --from 0.1", "--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
 		"--size 1", "--program old --cover", "--cover --subject etcd",
 	} {

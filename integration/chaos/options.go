@@ -28,7 +28,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --faults LIST      kinds and families from below, all or none; -NAME takes one out again (default all)
   --seed N           decides the schedule (default: a random one, which is printed)
   --replication N    voters of each group (default: 5 for an even seed if there are five nodes, else 3)
-  --from VERSION     where the fault upgrade begins: 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7 or 0.8 (default: the seed chooses)
+  --from VERSION     where the fault upgrade begins: 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8 or 0.9 (default: the seed chooses)
   --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
@@ -51,7 +51,7 @@ A run names what it leaves out. It ends at the first rejection, and then keeps h
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
 
-// releases maps each released version to its commit; see docs/reference/upgrades.md.
+// releases maps each released version to its commit; see docs/reference/changelog.md.
 var releases = map[string]string{
 	"0.1": "9afe1c3",
 	"0.2": "36900b6",
@@ -61,6 +61,7 @@ var releases = map[string]string{
 	"0.6": "bf28cffce",
 	"0.7": "b152776e0",
 	"0.8": "dc8754a3d",
+	"0.9": "6011c82cd",
 }
 
 // options holds the settings of one run: the flags that help describes, with every default

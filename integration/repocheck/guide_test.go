@@ -83,13 +83,13 @@ func TestGuideChoosesEveryValidity(t *testing.T) {
 	}
 }
 
-// upgradesPage has all that concerns older releases and upgrade levels.
-const upgradesPage = "docs/reference/upgrades.md"
+// changelogPage has all that concerns older releases and upgrade levels.
+const changelogPage = "docs/reference/changelog.md"
 
 // mayNameOldVersions lists the pages on upgrades and formats, and the folder of the ADRs.
 var mayNameOldVersions = []string{
 	"docs/upgrading.md",
-	upgradesPage,
+	changelogPage,
 	"docs/internals/format.md",
 	"docs/internals/adr/",
 }
@@ -148,7 +148,7 @@ func TestOldVersionsAreNamedOnOnePage(t *testing.T) {
 			continue
 		}
 		if named := oldVersionsIn(read(t, page)); len(named) > 0 {
-			t.Errorf("%s names %q: that belongs in %s", page, named, upgradesPage)
+			t.Errorf("%s names %q: that belongs in %s", page, named, changelogPage)
 		}
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-var release = flag.String("release", "dc8754a3d", "the commit of the release to begin with, 0.4 or later")
+var release = flag.String("release", "6011c82cd", "the commit of the release to begin with, 0.4 or later")
 
 // patience bounds each wait for a process.
 const patience = time.Minute

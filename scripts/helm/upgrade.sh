@@ -29,7 +29,7 @@ kubectl get cronjob flotilla-renew
 eventually says '^shop$' client prod get greeting
 
 step "upgraded again and finalized, the resource gets its retention"
-upgrade --set image=flotilla:latest,upgradeLevel=9 --timeout 10m >/dev/null
+upgrade --set image=flotilla:latest,upgradeLevel=10 --timeout 10m >/dev/null
 healthy_with 1 2 3
 eventually says 'compaction.*1h' admin keyspace show "$(field shop prod .status.keyspace)"
 says '^shop$' client prod get greeting

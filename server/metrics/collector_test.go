@@ -66,7 +66,7 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 
 	for name, minimum := range map[string]float64{
 		"flotilla_upgrade_level":                                     5,
-		"flotilla_upgrade_top_level":                                 9,
+		"flotilla_upgrade_top_level":                                 10,
 		"flotilla_limit_used_ratio,limit=nodes":                      1.0 / 128,
 		"flotilla_up":                                                1,
 		"flotilla_epoch":                                             1,

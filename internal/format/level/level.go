@@ -48,9 +48,11 @@ const (
 	Version08 Level = 8
 	// Version09 is the level of version 0.9.
 	Version09 Level = 9
+	// Version10 is the level of version 0.10.
+	Version10 Level = 10
 
 	// Top is the highest level that this program knows.
-	Top = Version09
+	Top = Version10
 	// LastAutomatic is the highest level to which a cluster rises automatically, when one of the
 	// level's features is first used. Released versions have promised that behavior.
 	LastAutomatic = Tenants

@@ -17,6 +17,7 @@ var released = map[Level]uint32{
 	Version06: 0xbec52c4e,
 	Version07: 0xd790704c,
 	Version08: 0xa2b48eac,
+	Version09: 0xfd5d6420,
 }
 
 // A row that is copied from its neighbour would tell the cluster that a released version knows

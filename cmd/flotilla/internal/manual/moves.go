@@ -34,10 +34,11 @@ var moves = moveTable{
 	"reference/disk-space.md":    "reference/failures.md#full-disks",
 	"reference/http.md":          "reference/node.md#http",
 	"reference/network.md":       "reference/node.md#network",
+	"reference/upgrades.md":      "reference/changelog.md",
 
 	"reference/limits.md#known-gaps":           "reference/known-gaps.md",
 	"reference/recovery.md#a-majority-is-gone": "disasters.md",
-	"upgrading.md#versions":                    "reference/upgrades.md#versions",
+	"upgrading.md#versions":                    "reference/changelog.md#versions",
 
 	"migrate-from-etcd.md#etcds-flags":              "reference/keyspaces.md#etcds-flags",
 	"migrate-from-etcd.md#move-the-address-instead": "reference/follow.md#move-the-address-instead",

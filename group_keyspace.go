@@ -28,6 +28,9 @@ var (
 	// ErrKeyspaceExists means that the name is taken, by a keyspace or by an import that is under
 	// way. It is wrapped in an *Error with CodeConflict.
 	ErrKeyspaceExists = steward.ErrKeyspaceExists
+	// ErrNameReserved means that a name is free, but that a new tenant gets it only after
+	// Admin.ReuseKeyspaceName. It is wrapped in an *Error with CodeUnsafe.
+	ErrNameReserved = steward.ErrNameReserved
 	// ErrBadFile means that the file of an import is damaged, or is no snapshot of etcd. It is
 	// wrapped in an *Error with CodeBadRequest.
 	ErrBadFile = steward.ErrBadFile
@@ -40,6 +43,8 @@ type (
 	Imported = steward.Imported
 	// RestoreOptions are the options of Admin.RestoreKeyspace.
 	RestoreOptions = steward.RestoreOptions
+	// ReuseOptions are the options of Admin.ReuseKeyspaceName.
+	ReuseOptions = steward.ReuseOptions
 	// StateHash is the result of Admin.HashKeyspace.
 	StateHash = steward.StateHash
 )

@@ -13,8 +13,8 @@ import (
 // keyspace's Group, so it is deleted with the keyspace, and a later keyspace of the same name does
 // not inherit it.
 //
-// Group 0 is no keyspace, but has an Access too. It uses only Revoked, Former and RevokedNames,
-// which hold the revocations of the whole cluster.
+// Group 0 is no keyspace, but has an Access too. It uses only Revoked, Former, RevokedNames and
+// Reservations, which hold the revocations and the used names of the whole cluster.
 //
 // The upgrade level says which formats all nodes of the cluster understand. An Access may be set
 // only from level 3 on (View.Upgraded).
@@ -41,6 +41,9 @@ type Access struct {
 	// RevokedNames has the names of keyspaces whose certificates are revoked; see Revoked. It is
 	// set only in group 0.
 	RevokedNames RevokedNames `binary:"page" record:",optional"`
+	// Reservations says for which tenants the names of deleted keyspaces are reserved. It is set
+	// only in group 0, from upgrade level 10 on.
+	Reservations Reservations `binary:"page" record:",optional"`
 }
 
 // Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that
@@ -57,7 +60,12 @@ func (a Access) IsZero() bool { return a.Equal(Access{}) }
 func (a Access) Equal(b Access) bool {
 	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities) && a.Suspended == b.Suspended &&
 		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former) && equalLists(a.Issuers, b.Issuers) &&
-		equalLists(a.RevokedNames, b.RevokedNames)
+		equalLists(a.RevokedNames, b.RevokedNames) && equalLists(a.Reservations, b.Reservations)
+}
+
+// isOfCluster reports whether a has a field that only group 0 may have.
+func (a Access) isOfCluster() bool {
+	return len(a.Revoked)+len(a.Former)+len(a.RevokedNames)+len(a.Reservations) > 0
 }
 
 // IsOpen reports whether group id is a keyspace that is marked as open.
@@ -177,7 +185,7 @@ func validAccess(s *View) error {
 			if err := validClusterAccess(s, g.Access); err != nil {
 				return err
 			}
-		case len(g.Access.Revoked) > 0 || len(g.Access.Former) > 0 || len(g.Access.RevokedNames) > 0:
+		case g.Access.isOfCluster():
 			return fmt.Errorf("group %d has revocations, which only group 0 has", g.ID)
 		case g.Name == "" || !s.Upgraded:
 			return fmt.Errorf("group %d has access rules, but is not a keyspace of an upgraded cluster", g.ID)

@@ -66,6 +66,7 @@ func (s *View) validateShared() error {
 		validZonesAndSettings(s),
 		validSwaps(s),
 		validTenures(s),
+		validProvenance(s),
 		validBackup(s),
 		validMissing(s),
 		validTenants(s),

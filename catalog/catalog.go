@@ -122,7 +122,7 @@ func withPath(err error, path string) error {
 // can be many, so they are stored apart, in pieces called pages.
 func readFile(db *bbolt.DB) (onDisk stored, s *View, err error) {
 	var r records
-	var pages RevokedNames
+	var pages loadedPages
 	err = catchPanics(func() error {
 		return db.View(func(tx *bbolt.Tx) (err error) {
 			onDisk, r, err = loadRecordsAndGroups(tx)
@@ -237,7 +237,7 @@ func (c *Catalog) lockAndChange(step func(View) (View, error)) error {
 	// levelFormatOr returns currentFormat.
 	now.Format = now.levelFormatOr(currentFormat)
 	// Write only the difference between the two views: the changed records and groups, and the
-	// changed pages of revoked names.
+	// changed pages of revoked and reserved names.
 	if err := c.write(c.mu.stored.updateTo(was, &now).withPages(c.mu.stored, was, &now)); err != nil {
 		return err
 	}

@@ -78,6 +78,8 @@ const (
 	kindSwapWithPolicy = 62
 
 	kindReplaceNodeLate = 63
+
+	kindReuseName = 64
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the
@@ -128,6 +130,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSwapWithPolicy: read[SwapWithPolicy],
 
 	kindReplaceNodeLate: read[ReplaceNodeLate],
+	kindReuseName:       read[ReuseName],
 }
 
 // Change is one command of group 0, which changes the catalog. Only types of this package

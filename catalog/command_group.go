@@ -25,6 +25,9 @@ type CreateGroup struct {
 	Name string `max:"name" record:",optional"`
 	// At becomes Tenure.NextSince of the keyspace that had the name, from upgrade level 9 on.
 	At int64 `record:",optional"`
+	// Provenance is that of a new tenant. If Name is reserved against it, the outcome is
+	// RefusedReserved.
+	Provenance Provenance `record:",optional"`
 }
 
 // DeleteGroup replaces a data group or an import by a tombstone. It is refused while shards are
@@ -103,6 +106,9 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	if holder, taken := s.NameHolder(c.Name); taken {
 		return Result{RefusedName, uint64(holder)}
 	}
+	if s.refusesName(c.Name, c.Provenance) {
+		return Result{RefusedReserved, 0}
+	}
 	id := c.ID
 	// ID 0 asks for the next free id.
 	if id == wire.MetadataGroup {
@@ -144,6 +150,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedInvalid, maxGroups}
 	}
 	g.Tenant = s.newTenant(&g)
+	s.giveName(&g, c.Provenance)
 	s.putGroup(g)
 	s.beginTenure(g.Name, g.ID, c.At, false)
 	return Result{Done, uint64(id)}
@@ -166,12 +173,12 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	case c.ID == wire.MetadataGroup || slices.Contains(s.Routing.Shards[:], c.ID):
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
-	// Record that a tenant had this name. Also drop the list of the keyspace's properties that a
+	// Reserve the name for its tenant. Also drop the list of the keyspace's properties that a
 	// restore has reported as missing. A keyspace that is set aside is skipped: it has a
 	// temporary name, which was never a tenant's.
-	if !s.Groups[i].Stage().IsSetAside() {
-		s.rememberDeletedName(s.Groups[i].Name)
-		s.forgetMissing(s.Groups[i].Name)
+	if g := s.Groups[i]; !g.Stage().IsSetAside() {
+		s.reserveName(&g)
+		s.forgetMissing(g.Name)
 	}
 	s.putGroup(Group{ID: c.ID, Deleted: true})
 	return Result{Done, s.Topology.Version}

@@ -54,11 +54,14 @@
 //	tenure.go              how a keyspace has had the name that it has lost
 //	tenure_level8.go       keyspaces that have lost it below upgrade level 9
 //	tenant.go              the id of a tenant, which outlasts restores
+//	provenance.go          whose data a keyspace begins with
+//	reservation.go         names that are reserved for their tenants; reservations.go: their table
+//	reservation_level9.go  names that were lost below upgrade level 10
 //	missing.go             what a restore has not brought back
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace
 //	                       accepts for that
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
-//	leaveout.go            removing a group from a saved catalog, and remembering its name
+//	leaveout.go            removing a group from a saved catalog, and reserving its name
 //	revokednames.go        the revocations of keyspaces, packed into pages
 //	settings.go, backup.go the operator's settings, zones and the backup's target
 //	founding.go            the mark that tells two clusters with one id apart
@@ -71,7 +74,7 @@
 //	copy.go                        a copy of the file, for data that is set aside
 //	scrub.go                       repairing the file
 //	record.go, table.go            checksummed records, and the table of groups
-//	pages.go                       the table of revoked names
+//	pages.go                       the tables of revoked and of reserved names
 //	state.go, format.go            the records of a state, and their versions
 //	shared.go, snapshotstate.go    the state that is sent to a joining node or put in a snapshot
 package catalog

@@ -28,6 +28,8 @@ type Import struct {
 	Token uint64
 	// Name is reserved for the keyspace that is imported. It is empty for other groups.
 	Name string `max:"name" record:",optional"`
+	// Provenance says whose data that keyspace has.
+	Provenance Provenance `record:",optional"`
 }
 
 // BeginImport is the change that reserves a group id for an import by an active node. Result.Value
@@ -39,6 +41,9 @@ type BeginImport struct {
 	Token uint64
 	// Name is the name of the new keyspace, or "" for another kind of group.
 	Name string `max:"name" record:",optional"`
+	// Provenance says whose data the keyspace has. If Name is reserved against it, the outcome is
+	// RefusedReserved.
+	Provenance Provenance `record:",optional"`
 }
 
 // EndImport is the change that completes or cancels an import. Made says that the replica is
@@ -70,7 +75,7 @@ func (c EndImport) Append(dst []byte) []byte { return appendChange(dst, kindEndI
 func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
 	id := s.nextGroupID()
-	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name}
+	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name, Provenance: c.Provenance}
 	holder, taken := s.NameHolder(c.Name)
 	// Look for an import that an earlier copy of this command has begun.
 	earlier := slices.IndexFunc(s.Imports, func(i Import) bool {
@@ -83,6 +88,8 @@ func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 		return Result{Unchanged, uint64(s.Imports[earlier].ID)}
 	case taken:
 		return Result{RefusedName, uint64(holder)}
+	case s.refusesName(c.Name, c.Provenance):
+		return Result{RefusedReserved, 0}
 	case n.State != NodeActive || validImport(&begun) != nil:
 		return Result{RefusedInvalid, uint64(c.Node)}
 	case len(s.Imports) >= maxImports || !s.ensureCapacity():
@@ -139,7 +146,8 @@ func (s *pendingView) finishImport(i Import, created bool) {
 			Spreading: i.Name != "",
 			Voters:    []wire.NodeID{i.Node},
 		}.Founded()
-		g.Tenant = s.newTenant(&g)
+		g.Tenant = s.TenantOfImport(&i)
+		s.giveName(&g, i.Provenance)
 	}
 	s.putGroup(g)
 }

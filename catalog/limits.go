@@ -71,6 +71,11 @@ const (
 	// largest size.
 	namesPerPage = 128
 	maxPageBytes = 32 << 10
+	// maxReservationBytes bounds Access.Reservations. That size holds 50,000 names of the greatest
+	// length, or four times as many short ones.
+	maxReservationBytes = 5 << 20
+	// MaxCopySources bounds Group.CopyOf.
+	MaxCopySources = 64
 	// revocationMargin is how many seconds a revocation is kept after its certificate has expired.
 	// A node whose clock is behind would still accept that certificate.
 	revocationMargin = 24 * 60 * 60
@@ -151,6 +156,7 @@ var codec = record.Codec{Limits: record.Limits{
 	"note":        MaxRevocationNote,
 	"former":      maxFormerNames,
 	"page":        maxPageBytes,
+	"copies":      MaxCopySources,
 	"missing":     maxMissing,
 	"hint":        maxMissingValue,
 	"urls":        maxURLs,

@@ -130,7 +130,9 @@ func (g *Group) equal(o *Group) bool {
 		g.Founding == o.Founding &&
 		equalLists(g.FormerBackups, o.FormerBackups) &&
 		g.Machine == o.Machine &&
-		g.Last.equal(&o.Last)
+		g.Last.equal(&o.Last) &&
+		g.Lineage == o.Lineage &&
+		equalLists(g.CopyOf, o.CopyOf)
 }
 
 // equalMembers compares two memberships. It ignores the outgoing voters, so neither may be a joint

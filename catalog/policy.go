@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"cmp"
 	"encoding/base64"
 	"slices"
 
@@ -51,20 +50,19 @@ type SwapWithPolicy struct {
 // Append implements Change.
 func (c SwapWithPolicy) Append(dst []byte) []byte { return appendChange(dst, kindSwapWithPolicy, &c) }
 
-func (c SwapWithPolicy) apply(s *pendingView, term wire.Term) Result {
+func (c SwapWithPolicy) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.Swap.ID)
 	isRepeated, nameIsFree := g.Name == c.Swap.Name, c.Swap.Old == 0
 	g.Access, g.Wishes = c.Policy.Access, c.Policy.Wishes
 	if s.Level() < level.Version08 || (nameIsFree && !isRepeated && !s.admitsPolicyOf(&g)) {
 		return Result{RefusedInvalid, uint64(c.Swap.ID)}
 	}
-	r := c.Swap.apply(s, term)
+	r := c.Swap.applyAs(s, c.Policy.Tenant)
 	if r.Outcome != Done {
 		return r
 	}
 
 	g, _ = s.FindGroup(c.Swap.ID)
-	g.Tenant = cmp.Or(c.Policy.Tenant, g.Tenant)
 	if nameIsFree {
 		g.Access, g.Wishes = c.Policy.Access, c.Policy.Wishes
 		s.settleMissing(&g)
@@ -77,9 +75,8 @@ func (c SwapWithPolicy) apply(s *pendingView, term wire.Term) Result {
 // g, which has none so far.
 func (s *pendingView) admitsPolicyOf(g *Group) bool {
 	a := g.Access
-	isOfCluster := len(a.Revoked) > 0 || len(a.Former) > 0 || len(a.RevokedNames) > 0
 	fits := s.trustBytes()+a.bytes() <= MaxTrustBytes
-	return !isOfCluster && fits && slices.IsSorted(a.Authorities) && s.validGroupSettings(g) == nil
+	return !a.isOfCluster() && fits && slices.IsSorted(a.Authorities) && s.validGroupSettings(g) == nil
 }
 
 // settleMissing removes the records of Group.Missing for the properties that the keyspace g has.

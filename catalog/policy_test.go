@@ -52,7 +52,7 @@ func TestPolicyComesWithTheName(t *testing.T) {
 func TestOnlyTheTenantIDOfAPolicyBeatsALiveKeyspace(t *testing.T) {
 	c, _ := withSuccessor(t)
 	reachLevel8(t, c)
-	apply(t, c, 1, SetTenant{3, 5})
+	apply(t, c, 1, SetTenant{ID: 3, Tenant: 5})
 	swap := Swap{ID: 4, Old: 3, Name: "a", OldName: "was", Until: 200}
 	apply(t, c, 1, SwapWithPolicy{swap, Policy{Tenant: 7, Access: Access{Open: true}}})
 	if old, g := group(t, c, 3), group(t, c, 4); old.Tenant != 5 || g.Tenant != 7 || g.Access.Open {

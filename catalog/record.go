@@ -25,21 +25,22 @@ var (
 // These are the keys of the records in the newest format. docs/internals/format.md describes
 // the bodies.
 const (
-	keyFormat      = "format"
-	keyIdentity    = "identity"
-	keyNode        = "node"
-	keySettings    = "settings"
-	keyTopology    = "topology"
-	keyGroups      = "groups"
-	keyRouting     = "routing"
-	keyProgress    = "progress"
-	keyTokens      = "tokens"
-	keyImports     = "imports"
-	keyKeyspaces   = "keyspaces" // only with View.storesSpent
-	keyPagesSeal   = "revoked"   // a separate seal for pagesBucket, once that bucket is used
-	keySeal        = "seal"
-	maxRecords     = 64 // far more than a catalog has; a file with more is corrupt
-	checksumLength = 4
+	keyFormat           = "format"
+	keyIdentity         = "identity"
+	keyNode             = "node"
+	keySettings         = "settings"
+	keyTopology         = "topology"
+	keyGroups           = "groups"
+	keyRouting          = "routing"
+	keyProgress         = "progress"
+	keyTokens           = "tokens"
+	keyImports          = "imports"
+	keyKeyspaces        = "keyspaces" // only with View.storesSpent
+	keyPagesSeal        = "revoked"   // the seal of the revoked names, once they have had a page
+	keyReservationsSeal = "reserved"  // likewise, of the reservations
+	keySeal             = "seal"
+	maxRecords          = 64 // far more than a catalog has; a file with more is corrupt
+	checksumLength      = 4
 )
 
 // records maps the key of each record to its body. It does not include the seal.

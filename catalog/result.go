@@ -39,8 +39,10 @@ const (
 	// it skips a range of ids, because the lost nodes may have used them. Result.Value is the first
 	// id after that range.
 	RefusedSkipped Outcome = 11
+	// RefusedReserved: the name is free, but is reserved for another tenant.
+	RefusedReserved Outcome = 12
 
-	maxOutcome = RefusedSkipped
+	maxOutcome = RefusedReserved
 )
 
 // String returns the outcome in words.
@@ -60,6 +62,7 @@ func (o Outcome) String() string {
 		RefusedQuorum:     "refused: too few voters of the group would be left",
 		RefusedName:       "refused: the name is taken",
 		RefusedSkipped:    "refused: a recovery of group 0 has skipped this id, because the lost nodes may have used it",
+		RefusedReserved:   "refused: the name is reserved for another tenant",
 	}[o]
 }
 

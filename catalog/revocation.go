@@ -54,6 +54,26 @@ type Revocation struct {
 	Origin uint64 `record:",optional"`
 }
 
+// UndoableNote is the Note of a keyspace's revocation that CanBeUndone. It is exported for
+// flotilla's own packages.
+const UndoableNote = "can be undone"
+
+// CanBeUndone reports whether an operator may remove r.
+//
+// The catalog keeps one time for each name, so removing the revocation of a keyspace admits every
+// certificate that was ever issued for the name. That is allowed only while r is known to be the
+// name's first revocation, and the name has not passed to another tenant (ADR 0080).
+func (r Revocation) CanBeUndone() bool { return r.Kind != RevokedKeyspace || r.Note == UndoableNote }
+
+// Final returns r in a form that cannot be undone, if it is the revocation of a keyspace. It is
+// exported for flotilla's own packages.
+func (r Revocation) Final() Revocation {
+	if r.Kind == RevokedKeyspace && r.CanBeUndone() {
+		r.Note = ""
+	}
+	return r
+}
+
 // String returns KIND:NAME.
 func (r Revocation) String() string { return r.Kind + ":" + r.Name }
 
@@ -143,7 +163,8 @@ func (s *View) accessOf(id wire.GroupID) Access {
 // Result.Value then is MaxRevocations, or the limit on the bytes of Access.RevokedNames.
 type Revoke struct{ Revocation Revocation }
 
-// Unrevoke removes a revocation.
+// Unrevoke removes a revocation. From upgrade level 10 on, the outcome is RefusedInvalid for one
+// that this cluster has made and that cannot be undone.
 type Unrevoke struct {
 	Kind string `max:"kind"`
 	Name string `max:"revoked"`
@@ -186,6 +207,9 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 		// explicit revocation may also use the reserve, which is kept for emergencies.
 		if old, found := cluster.RevokedNames.find(r.Name); found {
 			r = old.mergedWith(r)
+			if s.reservesNames() && (old.At != c.Revocation.At || old.Note != c.Revocation.Note) {
+				r = r.Final() // This is a second revocation, and not the same command again.
+			}
 		} else if cluster.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
 			return Result{RefusedInvalid, maxRevokedNamesBytes + revokedNamesReserve}
 		}
@@ -233,6 +257,10 @@ func (a Access) Packed() Access {
 }
 
 func (c Unrevoke) apply(s *pendingView, _ wire.Term) Result {
+	// The origin of a copied revocation decides whether that ends.
+	if r, found := s.FindRevocation(c.Kind, c.Name); found && s.reservesNames() && r.Origin == 0 && !r.CanBeUndone() {
+		return Result{RefusedInvalid, 0}
+	}
 	a := s.accessOf(wire.MetadataGroup)
 	a.Revoked = without(a.Revoked, func(r Revocation) bool {
 		return r.Kind == c.Kind && r.Name == c.Name
@@ -259,17 +287,6 @@ func (c SetSuspended) apply(s *pendingView, term wire.Term) Result {
 func (s *View) MayHaveForgottenNames() bool {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	return len(meta.Access.Former) >= maxFormerNames
-}
-
-// rememberDeletedName records the name of a keyspace that is deleted. Below upgrade level 3 it does
-// nothing, as older versions do.
-func (s *pendingView) rememberDeletedName(name string) {
-	if name == "" || !s.Upgraded {
-		return
-	}
-	a := s.accessOf(wire.MetadataGroup)
-	a.Former = withFormerName(a.Former, name)
-	s.putClusterAccess(a)
 }
 
 // putClusterAccess replaces the Access of group 0. It refuses to do so below upgrade level 3.
@@ -306,6 +323,8 @@ func validClusterAccess(s *View, a Access) error {
 		return errors.New("the revocations are out of order")
 	case len(a.RevokedNames) > 0 && s.Level() < level.Version05:
 		return errors.New("group 0 has revoked names in a cluster below level 5")
+	case len(a.Reservations) > 0 && !s.reservesNames():
+		return errors.New("group 0 has reservations in a cluster below level 10")
 	}
-	return a.RevokedNames.validate()
+	return errors.Join(a.RevokedNames.validate(), a.Reservations.validate())
 }

@@ -305,5 +305,5 @@ func (t RevokedNames) Renewed(name string, at uint64) RevokedNames {
 		return t
 	}
 	r.At = max(r.At, at)
-	return t.with(r)
+	return t.with(r.Final())
 }

@@ -229,10 +229,10 @@ func TestPagesOfDifferentTimes(t *testing.T) {
 	first, older := numbered(0), encodePage(pastTenants(1, numbered))
 	changes := map[string]func(*bbolt.Tx) error{
 		"outdated": func(tx *bbolt.Tx) error {
-			return tx.Bucket(pagesBucket).Put([]byte(first), frame(first, []byte(older)))
+			return tx.Bucket(pagedTables[0].bucket).Put([]byte(first), frame(first, []byte(older)))
 		},
-		"lost":     func(tx *bbolt.Tx) error { return tx.Bucket(pagesBucket).Delete([]byte(first)) },
-		"all lost": func(tx *bbolt.Tx) error { return tx.DeleteBucket(pagesBucket) },
+		"lost":     func(tx *bbolt.Tx) error { return tx.Bucket(pagedTables[0].bucket).Delete([]byte(first)) },
+		"all lost": func(tx *bbolt.Tx) error { return tx.DeleteBucket(pagedTables[0].bucket) },
 		"no seal":  func(tx *bbolt.Tx) error { return tx.Bucket(bucketName).Delete([]byte(keyPagesSeal)) },
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {

@@ -59,8 +59,7 @@ func (c SetAside) apply(s *pendingView, _ wire.Term) Result {
 	}
 
 	if isLive {
-		// The tenant's certificates would open a later keyspace of this name, as after a deletion.
-		s.rememberDeletedName(c.Name)
+		s.reserveName(&g)
 		s.forgetMissing(c.Name)
 	}
 	g = s.endTenure(g, c.At)

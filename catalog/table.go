@@ -14,10 +14,10 @@ import (
 
 // tableBucket is the bbolt bucket of the group table, which has one record for each group.
 //
-// The catalog is stored in a bbolt file with three buckets. The main bucket has one record for each
+// The catalog is stored in a bbolt file with several buckets. The main bucket has one record for each
 // part of the catalog other than the groups. The groups have their own bucket, so that a change of
-// one group writes only that group. For the same reason, the list of revocations is cut into
-// pieces, called pages, which are stored in pagesBucket.
+// one group writes only that group. For the same reason, the tables of names are cut into
+// pieces, called pages, which have buckets of their own (pagedTable).
 //
 // A stored record is a checksum followed by a body (frame). The checksum cannot expose a record
 // that is missing or outdated. So the table has a seal, which is the record keyGroups in the main
@@ -41,9 +41,9 @@ func tableSeal(count int, sum uint64) []byte {
 // compute the next update without reading the file.
 type stored struct {
 	// records has the bodies of the records in the main bucket, by key.
-	records records
-	sum     uint64 // the sum of the checksums in tableBucket
-	pageSum uint64 // the sum of the checksums in pagesBucket
+	records  records
+	sum      uint64 // the sum of the checksums in tableBucket
+	pageSums pageSums
 }
 
 // update is what one transaction writes. The embedded stored describes the file afterwards.
@@ -52,8 +52,7 @@ type update struct {
 	changedGroups records  // the records of the groups that changed
 	swept         []string // the keys of the groups that were garbage-collected
 	replaceAll    bool     // changedGroups has all groups, and replaces the table
-	// pages is the change to pagesBucket.
-	pages pageUpdate
+	pages         pageUpdates
 }
 
 // updateTo returns the update that changes the file from the state was to the state now. The update
@@ -120,8 +119,9 @@ func (u *update) size(pageSize int) (n int64) {
 	for _, body := range u.changedGroups {
 		n += int64(len(body))
 	}
-	return n + int64(u.pages.added.Bytes()) +
-		min(int64((len(u.changedGroups)+len(u.swept)+len(u.pages.added))*pageSize), reserveBytes)
+	pages, pageBytes := u.pages.added()
+	return n + int64(pageBytes) +
+		min(int64((len(u.changedGroups)+len(u.swept)+pages)*pageSize), reserveBytes)
 }
 
 // store writes u within tx. old are the records that the main bucket holds before.

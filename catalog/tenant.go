@@ -64,7 +64,19 @@ func (s *View) newTenant(g *Group) uint64 {
 
 // TenantOfImport returns the tenant id that the keyspace i gets if its import ends now, or 0 below
 // upgrade level 5. It is exported for flotilla's own packages.
-func (s *View) TenantOfImport(i *Import) uint64 { return s.newTenant(&Group{ID: i.ID, Name: i.Name}) }
+func (s *View) TenantOfImport(i *Import) uint64 {
+	return cmp.Or(s.ReturningTenant(s.Reservation(i.Name), i.Provenance), s.newTenant(&Group{ID: i.ID, Name: i.Name}))
+}
+
+// ReturningTenant returns the tenant id that a keyspace of the provenance p keeps, because r
+// reserves the name for it. It returns 0 if the keyspace gets an id of its own. It is exported for
+// flotilla's own packages.
+func (s *View) ReturningTenant(r Reservation, p Provenance) uint64 {
+	if p.Follows || !s.Returns(r, p) {
+		return 0
+	}
+	return p.Tenant
+}
 
 // SetTenant is the catalog command that sets the tenant id of the keyspace whose group is ID.
 // Tenant must not be 0. The Value of its Result is the version of the topology, or ID after a
@@ -72,6 +84,8 @@ func (s *View) TenantOfImport(i *Import) uint64 { return s.newTenant(&Group{ID: 
 type SetTenant struct {
 	ID     wire.GroupID
 	Tenant uint64
+	// Lineage, unless it is 0, becomes Group.Lineage. It needs upgrade level 10.
+	Lineage uint64 `record:",optional"`
 }
 
 // Append implements Change.
@@ -79,15 +93,16 @@ func (c SetTenant) Append(dst []byte) []byte { return appendChange(dst, kindSetT
 
 func (c SetTenant) apply(s *pendingView, _ wire.Term) Result {
 	g, _ := s.FindGroup(c.ID)
+	lineage := cmp.Or(c.Lineage, g.Lineage)
 	switch {
 	case g.Name == "":
 		return Result{RefusedUnknown, uint64(c.ID)}
-	case c.Tenant == 0 || s.Level() < level.Version05:
+	case c.Tenant == 0 || s.Level() < level.Version05 || (c.Lineage != 0 && !s.reservesNames()):
 		return Result{RefusedInvalid, uint64(c.ID)}
-	case g.Tenant == c.Tenant:
+	case g.Tenant == c.Tenant && g.Lineage == lineage:
 		return Result{Unchanged, s.Topology.Version}
 	}
-	g.Tenant = c.Tenant
+	g.Tenant, g.Lineage = c.Tenant, lineage
 	s.putGroup(g)
 	return Result{Done, s.Topology.Version}
 }

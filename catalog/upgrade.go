@@ -187,6 +187,9 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	if was < level.Version09 && c.To >= level.Version09 {
 		s.migrateToTenures()
 	}
+	if was < level.Version10 && c.To >= level.Version10 {
+		s.migrateToReservations()
+	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}
 }

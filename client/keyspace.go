@@ -13,11 +13,32 @@ import (
 )
 
 // CreateKeyspace creates an empty keyspace and returns its group. name is a DNS label. If it is
-// taken, the error is ErrPrecondition. After ErrOutcomeUnknown, Keyspaces shows whether it was
-// created.
+// taken, the error is ErrPrecondition. If it is reserved, it is refused as unsafe: see
+// ReuseKeyspaceName. After ErrOutcomeUnknown, Keyspaces shows whether it was created.
 func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
-	g, _, err := c.CreateKeyspaceWithWarning(ctx, name)
-	return g, err
+	r, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
+	return r.Group, err
+}
+
+// ReuseOptions are the options of ReuseKeyspaceName.
+type ReuseOptions struct {
+	// KeepCertificates leaves the name's certificates valid, so that they open its next keyspace.
+	// Use it only if that is for the same clients.
+	KeepCertificates bool
+}
+
+// ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is. A
+// name is reserved for the tenant whose keyspace was deleted or set aside under it, and also if
+// clients dial a host of the cluster that begins with it.
+//
+// The call first revokes all certificates that have been issued for the name so far. It fails with
+// ErrPrecondition if a keyspace has the name, and succeeds for a name that is not reserved.
+func (c *Client) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptions) error {
+	_, err := ops.ReuseName.Call(ctx, c, ops.ReuseRequest{Keyspace: name, KeepCertificates: o.KeepCertificates})
+	if e, ok := errors.AsType[*Error](err); ok {
+		e.Key = name
+	}
+	return err
 }
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every creation and deletion that was

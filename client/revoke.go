@@ -13,7 +13,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/tenant/certauth"
-	"flotilla/raft/wire"
 )
 
 // RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that
@@ -172,11 +171,4 @@ func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) 
 	}
 	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
 	return err
-}
-
-// CreateKeyspaceWithWarning is like CreateKeyspace. It also returns a warning if the certificates
-// of an earlier keyspace with this name may give access to the new one.
-func (c *Client) CreateKeyspaceWithWarning(ctx context.Context, name string) (_ wire.GroupID, warning string, _ error) {
-	r, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
-	return r.Group, r.Text, err
 }

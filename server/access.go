@@ -95,6 +95,19 @@ func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, 
 	return ops.None{}, t.host().Admin().SettleMissing(ctx, q.Keyspace, property.Keys)
 }
 
+func reuseName(ctx context.Context, t *task, q ops.ReuseRequest) (ops.None, error) {
+	options := flotilla.ReuseOptions{KeepCertificates: q.KeepCertificates}
+	return ops.None{}, t.host().Admin().ReuseKeyspaceName(ctx, q.Keyspace, options)
+}
+
+func checkName(ctx context.Context, t *task, q ops.NameRequest) (ops.None, error) {
+	// Settings is called only because it brings this node's catalog up to date.
+	if _, err := t.host().Admin().Settings(ctx); err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, t.host().Admin().CheckName(q.Keyspace, q.Provenance)
+}
+
 // noteMissing records which properties of a keyspace, such as its quota or CAs, a restore has not
 // brought back (q.Missing), and which have been set again since (q.Back).
 func noteMissing(ctx context.Context, t *task, q ops.MissingRequest) (ops.None, error) {

@@ -101,6 +101,15 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.ForgetName, forgetName, func(q ops.KeyspaceRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),
+	command(ops.ReuseName, reuseName, func(q ops.ReuseRequest) (keyspace, target string) {
+		if q.KeepCertificates {
+			target = "--keep-certificates"
+		}
+		return q.Keyspace, target
+	}),
+	command(ops.CheckName, checkName, func(q ops.NameRequest) (keyspace, target string) {
+		return q.Keyspace, ""
+	}),
 	command(ops.SetAside, setKeyspaceAside, func(q ops.KeyspaceRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),

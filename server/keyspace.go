@@ -54,15 +54,13 @@ func keyspaceDeletion(op *ops.Op, do func(context.Context, *task) error) handler
 }
 
 func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) {
-	admin := t.host().Admin()
-	g, err := admin.CreateKeyspace(ctx, t.keyspace.Name)
+	g, err := t.host().Admin().CreateKeyspace(ctx, t.keyspace.Name)
 	// Group 0 is never a keyspace, so this means that the keyspace was not created.
 	if g == 0 {
 		return 0, "", err
 	}
 	// The keyspace exists. err can only be from the wait for its first leader, so report success.
-	// The text warns of earlier uses of the name, if there were any.
-	return g, admin.NameWarning(t.keyspace.Name), nil
+	return g, "", nil
 }
 
 func deleteKeyspace(ctx context.Context, t *task) error {

@@ -7,13 +7,12 @@ import (
 	"flotilla/server/internal/dryrun"
 )
 
-// showAccess reports who can access the named keyspace. If the name is free, it warns of earlier
-// certificates that could access a new keyspace of that name.
+// showAccess reports who can access the named keyspace.
 func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.AccessSummary, error) {
 	view := t.host().View()
 	id, found := view.Keyspace(q.Keyspace)
 	if !found {
-		return ops.AccessSummary{NameWarning: t.host().Admin().NameWarning(q.Keyspace)}, nil
+		return ops.AccessSummary{}, nil
 	}
 	g, _ := view.FindGroup(id)
 	access := ops.AccessSummary{Exists: true, Open: g.Access.Open}

@@ -3,8 +3,6 @@ package steward
 import (
 	"context"
 	"crypto/x509"
-	"slices"
-	"strings"
 
 	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
@@ -173,20 +171,4 @@ func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
 		return err
 	}
 	return nil
-}
-
-// hostOfKeyspace returns a host name that is listed in this node's certificate and that selects the
-// keyspace of this name, or "" if there is none.
-func (a *Admin) hostOfKeyspace(name string) string {
-	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
-	for _, host := range hosts {
-		// A host selects the keyspace that its first label names: shop.example.com selects shop.
-		// There are two exceptions, which select no keyspace. One is localhost. The other is a host
-		// such as etcd.example.com, if the certificate also lists *.etcd.example.com.
-		label, _, _ := strings.Cut(host, ".")
-		if strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
-			return host
-		}
-	}
-	return ""
 }

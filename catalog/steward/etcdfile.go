@@ -46,7 +46,7 @@ func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, qu
 	case quota < 0:
 		return Imported{}, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("a quota of %d bytes", quota)}
 	}
-	if err := a.checkCanCreateKeyspace(ctx, name); err != nil {
+	if err := a.checkCanCreateKeyspace(ctx, name, newTenant); err != nil {
 		return Imported{}, err
 	}
 	return a.s.cfg.EtcdFiles.Import(ctx, name, r, quota)

@@ -190,9 +190,14 @@ func (s *Steward) makeFirstReplica(ctx context.Context, i *catalog.Import, state
 		Node:  i.Node,
 		Token: i.Token,
 		Name:  i.Name,
+
+		Provenance: i.Provenance,
 	})
-	if begun.Outcome == catalog.RefusedName {
+	switch begun.Outcome {
+	case catalog.RefusedName:
 		return nameTaken(i.Name, wire.GroupID(begun.Value))
+	case catalog.RefusedReserved:
+		return nameReserved(i.Name)
 	}
 
 	id, err := ImportReserved(begun, err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -42,15 +41,37 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 // CodeUnsafe, and the node must be removed first. The call is safe to repeat. It is refused with
 // CodeConflict while a node may run version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
-	// Ask for the latest possible time. RepeatRevocation turns a time in the future into now.
+	if r.Kind == catalog.RevokedKeyspace {
+		// A live keyspace with a used name may have got it from another tenant, without a revocation.
+		v := a.s.cfg.Meta.View()
+		_, isLive := v.Keyspace(r.Name)
+		r = r.Final()
+		if v.Level() >= level.Version10 && (!isLive || !v.HadTenant(r.Name)) {
+			r.Note = catalog.UndoableNote // The catalog clears it unless this is the name's first.
+		}
+	}
+	return a.revokeUpToNow(ctx, r)
+}
+
+// revokeForGood is Revoke for the certificates of a name that passes to another tenant.
+func (a *Admin) revokeForGood(ctx context.Context, name string) error {
+	return a.revokeUpToNow(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name})
+}
+
+func (a *Admin) revokeUpToNow(ctx context.Context, r catalog.Revocation) error {
+	// Ask for the latest possible time. storeRevocation turns a time in the future into now.
 	r.At = math.MaxUint64
-	return a.RepeatRevocation(ctx, r)
+	return a.storeRevocation(ctx, r)
 }
 
 // RepeatRevocation is like Revoke, but for a revocation that was made earlier, and is read from a
 // backup. It keeps the time r.At, so the certificates that a keyspace has got since then stay
 // valid. A time in the future counts as now. It is exported for flotilla's own packages.
 func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) error {
+	return a.storeRevocation(ctx, r.Final())
+}
+
+func (a *Admin) storeRevocation(ctx context.Context, r catalog.Revocation) error {
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
 	}
@@ -125,7 +146,7 @@ func revocationRefusal(r catalog.Result) error {
 	}
 	return conflictError(
 		"the revocations of keyspaces take all of their %d MiB: revoke the certificates by file or serial, "+
-			"or `flotilla cert unrevoke` names whose certificates have expired",
+			"or `flotilla cert unrevoke` names that `flotilla cert revoked` says can be undone",
 		r.Value>>20,
 	)
 }
@@ -153,7 +174,7 @@ func checkRoomToRevokeName(v *catalog.View, name string) error {
 	if f := v.Usage(time.Now()).RevokedNames; f.Used >= f.Limit {
 		return conflictError(
 			"the revocations of keyspaces take %d MiB, and the rest is kept for `flotilla cert revoke`: "+
-				"`flotilla cert unrevoke` names whose certificates have expired",
+				"`flotilla cert unrevoke` deleted names that `flotilla cert revoked` says can be undone",
 			f.Limit>>20,
 		)
 	}
@@ -198,13 +219,22 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 	}
 }
 
-// Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat.
+// Unrevoke removes the revocation with the Kind and Name of r. It is safe to repeat. The revocation
+// of a keyspace is refused with CodeUnsafe unless it CanBeUndone.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
+	v, err := a.viewToPlanFrom(ctx)
+	if err != nil {
+		return err
+	}
+	if err := checkCanBeUndone(v, r); err != nil {
+		return err
+	}
+
 	// The revocation may be the only trace of a deleted keyspace's name, which must not be
 	// forgotten. So first add a record of that name. That fails with errRevocationListFull if the
 	// list of revocations has no place for the record.
 	var keepName []catalog.Change
-	err := a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
+	err = a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
 		keepName = certauth.BeforeUnrevoke(v, r)
 		return keepName
 	})
@@ -217,7 +247,7 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 		if _, found := v.FindRevocation(r.Kind, r.Name); !found {
 			return nil, nil
 		}
-		return catalog.Unrevoke{Kind: r.Kind, Name: r.Name}, nil
+		return catalog.Unrevoke{Kind: r.Kind, Name: r.Name}, checkCanBeUndone(v, r)
 	})
 	if err != nil || !full {
 		return err
@@ -225,6 +255,16 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	// The list was too full to record the deleted keyspace's name. Try again, in the place that the
 	// revocation has freed.
 	return a.proposePlanned(ctx, func(*catalog.View) []catalog.Change { return keepName })
+}
+
+// checkCanBeUndone refuses to remove a revocation that may keep out more than an operator has meant.
+func checkCanBeUndone(v *catalog.View, r catalog.Revocation) error {
+	if stored, found := v.FindRevocation(r.Kind, r.Name); !found || stored.CanBeUndone() {
+		return nil
+	}
+	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
+		"the revocation of %s may also cover certificates that were revoked earlier, or those of a former tenant: "+
+			"issue new ones with `flotilla cert client --keyspace %s`", r, r.Name)}
 }
 
 // Revocations returns the revocations whose certificates have not expired, sorted. It sees every
@@ -312,36 +352,4 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		)}
 	}
 	return nil
-}
-
-// NameWarning returns a warning for somebody who creates a keyspace with this name, or "". It warns
-// if the certificates of an earlier keyspace with the name may give access to the new one, and if a
-// host name of the cluster would from now on select the new keyspace.
-func (a *Admin) NameWarning(name string) string {
-	v := a.s.cfg.Meta.View()
-	var warnings []string
-	// ops.ForReturningClients depends on the wording of this advice.
-	advice := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
-	switch {
-	case v.HadTenant(name):
-		warnings = append(warnings, "an earlier keyspace had the name "+name+", and its certificates open this one too: "+advice)
-	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
-		// Groups have been deleted, which shows in Spent or in a group marked Deleted. But before
-		// upgrade level 3 the catalog keeps no record of their names.
-		warnings = append(
-			warnings,
-			"this cluster has not recorded which names it has deleted; if "+name+
-				" is one, the old certificates open it: "+advice,
-		)
-	}
-
-	if host := a.hostOfKeyspace(name); host != "" && name != "default" {
-		warnings = append(
-			warnings,
-			"clients that dial "+host+" now name keyspace "+name+", unless that is the host of --etcd-advertise; "+
-				"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget "+
-				name+"`",
-		)
-	}
-	return strings.Join(warnings, "; ")
 }

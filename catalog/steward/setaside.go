@@ -60,11 +60,12 @@ func (a *Admin) setAsideForGood(ctx context.Context, id wire.GroupID, name strin
 }
 
 // freeNameFor returns the name that the keyspace id gets when it is set aside, which is name with a
-// suffix. A tenant may have chosen just that name, and must not keep id from leaving.
+// suffix. A tenant may have or have had just that name, and must not keep id from leaving.
 func freeNameFor(v *catalog.View, id wire.GroupID, name, suffix string) string {
 	candidate := stage.WithSuffix(name, suffix)
 	for n := 2; ; n++ {
-		if holder, isTaken := v.NameHolder(candidate); !isTaken || holder == id {
+		holder, isTaken := v.NameHolder(candidate)
+		if holder == id || (!isTaken && v.Reservation(candidate).State != catalog.NameReserved) {
 			return candidate
 		}
 		candidate = stage.WithSuffix(name, fmt.Sprint("-", n, suffix))

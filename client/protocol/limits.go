@@ -3,6 +3,7 @@ package protocol
 import (
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/format/record"
 )
 
@@ -56,4 +57,5 @@ var codec = record.Codec{Limits: record.Limits{
 	"findings":  MaxFindings,
 	"seconds":   maxSeconds,
 	"one":       1,
+	"copies":    catalog.MaxCopySources,
 }}

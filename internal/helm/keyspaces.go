@@ -89,6 +89,11 @@ func (r *Release) provideKeyspaces(ctx context.Context, nodes Nodes, current *ro
 		})
 		err = r.createKeyspaces(ctx, nodes, toCreate)
 	}
+	if reserved, ok := errors.AsType[*declared.ReservedError](err); ok {
+		faults = append(faults, reserved.Error())
+		toCreate = slices.DeleteFunc(toCreate, func(name string) bool { return slices.Contains(reserved.Names, name) })
+		err = r.createKeyspaces(ctx, nodes, toCreate)
+	}
 	if errors.Is(err, declared.ErrInvalid) {
 		faults = append(faults, err.Error())
 		toCreate = nil // none was created
@@ -124,7 +129,8 @@ func (r *Release) sortKeyspaces(state *declared.State, current *roster) (existin
 		case current.Keyspaces[name]:
 			// The roster says that the keyspace has existed.
 			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
-				"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`",
+				"`flotilla keyspace restore %[1]s`, or start it without data with "+
+				"`flotilla keyspace reuse %[1]s --keep-certificates` and `flotilla keyspace create %[1]s`",
 				name))
 		default:
 			toCreate = append(toCreate, name)

@@ -81,11 +81,6 @@ func (a Admin) linksAllowed() bool { return a.host().View().Level() >= level.Num
 
 // Follow implements ops.Links.
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
-	host := a.host()
-	_, exists := host.View().Keyspace(q.Keyspace)
-	// reused says that a deleted keyspace had this name. Its clients may come back and reach the
-	// new keyspace, and the reply warns of that.
-	reused := !exists && host.View().HadTenant(q.Keyspace)
 	options := Options{
 		Endpoints:   q.Source.Endpoints,
 		Credentials: q.Source.Credentials,
@@ -107,9 +102,6 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 		made.Notes = append(made.Notes, exposed...)
 		// Add the warnings from a first check of the new link by the keyspace's leader.
 		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
-	}
-	if err == nil && reused {
-		made.Notes = append(made.Notes, ops.ForReturningClients(host.Admin().NameWarning(q.Keyspace)))
 	}
 	return ops.Followed{Group: made.Group, Revision: made.Revision, Notes: made.Notes}, err
 }

@@ -39,6 +39,8 @@ type Options struct {
 	//   - A follower is replaced even if the source does not continue the follower's history.
 	//   - A fenced keyspace, which refuses writes because another keyspace has taken over from it,
 	//     is replaced even if the source cannot prove that it is that other keyspace.
+	//
+	// A source that is known to be another tenant is refused all the same.
 	Anew bool
 	// NoAdvice skips the checks that run after a first copy, and that only produce notes about
 	// limits, quota and fencing. It is for callers that show no notes.
@@ -139,7 +141,8 @@ func (m *Manager) createFollower(
 	settings.Options = m.initialLeaderState(ctx, settings, info)
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	// nil stands for no snapshot, so the keyspace begins empty.
-	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
+	provenance := m.provenanceOf(ctx, name, info.Identity)
+	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID, provenance)
 	if err != nil {
 		return none, err
 	}
@@ -153,6 +156,11 @@ func (m *Manager) createFollower(
 		// Waiting cures neither a quota that is too small nor bad credentials, so delete the
 		// keyspace.
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil {
+			// A copy of etcd is a new tenant each time, so the next try would find the name reserved.
+			// If this fails, its refusal says what to do.
+			if info.Tenant == 0 {
+				_ = m.host.Admin().ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{KeepCertificates: true})
+			}
 			return none, conflictf("no keyspace was created: %v", problem)
 		}
 	}
@@ -284,6 +292,13 @@ func (m *Manager) followAgain(
 		}
 	}
 
+	// A new copy gets the clients of the old one. Nothing is known of a tenant that was in an etcd.
+	if pinned := leaderStateOf(l).Tenant; o.Anew && pinned != 0 {
+		if err := m.checkSameTenant(id, pinned, info.Identity); err != nil {
+			return none, err
+		}
+	}
+
 	// Apply the new settings and the quota. With Anew, copyAnew applies the settings.
 	if !o.Anew {
 		if _, err := configureService.call(ctx, m, id, settings); err != nil {
@@ -296,7 +311,7 @@ func (m *Manager) followAgain(
 		}
 	}
 	if o.Anew {
-		return m.copyAnew(ctx, name, seen, id, l, settings, info)
+		return m.copyAnew(ctx, name, seen, id, settings, info)
 	}
 	// Replays means that the copy is complete and applies the source's changes, so there is nothing
 	// to wait for. Restored is empty unless the source's history has contradicted the copy, and
@@ -330,7 +345,7 @@ func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info sou
 	if !PinsTenant(l, info.Tenant) {
 		return conflictf(
 			"keyspace %s is a copy of cluster %x, and this source (cluster %x) does not descend from that: follow it under "+
-				"another name, or add --anew to set the copy aside for a new one",
+				"another name, or, if it is the same tenant's, add --anew to set the copy aside for a new one",
 			name,
 			l.ClusterID,
 			info.ClusterID,
@@ -345,35 +360,18 @@ func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info sou
 // copyAnew replaces the follower id by an empty keyspace that copies the source from the beginning.
 // The old follower is kept until an operator deletes it. Below upgrade level 8, the runner of the
 // new copy lets it expire if it has no write that the source lacks (replaced.go).
-//
-// oldLink is the link of id. If the source is another tenant than that has pinned, the new copy is
-// another tenant here too, from upgrade level 9 on.
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
 	seen ops.Seen,
 	id flotilla.GroupID,
-	oldLink linkwire.Link,
 	s linkwire.Source,
 	info source.Info,
 ) (empty flotilla.Imported, err error) {
 	s.Options = m.initialLeaderState(ctx, s, info)
 	edit := func(l *linkwire.Link) { l.Source, l.ClusterID, l.Cause = s, info.ClusterID, "" }
-	var notes []string
-	isOtherTenant := pinsOtherTenant(oldLink, info.Tenant)
-	if isOtherTenant && m.host.View().Level() >= level.Version09 {
-		empty, err = m.node.CopyOtherTenant(ctx, id, edit)
-		seen = ops.Seen{} // the old tenant id must not be awaited
-		notes = append(notes, "the source is another tenant, so the new copy has none of the old one's trusted CAs "+
-			"or open access: unless a standby's declaration copies the source's, grant them with `flotilla keyspace trust`")
-	} else {
-		// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
-		empty, err = m.node.CopyAnew(ctx, id, nil, 0, edit)
-		if isOtherTenant {
-			notes = append(notes, "the source is another tenant, but below upgrade level 9 the new copy admits "+
-				"the old one's clients: check `flotilla keyspace access "+name+"`")
-		}
-	}
+	// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
+	empty, err = m.node.CopyAnew(ctx, id, nil, 0, edit)
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		err = conflictf("a switch or another copy is under way: try again")
 	}
@@ -385,9 +383,7 @@ func (m *Manager) copyAnew(
 	if old, _ := m.host.View().FindGroup(id); !old.IsKept() {
 		keptForText = "for a day, or until you delete it if it may have writes that the source lacks"
 	}
-	imported, err := m.awaitReplacement(ctx, name, seen, id, empty.Group, keptForText)
-	imported.Notes = append(imported.Notes, notes...)
-	return imported, err
+	return m.awaitReplacement(ctx, name, seen, id, empty.Group, keptForText)
 }
 
 // serveConfigure stores new settings in the link. It is configureService's handler at the

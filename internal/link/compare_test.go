@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/catalog"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
@@ -74,6 +75,7 @@ func (w *testCluster) followFromTwin(fill func(twin etcdClient)) {
 		0,
 		linkwire.Source{Endpoints: w.endpoints()},
 		status.Header.ClusterId,
+		catalog.Provenance{},
 	))
 }
 

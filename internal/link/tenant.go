@@ -47,7 +47,11 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	// A keyspace is retired once a restore has replaced it. The catalog then gives it an Until, the
 	// time at which it is deleted. Retired is set only if this node's catalog does not show
 	// that yet.
-	i := linkwire.Identity{Tenant: view.TenantOf(id), Retired: !g.Stage().IsSetAside() && n.Retired(ctx, id)}
+	i := linkwire.Identity{
+		Tenant:  view.TenantOf(id),
+		Lineage: g.Lineage,
+		Retired: !g.Stage().IsSetAside() && n.Retired(ctx, id),
+	}
 	if l.Follows() {
 		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)
 	} else {
@@ -81,13 +85,6 @@ func PinsTenant(l linkwire.Link, tenant uint64) bool {
 	return sameTenant(tenant, leaderStateOf(l).Tenant, l.ClusterID)
 }
 
-// pinsOtherTenant reports whether l is known to be a link to another tenant than the one with this
-// id. That is not known if either source is an etcd, which has no tenant id.
-func pinsOtherTenant(l linkwire.Link, tenant uint64) bool {
-	pinned := leaderStateOf(l).Tenant
-	return pinned != 0 && tenant != 0 && pinned != tenant
-}
-
 // storableTenant returns tenant if it may be stored in the leaderState, and otherwise 0. It may not
 // be stored while a node of version 0.4 can become the leader, because that node could not read
 // the field.
@@ -99,8 +96,9 @@ func (m *Manager) storableTenant(tenant uint64) uint64 {
 }
 
 // learnTenant pins the tenant id that the source has reported in s. The link lacks that id if
-// either side was at version 0.4 when the link was made. The caller must have checked that the
-// source's history continues the copy's.
+// either side was at version 0.4 when the link was made. It also stores the source's lineage, which
+// a copy from below upgrade level 10 lacks. The caller must have checked that the source's history
+// continues the copy's.
 func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant == 0 {
 		return nil
@@ -110,7 +108,7 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if tenant := r.m.storableTenant(s.Tenant); tenant != leaderStateOf(r.link()).Tenant {
 		return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Tenant = tenant })
 	}
-	return nil
+	return r.m.host.Admin().SetLineage(ctx, r.id, lineageOf(s.Identity))
 }
 
 // fenceTag returns the top 31 bits of a tenant id.

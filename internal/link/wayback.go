@@ -34,7 +34,7 @@ import (
 // follower itself.
 
 // turnAround makes the fenced keyspace id follow the source s, which must be the keyspace that has
-// fenced it. With o.Anew, s may be any source.
+// fenced it. With o.Anew, s may be any source that is not known to be another tenant.
 func (m *Manager) turnAround(
 	ctx context.Context,
 	name string,
@@ -61,9 +61,8 @@ func (m *Manager) turnAround(
 	s.Options = m.initialLeaderState(ctx, s, info)
 	// Unless the operator names a quota, take the larger of the keyspace's and the source's.
 	quota := cmp.Or(o.Quota, max(cmp.Or(head.Quota, mvccwire.DefaultQuota), info.Quota))
-	empty, err := m.node.FollowInPlace(
-		ctx, id, quota, linkwire.Link{Source: s, ClusterID: info.ClusterID}, confirm, expires,
-	)
+	l := linkwire.Link{Source: s, ClusterID: info.ClusterID}
+	empty, err := m.node.FollowInPlace(ctx, id, quota, l, m.provenanceOf(ctx, name, info.Identity), confirm, expires)
 	if err != nil {
 		return none, err
 	}
@@ -163,10 +162,12 @@ func (m *Manager) checkTakenOver(
 		)
 	case info.Fenced:
 		return refuse(" is fenced, and so is this source: name the keyspace that takes the writes")
-	case !o.Anew && !slices.ContainsFunc(fences, raisedBySource):
+	case slices.ContainsFunc(fences, raisedBySource):
+		return head, nil
+	case !o.Anew:
 		return refuse(" is fenced, but this source cannot show that it has taken over from it: check the URLs, and if they are right, add --anew")
 	}
-	return head, nil
+	return head, m.checkSameTenant(id, 0, info.Identity)
 }
 
 // fencesOf returns the ids of the attempts that have fenced a keyspace. An alarm carries that id in

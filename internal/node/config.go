@@ -17,6 +17,8 @@ type Config struct {
 	// ChecksOff names the flags with which the operator has switched off checks for damage. The log
 	// and the status warn of them.
 	ChecksOff []string
+	// ReusesNames reserves no name for a former tenant. It is for `flotilla dev`.
+	ReusesNames bool
 	// Flags returns the flags in effect, for the debug bundle. It may be nil.
 	Flags func() any
 

@@ -160,6 +160,9 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	if err != nil {
 		return err
 	}
+	if cfg.ReusesNames {
+		n.Keyspaces.ReuseAllNames()
+	}
 
 	registry := prometheus.NewRegistry()
 	n.registry = registry

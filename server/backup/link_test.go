@@ -35,6 +35,7 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 			0,
 			linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}},
 			7,
+			catalog.Provenance{},
 		)
 		check(t, err)
 		c.configure(catalog.Backup{})

@@ -235,6 +235,12 @@ func (p *plan) findCatalog(ctx context.Context) error {
 		p.updateAccess(ctx, &p.catalog.Groups[i], revokedThen)
 	}
 	fitAccessToLevel(p.catalog.View, newest.View)
+	// The tenants that have come since the moment keep their certificates, so their names are taken.
+	for g := range newest.Live() {
+		if _, exists := p.catalog.Keyspace(g.Name); g.Name != "" && !exists {
+			p.catalog.ReserveNameOf(g)
+		}
+	}
 	return nil
 }
 
@@ -261,6 +267,11 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 	g.Access = certauth.Restricted(g.Access, last.Access)
 	id, exists := p.newest.Keyspace(g.Name)
 	if !exists {
+		// A tenant may have come and gone, or be about to come.
+		r := certauth.ReservationOf(p.newest.View, g.Name)
+		if r.State == catalog.NameLifted || (r.Lineage != 0 && r.Lineage != last.Provenance.Lineage) {
+			p.revokeNextTenant(g, revokedThen)
+		}
 		return
 	}
 	owner, _ := p.newest.FindGroup(id)
@@ -295,10 +306,21 @@ func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live
 // features it may use. v keeps its level, so that the release of that moment can run the restored
 // cluster.
 //
-// For a level before 0.5, the fields that 0.5 has added are therefore cleared: Origin, Issuers and
+// Below level 10 it has no table of reservations, and no issuer that needs Issuer.After.
+//
+// For a level before 0.5, the fields that 0.5 has added are cleared too: Origin, Issuers and
 // RevokedNames. All revocations go into the one list Access.Revoked of group 0. If they do not fit
 // there, v takes the level of newest (Finalized) instead.
 func fitAccessToLevel(v, newest *catalog.View) {
+	if v.Level() < level.Version10 {
+		v.Groups[wire.MetadataGroup].Access.Reservations = nil
+		for i := range v.Groups {
+			hasAfter := func(issuer catalog.Issuer) bool { return issuer.After != 0 }
+			if access := &v.Groups[i].Access; slices.ContainsFunc(access.Issuers, hasAfter) {
+				access.Issuers = slices.DeleteFunc(slices.Clone(access.Issuers), hasAfter)
+			}
+		}
+	}
 	if v.Level() >= level.Version05 {
 		return
 	}

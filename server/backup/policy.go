@@ -43,6 +43,8 @@ type Terms struct {
 	// Tenant is the keyspace's tenant id, by which the keyspaces that follow it recognize it after
 	// a restore.
 	Tenant uint64
+	// Provenance is for client.RestoreOptions. It lets the tenant have its name back.
+	Provenance catalog.Provenance
 }
 
 // Terms returns the last saved policy of the keyspace that had this name and was the group id. The
@@ -170,6 +172,11 @@ func (a *account) possibleLaterHolders(id records.HistoryID) (later []wire.Group
 
 // termsOf returns the policy that the keyspace g has had in view, up to the time saved.
 func (a *account) termsOf(view *catalog.View, g *catalog.Group, saved int64) Terms {
+	provenance := g.Provenance(a.Cluster())
+	isLater := func(history *keyspaceHistory) bool { return history.id().Group > g.ID }
+	if !slices.ContainsFunc(a.historiesOf(g.OwnName()), isLater) {
+		provenance.LastBelow = a.newest.NextGroupID()
+	}
 	return Terms{
 		Access: g.Access,
 		Wishes: g.Wishes,
@@ -177,6 +184,8 @@ func (a *account) termsOf(view *catalog.View, g *catalog.Group, saved int64) Ter
 		Tenant: g.TenantID(a.Cluster()),
 		Shared: certauth.Shared(view, g),
 		Routes: certauth.Routes(view, g),
+
+		Provenance: provenance,
 	}
 }
 

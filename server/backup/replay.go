@@ -50,9 +50,6 @@ type State struct {
 	// Time is the time of the last command in the state. If no command was replayed, it is the time
 	// of the base.
 	Time time.Time
-	// Began is the time of the group's earliest base that the reader has seen. The keyspace may be
-	// older.
-	Began time.Time
 	// Latest is set if the backup has no later state of this group.
 	Latest bool
 	// Complete is the time up to which the keyspace is known to have had this state. A write after
@@ -143,10 +140,6 @@ func (a *account) restore(ctx context.Context, name string, m Moment) (*State, e
 	s, err := a.replayExactly(ctx, source, m)
 	if err != nil {
 		return nil, err
-	}
-	s.Began = timeAt(source.chain.base.Last)
-	for _, base := range source.history.ofKind(records.KindBase) {
-		s.Began = timeAt(min(s.Began.UnixMilli(), base.Last))
 	}
 
 	// The remaining checks look for lost changes after the end of the backup. Such changes do not

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"io"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,9 +16,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/recovery/keyspacerestore"
-	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -63,27 +60,6 @@ func TestAWatchThatIsCompactedInItsMoveGoesOnAfterARead(t *testing.T) {
 		if len(r.Events) != 1 || string(r.Events[0].Kv.Value) != "after the read" {
 			t.Errorf("the new watch gets %v", r)
 		}
-	})
-}
-
-func TestOnlyAKeyspaceNamedAfterAHostTakesItsClients(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		c := asNamed(t, etcdtest.Simulate(t, etcdtest.Options{TLS: true}))
-		c.add("default")
-		etcdcaller.AddHostNames(t, c.Cluster, 1, "balancer.test")
-		conf := c.ClientTLS(pki.AllRights())
-		c.wantKeyspace(conf, "balancer.test", "", "default")
-
-		// Only the whole first label of the host counts.
-		for _, name := range []string{"shop", "test", "balancer-2"} {
-			wantError(t, equal(c.admin.NameWarning(name), ""), nil)
-			c.add(name)
-			c.wantKeyspace(conf, "balancer.test", "", "default")
-		}
-
-		wantError(t, equal(strings.Contains(c.admin.NameWarning("balancer"), "dial balancer.test"), true), nil)
-		c.add("balancer")
-		c.wantKeyspace(conf, "balancer.test", "", "balancer")
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/revisions"
@@ -80,12 +81,17 @@ func (n *Node) withLimitNotes(name string, produce producer) producer {
 }
 
 // create makes a keyspace from the state that produce writes. The name must be free.
-func (n *Node) create(ctx context.Context, name string, produce producer) (flotilla.Imported, error) {
+func (n *Node) create(
+	ctx context.Context,
+	name string,
+	provenance catalog.Provenance,
+	produce producer,
+) (flotilla.Imported, error) {
 	// A share is a keyspace's fair part of the node's processor time. This keyspace has no group
 	// yet, and so no share, so the import gets a new one.
 	share := n.tenants.scheduler.Share()
 	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
-		return n.install(ctx, name, r)
+		return n.install(ctx, name, provenance, r)
 	})
 }
 
@@ -181,8 +187,13 @@ func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Write
 
 // install makes a keyspace from the state in r. If an error occurs after the group was made, the
 // keyspace exists, but not all replicas have the data yet. install then succeeds with a note.
-func (n *Node) install(ctx context.Context, name string, r io.Reader) (imported flotilla.Imported, err error) {
-	imported.Group, err = n.Host().Admin().ImportKeyspaceState(ctx, name, r)
+func (n *Node) install(
+	ctx context.Context,
+	name string,
+	provenance catalog.Provenance,
+	r io.Reader,
+) (imported flotilla.Imported, err error) {
+	imported.Group, err = n.Host().Admin().ImportKeyspaceOf(ctx, name, provenance, r)
 	if imported.Group == 0 {
 		return imported, err
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
@@ -49,7 +50,8 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		var saved bytes.Buffer
 		check(admin.ExportKeyspace(ctx, "default", &saved))
 		snapshot := func() io.Reader { return bytes.NewReader(saved.Bytes()) }
-		empty, err := n.ImportLinked(ctx, "copy", nil, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
+		nowhere := linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}
+		empty, err := n.ImportLinked(ctx, "copy", nil, 0, nowhere, 7, catalog.Provenance{})
 		check(nil, err)
 		first := <-runs
 		_, err = admin.ExportKeyspace(ctx, "copy", io.Discard)
@@ -122,7 +124,8 @@ func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
 		var saved bytes.Buffer
 		_, err := admin.ExportKeyspace(ctx, "default", &saved)
 		testenv.NoError(t, err)
-		empty, err := n.ImportLinked(ctx, "copy", nil, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
+		nowhere := linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}
+		empty, err := n.ImportLinked(ctx, "copy", nil, 0, nowhere, 7, catalog.Provenance{})
 		testenv.NoError(t, err)
 
 		setQuota := atEOF(func() {

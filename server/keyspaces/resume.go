@@ -123,7 +123,9 @@ func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 			State:   r,
 			Old:     &id,
 			Resumes: true,
-			Confirm: func(context.Context, flotilla.GroupID, flotilla.GroupID) error { return nil },
+
+			Provenance: immutable.Provenance(n.host.View().Identity.ClusterID),
+			Confirm:    func(context.Context, flotilla.GroupID, flotilla.GroupID) error { return nil },
 		})
 		return imported, err
 	}

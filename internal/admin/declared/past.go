@@ -24,7 +24,8 @@ type HadDataError struct{ Keyspaces []ops.PastKeyspace }
 func (e *HadDataError) Error() string {
 	var lines mistakes
 	for _, k := range e.Keyspaces {
-		line := fmt.Sprintf("%v, or start it without data with `flotilla keyspace create %s`", k, k.Name)
+		line := fmt.Sprintf("%v, or start it without data with `flotilla keyspace reuse %s` and "+
+			"`flotilla keyspace create %[2]s`", k, k.Name)
 		if k.Deleted {
 			line += "; restore it only if the file is for the same tenant, whose clients then read the old keys"
 		}
@@ -32,6 +33,20 @@ func (e *HadDataError) Error() string {
 	}
 	return lines.Error()
 }
+
+// ReservedError means that a plan would create keyspaces under names that are reserved. Nothing has
+// been changed.
+type ReservedError struct {
+	Names   []string
+	reasons mistakes
+}
+
+func (e *ReservedError) add(name, reason string) {
+	e.Names, e.reasons = append(e.Names, name), append(e.reasons, reason)
+}
+
+// Error returns a line for each name, with the way out.
+func (e *ReservedError) Error() string { return e.reasons.Error() }
 
 // Past reports which of the given unused names once belonged to a keyspace with data, as far as the
 // catalog and the backup know. The result's field Unread says why the backup could not be searched,
@@ -82,6 +97,8 @@ func askForPast(ctx context.Context, c ops.Sender, q ops.PastRequest) (pasts ops
 //
 // In these cases CheckPast adds a warning to p.Costs. It returns the earlier keyspaces, and also
 // stores them in p.Replaced. It sends no request if the plan creates no keyspace.
+//
+// A file that passes this check, but has a name that is reserved, gets a *ReservedError.
 func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastKeyspace, error) {
 	var created []string
 	allowed := map[string]bool{}
@@ -108,6 +125,9 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	}
 	if len(refused) > 0 {
 		return nil, &HadDataError{refused}
+	}
+	if len(p.reserved.Names) > 0 && f.origin == fromFile {
+		return nil, &p.reserved
 	}
 
 	// Unread says why the backup could not be searched. That matters only for a file, since a

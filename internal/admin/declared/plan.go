@@ -52,6 +52,8 @@ type Plan struct {
 	Standby *ops.StandbyPlan
 
 	steps [phases][]step
+	// reserved has the names of new keyspaces that the cluster would refuse.
+	reserved ReservedError
 	// accepted maps each setting to its value in the form in which the cluster has accepted it. The
 	// function Review fills it, and the method Spelling reads it.
 	accepted map[fieldRef]string
@@ -108,7 +110,7 @@ func (c Change) ForPeople() string {
 // Prepare checks all of f, and returns what applying f would change. It writes nothing to the
 // cluster. It costs as little as Read, which fetches the cluster's state, except that the backup is
 // searched for each keyspace that is to be created. Apart from the errors of its requests, it
-// returns ErrInvalid and *HadDataError.
+// returns ErrInvalid, *HadDataError and *ReservedError.
 func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
 	plan, err := PrepareWithoutPast(ctx, c, f)
 	if err == nil {
@@ -242,7 +244,17 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 	if !p.exists(name) {
 		p.created++
+		// Each resource has a CA of its own, so the controller needs no operator to use a name again.
+		reuses := current.Reserved != "" && current.Deleted && p.file.FromResource
+		if current.Reserved != "" && !reuses {
+			p.plan.reserved.add(name, current.Reserved)
+		}
 		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c Target) error {
+			if reuses {
+				if _, err := ops.ReuseName.Call(ctx, c, ops.ReuseRequest{Keyspace: name}); err != nil {
+					return err
+				}
+			}
 			return create(ctx, c, name)
 		})
 		p.changeQuota(creating, want, DefaultQuota, 0)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"flotilla/catalog"
 	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 )
@@ -38,6 +39,7 @@ var limits = record.Limits{
 	"revoked":    64,
 	"note":       48,
 	"page":       32 << 10,
+	"copies":     catalog.MaxCopySources,
 }
 
 var (

@@ -127,6 +127,11 @@ type DescribedKeyspace struct {
 	Deleted bool `record:",optional"`
 	// Tenant is the keyspace's tenant id. A node before version 0.8 leaves it 0.
 	Tenant uint64 `record:",optional"`
+	// Lineage is the keyspace's catalog.Group.LineageID, and OwnAfter that of the name's
+	// catalog.Reservation. A node before version 0.10 leaves these and Reserved empty.
+	Lineage, OwnAfter uint64 `record:",optional"`
+	// Reserved says why a new keyspace gets the name only after `flotilla keyspace reuse`.
+	Reserved string `cut:"text" record:",optional"`
 }
 
 // Access returns who may access the keyspace.

@@ -305,19 +305,3 @@ type FinishRequest struct {
 type Finished struct {
 	Notes []string `json:"notes,omitzero"`
 }
-
-// ForReturningClients edits an AccessSummary.NameWarning. That warning says that the certificates
-// of an earlier keyspace with the same name are still valid, and advises revoking them.
-// ForReturningClients removes the advice. A keyspace that follows a source under an old name is
-// moving back to a cluster where it used to be, and its clients need those certificates.
-//
-// The function has to edit the text, because a node of version 0.4 sends the warning only as text.
-func ForReturningClients(warning string) string {
-	sentences := strings.Split(warning, "; ")
-	for i, sentence := range sentences {
-		if fact, _, advises := strings.Cut(sentence, ": to end them"); advises {
-			sentences[i] = fact + ", so clients that return need no new ones"
-		}
-	}
-	return strings.Join(sentences, "; ")
-}

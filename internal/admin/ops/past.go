@@ -61,20 +61,22 @@ type PastKeyspace struct {
 
 // String tells the operator what is left of the keyspace, and which command brings it back.
 func (k PastKeyspace) String() string {
+	return k.describe() + ": bring it back with `" + k.Restore + "`"
+}
+
+func (k PastKeyspace) describe() string {
 	had := " had data"
 	if k.Uncertain {
 		had = " may have had data"
 	}
-	return "an earlier keyspace " + k.Name + had + ", and " + k.Known + ": bring it back with `" + k.Restore + "`"
+	return "an earlier keyspace " + k.Name + had + ", and " + k.Known
 }
 
 // Warning is like String, for an operator who creates an empty keyspace under the name all the
-// same. It adds Moment to the restore command.
+// same. That is a new tenant, so the earlier data can only come back beside it.
 func (k PastKeyspace) Warning() string {
-	if k.Moment != "" {
-		k.Restore += " " + k.Moment
-	} else if k.Deleted && !k.Uncertain {
-		return k.String() + ", once you have deleted the new one" // The command needs a free name.
+	if k.Moment == "" {
+		return k.describe()
 	}
-	return k.String()
+	return k.describe() + ": `" + k.Restore + " " + k.Moment + " --as NEW` brings it back under another name"
 }

@@ -243,9 +243,8 @@ type AccessSummary struct {
 	// AuthOn and AuthOff say whether the keyspace requires logins. Both are false if the keyspace
 	// has not answered.
 	AuthOn, AuthOff bool
-	// NameWarning is set if no keyspace has the name, but the certificates of an earlier keyspace
-	// of that name might give access to a new one.
-	NameWarning string `cut:"text"`
+	// Unused is always empty. The commands of earlier releases need the field, and print its text.
+	Unused string `cut:"text"`
 }
 
 // A client that names no keyspace is sent to the keyspace to which its certificate's CA is bound

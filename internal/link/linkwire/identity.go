@@ -14,6 +14,7 @@ const (
 	identityFinal
 	identityAuthRevision
 	identityRetired
+	identityLineage
 )
 
 // Identity is what a keyspace says about itself to another keyspace that follows it, that is,
@@ -38,6 +39,8 @@ type Identity struct {
 	// Retired says that a restore has replaced the keyspace, and that the answering node does not
 	// know the replacement yet.
 	Retired bool
+	// Lineage is catalog.Group.Lineage. It is 0 if the tenant id stands for it.
+	Lineage uint64
 }
 
 // Append appends i as a field of etcd's StatusResponse.
@@ -48,6 +51,7 @@ func (i Identity) Append(b []byte) []byte {
 		identityAttempt:      int64(i.Attempt),
 		identityFinal:        i.Final,
 		identityAuthRevision: int64(i.AuthRevision),
+		identityLineage:      int64(i.Lineage),
 	})
 	return mvccwire.AppendBytes(b, identityField, mvccwire.AppendBool(fields, identityRetired, i.Retired))
 }
@@ -56,7 +60,7 @@ func (i Identity) Append(b []byte) []byte {
 // none, or if it is malformed.
 func ReadIdentity(fields []byte) Identity {
 	for f := (mvccwire.Fields{Rest: fields}); f.Next(); {
-		n := [identityRetired + 1]int64{}
+		n := [identityLineage + 1]int64{}
 		if f.Number == identityField && mvccwire.Decode(f.Bytes, n[:], nil) == nil {
 			return Identity{
 				Tenant:       uint64(n[identityTenant]),
@@ -65,6 +69,7 @@ func ReadIdentity(fields []byte) Identity {
 				Final:        n[identityFinal],
 				AuthRevision: uint64(n[identityAuthRevision]),
 				Retired:      n[identityRetired] != 0,
+				Lineage:      uint64(n[identityLineage]),
 			}
 		}
 	}

@@ -191,7 +191,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	if _, err := r.readLocal(ctx); err != nil {
 		return p, err
 	}
-	c := r.compare(d)
+	c := r.compare(ctx, d)
 	// A pair is the two keyspaces of one name, here and at the source. Plan for the existing
 	// copies, and for those that are yet to be made. c.incomplete has the names without a
 	// complete copy.

@@ -160,6 +160,20 @@ func (c *comparison) needsCopy(name string) {
 	c.incomplete = append(c.incomplete, name)
 }
 
+// leaveOutReserved takes back the copies that cannot be made, because their name is reserved here
+// for another tenant than that of the original.
+func (c *comparison) leaveOutReserved(isReserved func(name string, original *side) bool) {
+	reserved := map[string]bool{}
+	for _, name := range c.needLink {
+		if c.keyspacesHere[name] == nil && isReserved(name, c.keyspacesThere[name]) {
+			reserved[name] = true
+			c.problems.add(nameReserved, name)
+		}
+	}
+	c.needLink = slices.DeleteFunc(c.needLink, func(name string) bool { return reserved[name] })
+	c.incomplete = slices.DeleteFunc(c.incomplete, func(name string) bool { return reserved[name] })
+}
+
 // compareUnanswered reports a keyspace that has no answering replica at one of the two clusters. If
 // it is known to be a copy, it still gets the policy of its original. The policy is stored in the
 // catalog, so it can be copied without those replicas, for example when a tenant is suspended.
@@ -347,12 +361,22 @@ func (c *comparison) isCopy(name string) bool {
 	return k.isLinkedTo(there) || c.followsOriginal(pair{name, k, there})
 }
 
-// hasPassedOn reports whether the keyspace of a name here is a copy, and the source has given that
-// name to another tenant. Another tenant id alone does not show that: a keyspace may have been
-// created again for the same clients, who then need the copy. A revocation shows other clients.
+// hasPassedOn reports whether the keyspace of a name here is a copy, and the certificates that the
+// source issues for that name from now on may be another tenant's. Another tenant id alone does not
+// show that: the name may have been used again for the same clients, who then need the copy. A
+// revocation shows other clients.
+//
+// The source may be lost before its next keyspace of the name is seen here. So it is enough that
+// it has deleted the original, and has revoked the name since, which takes the name out of Former.
+// A source with another life may only have lost the original.
 func (c *comparison) hasPassedOn(name string) bool {
-	there := c.keyspacesThere[name]
-	return there != nil && c.revoked[name] && c.isCopy(name) && !c.keyspacesHere[name].isLinkedToTenantOf(there)
+	if !c.revoked[name] || !c.isCopy(name) {
+		return false
+	}
+	if there := c.keyspacesThere[name]; there != nil {
+		return !c.keyspacesHere[name].isLinkedToTenantOf(there)
+	}
+	return c.there.Life == c.declared.Life && !slices.Contains(c.there.Former, name)
 }
 
 // plan returns c in the form that the commands show to the operator. changed has the keyspaces
@@ -379,7 +403,7 @@ func (c *comparison) plan(changed []string) ops.StandbyPlan {
 	}
 
 	slices.Sort(p.Copy)
-	for _, cause := range []cause{ownData, emptyInTheWay, followsAnother, sourceFollows, sourceFenced} {
+	for _, cause := range []cause{ownData, emptyInTheWay, followsAnother, nameReserved, sourceFollows, sourceFenced} {
 		p.Conflicts = append(p.Conflicts, c.problems.names[cause]...)
 	}
 

@@ -117,7 +117,7 @@ func (l *loop) pass(ctx context.Context) (busy bool) {
 		return false
 	}
 
-	c := l.compare(l.host.View().Standby())
+	c := l.compare(ctx, l.host.View().Standby())
 	// If the operator has changed the declaration, this loop is about to be stopped.
 	if !withoutLife(c.declared).Equal(l.declared) {
 		return false
@@ -186,7 +186,7 @@ func (l *loop) passWithoutSource(ctx context.Context, cause error) {
 	if _, err := l.readLocal(ctx); err != nil {
 		return
 	}
-	c := l.compare(l.host.View().Standby())
+	c := l.compare(ctx, l.host.View().Standby())
 	awaiting := slices.DeleteFunc(slices.Clone(c.copies), func(p pair) bool {
 		return !l.awaitingPolicy[p.name]
 	})

@@ -29,7 +29,7 @@ type cause struct {
 // setAsideOrExcept is the advice for a keyspace that is in the way of a copy. No advice here
 // deletes a keyspace, because the comparison cannot know that its data exists elsewhere.
 const setAsideOrExcept = "run `flotilla keyspace set-aside {keyspace}` here, which keeps its data under another name, " +
-	"after which that of the source is copied; or list it under `except` in the declaration"
+	"and `flotilla keyspace reuse {keyspace}`, after which that of the source is copied; or list it under `except` in the declaration"
 
 // neitherTakesWrites makes a conflict a fault. Each cluster by itself counts such a keyspace as one
 // that the other serves, so nothing else in the status would show that it is down.
@@ -54,6 +54,12 @@ var (
 		findings.StandbyConflict,
 		phrase.Words("the name belongs to the copy of another source here, so that of the declared one is not protected"),
 		phrase.Next("follows_another", setAsideOrExcept),
+	}
+	nameReserved = cause{
+		findings.StandbyConflict,
+		phrase.Words("the name is reserved here for another tenant, so the keyspace of the source is not protected"),
+		phrase.Next("name_reserved", "run `flotilla keyspace reuse {keyspace}` here, after which it is copied; "+
+			"or list it under `except` in the declaration"),
 	}
 	notFencedYet = cause{
 		findings.StandbyConflict,

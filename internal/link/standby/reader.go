@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
@@ -76,9 +77,13 @@ func refresh(
 	return changed, err
 }
 
-func (r *reader) compare(d catalog.Standby) *comparison {
+func (r *reader) compare(ctx context.Context, d catalog.Standby) *comparison {
 	view := r.host.View()
-	return compare(d, r.here, r.there, func(name string) bool {
+	c := compare(d, r.here, r.there, func(name string) bool {
 		return certauth.IsKeyspaceName(view, name)
 	})
+	c.leaveOutReserved(func(name string, original *side) bool {
+		return !r.cfg.Links.MayFollow(ctx, name, linkwire.Identity{Tenant: original.ID, Lineage: original.Lineage})
+	})
+	return c
 }

@@ -50,10 +50,10 @@ func (a *applier) findHolder(ctx context.Context) (holder wire.GroupID, _ error)
 	return holder, err
 }
 
-// completeOptions adds to o what was confirmed, and the policy, as far as the nodes know those
-// options.
+// completeOptions adds to o what was confirmed, the provenance and the policy, as far as the nodes
+// know those options.
 func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions) error {
-	if !o.Replace || (o.Recover && a.isTaken) {
+	if o.Recover && a.isTaken {
 		return nil
 	}
 	var upgrade ops.Upgrade
@@ -64,6 +64,10 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 	// ErrUsage comes from a node that knows no upgrade levels.
 	if err != nil && !errors.Is(err, client.ErrUsage) {
 		return err
+	}
+	a.addProvenance(o, upgrade)
+	if !o.Replace {
+		return nil
 	}
 
 	isOlder := func(n ops.UpgradeNode) bool { return n.Level < level.Version08 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"os"
-	"time"
+	"sync"
 
 	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
@@ -27,21 +27,24 @@ type Source struct {
 	policy func(context.Context) (backup.Terms, error)
 	// bump returns the bump. live is the revision of the running keyspace, or 0 if that is unknown.
 	bump func(ctx context.Context, live int64) (int64, error)
-	// hadNameAt is the earliest time at which the saved keyspace is known to have had its name.
-	hadNameAt time.Time
-	// undated is set if the source does not know when its keyspace began.
-	undated undatedKeyspace
 	// ownGroup is the group with that state, if it is one of this cluster, and otherwise 0.
 	ownGroup wire.GroupID
 }
 
-// undatedKeyspace is the keyspace of an archive. It may be much older than the file, as when that
-// is saved from a stopped node or from a folder that was set aside.
-type undatedKeyspace struct {
-	name    string
-	cluster wire.ClusterID
-	// wasRevoked says that the archive has a revocation of the name.
-	wasRevoked bool
+// readOnce returns a function that calls read only the first time, or nil if read is nil.
+func readOnce(read func(context.Context) (backup.Terms, error)) func(context.Context) (backup.Terms, error) {
+	if read == nil {
+		return nil
+	}
+	var (
+		once   sync.Once
+		policy backup.Terms
+		err    error
+	)
+	return func(ctx context.Context) (backup.Terms, error) {
+		once.Do(func() { policy, err = read(ctx) })
+		return policy, err
+	}
 }
 
 // Locate completes source, which says how to reach a backup's bucket, from the cluster's backup
@@ -78,8 +81,7 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 		ownGroup = state.Group
 	}
 	return Source{
-		hadNameAt: state.Began,
-		ownGroup:  ownGroup,
+		ownGroup: ownGroup,
 		policy: func(ctx context.Context) (backup.Terms, error) {
 			policy, err := b.Terms(ctx, name, state.Group)
 			if own {
@@ -97,11 +99,11 @@ func FromBackup(b Backup, name string, state *backup.State, own bool) Source {
 // an archive shows a single point in time and does not know which revisions came later.
 func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	g, _ := saved.Catalog().FindGroup(id)
-	_, wasRevoked := certauth.Revocations(saved.Catalog().Revocations()).Find(catalog.RevokedKeyspace, g.Name)
-	source := Source{
-		hadNameAt: saved.Manifest().Saved,
-		undated:   undatedKeyspace{name: g.Name, cluster: saved.Manifest().ClusterID, wasRevoked: wasRevoked},
+	provenance := g.Provenance(saved.Manifest().ClusterID)
+	if !g.Stage().HasLostName() {
+		provenance.LastBelow = saved.Catalog().NextGroupID()
 	}
+	var source Source
 	source.policy = func(context.Context) (backup.Terms, error) {
 		// Wishes are the keyspace's settings. Shared lists the trusted CAs that also had clients of
 		// other keyspaces, and Routes has the records that keep those clients out of this keyspace.
@@ -113,6 +115,8 @@ func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 			Revoked: saved.Catalog().Revocations(),
 			Shared:  certauth.Shared(saved.Catalog(), &g),
 			Routes:  certauth.Routes(saved.Catalog(), &g),
+
+			Provenance: provenance,
 		}, nil
 	}
 	return source

@@ -4,137 +4,127 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
-	"flotilla/internal/status/selection"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
 
-// A keyspace that is restored in place keeps its live policy. If the saved state is that of another
-// tenant of the name, the present tenant's clients would get its keys. So a restore in place opens
-// them to no client that their own tenant did not admit (ADR 0077).
+// The clients of a name read whatever is restored under it. So the saved state must be that of the
+// name's tenant: of the live keyspace, or of the last one if the name is reserved (ADR 0080).
 
-// OtherTenantError is returned if a restore in place would give one tenant's keys to the clients of
-// another. Nothing has been changed. Request.OtherTenant allows such a restore.
+// OtherTenantError is returned if a restore would give one tenant's keys to the clients of another.
+// Nothing has been changed. Request.OtherTenant allows such a restore.
 type OtherTenantError struct {
 	Name string
-	// Newcomers describes the clients that only the present keyspace is known to admit.
-	Newcomers []string
+	// IsFree says that no keyspace has the name, and that it is reserved for its last tenant.
+	IsFree bool
 	// Unread is why the saved tenant is not known, or nil.
 	Unread error
 }
 
-// Error names the clients.
+// Error says whose the name is.
 func (e *OtherTenantError) Error() string {
-	who := strings.Join(e.Newcomers, ", and ")
-	if e.Unread != nil {
-		return fmt.Sprintf("the saved state may be that of another tenant of the name %s, and would be open to %s: %v",
-			e.Name, who, e.Unread)
+	whose := "keyspace " + e.Name + " belongs to a tenant"
+	if e.IsFree {
+		whose = "the name " + e.Name + " is reserved for its last tenant"
 	}
-	return fmt.Sprintf("the saved state is that of another tenant of the name %s, which is not known to admit %s",
-		e.Name, who)
+	text := whose + ", whose clients would read the saved keys, and those are not known to be that tenant's"
+	if e.Unread != nil {
+		return fmt.Sprintf("%s: %v", text, e.Unread)
+	}
+	return text
 }
 
-// checkSameClients returns an *OtherTenantError if the live keyspace is another tenant's than the
-// saved state, and admits further clients. It passes if the source or the cluster knows no tenants.
-func (a *applier) checkSameClients(ctx context.Context, source Source) error {
-	if source.policy == nil || (source.ownGroup != 0 && source.ownGroup == a.holder) {
+// readProvenance learns from the saved policy whose the saved state is. unread is why it cannot. A
+// source without a policy, such as a snapshot of etcd, leaves the provenance of a new tenant.
+func (a *applier) readProvenance(ctx context.Context, q *Request) (unread, err error) {
+	if q.Source.policy != nil {
+		var saved backup.Terms
+		saved, unread = q.Source.policy(ctx)
+		if unread != nil && !backup.IsUnsound(unread) {
+			return nil, unread
+		}
+		a.provenance = saved.Provenance
+	}
+	a.provenance.Restores, a.provenance.OtherTenant = true, q.OtherTenant
+	return unread, nil
+}
+
+// checkLiveTenant returns an *OtherTenantError if the live keyspace is another tenant's than the
+// saved state. It passes if the source or the cluster knows no tenants.
+func (a *applier) checkLiveTenant(ctx context.Context, q *Request) error {
+	if q.Source.ownGroup != 0 && q.Source.ownGroup == a.holder {
 		return nil
 	}
-	live, revoked, err := a.readLive(ctx)
+	unread, err := a.readProvenance(ctx, q)
+	if err != nil || q.Source.policy == nil || q.OtherTenant {
+		return err
+	}
+	live, err := a.readLive(ctx)
 	if err != nil || live.Tenant == 0 {
 		return err
 	}
-	access := catalog.Access{Open: live.Open, Issuers: live.Issuers}
-	for _, ca := range live.Trust {
-		access.Authorities = append(access.Authorities, catalog.Authority(ca.DER))
-	}
-	var newcomers []string
-	isRevoked, err := a.mayBeRevokedSince(ctx, source, revoked)
-	if err != nil {
-		return err
-	}
-	if isRevoked {
-		newcomers = append(newcomers, "the certificates that were issued since those of the name were revoked")
-	}
-	if access.IsZero() && newcomers == nil {
-		return nil // No saved policy can admit fewer.
-	}
-
-	saved, unread := source.policy(ctx)
-	if unread != nil && !backup.IsUnsound(unread) {
-		return unread
-	}
-	newcomers = append(describeNewcomers(saved.Access, access), newcomers...)
-	if saved.Tenant == live.Tenant || newcomers == nil {
+	if a.provenance.Tenant == live.Tenant || (live.Lineage != 0 && a.provenance.Lineage == live.Lineage) {
 		return nil
 	}
-	return &OtherTenantError{Name: a.name, Newcomers: newcomers, Unread: unread}
+	return &OtherTenantError{Name: a.name, Unread: unread}
 }
 
-// mayBeRevokedSince reports whether the name's certificates may have been revoked since the saved
-// keyspace began. Those that work now were issued after the last revocation, and are that
-// keyspace's own only if it is younger. The time of its saved state does not tell: a tenant is
-// often locked out some time before it is deleted.
-func (a *applier) mayBeRevokedSince(ctx context.Context, source Source, revoked certauth.Revocations) (bool, error) {
-	r, found := revoked.Find(catalog.RevokedKeyspace, a.name)
-	switch {
-	case !found:
-		return false, nil
-	case int64(r.At) >= source.hadNameAt.Unix():
-		return true, nil
-	case source.undated.name != a.name:
-		return false, nil
-	case source.undated.wasRevoked:
-		return true, nil
+// checkFreeName returns an *OtherTenantError if the name, which no keyspace has, is reserved for
+// another tenant than that of the saved state. The node checks that again when it gives the name.
+func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
+	unread, err := a.readProvenance(ctx, q)
+	if err != nil || q.Options.Recover {
+		return err
 	}
-
-	// If the archive is of this cluster, it is older than the revocation, whatever its date says.
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	status, err := a.cluster.Survey(selection.With(ctx, selection.Set{}))
-	return status.ClusterID == source.undated.cluster.String(), err
+	err = a.call(ctx, func(ctx context.Context) error {
+		_, err := ops.CheckName.Call(ctx, a.cluster, ops.NameRequest{Keyspace: a.name, Provenance: a.provenance})
+		return err
+	})
+	switch {
+	case errors.Is(err, client.ErrUsage): // The nodes are of an earlier release, and reserve no names.
+		return nil
+	case wire.CodeOf(err) == wire.CodeUnsafe:
+		return &OtherTenantError{Name: a.name, IsFree: true, Unread: unread}
+	}
+	return err
 }
 
-// readLive describes the keyspace that has the name, and returns the cluster's revocations. Its
-// Tenant is 0 if the cluster does not tell tenants apart.
-func (a *applier) readLive(ctx context.Context) (live ops.DescribedKeyspace, revoked certauth.Revocations, _ error) {
+// addProvenance adds the provenance to o, if every node can read it.
+func (a *applier) addProvenance(o *client.RestoreOptions, upgrade ops.Upgrade) {
+	isOlder := func(n ops.UpgradeNode) bool { return n.Level < level.Version10 }
+	if upgrade.Level < level.Version10 && (len(upgrade.Nodes) == 0 || slices.ContainsFunc(upgrade.Nodes, isOlder)) {
+		return
+	}
+	o.Provenance = a.provenance
+	// Below upgrade level 10 the revocation of a name counts as its reservation. The name has been
+	// checked, and must not be refused for the revocation that this restore has repeated.
+	if upgrade.Level < level.Version10 && a.hasRevokedName {
+		o.Provenance.OtherTenant = true
+	}
+}
+
+// readLive describes the keyspace that has the name. Its Tenant is 0 if the cluster does not tell
+// tenants apart.
+func (a *applier) readLive(ctx context.Context) (live ops.DescribedKeyspace, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	upgrade, err := ops.ShowUpgrade.Call(ctx, a.cluster, ops.None{})
 	// ErrUsage comes from a node that knows no upgrade levels. Below level 5, each restore gives a
 	// keyspace another tenant id.
 	if errors.Is(err, client.ErrUsage) || (err == nil && upgrade.Level < level.Version05) {
-		return live, nil, nil
+		return live, nil
 	} else if err != nil {
-		return live, nil, err
+		return live, err
 	}
 
 	d, err := ops.Describe.Call(ctx, a.cluster, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: a.name}}})
 	if err != nil || len(d.Keyspaces) != 1 {
-		return live, nil, err
+		return live, err
 	}
-	revoked, err = a.cluster.Revocations(ctx)
-	return d.Keyspaces[0], revoked, err
-}
-
-// describeNewcomers names the clients that present admits and former does not. A suspension is no
-// part of that, since it passes.
-func describeNewcomers(former, present catalog.Access) (who []string) {
-	for _, c := range certauth.CompareAccess(former, present).That(certauth.Widens) {
-		switch c.Subject {
-		case certauth.Openness:
-			who = append(who, "callers without a certificate")
-		case certauth.TrustedCA:
-			who = append(who, fmt.Sprintf("the clients of the CA %.8x", c.CA.Fingerprint()))
-		case certauth.TrustedIssuer:
-			who = append(who, "the holders of its certificates from cluster "+c.Cluster)
-		}
-	}
-	return who
+	return d.Keyspaces[0], nil
 }

@@ -84,7 +84,8 @@ var rules = []rule{
 			"or list the keyspace under `except`, and run `flotilla apply`")},
 	{of(findings.SourceReplaced), subject.hasDeclaredURLs, phrase.Next("declare_or_copy_anew",
 		"if the source has other addresses now, correct the declaration, and run `flotilla apply`; "+
-			"to set the copy aside for what has its name there, run `flotilla keyspace follow {keyspace} --anew`")},
+			"to copy the tenant that has its name there now, run `flotilla keyspace set-aside {keyspace}` "+
+			"and `flotilla keyspace reuse {keyspace}`")},
 	{of(findings.KeyspaceSuspended), subject.mirrorsOriginal, phrase.Next("resume_at_source",
 		"a copy is suspended while its original is, so run `flotilla keyspace resume {keyspace}` at the source")},
 	{

@@ -17,12 +17,13 @@
 //
 // # Files
 //
-//	binding.go     what a binding is, and which one counts if a certificate has several CAs
-//	stored.go      how bindings and the names of deleted keyspaces are kept in the catalog
-//	plan.go        the changes that go with a change of trust, and the warnings before it
-//	inuse.go       the record of a keyspace that is deleted while a Keyspace resource uses it
-//	difference.go  how two states of access differ, and which changes restrict or widen it
-//	mirror.go      the revocations and bindings that a standby copies from its source
-//	revocation.go  revoked and expired certificates
-//	contact.go     how long a node serves on a catalog that may lack a revocation
+//	binding.go        what a binding is, and which one counts if a certificate has several CAs
+//	stored.go         how bindings and the names of deleted keyspaces are kept in the catalog
+//	plan.go           the changes that go with a change of trust, and the warnings before it
+//	inuse.go          the record of a keyspace that is deleted while a Keyspace resource uses it
+//	lifted_level9.go  the record of a name that may be used again, below upgrade level 10
+//	difference.go     how two states of access differ, and which changes restrict or widen it
+//	mirror.go         the revocations and bindings that a standby copies from its source
+//	revocation.go     revoked and expired certificates
+//	contact.go        how long a node serves on a catalog that may lack a revocation
 package certauth

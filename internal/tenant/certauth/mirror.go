@@ -134,7 +134,7 @@ func (m Mirror) compareRevocations(
 		case c.Effect == Restricts && r.Origin != m.Self && r.Validate() == nil:
 			// The source revokes more than this cluster, and has not got the revocation from here.
 			r.Origin = cmp.Or(r.Origin, m.Source)
-			toCopy[r.String()] = r
+			toCopy[r.String()] = r.Final() // Only its origin knows whether it can be undone.
 		case c.Effect == Widens && r.Origin == m.Source:
 			// The source has dropped a revocation that it had made itself.
 			ended = append(ended, r)

@@ -128,8 +128,8 @@ func IsKeyspaceName(v *catalog.View, name string) bool {
 // WasDeleted reports whether the catalog remembers deleting a keyspace with this name. Call it only
 // for a name that no keyspace has now.
 func WasDeleted(v *catalog.View, name string) bool {
-	// The catalog remembers a deletion in one of two places. HadTenant reports it until the
-	// keyspace's certificates are revoked. After that, only the revocation has the name.
+	// HadTenant reports a deletion until the keyspace's certificates are revoked. After that, the
+	// revocation has the name. A reservation ends earlier, but there is room for more of them.
 	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name)
-	return revoked || v.HadTenant(name)
+	return revoked || v.HadTenant(name) || v.Reservation(name).State == catalog.NameReserved
 }

@@ -16,6 +16,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -406,14 +407,20 @@ func (c *Cluster) atAnyNode(try func(context.Context, *flotilla.Host) error) {
 	c.t.Fatal(err)
 }
 
-// Create creates a keyspace unless it exists, and returns its group.
+// Create creates a keyspace unless it exists, and returns its group. The name may have been used
+// before, and its certificates stay valid.
 func (c *Cluster) Create(name string) (id flotilla.GroupID) {
 	c.t.Helper()
 	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) (err error) {
 		var found bool
 		id, found = h.View().Keyspace(name)
-		if !found {
-			id, err = h.Admin().CreateKeyspace(ctx, name)
+		if found {
+			return nil
+		}
+		id, err = h.Admin().CreateKeyspace(ctx, name)
+		if errors.Is(err, flotilla.ErrNameReserved) {
+			// The next try succeeds then.
+			return errors.Join(err, h.Admin().ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{KeepCertificates: true}))
 		}
 		return err
 	})

@@ -125,7 +125,8 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)
 		k.Group, k.Trials = id, tryExisting(r.now, r.after, g, want.Settings)
-		k.Tenant = r.now.TenantOf(id)
+		k.Tenant, k.Lineage = r.now.TenantOf(id), g.LineageID(r.now.Identity.ClusterID)
+		k.OwnAfter = r.now.OwnAfter(g.Name)
 		meta, _ := r.now.FindGroup(wire.MetadataGroup)
 		// Say whether a restore has failed to bring back the keyspace's trusted CAs.
 		k.TrustMissing = slices.ContainsFunc(meta.Missing, func(m catalog.Missing) bool {
@@ -138,8 +139,8 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 		k.Trials = tryAll(r.after, new(g), want.Settings)
 		if _, taken := r.now.NameHolder(want.Name); taken {
 			k.NameRefusal = "a keyspace of this name is being imported or restored: apply again when that has ended"
-		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
-			k.Warnings = append(k.Warnings, warning)
+		} else if err := r.admin.CheckName(want.Name, catalog.Provenance{}); err != nil {
+			k.Reserved = reason(err)
 		}
 		// Report whether a keyspace of this name was deleted. WasDeleted also concludes that from
 		// revoked certificates of the name. But a restore records such revocations before the

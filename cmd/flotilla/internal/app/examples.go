@@ -45,6 +45,7 @@ var examples = map[string][]string{
 	"keyspace compact":   {"flotilla keyspace compact team-a", "flotilla keyspace compact team-a --revision 41200 --yes"},
 	"keyspace top":       {"flotilla keyspace top", "flotilla keyspace top --sort refused --limit 5 --once"},
 	"keyspace delete":    {"flotilla keyspace delete team-b --revoke"},
+	"keyspace reuse":     {"flotilla keyspace reuse team-b", "flotilla keyspace reuse ci --keep-certificates"},
 	"keyspace set-aside": {"flotilla keyspace set-aside team-b"},
 	"keyspace import":    {"flotilla keyspace import team-c etcd.db", "flotilla keyspace import team-d shared.db --prefix /team-d/"},
 	"keyspace export":    {"flotilla keyspace export team-a team-a.db"},

@@ -23,7 +23,7 @@ var layout = cmdline.Layout{
 			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "group kv kubernetes"},
 		},
 		"keyspace": {
-			{Title: "Manage", Names: "create list show top get set quota compact set-aside delete"},
+			{Title: "Manage", Names: "create list show top get set quota compact set-aside delete reuse"},
 			{Title: "Restore and copy", Detail: cmdline.Named, Names: "restore copy import export"},
 			{
 				Title:  "Control access",

@@ -576,9 +576,12 @@ func (x *restorer) send(in io.Reader, size int64, what string) (err error) {
 		},
 		Data: func() io.Reader { return io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent) },
 	})
-	if exit.HasCause[*keyspacerestore.OtherTenantError](err) {
-		err = exit.New(exit.Refused, err,
-			"nothing was changed; restore it beside the present keyspace with --as NEW, or add --other-tenant if its clients are to have those keys")
+	if e, ok := errors.AsType[*keyspacerestore.OtherTenantError](err); ok {
+		hint := "nothing was changed; restore it under another name with --as NEW, "
+		if e.IsFree {
+			hint += "run 'flotilla keyspace reuse " + e.Name + "' first, which revokes those clients' certificates, "
+		}
+		err = exit.New(exit.Refused, err, hint+"or add --other-tenant if those clients are to have the keys")
 	}
 	if e, ok := errors.AsType[*keyspacerestore.RevokeError](err); ok {
 		err = exit.New(exit.Classify(e.Err).Code, e, "nothing was restored; --data-only restores it without revocations, trust and settings")

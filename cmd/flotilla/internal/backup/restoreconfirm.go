@@ -82,11 +82,6 @@ func (x *restorer) isLeaderless() bool {
 // tells the user who will have access to the new keyspace, and asks for confirmation.
 func (x *restorer) confirmNew() error {
 	var rights []string
-	if !x.options.Replace {
-		// ReusedNames warns if the certificates of an earlier keyspace of this name may give access
-		// to the new one.
-		rights = x.ReusedNames(x.sh, x.yes, x.targetName)
-	}
 	if x.head != nil && x.head.Auth.Enabled {
 		rights = append(rights, fmt.Sprintf(
 			"the saved passwords open keyspace %s, also those that were changed or removed since",

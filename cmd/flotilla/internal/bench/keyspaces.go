@@ -190,8 +190,11 @@ func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quo
 func (b *loadRun) deleteKeyspace(ctx context.Context, c connect.Connection, t *tenant) error {
 	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
 	defer cancel()
-	if err := c.DeleteKeyspace(ctx, t.name); !errors.Is(err, client.ErrNotFound) {
+	if err := c.DeleteKeyspace(ctx, t.name); err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
+	// The benchmark's names would displace the reservations of real tenants. A failure leaves one
+	// name reserved, which harms nobody.
+	_ = c.ReuseKeyspaceName(ctx, t.name, client.ReuseOptions{KeepCertificates: true})
 	return nil
 }

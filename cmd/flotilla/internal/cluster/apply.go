@@ -134,6 +134,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		} else if exit.HasCause[*declared.HadDataError](err) {
 			return exit.Named(exit.Precondition, "had_data", err,
 				"nothing was changed; restore what is named or take it out of the file, or add --allow-empty to start it without data")
+		} else if exit.HasCause[*declared.ReservedError](err) {
+			return exit.New(exit.Refused, err, "nothing was changed")
 		} else if err != nil {
 			return err
 		}

@@ -3,7 +3,6 @@ package connect
 import (
 	"context"
 
-	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 )
 
@@ -27,14 +26,4 @@ func (c Connection) Effects(describe Effect, names ...string) (sentences []strin
 		}
 	}
 	return sentences
-}
-
-// ReusedNames warns if certificates of an earlier tenant would still open a new keyspace with one
-// of these names. It asks the cluster only if the user can still decline, because the result of
-// creating a keyspace carries the same warning.
-func (c Connection) ReusedNames(sh *shell.Shell, yes bool, names ...string) []string {
-	if yes || !sh.Interactive {
-		return nil
-	}
-	return c.Effects(func(_ string, current ops.AccessSummary) string { return current.NameWarning }, names...)
 }

@@ -24,9 +24,7 @@ func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if err != nil {
 			return err
 		}
-		// Collect warnings about who could get into the copy: users with a password of the
-		// original, and holders of certificates for an earlier keyspace that had the new name.
-		rights := append(c.Effects(effectOfCopy, names[0]), c.ReusedNames(sh, yes, names[1])...)
+		rights := c.Effects(effectOfCopy, names[0])
 		if err := sh.ConfirmRights(c.BaseCtx, "Copy it?", rights, yes); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@
 //	change.go        quota, open, close, suspend and resume, with the warnings of apply's plan
 //	settings.go      get and set
 //	connect.go       the lines to paste for a client, which create and show print
+//	reuse.go         letting a new tenant have a reserved name
 //	access.go        trust, distrust, access and forget
 //	importexport.go  import and export; importprefix.go imports one prefix of a shared etcd
 //	copy.go          copy

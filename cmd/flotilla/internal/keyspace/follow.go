@@ -157,13 +157,6 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			Rights:   effectsOfForwarding(name, oldLink, request.Source),
 			Yes:      yes,
 		}
-		// If a deleted keyspace had this name, its clients' certificates may give access to the new
-		// keyspace. ReusedNames returns the warnings about that. ForReturningClients removes the
-		// advice to revoke the certificates, because clients that move back from the source to this
-		// cluster need them.
-		for _, warning := range c.ReusedNames(sh, yes, name) {
-			loss.Rights = append(loss.Rights, ops.ForReturningClients(warning))
-		}
 		if exists {
 			loss.Costs = costsOfReplacing(request, oldLink)
 		}

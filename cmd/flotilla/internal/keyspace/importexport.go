@@ -28,7 +28,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	path := s.Args[1]
 	quota := shell.ReadQuota(s)
 	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
-	yes, prefix := s.On("yes"), readImportPrefix(s)
+	prefix := readImportPrefix(s)
 	// This call only checks the flag -o, the output format, so that a wrong value is reported
 	// before the file is opened.
 	shell.ReadOutput(s, sh)
@@ -53,11 +53,6 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		// If certificates that were issued for an earlier keyspace of this name would give access
-		// to the new one, ask the user to confirm.
-		if err := sh.ConfirmRights(c.BaseCtx, "Import it?", c.ReusedNames(sh, yes, name), yes); err != nil {
-			return err
-		}
 		var imported client.Imported
 		var err error
 		in := shell.Interruptible(c.BaseCtx, in)

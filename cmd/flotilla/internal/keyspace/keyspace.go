@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 	"sync"
 
 	"flotilla/client"
@@ -53,7 +52,7 @@ func Command(sh *shell.Shell) *cli.Command {
 					each,
 					cmdline.Toggle("yes", "confirm the deletion; required without a terminal"),
 					cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
-					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name"),
+					cmdline.Toggle("revoke", "also revoke their certificates, so that none works if a keyspace is restored"),
 				),
 				Action: sh.Action(keyspaceDelete),
 			},
@@ -84,7 +83,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Flags:     connect.Flags(),
 				Action:    sh.Action(keyspaceQuota),
 			},
-			backup.RestoreCommand(sh), copyCommand(sh), setAsideCommand(sh),
+			backup.RestoreCommand(sh), copyCommand(sh), setAsideCommand(sh), reuseCommand(sh),
 		},
 			slices.Concat(
 				linkCommands(sh),
@@ -112,6 +111,8 @@ type result struct {
 
 	Suspended *bool `json:"suspended,omitempty"`
 	Revoked   bool  `json:"revoked,omitempty"`
+	// Reusable says that the name may go to a new tenant.
+	Reusable bool `json:"reusable,omitempty"`
 	// KeptAs is the name of a keyspace that is set aside, and stays until it is deleted.
 	KeptAs string `json:"kept_as,omitempty"`
 	// StillIn names the places that have, or may have, the data of a deleted keyspace.
@@ -257,13 +258,11 @@ func createAll(c connect.Connection, sh *shell.Shell, names []string, quota int6
 	}
 
 	return eachKeyspace(c, sh, names, "made", func(ctx context.Context, c connect.Connection, r *result) (err error) {
-		r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name)
+		r.Group, err = c.CreateKeyspace(ctx, r.Name)
 		if err != nil {
 			return err
 		}
-		if past := earlier[r.Name]; past != "" {
-			r.Warning = strings.TrimSuffix(past+"; "+r.Warning, "; ")
-		}
+		r.Warning = earlier[r.Name]
 		if quota == 0 {
 			return nil
 		}
@@ -291,7 +290,7 @@ func quotaNotSetError(name string, err error) error {
 // takesAccessAway reports whether the command has deleted or suspended the keyspace, or has closed
 // it to callers without a certificate.
 func (r *result) takesAccessAway() bool {
-	return r.Deleted || (r.Suspended != nil && *r.Suspended) || (r.Open != nil && !*r.Open)
+	return r.Deleted || r.Revoked || (r.Suspended != nil && *r.Suspended) || (r.Open != nil && !*r.Open)
 }
 
 func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {

@@ -294,6 +294,7 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 
 	web := shell.Loopback(d.basePort + DevHTTPOffset + i - 1)
 	return startNode(ctx, options{
+		reusesNames: true,
 		node: flotilla.Config{
 			Dir:            filepath.Join(d.dir, "node-"+strconv.Itoa(i)),
 			NodeID:         flotilla.NodeID(i),

@@ -99,6 +99,8 @@ type options struct {
 	flags func() any
 	// checksOff names the flags that have turned a check for damage off (node.Config.ChecksOff).
 	checksOff []string
+	// reusesNames is set by `flotilla dev` (node.Config.ReusesNames).
+	reusesNames bool
 	// logStalled reports whether the reader of the log has stalled (node.Config.LogStalled).
 	logStalled func() bool
 

@@ -39,6 +39,7 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		AuditDir:      o.auditDir,
 		Audit:         o.audit,
 		ChecksOff:     o.checksOff,
+		ReusesNames:   o.reusesNames,
 		LogStalled:    o.logStalled,
 		Flags:         o.flags,
 	}

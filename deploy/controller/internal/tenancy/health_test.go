@@ -20,6 +20,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
@@ -209,6 +210,7 @@ func TestTenantMovesInFromALiveSource(t *testing.T) {
 		1<<30,
 		linkwire.Source{Endpoints: source.Endpoints, Credentials: source.Credentials},
 		sourceID,
+		catalog.Provenance{},
 	)
 	w.check(err)
 	w.apply("a/r", spec, "Following")

@@ -336,7 +336,8 @@ func refuseMissing(keyspace string) error {
 	return refuse(
 		reasonKeyspaceMissing,
 		"keyspace %s was in use and no longer exists: the operator can bring it back with "+
-			"`flotilla keyspace restore %[1]s --yes` (in a new cluster with --from), or start it without data with `flotilla keyspace create %[1]s`",
+			"`flotilla keyspace restore %[1]s --yes` (in a new cluster with --from), or start it without data with "+
+			"`flotilla keyspace reuse %[1]s` and `flotilla keyspace create %[1]s`",
 		keyspace,
 	)
 }

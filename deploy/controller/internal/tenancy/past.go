@@ -55,6 +55,9 @@ func (p *reconciliation) checkPast(
 			p.pastRefusals.add(question, err)
 		}
 	}
+	if reserved, is := errors.AsType[*declared.ReservedError](err); is {
+		err = refuse(reasonNotAllowed, "%v", reserved)
+	}
 
 	for _, k := range deleted {
 		warnings = append(warnings, k.Warning())

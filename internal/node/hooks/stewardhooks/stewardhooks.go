@@ -20,6 +20,7 @@ type Keyspaces[Lag any] interface {
 	Retirer
 	RetirementReporter
 	Resumer
+	NameReuser
 	LagReporter[Lag]
 }
 
@@ -50,6 +51,12 @@ type RetirementReporter interface {
 type Resumer interface {
 	// ResumeAsCopy puts a live copy in the place of the keyspace, through Replacement.Resumes.
 	ResumeAsCopy(ctx context.Context, id wire.GroupID, name string) error
+}
+
+// NameReuser is asked before a name is refused for its reservation.
+type NameReuser interface {
+	// ReusesNames reports whether any keyspace may have any free name, as in `flotilla dev`.
+	ReusesNames() bool
 }
 
 // LagReporter is asked before the deletion of a keyspace. Without it, no deletion waits.

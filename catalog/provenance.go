@@ -1,0 +1,106 @@
+package catalog
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// Provenance says whose data a keyspace begins with. The command that gives the keyspace its name
+// carries it. The catalog decides by it whether the keyspace may have a name that is reserved, and
+// records it in the keyspace's row (ADR 0080). The zero Provenance is that of a new tenant, whose data
+// is empty or comes from a file of etcd. A command may have any other from upgrade level 10 on.
+//
+// It is exported for flotilla's own packages.
+type Provenance struct {
+	// Tenant, Lineage and CopyOf are those of the keyspace from which the data comes. Lineage is
+	// not 0 if Tenant is not.
+	Tenant, Lineage uint64
+	CopyOf          []uint64 `max:"copies"`
+	// LastBelow, unless it is 0, says that no group of Cluster with a lower id has had the name after
+	// this tenant. It is the evidence for a Reservation that does not know its tenant.
+	Cluster   wire.ClusterID
+	LastBelow wire.GroupID
+	// Follows says that the keyspace follows the one from which its data comes.
+	Follows bool
+	// Restores says that an operator restores the data from a backup or a file.
+	Restores bool
+	// OtherTenant takes a name although it is reserved for another tenant.
+	OtherTenant bool
+}
+
+// Provenance returns the provenance of a keyspace that begins with the data of g, which belongs to the given
+// cluster. It is exported for flotilla's own packages.
+func (g *Group) Provenance(cluster wire.ClusterID) Provenance {
+	return Provenance{Tenant: g.TenantID(cluster), Lineage: g.LineageID(cluster), CopyOf: g.CopyOf, Cluster: cluster}
+}
+
+// ProvenanceOfCopy returns the provenance of a copy of the keyspace id that is to be called name.
+// It is exported for flotilla's own packages.
+func (s *View) ProvenanceOfCopy(id wire.GroupID, name string) Provenance {
+	g, _ := s.FindGroup(id)
+	p := g.Provenance(s.Identity.ClusterID)
+	if g.FormerName == name {
+		p.LastBelow = id + 1
+	}
+	return p
+}
+
+// IsZero reports whether p is the provenance of a new tenant.
+func (p Provenance) IsZero() bool { return p.equal(Provenance{}) }
+
+func (p Provenance) equal(o Provenance) bool {
+	return p.Tenant == o.Tenant &&
+		p.Lineage == o.Lineage &&
+		slices.Equal(p.CopyOf, o.CopyOf) &&
+		p.Cluster == o.Cluster &&
+		p.LastBelow == o.LastBelow &&
+		p.Follows == o.Follows &&
+		p.Restores == o.Restores &&
+		p.OtherTenant == o.OtherTenant
+}
+
+// LineageID returns the id by which g is known as the same tenant in all clusters.
+//
+// A follower has a tenant id of its own, because links tell keyspaces apart by those ids. But it
+// serves the clients of its source, so it shares the source's lineage. The lineage of any other
+// keyspace is its tenant id.
+func (g *Group) LineageID(cluster wire.ClusterID) uint64 {
+	return cmp.Or(g.Lineage, g.TenantID(cluster))
+}
+
+// recordProvenance notes in the row g, whose tenant id is final, that the keyspace has the data of p.
+func (s *pendingView) recordProvenance(g *Group, p Provenance) {
+	if !s.reservesNames() || p.Tenant == 0 {
+		return
+	}
+	// The row may have learned its lineage after the data was saved.
+	if p.Follows || (p.Tenant == g.Tenant && g.Lineage == 0) {
+		g.Lineage = p.Lineage
+	}
+	sources := slices.Clone(g.CopyOf)
+	for _, tenant := range append(slices.Clip(p.CopyOf), p.Tenant) {
+		if tenant != g.Tenant && !slices.Contains(sources, tenant) {
+			sources = append(sources, tenant)
+		}
+	}
+	// In a long chain of copies, the first source is the one that a purge most likely asks for.
+	if excess := len(sources) - MaxCopySources; excess > 0 {
+		sources = slices.Delete(sources, 1, 1+excess)
+	}
+	g.CopyOf = sources
+}
+
+// validProvenance checks that only keyspaces record a provenance, and only from upgrade level 10 on.
+func validProvenance(s *View) error {
+	for i := range s.Groups {
+		g := &s.Groups[i]
+		if (g.Lineage != 0 || len(g.CopyOf) > 0) && (g.Name == "" || s.Level() < level.Version10) {
+			return fmt.Errorf("group %d has a lineage or sources, but is no keyspace at level 10", g.ID)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,92 @@
+package catalog
+
+import (
+	"maps"
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// Below upgrade level 10 the catalog has no table of reservations. It remembers a deleted name in
+// Access.Former or by its revocation, and not whose it was. This file derives the reservations from
+// that, and takes them to level 10.
+
+// inferReservation is Reservation below upgrade level 10. It does not know that a reservation was
+// lifted, which package certauth records at those levels.
+func (s *View) inferReservation(name string) Reservation {
+	// A revocation that a standby has copied says nothing of this cluster's keyspaces.
+	revocation, isRevoked := s.FindRevocation(RevokedKeyspace, name)
+	if !s.HadTenant(name) && (!isRevoked || revocation.Origin != 0) {
+		return Reservation{Name: name}
+	}
+	r := Reservation{Name: name, State: NameReserved}
+	if last, found := s.LastHolder(name); found {
+		r.Lineage = last.LineageID(s.Identity.ClusterID)
+	}
+	return r
+}
+
+// LastHolder returns the keyspace that has had name last, if it has lost it and still exists. It is
+// exported for flotilla's own packages.
+func (s *View) LastHolder(name string) (*Group, bool) {
+	for g := range s.Live() {
+		if g.FormerName == name && g.isLastHolder() {
+			return g, true
+		}
+	}
+	return nil, false
+}
+
+// isLastHolder reports whether no keyspace has had g's former name since g. Only a tenure tells.
+func (g *Group) isLastHolder() bool { return g.Last.Order != 0 && g.Last.Next == 0 }
+
+// mayHaveLostName reports whether a group with the id first or a higher one may have had name,
+// which is free. Any group that is deleted may have.
+func (s *View) mayHaveLostName(name string, first wire.GroupID) bool {
+	next := s.nextGroupID()
+	if first >= next {
+		return false
+	}
+	accountedFor := wire.GroupID(0)
+	for g := range s.Live() {
+		if g.ID >= first && g.ID < next && g.FormerName != name {
+			accountedFor++
+		}
+	}
+	return first+accountedFor < next
+}
+
+// NextGroupID returns the id that the next group gets. It is exported for flotilla's own packages.
+func (s *View) NextGroupID() wire.GroupID { return s.nextGroupID() }
+
+// migrateToReservations runs once, when the level rises to 10. It reserves every free name that the
+// catalog remembers.
+func (s *pendingView) migrateToReservations() {
+	cluster := s.ClusterAccess()
+	// These names count as older than any that is reserved later. If they are too many, the revoked
+	// ones are dropped first, since their certificates open nothing.
+	orders := map[string]uint64{}
+	for r := range cluster.RevokedNames.All() {
+		if r.Origin == 0 {
+			orders[r.Name] = 0
+		}
+	}
+	for _, name := range cluster.Former {
+		orders[name] = 1
+	}
+	lineages := map[string]uint64{}
+	for g := range s.Live() {
+		if g.isLastHolder() {
+			lineages[g.FormerName] = g.LineageID(s.Identity.ClusterID)
+		}
+	}
+
+	var list []Reservation
+	for _, name := range slices.Sorted(maps.Keys(orders)) {
+		if _, isTaken := s.Keyspace(name); !isTaken {
+			list = append(list, Reservation{Name: name, State: NameReserved, Lineage: lineages[name], order: orders[name]})
+		}
+	}
+	cluster.Reservations = packReservations(list).withinLimit()
+	s.putClusterAccess(cluster)
+}

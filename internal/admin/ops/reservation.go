@@ -1,0 +1,40 @@
+package ops
+
+import (
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+)
+
+// ReuseName lifts the reservation of a name (ADR 0080). It works before an upgrade is finalized,
+// because the nodes refuse reserved names from the moment that they are upgraded.
+var ReuseName = NewCommand[ReuseRequest, None](Op{
+	Name:   "keyspace reuse",
+	Action: "reuse the name",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Once,
+	Audit:  LogChange,
+})
+
+// ReuseRequest is the request of ReuseName.
+type ReuseRequest struct {
+	Keyspace         string `max:"text"`
+	KeepCertificates bool
+}
+
+// CheckName fails as a restore would that gives a free name to data of this provenance. A restore
+// asks before it changes anything.
+var CheckName = NewCommand[NameRequest, None](Op{
+	Name:   "keyspace restore --check-name",
+	Action: "restore keyspace",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  Quiet,
+})
+
+// NameRequest is the request of CheckName.
+type NameRequest struct {
+	Keyspace   string `max:"text"`
+	Provenance catalog.Provenance
+}

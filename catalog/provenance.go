@@ -11,8 +11,9 @@ import (
 
 // Provenance says whose data a keyspace begins with. The command that gives the keyspace its name
 // carries it. The catalog decides by it whether the keyspace may have a name that is reserved, and
-// records it in the keyspace's row (ADR 0080). The zero Provenance is that of a new tenant, whose data
-// is empty or comes from a file of etcd. A command may have any other from upgrade level 10 on.
+// records it in the keyspace's row (ADR 0080). The zero Provenance is that of a new tenant, whose
+// data is empty or comes from a file of etcd. A command may have any other from upgrade level 10
+// on.
 //
 // It is exported for flotilla's own packages.
 type Provenance struct {
@@ -20,9 +21,10 @@ type Provenance struct {
 	// not 0 if Tenant is not.
 	Tenant, Lineage uint64
 	CopyOf          []uint64 `max:"copies"`
-	// LastBelow, unless it is 0, says that no group of Cluster with a lower id has had the name after
-	// this tenant. It is the evidence for a Reservation that does not know its tenant.
-	Cluster   wire.ClusterID
+	// Cluster identifies that keyspace's cluster (clusterTag). LastBelow, unless it is 0, says that
+	// no group there with a lower id has had the name after this tenant. They are the evidence for
+	// a Reservation that does not know its tenant.
+	Cluster   uint64
 	LastBelow wire.GroupID
 	// Follows says that the keyspace follows the one from which its data comes.
 	Follows bool
@@ -32,11 +34,20 @@ type Provenance struct {
 	OtherTenant bool
 }
 
-// Provenance returns the provenance of a keyspace that begins with the data of g, which belongs to the given
-// cluster. It is exported for flotilla's own packages.
+// Provenance returns the provenance of a keyspace that begins with the data of g, which belongs to
+// the given cluster. It is exported for flotilla's own packages.
 func (g *Group) Provenance(cluster wire.ClusterID) Provenance {
-	return Provenance{Tenant: g.TenantID(cluster), Lineage: g.LineageID(cluster), CopyOf: g.CopyOf, Cluster: cluster}
+	return Provenance{
+		Tenant:  g.TenantID(cluster),
+		Lineage: g.LineageID(cluster),
+		CopyOf:  g.CopyOf,
+		Cluster: clusterTag(cluster),
+	}
 }
+
+// clusterTag shortens a cluster's id to a number. A record with the id itself would never count as
+// zero, and so would be sent to nodes that cannot read it.
+func clusterTag(cluster wire.ClusterID) uint64 { return hashedID(cluster[:]) }
 
 // ProvenanceOfCopy returns the provenance of a copy of the keyspace id that is to be called name.
 // It is exported for flotilla's own packages.
@@ -72,7 +83,8 @@ func (g *Group) LineageID(cluster wire.ClusterID) uint64 {
 	return cmp.Or(g.Lineage, g.TenantID(cluster))
 }
 
-// recordProvenance notes in the row g, whose tenant id is final, that the keyspace has the data of p.
+// recordProvenance notes in the row g, whose tenant id is final, that the keyspace has the data of
+// p.
 func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 	if !s.reservesNames() || p.Tenant == 0 {
 		return
@@ -94,7 +106,8 @@ func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 	g.CopyOf = sources
 }
 
-// validProvenance checks that only keyspaces record a provenance, and only from upgrade level 10 on.
+// validProvenance checks that only keyspaces record a provenance, and only from upgrade level 10
+// on.
 func validProvenance(s *View) error {
 	for i := range s.Groups {
 		g := &s.Groups[i]

@@ -63,8 +63,8 @@ func (s *View) OwnAfter(name string) uint64 {
 	return s.ClusterAccess().Reservations.find(name).OwnAfter
 }
 
-// Returns reports whether p is the provenance of the tenant for which r reserves a name. It is exported
-// for flotilla's own packages.
+// Returns reports whether p is the provenance of the tenant for which r reserves a name. It is
+// exported for flotilla's own packages.
 func (s *View) Returns(r Reservation, p Provenance) bool {
 	switch {
 	case r.State != NameReserved:
@@ -72,7 +72,7 @@ func (s *View) Returns(r Reservation, p Provenance) bool {
 	case r.Lineage != 0:
 		return r.Lineage == p.Lineage
 	}
-	return p.LastBelow != 0 && p.Cluster == s.Identity.ClusterID && !s.mayHaveLostName(r.Name, p.LastBelow)
+	return p.LastBelow != 0 && p.Cluster == clusterTag(s.Identity.ClusterID) && !s.mayHaveLostName(r.Name, p.LastBelow)
 }
 
 // Admits reports whether r lets a keyspace with the provenance p have its name. It is exported for
@@ -81,14 +81,14 @@ func (s *View) Admits(r Reservation, p Provenance) bool {
 	return r.State != NameReserved || p.OtherTenant || s.Returns(r, p)
 }
 
-// refusesName reports whether a command must not give name, which is free, to the provenance p. Below
-// upgrade level 10 no command is refused, because older versions apply them too.
+// refusesName reports whether a command must not give name, which is free, to the provenance p.
+// Below upgrade level 10 no command is refused, because older versions apply them too.
 func (s *View) refusesName(name string, p Provenance) bool {
 	return s.reservesNames() && !s.Admits(s.Reservation(name), p)
 }
 
-// giveName records that the keyspace g gets its name, which was free, with the provenance p. g must have
-// its tenant id. The caller stores g.
+// giveName records that the keyspace g gets its name, which was free, with the provenance p. g must
+// have its tenant id. The caller stores g.
 func (s *pendingView) giveName(g *Group, p Provenance) {
 	if g.Name == "" || !s.reservesNames() {
 		return
@@ -149,8 +149,8 @@ func (s *View) ReserveNameOf(g *Group) {
 // keyspace or an import has the name, the outcome is RefusedName.
 type ReuseName struct {
 	Name string `max:"name"`
-	// Remember leaves the name in the state NameLifted. Otherwise it counts as never used, and takes
-	// no space.
+	// Remember leaves the name in the state NameLifted. Otherwise it counts as never used, and
+	// takes no space.
 	Remember bool
 }
 

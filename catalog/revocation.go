@@ -206,9 +206,10 @@ func (c Revoke) apply(s *pendingView, _ wire.Term) Result {
 		// limited in bytes. Deleting tenants may fill only maxRevokedNamesBytes of it, but an
 		// explicit revocation may also use the reserve, which is kept for emergencies.
 		if old, found := cluster.RevokedNames.find(r.Name); found {
+			isRepeated := old.At == r.At && r.CanBeUndone()
 			r = old.mergedWith(r)
-			if s.reservesNames() && (old.At != c.Revocation.At || old.Note != c.Revocation.Note) {
-				r = r.Final() // This is a second revocation, and not the same command again.
+			if s.reservesNames() && !isRepeated {
+				r = r.Final()
 			}
 		} else if cluster.RevokedNames.Bytes() >= maxRevokedNamesBytes+revokedNamesReserve {
 			return Result{RefusedInvalid, maxRevokedNamesBytes + revokedNamesReserve}

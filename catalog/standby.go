@@ -147,10 +147,13 @@ type Issuer struct {
 	// Cluster is the name in those certificates. One CA may sign for several clusters.
 	Cluster string    `max:"text"`
 	CA      Authority `max:"authority"`
-	// After is the Reservation.OwnAfter of the keyspace's name in that cluster. The certificates that
-	// were issued until then are a former tenant's. It needs upgrade level 10.
+	// After is the Reservation.OwnAfter of the keyspace's name in that cluster. The certificates
+	// that were issued until then are a former tenant's. It needs upgrade level 10.
 	After uint64 `record:",optional"`
 }
+
+// IsSameCA reports whether i and o are the same CA of the same cluster.
+func (i Issuer) IsSameCA(o Issuer) bool { return i.Cluster == o.Cluster && i.CA == o.CA }
 
 // Issuers returns the issuers of the keyspace with this name. The slice is part of the view and
 // must not be changed.

@@ -16,7 +16,7 @@ func TestStandbyAndIssuersAreStoredFromLevel5(t *testing.T) {
 		Life:        1 << 63,
 	}
 	declare := SetStandby{Standby: first}
-	issuers := SetIssuers{3, []Issuer{{"a", "one"}, {"a", "two"}}}
+	issuers := SetIssuers{3, []Issuer{{Cluster: "a", CA: "one"}, {Cluster: "a", CA: "two"}}}
 	wantOutcomes(
 		t,
 		apply(t, c, 1, declare, RaiseLevel{To: level.Version05, Founders: nodes(1, 2, 3)}, declare, declare),

@@ -14,9 +14,9 @@ import (
 
 // tableBucket is the bbolt bucket of the group table, which has one record for each group.
 //
-// The catalog is stored in a bbolt file with several buckets. The main bucket has one record for each
-// part of the catalog other than the groups. The groups have their own bucket, so that a change of
-// one group writes only that group. For the same reason, the tables of names are cut into
+// The catalog is stored in a bbolt file with several buckets. The main bucket has one record for
+// each part of the catalog other than the groups. The groups have their own bucket, so that a
+// change of one group writes only that group. For the same reason, the tables of names are cut into
 // pieces, called pages, which have buckets of their own (pagedTable).
 //
 // A stored record is a checksum followed by a body (frame). The checksum cannot expose a record

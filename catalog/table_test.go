@@ -56,6 +56,8 @@ func TestEveryFieldOfAGroupIsCompared(t *testing.T) {
 		2,
 		[]FormerBackup{{To: "/a"}},
 		Tenure{Next: 1},
+		1,
+		[]uint64{1},
 	})
 	for i := range full.NumField() {
 		var g Group

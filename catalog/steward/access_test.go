@@ -52,7 +52,7 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	s.cfg.Keyspaces = someKeyspaces{}
 	ca, err := pki.CreateCA("theirs")
 	must(t, err)
-	full := []catalog.Revocation{{Kind: catalog.RevokedKeyspace, Name: "gone"}}
+	full := []catalog.Revocation{{Kind: catalog.RevokedKeyspace, Name: "gone", Note: catalog.UndoableNote}}
 	for i := range catalog.MaxRevocations - 1 {
 		full = append(full, catalog.Revocation{Kind: catalog.RevokedSerial, Name: fmt.Sprint(100_000 + i)})
 	}

@@ -41,6 +41,7 @@
 //	expiry.go              deleting a replaced keyspace after a day
 //	deletekeyspace.go      the two steps of a keyspace's deletion; delete_level8.go: below level 9
 //	backuplag.go           what the backup lacks of a keyspace
+//	reservation.go         who may have a name that is free
 //	resume.go              suspending and resuming; resume_level8.go: below level 9
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations

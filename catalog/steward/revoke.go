@@ -42,7 +42,8 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 // CodeConflict while a node may run version 0.2 or older.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	if r.Kind == catalog.RevokedKeyspace {
-		// A live keyspace with a used name may have got it from another tenant, without a revocation.
+		// A live keyspace with a used name may have got it from another tenant, without a
+		// revocation.
 		v := a.s.cfg.Meta.View()
 		_, isLive := v.Keyspace(r.Name)
 		r = r.Final()
@@ -257,7 +258,8 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	return a.proposePlanned(ctx, func(*catalog.View) []catalog.Change { return keepName })
 }
 
-// checkCanBeUndone refuses to remove a revocation that may keep out more than an operator has meant.
+// checkCanBeUndone refuses to remove a revocation that may keep out more than an operator has
+// meant.
 func checkCanBeUndone(v *catalog.View, r catalog.Revocation) error {
 	if stored, found := v.FindRevocation(r.Kind, r.Name); !found || stored.CanBeUndone() {
 		return nil

@@ -71,6 +71,7 @@ func (m *followedMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte,
 func TestSettingAsideSparesTheNextHolderOfTheName(t *testing.T) {
 	s, m, live, next := stewardDuringARestore(t)
 	s.cfg.Meta = &followedMeta{overtakenMeta{m, func() {
+		m.mustApply(t, catalog.ReuseName{Name: "a"})
 		m.mustApply(t, catalog.Swap{ID: next.ID, Name: "a", OldName: "unused", Until: 1})
 	}}}
 	keptAs, err := s.Admin().SetKeyspaceAside(t.Context(), "a")

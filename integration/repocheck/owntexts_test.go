@@ -37,6 +37,7 @@ var foreignMatches = map[string]string{
 // releasedTexts keeps the words that they look for.
 var releasedMatches = map[string]string{
 	"catalog/birth/split.go splitError":                                           "the file that keeps a node out",
+	"catalog/revocation.go CanBeUndone":                                           "the mark in the note of a stored revocation",
 	"catalog/steward/keyspace.go isNeedsKeyspaces":                                "a member's refusal of a joiner",
 	"cmd/flotilla/internal/app/errors.go withoutRefusalPrefix":                    "the group and code in a node's message",
 	"cmd/flotilla/internal/etcdclient/errors.go ErrorMessage":                     "the prefix of the etcd port's errors",
@@ -44,7 +45,6 @@ var releasedMatches = map[string]string{
 	"cmd/flotilla/internal/keyspace/summary.go foldResults":                       "the nodes' checks and notes, to print similar ones once",
 	"cmd/flotilla/internal/keyspace/summary.go withoutName":                       "the nodes' checks and notes, to print similar ones once",
 	"internal/admin/declared/trust.go addWarnings":                                "the name of a flag in a node's warning",
-	"internal/admin/ops/link.go ForReturningClients":                              "a node's warning about a keyspace's name",
 	"internal/link/failover/canvass.go votersKnowBetter":                          "what the voters of any release have found of a source",
 	"internal/recovery/carry/notelines.go SplitNotes":                             "the lines of the released field Restored.Notes",
 	"cmd/flotilla/internal/cluster/kubernetesdisaster.go releasedRecoverCommand":  "the advice of a release up to 0.5",
@@ -115,10 +115,10 @@ func TestNoDecisionRestsOnOurOwnTexts(t *testing.T) {
 // releasedTexts are words by which one node, command or version recognizes what another has sent or
 // stored, and the packages that write them.
 var releasedTexts = []struct{ pkg, words string }{
+	{"catalog", "can be undone"},
 	{"catalog/birth", " (which has shut it out)"},
 	{"catalog/birth", " (which has removed it)"},
 	{"catalog/steward", "the cluster uses keyspaces: join with a program that has them"},
-	{"catalog/steward", "to end them, run"},
 	{"internal/link", "the source was restored to a lower revision than the copy has, or the cluster from before its restore has come back"},
 	{"internal/link", "no member of the source has served any voter"},
 	{"internal/link", "the source has had no quorum"},

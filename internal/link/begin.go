@@ -156,8 +156,8 @@ func (m *Manager) createFollower(
 		// Waiting cures neither a quota that is too small nor bad credentials, so delete the
 		// keyspace.
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil {
-			// A copy of etcd is a new tenant each time, so the next try would find the name reserved.
-			// If this fails, its refusal says what to do.
+			// A copy of etcd is a new tenant each time, so the next try would find the name
+			// reserved. If this fails, its refusal says what to do.
 			if info.Tenant == 0 {
 				_ = m.host.Admin().ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{KeepCertificates: true})
 			}

@@ -76,6 +76,7 @@
 //
 // Which source it is:
 //
+//	provenance.go the names that a follower of a source may have
 //	tenant.go     the ids by which a link knows its source, and a fence its owner
 //	successor.go  copying or fencing what a restore has put in the place of the source
 //	current.go    whether the tenant's clients still write at the source

@@ -199,6 +199,10 @@ func (c *cluster) create(name string) (id flotilla.GroupID) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, s *Shipper) (err error) {
 		id, err = s.host.Admin().CreateKeyspace(ctx, name)
+		if errors.Is(err, flotilla.ErrNameReserved) {
+			testenv.NoError(c.t, s.host.Admin().ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{KeepCertificates: true}))
+			id, err = s.host.Admin().CreateKeyspace(ctx, name)
+		}
 		return err
 	})
 	return id

@@ -235,7 +235,8 @@ func (p *plan) findCatalog(ctx context.Context) error {
 		p.updateAccess(ctx, &p.catalog.Groups[i], revokedThen)
 	}
 	fitAccessToLevel(p.catalog.View, newest.View)
-	// The tenants that have come since the moment keep their certificates, so their names are taken.
+	// The tenants that have come since the moment keep their certificates, so their names are
+	// taken.
 	for g := range newest.Live() {
 		if _, exists := p.catalog.Keyspace(g.Name); g.Name != "" && !exists {
 			p.catalog.ReserveNameOf(g)

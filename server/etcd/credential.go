@@ -123,7 +123,7 @@ func (l *listener) authorize(ctx context.Context, c *conn, chain []*x509.Certifi
 		c.expires = c.endsWithIssuer(certauth.Expiry(chain))
 	}
 	if c.refusal == nil {
-		c.refusal = certauth.CheckRevoked(l.view(), c.leaf)
+		c.refusal = c.checkRevoked(l.view())
 	}
 	// Note the certificate, so that the node can warn before it expires.
 	l.recordCertificate(c)

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
 )
 
@@ -158,6 +159,15 @@ func (s *Server) endDenied() {
 	}
 }
 
+// checkRevoked returns an error if the client's certificate is revoked in view.
+func (c *conn) checkRevoked(view *catalog.View) error {
+	err := certauth.CheckRevoked(view, c.leaf)
+	if err == nil && c.rights.Keyspace != "" {
+		return certauth.CheckFormerTenant(view, c.leaf, c.rights.Keyspace, c.credential.issuer)
+	}
+	return err
+}
+
 // disconnectIfRevoked closes the connection if its certificate (c.leaf) is revoked, or if the
 // certificate's issuer has been removed from the keyspace. A connection that is already being
 // rejected (c.refusal) stays open, so that its client can receive the reason.
@@ -165,7 +175,7 @@ func (c *conn) disconnectIfRevoked() {
 	if c.refusal != nil || c.ctx.Err() != nil {
 		return
 	}
-	if err := certauth.CheckRevoked(c.listener.view(), c.leaf); err != nil {
+	if err := c.checkRevoked(c.listener.view()); err != nil {
 		c.auditRefusal(err)
 		c.disconnect()
 	} else if c.lostIssuer(c.listener.view()) {

@@ -60,7 +60,14 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 			}
 		}
 
-		f.Keyspaces = []declared.Keyspace{{Name: "a"}}
+		f.Keyspaces = []declared.Keyspace{{Name: "a", AllowEmpty: true}}
+		_, err = declared.Prepare(ctx, c.client, f)
+		if reserved, _ := errors.AsType[*declared.ReservedError](err); reserved == nil || reserved.Names[0] != "a" {
+			t.Errorf("AllowEmpty lifts the reservation: %v", err)
+		}
+
+		check(t, c.client.ReuseKeyspaceName(ctx, "a", client.ReuseOptions{}))
+		f.Keyspaces[0].AllowEmpty = false
 		p, err := declared.Prepare(ctx, release04{c.client}, f)
 		if err != nil || !strings.Contains(fmt.Sprint(p.Notices), "too old") {
 			t.Errorf("with old nodes: %+v, %v", p, err)

@@ -244,7 +244,8 @@ func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, current *ops.D
 	}
 	if !p.exists(name) {
 		p.created++
-		// Each resource has a CA of its own, so the controller needs no operator to use a name again.
+		// Each resource has a CA of its own, so the controller needs no operator to use a name
+		// again.
 		reuses := current.Reserved != "" && current.Deleted && p.file.FromResource
 		if current.Reserved != "" && !reuses {
 			p.plan.reserved.add(name, current.Reserved)

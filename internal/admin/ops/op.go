@@ -21,6 +21,7 @@
 //	past.go            which free names belonged to keyspaces with data
 //	bundle.go          `flotilla debug bundle`
 //	aside.go           `flotilla aside`
+//	reservation.go     `flotilla keyspace reuse`, and the check of a name before a restore
 //	setaside.go        `flotilla keyspace set-aside`
 //	connect.go         how a client reaches a keyspace
 //	diagnosis.go       explaining and compacting a keyspace

@@ -5,14 +5,15 @@ package standby_test
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/source"
+	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -23,61 +24,124 @@ func (s *site) row(name string) catalog.Group {
 	return g
 }
 
-func (s *site) revokeName(name string) {
+func (s *site) reuse(name string) {
 	s.t.Helper()
-	s.ok(nil, s.admin.Revoke(s.ctx(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}))
-	time.Sleep(2 * time.Second) // a revocation covers its whole second
+	s.ok(nil, s.admin.ReuseKeyspaceName(s.ctx(), name, client.ReuseOptions{}))
+}
+
+func (s *site) setAside(name string) (kept string) {
+	s.t.Helper()
+	kept, err := s.Node(1).Host.Admin().SetKeyspaceAside(s.ctx(), name)
+	s.ok(kept, err)
+	return kept
 }
 
 // passOn gives the name of a keyspace to another tenant, whose value is "next".
 func (s *site) passOn(name string) {
 	s.t.Helper()
 	s.ok(nil, s.admin.DeleteKeyspace(s.ctx(), name))
-	s.revokeName(name)
+	s.reuse(name)
 	s.Create(name)
 	s.ok(nil, s.put(s.certificate(ofKeyspace(name)), name, "next"))
 }
 
-// No declaration corrects the access of a link that was made by hand.
-func TestANewCopyOfAnotherTenantInheritsNoAccess(t *testing.T) {
+// follow makes the keyspace name follow that of another site, without a declaration.
+func (s *site) follow(other *site, name string, anew bool) error {
+	from := ops.Source{Endpoints: source.OfKeyspace([]string{other.URL(1)}, name), Credentials: other.StandbyCredentials()}
+	_, err := ops.Follow.Call(s.ctx(), s.admin, ops.FollowRequest{Keyspace: name, Source: from, Anew: anew})
+	return err
+}
+
+func TestAFollowerGetsOnlyTheNameOfItsOwnTenant(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		wantReserved := func(err error) {
+			t.Helper()
+			if wire.CodeOf(err) != wire.CodeUnsafe || !strings.Contains(err.Error(), "keyspace reuse shop") {
+				t.Fatalf("a follower of another tenant: %v", err)
+			}
+		}
 		a.fill("shop")
-		from := ops.Source{
-			Endpoints:   source.OfKeyspace([]string{a.URL(1)}, "shop"),
-			Credentials: a.StandbyCredentials(),
-		}
-		follow := func(anew bool) (notes string) {
-			followed, err := ops.Follow.Call(b.ctx(), b.admin, ops.FollowRequest{Keyspace: "shop", Source: from, Anew: anew})
-			b.ok(followed, err)
-			return fmt.Sprint(followed.Notes)
-		}
-		follow(false)
+		b.ok(nil, b.follow(a, "shop", false))
+		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "shop"))
+		b.ok(nil, b.follow(a, "shop", false))
 		b.apply("keyspaces: [{name: shop, trust: [{pem: %q}]}]", pemOf(etcdtest.NewAuthority(t, "first")))
-		first := b.row("shop")
+		first, ofFirst := b.row("shop"), b.certificate(ofKeyspace("shop"))
 
 		// A restore at the source keeps the tenant.
 		var file bytes.Buffer
 		a.ok(a.admin.ExportKeyspace(a.ctx(), "shop", &file))
 		a.ok(a.admin.RestoreKeyspace(a.ctx(), "shop", &file, client.RestoreOptions{Replace: true}))
 		settle()
-		notes := follow(true)
-		same := b.row("shop")
-		if same.Tenant != first.Tenant || !same.Access.Equal(first.Access) || strings.Contains(notes, "another tenant") {
-			t.Fatalf("a copy of the same tenant is %+v, with the notes %s", same, notes)
+		b.ok(nil, b.follow(a, "shop", true))
+		if same := b.row("shop"); same.Tenant != first.Tenant || !same.Access.Equal(first.Access) {
+			t.Fatalf("a copy of the same tenant is %+v", same)
 		}
 
 		a.passOn("shop")
-		notes = follow(true)
-		next := b.row("shop")
-		if next.Tenant == first.Tenant || !next.Access.IsZero() || !strings.Contains(notes, "another tenant") {
-			t.Errorf("a copy of another tenant has the id %x after %x, %d CAs, and the notes %s",
-				next.Tenant, first.Tenant, len(next.Access.Authorities), notes)
+		wantReserved(b.follow(a, "shop", true))
+		b.wantValue(ofFirst, "shop", "shop")
+		b.setAside("shop")
+		wantReserved(b.follow(a, "shop", false))
+		b.reuse("shop")
+		b.ok(nil, b.follow(a, "shop", false))
+		if next := b.row("shop"); next.Tenant == first.Tenant || !next.Access.IsZero() {
+			t.Errorf("a copy of another tenant is %+v", next)
 		}
+		b.wantRefusal(ofFirst, "shop", "")
 		b.wantValue(b.certificate(ofKeyspace("shop")), "shop", "next")
-		old, _ := b.view().FindGroup(same.ID)
-		if !old.IsKept() || old.Tenant != first.Tenant || !old.Last.Access.Equal(first.Access) {
-			t.Errorf("the old copy is %+v", old)
+	})
+}
+
+// The source's tenant has older certificates than the standby's former one, and keeps them through
+// a failover and the way back.
+func TestAStandbyCopiesNoOtherTenantUnderAReservedName(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("blog")
+		b.fill("blog")
+		ofSource, ofFormer := a.certificate(ofKeyspace("blog")), b.certificate(ofKeyspace("blog"))
+		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "blog"))
+		plan := b.apply("%s", a.declaration("except: [default]")).Standby
+		if !slices.Equal(plan.Conflicts, []string{"blog"}) || len(plan.Copy) > 0 ||
+			!strings.Contains(fmt.Sprint(plan.Problems), "`flotilla keyspace reuse blog`") {
+			t.Errorf("the plan is %+v", plan)
 		}
+		a.apply("%s", b.declaration("except: [default]"))
+		b.awaitFinding("standby_conflict", "blog: the name is reserved")
+
+		b.reuse("blog")
+		b.awaitCopies("blog")
+		settle()
+		wantOnlyTheSourcesTenant := func() {
+			t.Helper()
+			for _, s := range []*site{a, b} {
+				s.wantValue(ofSource, "blog", "blog")
+				s.wantRefusal(ofFormer, "blog", "")
+			}
+		}
+		wantOnlyTheSourcesTenant()
+		b.switchOver(ops.SwitchRequest{}, "blog")
+		a.awaitCopies("blog")
+		settle()
+		wantOnlyTheSourcesTenant()
+		a.wantValue(b.certificate(ofKeyspace("blog")), "blog", "blog")
+	})
+}
+
+func TestAStandbyCopiesItsTenantAgainWithoutAStep(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("aside", "deleted")
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("aside", "deleted")
+		b.setAside("aside")
+		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "deleted"))
+		settle()
+		b.awaitCopies("aside", "deleted")
+
+		// After a failover, the former original's name is reserved for the keyspace that has taken
+		// over.
+		b.switchOver(ops.SwitchRequest{}, "deleted")
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "deleted"))
+		a.ok(nil, a.follow(b, "deleted", false))
 	})
 }
 
@@ -119,8 +183,8 @@ func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 		b.apply("%s", a.declaration("except: [default]"))
 		b.awaitCopies("lost", "shop")
 		a.passOn("lost")
-		a.ok(a.Node(1).Host.Admin().SetKeyspaceAside(a.ctx(), "shop"))
-		a.revokeName("shop")
+		a.setAside("shop")
+		a.reuse("shop")
 		a.Create("shop")
 		ofShop, ofLost := a.certificate(ofKeyspace("shop")), a.certificate(ofKeyspace("lost"))
 		a.ok(nil, a.put(ofShop, "shop", "next"))
@@ -133,11 +197,9 @@ func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 		}
 		b.wantValue(b.certificate(ofKeyspace("shop")), "shop", "shop")
 
-		from := ops.Source{
-			Endpoints:   source.OfKeyspace([]string{a.URL(1)}, "shop"),
-			Credentials: a.StandbyCredentials(),
-		}
-		b.ok(ops.Follow.Call(b.ctx(), b.admin, ops.FollowRequest{Keyspace: "shop", Source: from, Anew: true}))
+		b.setAside("shop")
+		b.reuse("shop")
+		settle()
 		b.awaitCopies("shop")
 		b.wantValue(ofShop, "shop", "next")
 
@@ -148,9 +210,9 @@ func TestACopyDoesNotAdmitTheNextTenantOfItsName(t *testing.T) {
 	})
 }
 
-// The source is lost before the standby has seen that three names have new tenants. The operator
-// has dealt with two of the old copies.
-func TestACopyThatIsDeletedOrSetAsideAdmitsNoNextTenant(t *testing.T) {
+// The source is lost before the standby has seen that three names have new tenants. It has seen
+// their revocations.
+func TestACopyOfARevokedTenantAdmitsNoNextOne(t *testing.T) {
 	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 		names := []string{"aside", "deleted", "left"}
 		a.fill(names...)
@@ -160,8 +222,7 @@ func TestACopyThatIsDeletedOrSetAsideAdmitsNoNextTenant(t *testing.T) {
 			a.ok(nil, a.admin.DeleteKeyspaceAndRevoke(a.ctx(), name))
 		}
 		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "deleted"))
-		kept, err := b.Node(1).Host.Admin().SetKeyspaceAside(b.ctx(), "aside")
-		b.ok(kept, err)
+		kept := b.setAside("aside")
 		settle()
 
 		b.stop()
@@ -176,7 +237,6 @@ func TestACopyThatIsDeletedOrSetAsideAdmitsNoNextTenant(t *testing.T) {
 		ofAside := a.certificate(ofKeyspace("aside"))
 		b.wantRefusal(ofAside, "aside", "")
 		b.wantRefusal(ofAside, kept, "")
-		// This is the known gap: the next tenant reads the former one's value.
-		b.wantValue(a.certificate(ofKeyspace("left")), "left", "left")
+		b.wantRefusal(a.certificate(ofKeyspace("left")), "left", "")
 	})
 }

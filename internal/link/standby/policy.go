@@ -17,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
@@ -223,9 +224,15 @@ func settingOf(list []ops.Setting, name string) string {
 // original works at the copy too. Those are the source cluster's own CAs and the original's
 // issuers, without this cluster's own CAs.
 func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
-	for _, issuer := range slices.Concat(c.there.Issuers, original.Issuers) {
-		if !slices.Contains(c.here.Issuers, issuer) &&
-			!slices.Contains(list, issuer) &&
+	ofSource := slices.Clone(c.there.Issuers)
+	for i := range ofSource {
+		ofSource[i].After = original.OwnAfter
+	}
+	for _, issuer := range slices.Concat(ofSource, original.Issuers) {
+		// Without its time, which needs upgrade level 10, an issuer would admit a former tenant.
+		if !slices.ContainsFunc(c.here.Issuers, issuer.IsSameCA) &&
+			!slices.ContainsFunc(list, issuer.IsSameCA) &&
+			(issuer.After == 0 || c.here.Description.Level >= level.Version10) &&
 			len(list) < catalog.MaxAuthorities {
 			list = append(list, issuer)
 		}

@@ -493,6 +493,7 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 		time.Sleep(5 * time.Second) // the elections
 		b.admin = b.Client()
 		b.ok(nil, b.admin.DeleteKeyspace(b.ctx(), "default"))
+		b.reuse("default")
 		b.awaitCopies("default", "one")
 		b.wantValue(a.certificate(ofKeyspace("default")), "default", "default")
 

@@ -86,7 +86,8 @@ func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
 		return err
 	})
 	switch {
-	case errors.Is(err, client.ErrUsage): // The nodes are of an earlier release, and reserve no names.
+	case errors.Is(err, client.ErrUsage):
+		// The nodes are of an earlier release, and reserve no names.
 		return nil
 	case wire.CodeOf(err) == wire.CodeUnsafe:
 		return &OtherTenantError{Name: a.name, IsFree: true, Unread: unread}
@@ -100,7 +101,7 @@ func (a *applier) addProvenance(o *client.RestoreOptions, upgrade ops.Upgrade) {
 	if upgrade.Level < level.Version10 && (len(upgrade.Nodes) == 0 || slices.ContainsFunc(upgrade.Nodes, isOlder)) {
 		return
 	}
-	o.Provenance = a.provenance
+	o.Provenance = &a.provenance
 	// Below upgrade level 10 the revocation of a name counts as its reservation. The name has been
 	// checked, and must not be refused for the revocation that this restore has repeated.
 	if upgrade.Level < level.Version10 && a.hasRevokedName {

@@ -65,6 +65,21 @@ func IsShutOut(view *catalog.View, keyspace string, c *x509.Certificate) bool {
 	return CheckRevoked(view, c) != nil
 }
 
+// CheckFormerTenant returns an error if c, a certificate for one keyspace, was issued for an
+// earlier tenant of the name than the one that a standby has copied. issuer is the other cluster's
+// CA that has issued c, or zero for this cluster.
+func CheckFormerTenant(view *catalog.View, c *x509.Certificate, keyspace string, issuer catalog.Issuer) error {
+	after := issuer.After
+	if issuer.CA == "" {
+		after = view.OwnAfter(keyspace)
+	}
+	if after != 0 && pki.IssuedAt(c).Unix() <= int64(after) {
+		return fmt.Errorf("the name %s has passed to another tenant on %s, and the certificate of serial %s is older%s",
+			keyspace, date(after), c.SerialNumber.Text(16), backdatingNote(c))
+	}
+	return nil
+}
+
 // IsRevoked reports whether a revocation in list applies to c. It is for a client, which has no
 // catalog but can fetch the list from a node.
 func IsRevoked(list Revocations, c *x509.Certificate) bool {

@@ -291,7 +291,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets the clients of a keyspace that a restore has left out reach another tenant",
 		Killer: "snapshotstream/archive TestAnArchiveRemembersTheNameOfAKeyspaceThatIsLeftOut",
 		Edits: []Edit{{
-			"catalog/leaveout.go",
+			"catalog/reservation.go",
 			"&& g.Stage() == stage.Live {",
 			"&& g.Stage() == stage.Live && !FAULT {",
 		}},

@@ -16,7 +16,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc"
@@ -312,15 +311,17 @@ func TestLeasesArePolledSoonAfterAPollHadToWait(t *testing.T) {
 	})
 }
 
-func TestFollowingUnderAnOldNameAdvisesNoRevocation(t *testing.T) {
+// etcd does not say whose it is, and two clusters of it may well have the same id.
+func TestACopyOfEtcdIsANewTenant(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
-		w.Create("copy")
+		ofEtcd := linkwire.Identity{}
+		if !w.running().Links.MayFollow(t.Context(), "copy", ofEtcd) {
+			t.Error("an unused name is refused")
+		}
+		w.follow(link.Options{})
 		w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
-		followed, err := ops.Follow.Call(t.Context(), w.Client(), ops.FollowRequest{
-			Keyspace: "copy",
-			Source:   ops.Source{Endpoints: w.endpoints()},
-		})
-		w.ok(followed, err)
-		w.wantWords(followed.Notes, "its certificates open this one too, so clients that return need no new ones")
+		if w.running().Links.MayFollow(t.Context(), "copy", ofEtcd) {
+			t.Error("a used name is not refused")
+		}
 	})
 }

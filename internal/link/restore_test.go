@@ -249,6 +249,7 @@ func TestLostLinkIsAFindingUntilDismissed(t *testing.T) {
 		w.follow(link.Options{})
 		saved := w.saved("copy")
 		w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
+		w.ok(nil, w.running().Host.Admin().ReuseKeyspaceName(t.Context(), "copy", flotilla.ReuseOptions{}))
 		w.restore("copy", saved, false)
 		w.Kill(1)
 		w.Restart(1)

@@ -276,7 +276,6 @@ func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
 func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
 		ctx, o := t.Context(), link.Options{Endpoints: b.endpoints()}
-		b.ok(nil, b.Client().SetKeyspace(ctx, "copy", "audit-writes", "on"))
 		refused := func() {
 			t.Helper()
 			// this is no restore of the tenant either
@@ -296,11 +295,15 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 
 		a.put("k", "new tenant")
 		o.Anew = true
-		notes, err := b.tryFollow("copy", o)
-		b.ok(notes, err)
-		g, _ := b.running().Host.View().FindGroup(b.id())
-		if valueAt(b.copy) != "new tenant" || !g.Wishes.AuditWrites || strings.Contains(notes, "for a day") {
-			t.Errorf("the value is %q, the settings %+v, and the notes %q", valueAt(b.copy), g.Wishes, notes)
+		_, err := b.tryFollow("copy", o)
+		b.wantErrorWith("the source is another tenant", err)
+		b.wantKept(link.Replaced, "saved")
+
+		b.ok(b.running().Host.Admin().SetKeyspaceAside(ctx, "copy"))
+		b.ok(nil, b.running().Host.Admin().ReuseKeyspaceName(ctx, "copy", flotilla.ReuseOptions{}))
+		b.ok(b.tryFollow("copy", o))
+		if got := valueAt(b.copy); got != "new tenant" {
+			t.Errorf("the value is %q", got)
 		}
 	})
 }

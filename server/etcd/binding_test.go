@@ -1,7 +1,6 @@
 package etcd_test
 
 import (
-	"context"
 	"crypto/tls"
 	"fmt"
 	"net/http"
@@ -30,7 +29,7 @@ type namedKeyspaces struct {
 }
 
 func startNamed(t *testing.T, names ...string) namedKeyspaces {
-	c := asNamed(t, etcdtest.Simulate(unfinalized{t}, etcdtest.Options{TLS: true}))
+	c := asNamed(t, etcdtest.Simulate(unfinalized(t), etcdtest.Options{TLS: true}))
 	c.add(append(names, "default")...)
 	return c
 }
@@ -76,7 +75,6 @@ func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 		for _, step := range []func() error{
 			func() error { return c.admin.DeleteKeyspace(ctx, "staging") },
 			func() error { return c.admin.Revoke(ctx, revocation) },
-			func() error { return c.admin.Unrevoke(ctx, revocation) },
 		} {
 			wantError(t, step(), nil)
 			c.wantKeyspace(foreign, "staging.etcd.test", "", "")
@@ -99,7 +97,7 @@ func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 		c.Create("staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
 		c.wantKeyspace(all, "staging.test", "", "")
-		wantError(t, equal(len(mustValue(c.admin.Revocations(ctx))), 0), nil)
+		wantError(t, equal(len(mustValue(c.admin.Revocations(ctx))), 1), nil)
 	})
 }
 
@@ -288,8 +286,6 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 }
 
 // unfinalized makes a cluster that stays at the upgrade level of version 0.3.
-type unfinalized struct{ testing.TB }
-
-func (u unfinalized) Context() context.Context {
-	return probe.With(u.TB.Context(), &probe.Node{TopLevel: level.Tenants})
+func unfinalized(t testing.TB) testing.TB {
+	return probed{t, &probe.Node{TopLevel: level.Tenants}}
 }

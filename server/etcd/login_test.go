@@ -89,7 +89,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		mustValue(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
+		c.Create("a")
 		wantError(t, tryPut(as, c.Dial(1, "a"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 		enableAuth(t, c, "a") // the same user, password and Auth revision as before
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)

@@ -176,6 +176,7 @@ func TestARestoreAfterARecoveryGivesNoKeyspaceThatHadALaterNamesake(t *testing.T
 	onSite(t, 3, level.Top, func(t *testing.T, s *site) {
 		first := s.Create("shop")
 		survivor, q := s.deleteShopInOutage(func(at flotilla.NodeID, operator *client.Client) {
+			testenv.Must(t, operator.ReuseKeyspaceName(s.ctx, "shop", client.ReuseOptions{KeepCertificates: true}))
 			_, err := operator.CreateKeyspace(s.ctx, "shop")
 			testenv.Must(t, err)
 			s.put(at, "shop", "second")

@@ -60,7 +60,7 @@ func (s *site) newCertificateFinds(keyspace, key string) bool {
 
 // Two tenants are locked out, and then get new bases because the backup moves. Only one of them is
 // deleted with --revoke.
-func TestDeletionThatRevokesAgainKeepsAFormerTenantsKeysClosed(t *testing.T) {
+func TestARevocationBeforeTheLastBaseOpensNoFormerTenantsKeys(t *testing.T) {
 	onSiteWith(t, etcdtest.Options{TLS: true}, 0, func(t *testing.T, s *site) {
 		admin, place := s.Client(), t.TempDir()
 		names := []string{"revoked", "deleted"}
@@ -87,15 +87,12 @@ func TestDeletionThatRevokesAgainKeepsAFormerTenantsKeysClosed(t *testing.T) {
 		}
 		waitForShipping()
 
-		err := s.restoreInPlace(place, "revoked", at)
-		_, isRefused := errors.AsType[*keyspacerestore.OtherTenantError](err)
-		if !isRefused || s.newCertificateFinds("revoked", "former") {
-			t.Errorf("after a deletion with --revoke, the restore gives %v", err)
-		}
-
-		err = s.restoreInPlace(place, "deleted", at)
-		if err != nil || !s.newCertificateFinds("deleted", "former") {
-			t.Errorf("after a plain deletion the former keys stay closed too, so the known gap is closed: %v", err)
+		for _, name := range names {
+			err := s.restoreInPlace(place, name, at)
+			_, isRefused := errors.AsType[*keyspacerestore.OtherTenantError](err)
+			if !isRefused || s.newCertificateFinds(name, "former") {
+				t.Errorf("the restore of %s gives %v", name, err)
+			}
 		}
 	})
 }

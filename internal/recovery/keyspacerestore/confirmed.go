@@ -65,7 +65,7 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 	if err != nil && !errors.Is(err, client.ErrUsage) {
 		return err
 	}
-	a.addProvenance(o, upgrade)
+	a.addProvenance(o, upgrade.Level)
 	if !o.Replace {
 		return nil
 	}

@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"io"
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -85,6 +86,7 @@ func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
 		_, err := ops.CheckName.Call(ctx, a.cluster, ops.NameRequest{Keyspace: a.name, Provenance: a.provenance})
 		return err
 	})
+	a.hasCheckedName = err == nil
 	switch {
 	case errors.Is(err, client.ErrUsage):
 		// The nodes are of an earlier release, and reserve no names.
@@ -95,18 +97,29 @@ func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
 	return err
 }
 
-// addProvenance adds the provenance to o, if every node can read it.
-func (a *applier) addProvenance(o *client.RestoreOptions, upgrade ops.Upgrade) {
-	isOlder := func(n ops.UpgradeNode) bool { return n.Level < level.Version10 }
-	if upgrade.Level < level.Version10 && (len(upgrade.Nodes) == 0 || slices.ContainsFunc(upgrade.Nodes, isOlder)) {
+// addProvenance adds the provenance to o, if the cluster at the upgrade level at has a use for it.
+func (a *applier) addProvenance(o *client.RestoreOptions, at level.Level) {
+	if at < level.Version10 && !a.hasCheckedName {
 		return
 	}
-	o.Provenance = &a.provenance
+	o.Provenance, a.isUpgrading = &a.provenance, at < level.Version10
 	// Below upgrade level 10 the revocation of a name counts as its reservation. The name has been
 	// checked, and must not be refused for the revocation that this restore has repeated.
-	if upgrade.Level < level.Version10 && a.hasRevokedName {
+	if a.isUpgrading && a.hasRevokedName {
 		o.Provenance.OtherTenant = true
 	}
+}
+
+// send sends the data. During a rolling upgrade it may reach a node that cannot read a provenance,
+// and needs none. That node refuses the request before it asks for any data.
+func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOptions) (client.Imported, error) {
+	counted := &byteio.CountingWriter{To: io.Discard}
+	imported, err := a.cluster.RestoreKeyspace(ctx, a.name, io.TeeReader(data, counted), o)
+	if errors.Is(err, client.ErrUsage) && o.Provenance != nil && counted.N == 0 && a.isUpgrading {
+		o.Provenance = nil
+		return a.cluster.RestoreKeyspace(ctx, a.name, data, o)
+	}
+	return imported, err
 }
 
 // readLive describes the keyspace that has the name. Its Tenant is 0 if the cluster does not tell

@@ -46,7 +46,7 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("quota", "", "the new quota, a `SIZE` like 8GiB"),
 			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
 			cmdline.Toggle("data-only", "restore a deleted keyspace without its saved trust, settings and revocations"),
-			cmdline.Toggle("other-tenant", "restore in place although the state is another tenant's, whose keys the present clients then read"),
+			cmdline.Toggle("other-tenant", "restore although the name belongs to another tenant, or is reserved for one; that tenant's clients then read the keys"),
 			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; required without a terminal")),
 		Action: sh.Action(keyspaceRestore),
 	}

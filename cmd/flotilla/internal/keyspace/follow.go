@@ -50,7 +50,7 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 					Name:               "anew",
 					DisableDefaultText: true,
 					Usage: "replace the keyspace by a new copy, even if the source was restored " +
-						"or is another one; the old content is set aside",
+						"or is another etcd; the old content is set aside",
 				},
 				shell.YesFlag()),
 			Action: sh.Action(keyspaceFollow),

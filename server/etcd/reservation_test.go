@@ -1,0 +1,185 @@
+package etcd_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/format/level"
+	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/quictransport/pki"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// probed gives its probe to the node of a cluster.
+type probed struct {
+	testing.TB
+	node *probe.Node
+}
+
+func (p probed) Context() context.Context { return probe.With(p.TB.Context(), p.node) }
+
+// beforeAndAfterFinalizing runs a test with the keyspaces shop and other, at the last two levels.
+func beforeAndAfterFinalizing(t *testing.T, test func(*testing.T, namedKeyspaces)) {
+	for _, at := range []level.Level{level.Version09, level.Version10} {
+		t.Run(fmt.Sprint("level ", at), func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				node := &probe.Node{TopLevel: at}
+				c := asNamed(t, etcdtest.Simulate(probed{t, node}, etcdtest.Options{TLS: true, Complete: true}))
+				time.Sleep(5 * time.Second) // until the node has registered its level
+				mustValue(node.ProposeMeta(t.Context(), catalog.RaiseLevel{To: at}.Append(nil)))
+				wantError(t, equal(c.Node(1).Host.View().Level(), at), nil)
+				c.add("shop", "other")
+				test(t, c)
+			})
+		})
+	}
+}
+
+func (c namedKeyspaces) tenantOf(name string) uint64 {
+	id, _ := c.Node(1).Host.View().Keyspace(name)
+	return c.Node(1).Host.View().TenantOf(id)
+}
+
+var ofShop = pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "shop"}
+
+func TestNoWayGivesAUsedNameToAnotherTenant(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx := t.Context()
+		var file bytes.Buffer
+		mustValue(c.admin.ExportKeyspace(ctx, "other", &file))
+		restore := func(o flotilla.RestoreOptions) (flotilla.Imported, error) {
+			return c.admin.RestoreKeyspace(ctx, "shop", bytes.NewReader(file.Bytes()), o)
+		}
+		errOf := func(_ any, err error) error { return err }
+		for way, give := range map[string]func() error{
+			"create":  func() error { return errOf(c.admin.CreateKeyspace(ctx, "shop")) },
+			"import":  func() error { return errOf(c.admin.ImportKeyspace(ctx, "shop", bytes.NewReader(file.Bytes()), 0)) },
+			"copy":    func() error { return errOf(c.admin.CopyKeyspace(ctx, "other", "shop", 0)) },
+			"restore": func() error { return errOf(restore(flotilla.RestoreOptions{})) },
+			"replace": func() error { return errOf(restore(flotilla.RestoreOptions{Replace: true})) },
+		} {
+			former, formerTenant := c.ClientTLS(ofShop), c.tenantOf("shop")
+			must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+			must(t, c.admin.ForgetKeyspaceName(ctx, "shop"))
+			if err := give(); !errors.Is(err, flotilla.ErrNameReserved) {
+				t.Fatalf("%s: %v", way, err)
+			}
+
+			must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
+			must(t, give())
+			must(t, tryPut(ctx, c.Dial(1, "shop"), etcdcaller.NameKey, "shop"))
+			c.wantKeyspace(former, "", "", "")
+			c.wantKeyspace(c.ClientTLS(ofShop), "", "", "shop")
+			err := c.admin.Unrevoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "shop"})
+			if flotilla.CodeOf(err) != flotilla.CodeUnsafe || c.tenantOf("shop") == formerTenant {
+				t.Errorf("%s: the former tenant can come back: %v", way, err)
+			}
+		}
+
+		kept, keep := c.ClientTLS(ofShop), flotilla.ReuseOptions{KeepCertificates: true}
+		if err := c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}); !errors.Is(err, flotilla.ErrKeyspaceExists) {
+			t.Errorf("a name that is taken: %v", err)
+		}
+		must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", keep))
+		c.add("shop")
+		c.wantKeyspace(kept, "", "", "shop")
+	})
+}
+
+func TestATenantGetsItsNameBackWithoutAStep(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx, native, place := t.Context(), c.Client(), t.TempDir()
+		must(t, native.ConfigureBackup(ctx, catalog.Backup{To: place}))
+		restore := func(at backup.Moment) error {
+			time.Sleep(time.Minute) // The backup gets the last changes.
+			reader := mustValue(backup.Open(ctx, backup.Source{Location: bucket.Location{URL: place}}))
+			defer reader.Close()
+			state := mustValue(reader.Restore(ctx, "shop", at))
+			defer state.Close()
+			var data bytes.Buffer
+			mustValue(state.WriteTo(&data))
+			_, err := keyspacerestore.Keyspace(ctx, native, keyspacerestore.Request{
+				Name:          "shop",
+				Options:       client.RestoreOptions{State: true, Replace: true},
+				Source:        keyspacerestore.FromBackup(reader, "shop", state, true),
+				Timeout:       time.Minute,
+				Confirm:       func(bool) error { return nil },
+				ConfirmAccess: func(backup.Terms) error { return nil },
+				Data:          func() io.Reader { return &data },
+			})
+			return err
+		}
+		own, tenant := c.ClientTLS(ofShop), c.tenantOf("shop")
+		wantBack := func() {
+			t.Helper()
+			c.wantKeyspace(own, "", "", "shop")
+			wantError(t, equal(c.tenantOf("shop"), tenant), nil)
+		}
+		time.Sleep(time.Minute)
+
+		kept := mustValue(c.admin.SetKeyspaceAside(ctx, "shop"))
+		mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
+		wantBack()
+		time.Sleep(time.Minute)
+		whileFirst := backup.Moment{Time: time.Now()}
+		time.Sleep(time.Minute)
+		must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+		must(t, restore(backup.Moment{}))
+		wantBack()
+
+		// Once a second tenant has had the name, it is reserved for that one.
+		must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
+		c.add("shop")
+		for _, isFree := range []bool{false, true} {
+			if isFree {
+				must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+			}
+			err := restore(whileFirst)
+			if e, _ := errors.AsType[*keyspacerestore.OtherTenantError](err); e == nil || e.IsFree != isFree {
+				t.Errorf("the first tenant's state, under a name that is free (%t): %v", isFree, err)
+			}
+		}
+		must(t, restore(backup.Moment{}))
+	})
+}
+
+func TestANewTenantDoesNotTakeTheClientsOfAHost(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx := t.Context()
+		c.add("default")
+		etcdcaller.AddHostNames(t, c.Cluster, 1, "balancer.test", "restored.test")
+		conf := c.ClientTLS(pki.AllRights())
+
+		// Only the whole first label of the host counts.
+		for _, name := range []string{"test", "balancer-2"} {
+			mustValue(c.admin.CreateKeyspace(ctx, name))
+		}
+		_, err := c.admin.CreateKeyspace(ctx, "balancer")
+		if !errors.Is(err, flotilla.ErrNameReserved) || !strings.Contains(err.Error(), "dial balancer.test") {
+			t.Fatalf("a keyspace named after a host: %v", err)
+		}
+		must(t, c.admin.ReuseKeyspaceName(ctx, "balancer", flotilla.ReuseOptions{KeepCertificates: true}))
+		c.wantKeyspace(conf, "balancer.test", "", "default")
+		mustValue(c.admin.CreateKeyspace(ctx, "balancer"))
+
+		var file bytes.Buffer
+		mustValue(c.admin.ExportKeyspace(ctx, "other", &file))
+		mustValue(c.admin.RestoreKeyspace(ctx, "restored", &file, flotilla.RestoreOptions{Replace: true}))
+	})
+}

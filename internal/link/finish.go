@@ -55,6 +55,9 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 	if err != nil {
 		return reply, err
 	}
+	if l.State == linkwire.None {
+		return reply, errInterrupted // The link has just ended, and this runner is about to.
+	}
 	if l.State != linkwire.Switched {
 		return reply, conflictf(
 			"the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or stop following "+

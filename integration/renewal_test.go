@@ -134,6 +134,7 @@ func TestHolderThatIsShutOutStaysOut(t *testing.T) {
 
 	// The keyspace's name passes to another tenant, who gets a provisioner of another name.
 	r.must("flotilla keyspace delete team-a --revoke --yes")
+	r.must("flotilla keyspace reuse team-a")
 	revoked := time.Now()
 	r.must("flotilla keyspace create team-a")
 	successor := holder{"team-a-2028", "client", "successor"}

@@ -149,6 +149,7 @@ func (m *migration) importSnapshot(file string) (fleet *rig.Cluster, name string
 		return fleet, "team-a"
 	}
 	admin(t, fleet, "keyspace", "delete", rig.Default, "--yes")
+	admin(t, fleet, "keyspace", "reuse", rig.Default, "--keep-certificates")
 	admin(t, fleet, "keyspace", "import", rig.Default, file)
 	return fleet, rig.Default
 }

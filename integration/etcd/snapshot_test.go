@@ -126,6 +126,7 @@ func snapshotRoundTrip(t *testing.T, name string, from int64) {
 	}
 
 	admin("delete", rig.Default, "--yes")
+	admin("reuse", rig.Default, "--keep-certificates")
 	admin("import", rig.Default, in)
 	admin("export", rig.Default, out+"1")
 	etcdctl(t, fleet, "snapshot", "save", out+"2")

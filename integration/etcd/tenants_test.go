@@ -87,6 +87,8 @@ func TestKeyspacesAreApart(t *testing.T) {
 
 	_, err = c.Admin(ctx, "keyspace", "delete", "a", "--yes")
 	must(t, err)
+	_, err = c.Admin(ctx, "keyspace", "reuse", "a")
+	must(t, err)
 	_, err = c.Admin(ctx, "keyspace", "create", "a")
 	must(t, err)
 	must(t, rig.Eventually(ctx, func(ctx context.Context) error { return hasKeys(ctx, a, "", 0) }))

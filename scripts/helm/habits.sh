@@ -30,6 +30,7 @@ says '^$' unprotected
 step "a lost keyspace is not made anew, and a revoked certificate is not handed out"
 admin keyspace delete team-a --revoke --yes
 says 'flotilla keyspace restore team-a' upgrade
+admin keyspace reuse team-a --keep-certificates
 admin keyspace create team-a
 upgrade >/dev/null
 eventually opens

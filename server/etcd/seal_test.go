@@ -129,15 +129,19 @@ func TestARestoreActsOnlyOnTheTenantThatWasConfirmed(t *testing.T) {
 				t.Errorf("%+v: %v", options, err)
 			}
 		}
+		deleteAndReuse := func() {
+			wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
+			wantError(t, admin.ReuseKeyspaceName(ctx, "a", flotilla.ReuseOptions{}), nil)
+		}
 
 		expect(true, 0, false)
 		expect(false, first, true)
 		expect(false, first, true) // Its successor is the same tenant.
-		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
+		deleteAndReuse()
 		expect(false, first, false)
 		c.Create("a")
 		expect(false, first, false)
-		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
+		deleteAndReuse()
 		expect(true, 0, true)
 	})
 }

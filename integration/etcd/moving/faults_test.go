@@ -148,6 +148,7 @@ func TestSwitchThereAndBack(t *testing.T) {
 	w.target.keyspace = rig.Default
 	for range 2 {
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
+		w.target.admin("keyspace", "reuse", w.target.keyspace, "--keep-certificates")
 		w.follow()
 		log := w.startWriteLog()
 		if _, o := w.trySwitch("--quiet-period", "1m"); o.exit != 8 {

@@ -57,6 +57,7 @@ func TestFiguresUnderLoad(t *testing.T) {
 		followed = append(followed, a.took...)
 		watched = append(watched, b.took...)
 		w.target.admin("keyspace", "delete", w.target.keyspace, "--yes")
+		w.target.admin("keyspace", "reuse", w.target.keyspace, "--keep-certificates")
 		w.source, twin = twin, w.source
 	}
 

@@ -192,6 +192,7 @@ func TestSourceReplaced(t *testing.T) {
 		w.requireCopyKept("source_replaced", "cluster", func() {
 			if w.source.Server == rig.Flotilla {
 				w.source.admin("keyspace", "delete", rig.Default, "--yes")
+				w.source.admin("keyspace", "reuse", rig.Default, "--keep-certificates")
 				w.source.admin("keyspace", "create", rig.Default)
 				return
 			}

@@ -24,6 +24,7 @@ func TestWriteRateBesideAStandby(t *testing.T) {
 	w := newMigration(t, setup{source: otherFlotilla, sourceNodes: 5, partitions: true, defaultTimings: true})
 	a, b := w.source, w.target
 	b.admin("keyspace", "delete", rig.Default, "--yes")
+	b.admin("keyspace", "reuse", rig.Default, "--keep-certificates")
 	b.admin("cluster", "set", "write-rate", "16KiB/s", "--yes")
 	b.keyspace = rig.Default
 	a.admin("cluster", "set", "write-rate", "256KiB/s", "--yes")

@@ -133,7 +133,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return invalidFile("%w", err)
 		} else if exit.HasCause[*declared.HadDataError](err) {
 			return exit.Named(exit.Precondition, "had_data", err,
-				"nothing was changed; restore what is named or take it out of the file, or add --allow-empty to start it without data")
+				"nothing was changed; restore what is named or take it out of the file, "+
+					"or start it without data: run 'flotilla keyspace reuse' if it was deleted, and add --allow-empty")
 		} else if exit.HasCause[*declared.ReservedError](err) {
 			return exit.New(exit.Refused, err, "nothing was changed")
 		} else if err != nil {

@@ -57,9 +57,10 @@ func TestKilledAfterEachStep(t *testing.T) {
 func TestDeletedWhileHalfCreated(t *testing.T) {
 	w := newTestEnv(t)
 	for n, killed := 1, true; killed; n++ {
-		w.declare("a/r", "deletionPolicy: Delete, shards: [{name: events}]")
-		killed = w.killAfter(n, "a/r")
-		w.remove("a/r")
+		name := fmt.Sprint("a/r", n) // A name that is used again leaves a revocation.
+		w.declare(name, "deletionPolicy: Delete, shards: [{name: events}]")
+		killed = w.killAfter(n, name)
+		w.remove(name)
 		w.wantNothingLeft()
 	}
 }

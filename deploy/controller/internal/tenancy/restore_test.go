@@ -447,8 +447,11 @@ func TestOnlyADeletedKeyspaceIsMadeAnew(t *testing.T) {
 	w.check(err)
 	w.equal("keyspaces that had data", len(past.Keyspaces), 1)
 	w.apply("a/r", "", reasonAvailable)
-	w.wantEvent(past.Keyspaces[0].Restore)
+	w.wantEvent(past.Keyspaces[0].Known)
 	w.equal("data", w.swap(w.clientOf("a/r"), "", ""), "")
+	// An operator may have issued certificates of the cluster for the earlier keyspace.
+	_, isRevoked := w.nodes.Node(1).Host.View().FindRevocation(catalog.RevokedKeyspace, name)
+	w.equal("the name is revoked", isRevoked, true)
 }
 
 func TestKeyspaceDeletedWhileInUseIsNotMadeAnew(t *testing.T) {

@@ -39,7 +39,7 @@ controller:
   #   quota      the largest quota of one keyspace. An entry that sets storage without it has no such limit.
   #   adopt      the names that spec.existingKeyspace may give.
   #   trust      the SHA-256 fingerprints of the CAs that spec.trust may give. The first keyspace to trust a CA gets its clients.
-  #   reclaim    true lets a resource take its keyspace back although its record or annotation is lost.
+  #   reclaim    true lets a resource take its keyspace back although its record or annotation is lost, or its namespace was created again.
   # By default, storage and quota are what storage.size can hold: 12Gi and 3Gi for three volumes of 20Gi, or 72Gi and 18Gi for three of 100Gi.
   # One keyspace of 2Gi is always allowed. During a change the old and the new values must both fit, so lower one before you raise another.
   limits:

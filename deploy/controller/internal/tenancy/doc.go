@@ -29,6 +29,8 @@
 //     waits for its own record to be restored.
 //  9. A mark or an old Secret shows that a resource with a new UID is the same tenant. Without
 //     either, the resource waits too.
+//  10. Retained data goes to a namespace with another UID only if the operator sets reclaim. A
+//     restored namespace cannot be told from another team's.
 //
 // # Files
 //

@@ -99,6 +99,12 @@ func (w *testEnv) fakeAPI() kube.Client {
 	return clientBuilder.WithStatusSubresource(&v1alpha1.Keyspace{}).WithInterceptorFuncs(interceptor.Funcs{
 		Create: func(ctx context.Context, c kube.WithWatch, o kube.Object, opts ...kube.CreateOption) error {
 			o.SetUID(uuid.NewUUID())
+			// A namespace begins with its first object.
+			namespace := &corev1.Namespace{}
+			namespace.Name, namespace.UID = o.GetNamespace(), uuid.NewUUID()
+			if err := c.Create(ctx, namespace); kube.IgnoreAlreadyExists(err) != nil {
+				return err
+			}
 			return alive(ctx, func() error { return c.Create(ctx, o, opts...) })
 		},
 		Update: func(ctx context.Context, c kube.WithWatch, o kube.Object, opts ...kube.UpdateOption) error {

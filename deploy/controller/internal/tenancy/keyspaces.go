@@ -40,7 +40,8 @@ const (
 // Such a keyspace gets a name that is derived from the resource's name. A resource can also get a
 // keyspace that exists already:
 //   - It adopts one, if the namespace's limits list that name in adopt.
-//   - It takes its own keyspace back after the record was lost, if the limits set reclaim.
+//   - It takes its own keyspace back after the record was lost, or the namespace was created
+//     again, if the limits set reclaim.
 
 // wantedKeyspace is a keyspace that the spec asks for: the main one, whose shard is "", or a
 // further one, called a shard.
@@ -257,6 +258,20 @@ func (p *reconciliation) admit(w wantedKeyspace) (*claim, error) {
 	if recorded != nil {
 		c = *recorded
 	}
+
+	// If somebody still has access (Group), isStranger has decided that this is the same tenant.
+	// Otherwise only the namespace can show that, because its name may have gone to another team.
+	isLeftBehind := exists && recorded != nil && c.Group == 0
+	if isLeftBehind && c.NamespaceUID != p.namespaceUID && !p.namespaceLimits().reclaim {
+		return nil, refuse(
+			reasonKeyspaceTaken,
+			"keyspace %s is retained, and may be that of an earlier namespace of this name: choose another name "+
+				"for the resource; or the operator can delete the keyspace, or set `reclaim` in the limits of "+
+				"this namespace if the data is this team's",
+			w.keyspace,
+		)
+	}
+	c.NamespaceUID = p.namespaceUID
 
 	if c.Phase == active {
 		return &c, nil

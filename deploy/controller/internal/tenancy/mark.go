@@ -186,7 +186,7 @@ func (p *reconciliation) refuseStranger() error {
 		reasonKeyspaceTaken,
 		"an earlier resource of this name was not seen being deleted, and its certificates still open keyspace %s. "+
 			"To keep them, restore that resource's Secret, or have the operator set `reclaim` in the limits of this namespace. "+
-			"To revoke them and keep the data, delete this resource and create it again",
+			"To revoke them and retain the data, delete this resource",
 		main.Keyspace,
 	)
 }

@@ -49,6 +49,7 @@ type namespaceLimits struct {
 	// reclaim lets a resource take back a keyspace that the controller has no record of. The
 	// keyspace must have the name that the controller would give to a new one for that resource.
 	// This is needed when the Kubernetes cluster was lost, and the controller's records with it.
+	// It also lets a resource have the data that is retained for an earlier namespace of its name.
 	reclaim bool
 	// trust has the SHA-256 fingerprints of the CAs that a resource may list in spec.trust.
 	trust []string

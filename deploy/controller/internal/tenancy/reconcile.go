@@ -5,11 +5,14 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
@@ -59,6 +62,8 @@ type reconciliation struct {
 	// resource is nil if it is absent, or belongs to another Helm release of flotilla (see serves).
 	resource *v1alpha1.Keyspace
 	record   *record
+	// namespaceUID is the UID of the resource's namespace. It is read only for a live resource.
+	namespaceUID types.UID
 	// state has the keyspaces of the record and of the spec. It is read again after each change.
 	state *declared.State
 	// ca is the resource's CA, or nil if it needs a new one.
@@ -171,6 +176,10 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	if err := p.syncMark(ctx); err != nil {
 		return err
 	}
+	// Read the namespace only now that the finalizer keeps it from being replaced.
+	if err := p.readNamespace(ctx); err != nil {
+		return err
+	}
 	if !p.record.Deleted && p.record.revokeRequested && p.isStranger() {
 		// The record belongs to an earlier resource of this name, which may have been another
 		// tenant's. The present resource is then called a stranger. The operator has asked, with an
@@ -220,6 +229,22 @@ func (p *reconciliation) ensureDeclared(ctx context.Context) error {
 	}
 	// All of these run, in this order, and the first error is reported.
 	return cmp.Or(firstErr, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.saveRecord(ctx))
+}
+
+// readNamespace sets p.namespaceUID. If the record belongs to this very resource, the claims that
+// are not retained are its own, and so get that UID even if the rest of the reconcile is refused.
+func (p *reconciliation) readNamespace(ctx context.Context) error {
+	var namespace corev1.Namespace
+	if err := p.API.Get(ctx, types.NamespacedName{Name: p.resource.Namespace}, &namespace); err != nil {
+		return fmt.Errorf("read the namespace: %w", err)
+	}
+	p.namespaceUID = namespace.UID
+	for _, c := range p.record.Claims {
+		if p.record.UID == p.resource.UID && c.Phase != retained {
+			c.NamespaceUID = p.namespaceUID
+		}
+	}
+	return nil
 }
 
 // maintainUnserved does the upkeep for a resource that gets no new certificates, because it is

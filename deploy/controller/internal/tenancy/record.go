@@ -79,6 +79,9 @@ type claim struct {
 	//   - If a keyspace has the name: is it the one that was adopted, or a later one of the
 	//     same name?
 	Group wire.GroupID `json:"group,omitempty"`
+	// NamespaceUID is the UID of the namespace whose resource last had the keyspace. It tells that
+	// namespace from a later one of the same name. It is empty if that is not known.
+	NamespaceUID types.UID `json:"namespaceUID,omitempty"`
 	// Bytes is the larger of the keyspace's quota and its size. Bytes times Replicas counts against
 	// the namespace's limit on storage. While Bytes or Replicas is being changed, the field holds
 	// the larger of its old and its new value.

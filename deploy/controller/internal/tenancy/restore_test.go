@@ -351,7 +351,10 @@ func TestResourceWithoutAMark(t *testing.T) {
 
 	createdAgain(isRecord, reasonKeyspaceTaken)
 	w.remove("a/r")
+	w.apply("a/r", "", reasonKeyspaceTaken) // the namespace is new too
+	w.limit("default: {reclaim: true}")
 	w.apply("a/r", "", reasonAvailable)
+	w.limit("default: {}")
 	w.equal(
 		"old and new client",
 		w.swap(tenant.client, "", "")+" "+w.swap(w.clientOf("a/r"), "", ""),

@@ -4,6 +4,8 @@
 - {apiGroups: [flotilla.dev], resources: [keyspaces/finalizers], verbs: [update]}
 # Tenants choose the names of their Secrets, so the rule cannot list them.
 - {apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, update, delete]}
+# The UID tells a namespace from an earlier one of its name. In a Role, this covers only the Role's own namespace.
+- {apiGroups: [""], resources: [namespaces], verbs: [get]}
 - {apiGroups: [events.k8s.io], resources: [events], verbs: [create, patch]}
 {{- end }}
 {{- $name := include "flotilla.name" . }}

@@ -30,6 +30,7 @@ import (
 // It also warns if the password for the source is sent without TLS.
 func (c *comparison) warnings() (list []string) {
 	list = source.PasswordWarning(c.declared.Of, c.declared.Credentials)
+	list = append(list, c.retiredIssuers()...)
 	here, there := c.here.Port, c.there.Port
 	switch {
 	case !here.Serves:

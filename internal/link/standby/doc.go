@@ -13,8 +13,8 @@
 // has made it refuse writes in order to take over from it. So two clusters can each be declared the
 // standby of the other, without overwriting the side that takes the writes.
 //
-// Nothing here deletes a keyspace, takes over from a source, or changes a keyspace that takes its
-// own writes.
+// Nothing here deletes a keyspace, or takes over from a source. Of a keyspace that takes its own
+// writes, it changes only the issuers, when a site rotates its CA.
 //
 // # Files
 //
@@ -28,6 +28,7 @@
 //	copies.go      the queue of links to make
 //	orphans.go     marking the copies whose originals were deleted
 //	policy.go      quota, settings and access, by way of package declared
+//	issuers.go     which CAs of other clusters a keyspace accepts
 //	mirror.go      the revocations and bindings that go with them
 //	clients.go     what clients would notice after a failover
 //	commands.go    the handlers of the commands behind `flotilla apply`

@@ -147,6 +147,11 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 		l.latestPlan.Store(new(c.plan(nil)))
 	}
 
+	stale, renewErr := c.renewIssuers(ctx, l.local)
+	if renewErr != nil {
+		c.problems.add(failed("it does not follow the rotation of a site's CA", renewErr), stale...)
+	}
+
 	exposed, withdrawErr := c.withdrawIssuers(ctx, l.local)
 	if withdrawErr != nil {
 		c.problems.add(failed("the copy still admits the next tenant of its name", withdrawErr), exposed...)
@@ -158,7 +163,7 @@ func (l *loop) actOn(ctx context.Context, c *comparison) (busy bool) {
 	l.addIncomplete(c)
 	l.publishUnlessEnded(ctx, c.problems.findings()...)
 	l.settledAt = time.Time{}
-	hadNoWork := len(changed) == 0 && len(c.needLink) == 0
+	hadNoWork := len(changed) == 0 && len(c.needLink) == 0 && len(stale) == 0
 	if hadNoWork && err == nil && orphansErr == nil && adoptErr == nil && withdrawErr == nil {
 		l.settledAt = time.Now()
 	}

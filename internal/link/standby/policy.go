@@ -17,7 +17,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
@@ -35,9 +34,7 @@ import (
 // planPolicy expresses the source's policies as a declared.File, so that package declared plans and
 // makes the changes as it does for `flotilla apply`.
 //
-// Issuers are handled separately. An issuer is the CA of another flotilla cluster. A keyspace
-// accepts a certificate from one of its issuers if the certificate is for the keyspace's name. A
-// copy needs the source as an issuer, so that the original's clients can connect after a failover.
+// Issuers are handled separately (issuers.go).
 
 // localCluster lets package declared work on this node's cluster, without a connection.
 type localCluster struct {
@@ -218,26 +215,6 @@ func settingOf(list []ops.Setting, name string) string {
 		return list[i].Value
 	}
 	return ""
-}
-
-// issuersOf returns the issuers that a copy needs, so that every certificate that works at its
-// original works at the copy too. Those are the source cluster's own CAs and the original's
-// issuers, without this cluster's own CAs.
-func (c *comparison) issuersOf(original *side) (list []catalog.Issuer) {
-	ofSource := slices.Clone(c.there.Issuers)
-	for i := range ofSource {
-		ofSource[i].After = original.OwnAfter
-	}
-	for _, issuer := range slices.Concat(ofSource, original.Issuers) {
-		// Without its time, which needs upgrade level 10, an issuer would admit a former tenant.
-		if !slices.ContainsFunc(c.here.Issuers, issuer.IsSameCA) &&
-			!slices.ContainsFunc(list, issuer.IsSameCA) &&
-			(issuer.After == 0 || c.here.Description.Level >= level.Version10) &&
-			len(list) < catalog.MaxAuthorities {
-			list = append(list, issuer)
-		}
-	}
-	return list
 }
 
 // heldBack protects the copies from a source that was restored from a backup. Such a source has the

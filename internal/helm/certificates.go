@@ -4,13 +4,13 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"flotilla/internal/util/pemfile"
 	"flotilla/quictransport/pki"
 )
 
@@ -104,14 +104,11 @@ func (r *Release) readNodeCertificate(ctx context.Context, ordinal int) (*x509.C
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return nil, pki.Name{}, err
 	}
-	block, _ := pem.Decode(data[certKey])
-	if block == nil {
-		return nil, pki.Name{}, nil
-	}
-	leaf, err := x509.ParseCertificate(block.Bytes)
+	chain, err := pemfile.Certificates(data[certKey])
 	if err != nil {
 		return nil, pki.Name{}, nil
 	}
+	leaf := chain[0]
 	name, _, err := pki.RightsOf(leaf)
 	if err != nil || name.Role != pki.RoleNode {
 		return nil, pki.Name{}, nil
@@ -159,14 +156,14 @@ func (r *Release) ensureCertificates(ctx context.Context, certIssuer issuer, cer
 // leafIn returns the certificate in a Secret's data. It fails unless the certificate matches c, and
 // the Secret also has a key and a CA.
 func (c certificate) leafIn(data files) (*x509.Certificate, error) {
-	block, _ := pem.Decode(data[certKey])
-	if block == nil || len(data[pki.CAFile]) == 0 || len(data[privateKey]) == 0 {
+	if len(data[certKey]) == 0 || len(data[pki.CAFile]) == 0 || len(data[privateKey]) == 0 {
 		return nil, fmt.Errorf("the Secret %s lacks %s, %s or %s", c.secret, certKey, privateKey, pki.CAFile)
 	}
-	leaf, err := x509.ParseCertificate(block.Bytes)
+	chain, err := pemfile.Certificates(data[certKey])
 	if err != nil {
-		return nil, fmt.Errorf("the Secret %s: %w", c.secret, err)
+		return nil, fmt.Errorf("%s of the Secret %s: %w", certKey, c.secret, err)
 	}
+	leaf := chain[0]
 	name, rights, err := pki.RightsOf(leaf)
 	// lacks reports whether the certificate neither lists host literally nor is valid for it.
 	lacks := func(host string) bool {
@@ -231,7 +228,7 @@ func (c certificate) load(data, trust files) (credentials *pki.Credentials, err 
 
 // keyPairIn returns the certificate in a Secret's data, and whether there is one with its key.
 func keyPairIn(data files) (tls.Certificate, bool) {
-	pair, err := tls.X509KeyPair(data[certKey], data[privateKey])
+	pair, err := pemfile.KeyPair(data[certKey], data[privateKey])
 	return pair, err == nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/pemfile"
 )
 
 // accountDir is where the kubelet puts the files of a pod's service account.
@@ -80,8 +81,8 @@ func OpenKube(addr, dir string) (*KubeClient, error) {
 	}
 
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(caPEM) {
-		return nil, fmt.Errorf("%s has no certificate", filepath.Join(dir, "ca.crt"))
+	if err := pemfile.AddTo(pool, caPEM); err != nil {
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, "ca.crt"), err)
 	}
 
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, DisableKeepAlives: true}

@@ -86,9 +86,7 @@ func (b *Bundle) Replace(dir string) error {
 	case err != nil:
 		return err
 	case !slices.ContainsFunc(trusted, b.trustedBy):
-		// The right CA may be in a damaged part of the file.
-		return withPEMDamageNote(
-			&Error{Fault: FaultExists, Path: path, Detail: "a CA other than the signing one"}, path)
+		return &Error{Fault: FaultExists, Path: path, Detail: "a CA other than the signing one"}
 	}
 	return b.write(dir)
 }

@@ -81,8 +81,7 @@ func LoadCA(dir string) (*Authority, error) {
 			return &Authority{Certificate: c, key: key}, nil
 		}
 	}
-	// The missing certificate may be in a damaged PEM block.
-	return nil, withPEMDamageNote(err, filepath.Join(dir, CAFile))
+	return nil, err
 }
 
 // checkCA fails if c may not sign certificates, or is not valid at this time.

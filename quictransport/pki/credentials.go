@@ -80,9 +80,7 @@ func readCredentials(o sourceFiles, want Name) (*Credentials, error) {
 	if i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) }); i > 0 {
 		slices.Reverse(chain[:i+1])
 	}
-	c, err := newCredentials(want, chain, key, cas, o)
-	// If a damaged block in one of these files may be the cause of the error, say so in it.
-	return c, withPEMDamageNote(err, o.ca, o.cert)
+	return newCredentials(want, chain, key, cas, o)
 }
 
 // newCredentials validates a certificate, its key and its CAs. chain begins with that certificate.

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/pemfile"
 )
 
 // This file reads foreign certificates: those that another tool or another cluster has issued, such
@@ -26,16 +27,9 @@ func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, er
 	if len(file) > maxFile {
 		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
 	}
-	// Try DER first, and then PEM.
-	certs, err := x509.ParseCertificates(file)
-	if err != nil || len(certs) == 0 {
-		if _, damage := pemBlocks(file); damage != nil {
-			return nil, nil, damage
-		}
-		certs, err = parseCertificates(file)
-		if err != nil {
-			return nil, nil, err
-		}
+	certs, err := pemfile.CertificatesOrDER(file)
+	if err != nil {
+		return nil, nil, err
 	}
 
 	for _, c := range certs {
@@ -163,8 +157,7 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 
 	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
 	if i < 0 {
-		// The key's certificate may be in a damaged PEM block.
-		return nil, withPEMDamageNote(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
+		return nil, &Error{Fault: FaultKeyMismatch, Path: keyFile}
 	}
 
 	// chain[i] is the certificate of the key. Some tools write the root first, but TLS wants this

@@ -10,7 +10,6 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"net"
@@ -18,6 +17,7 @@ import (
 	"slices"
 	"strings"
 
+	"flotilla/internal/util/pemfile"
 	"flotilla/raft/wire"
 )
 
@@ -224,11 +224,14 @@ func oneCertificate(text []byte) (*x509.Certificate, error) {
 	if len(text) > maxFile {
 		return nil, errors.New("certificate too large")
 	}
-	block, rest := pem.Decode(text)
-	if block == nil || block.Type != certBlock || len(bytes.TrimSpace(rest)) > 0 {
-		return nil, errors.New("want one certificate, PEM")
+	certs, err := pemfile.Certificates(text)
+	if err != nil {
+		return nil, err
 	}
-	return x509.ParseCertificate(block.Bytes)
+	if len(certs) != 1 {
+		return nil, fmt.Errorf("want one certificate, found %d", len(certs))
+	}
+	return certs[0], nil
 }
 
 // SignNode returns a PEM certificate for node id. The caller must have authenticated the node. Only

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/pemfile"
 )
 
 func must[T any](v T, err error) T {
@@ -65,7 +66,7 @@ func TestPEMAsSaved(t *testing.T) {
 		"commented copy":  func(s string) string { return "#" + strings.ReplaceAll(s, "\n", "\n#") + "\n" + s },
 	} {
 		joined := []byte(form(cert) + form(key) + form(cert))
-		if certs, err := parseCertificates(joined); len(certs) != 2 {
+		if certs, err := pemfile.Certificates(joined); len(certs) != 2 {
 			t.Errorf("%s: %d certificates, %v", name, len(certs), err)
 		}
 		if got, err := parseKey(joined); err != nil || !certifies(ca.Certificate, got) {
@@ -78,7 +79,7 @@ func TestPEMAsSaved(t *testing.T) {
 		cert:                       `holds "CERTIFICATE"`,
 		key[:99] + "\n" + cert:     "line 1 is damaged",
 		"\n" + key[:99]:            "line 2 is damaged",
-		key[1:] + cert:             "no BEGIN line",
+		key[1:] + cert:             "line 5 is damaged",
 		string(ca.Certificate.Raw): "DER",
 
 		armor("ENCRYPTED PRIVATE KEY", []byte{1}):      "passphrase",
@@ -151,25 +152,14 @@ func TestIntermediateCA(t *testing.T) {
 	})
 }
 
-func TestDamagedBlockMattersOnlyIfNeeded(t *testing.T) {
+func TestANodeRefusesADamagedBlock(t *testing.T) {
 	ca, other := newCA(t), string(newCA(t).PEM())
-	for name, damage := range map[string]func(string) string{
-		"cut short":  func(s string) string { return s[:99] + "\n" },
-		"no BEGIN":   func(s string) string { return s[1:] },
-		"not base64": func(s string) string { return s[:50] + "!" + s[51:] },
-	} {
+	for _, file := range []string{CAFile, NodeFile, NodeKeyFile} {
 		dir := nodeDir(t, ca)
-		for _, file := range []string{CAFile, NodeFile, NodeKeyFile} {
-			save(t, dir, file, damage(other)+string(must(os.ReadFile(filepath.Join(dir, file))))+damage(other))
-		}
-		if _, err := LoadNode(dir, "alpha", 1); err != nil {
-			t.Errorf("%s, not needed: %v", name, err)
-		}
-		save(t, dir, CAFile, other+damage(string(ca.PEM())))
+		save(t, dir, file, other[:99]+"\n"+string(must(os.ReadFile(filepath.Join(dir, file)))))
 		_, err := LoadNode(dir, "alpha", 1)
-		if !errors.Is(err, &Error{Fault: FaultUnknownCA}) ||
-			!strings.Contains(err.Error(), "in ca.crt, the PEM block") {
-			t.Errorf("%s, needed: %v", name, err)
+		if !errors.Is(err, &Error{Fault: FaultMalformed}) || !strings.Contains(err.Error(), "line 1 is damaged") {
+			t.Errorf("%s: %v", file, err)
 		}
 	}
 }

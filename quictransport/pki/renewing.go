@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/internal/util/pemfile"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -23,15 +24,13 @@ const (
 	rereadPause = 20 * time.Millisecond
 )
 
-var errEmptyFile = errors.New("the file is empty")
-
 // readRenewed returns the result of read, which reads the files at paths. While these seem to be in
 // the middle of a renewal, it calls read again, for at most renewalTime.
 func readRenewed[T any](read func() (T, error), paths ...string) (T, error) {
 	began := time.Now()
 	for {
 		result, err := read()
-		isHalfWritten := errors.Is(err, errEmptyFile) || errors.Is(err, &Error{Fault: FaultKeyMismatch})
+		isHalfWritten := errors.Is(err, pemfile.ErrEmpty) || errors.Is(err, &Error{Fault: FaultKeyMismatch})
 		if !isHalfWritten || time.Since(began) >= renewalTime {
 			return result, err
 		}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"flotilla/internal/util/pemfile"
 )
 
 var restrictedURIs = map[string]Rights{
@@ -171,7 +173,7 @@ eAmkLL0smI3k+q3cz0O7hjAUBo+tH2kCIQDvYY4+6xaZRiW818MIUEtW10igwaTG
 -----END CERTIFICATE-----`
 
 func TestStoredRestrictedCertificate(t *testing.T) {
-	certs, err := parseCertificates([]byte(storedCertificate))
+	certs, err := pemfile.Certificates([]byte(storedCertificate))
 	check(t, err)
 	_, r, err := RightsOf(certs[0])
 	usages := withClientAuth(certs[0]).ExtKeyUsage

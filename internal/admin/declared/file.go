@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -15,6 +14,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/pemfile"
 	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/mvccwire"
 )
@@ -278,7 +278,7 @@ func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 			continue
 		}
 
-		certs, err := certificates(entry.PEM)
+		certs, err := certificates([]byte(entry.PEM))
 		if err != nil {
 			c.refuse(at, "trust: %v", err)
 		}
@@ -302,37 +302,17 @@ func indexOf(list []ops.TrustedCA, der []byte) int {
 	return slices.IndexFunc(list, func(ca ops.TrustedCA) bool { return slices.Equal(ca.DER, der) })
 }
 
-// pemMarker matches the BEGIN and END markers of a PEM block. YAML may have folded a block into one
-// line, so certificates uses pemMarker to put each marker on a line of its own again.
-var pemMarker = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
-
-// certificates returns all certificates in a PEM text. Unlike pki.ParseAuthorities, it fails if a
-// certificate is damaged, because skipping that certificate would remove it from the trusted CAs.
-func certificates(text string) (certs []*x509.Certificate, _ error) {
-	unfolded := pemMarker.ReplaceAllString(text, "\n$1\n")
-	for block, rest := pem.Decode([]byte(unfolded)); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, err
-		}
+// certificates returns all certificates of a file in PEM or DER. Unlike pki.ParseAuthorities, it
+// keeps those that have expired, because leaving one out would remove it from the trusted CAs.
+func certificates(file []byte) ([]*x509.Certificate, error) {
+	certs, err := pemfile.CertificatesOrDER(file)
+	for _, cert := range certs {
 		if len(cert.Raw) > catalog.MaxAuthorityBytes {
 			return nil, fmt.Errorf("the certificate of %.100q has more than %d bytes",
 				cert.Subject, catalog.MaxAuthorityBytes)
 		}
-		certs = append(certs, cert)
 	}
-
-	switch {
-	case len(certs) < max(strings.Count(text, "BEGIN CERTIFICATE"), strings.Count(text, "END CERTIFICATE")):
-		// pem.Decode silently skips a damaged block, so compare with the number of markers.
-		return nil, errors.New("a certificate is damaged or cut off")
-	case len(certs) == 0:
-		return nil, errors.New("there is no certificate: one begins with -----BEGIN CERTIFICATE-----")
-	}
-	return certs, nil
+	return certs, err
 }
 
 func encodePEM(certs ...*x509.Certificate) string {

@@ -1,7 +1,6 @@
 package declared
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/x509"
 	"fmt"
@@ -369,7 +368,7 @@ func (p *parser) trustEntry(item *yaml.Node) (_ CA, ok bool) {
 // or DER.
 func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if ca.File == "" {
-		return certificates(ca.PEM)
+		return certificates([]byte(ca.PEM))
 	}
 	if !filepath.IsAbs(ca.File) {
 		ca.File = filepath.Join(p.dir, ca.File)
@@ -386,17 +385,10 @@ func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Try DER first. Otherwise decode the bytes as text, which also enforces maxCAFile, and
-	// read PEM.
-	if certs, err := x509.ParseCertificates(raw); err == nil && len(certs) > 0 {
-		return certs, nil
+	if len(raw) > maxCAFile {
+		return nil, fmt.Errorf("it has more than %d bytes", maxCAFile)
 	}
-
-	text, err := textutil.ReadAll(bytes.NewReader(raw), maxCAFile)
-	if err != nil {
-		return nil, err
-	}
-	return certificates(text)
+	return certificates(raw)
 }
 
 // field is an entry of a mapping. Neither node is an alias.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -17,6 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/pemfile"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 
@@ -210,8 +210,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 
 	pem, err := textutil.ReadFile(caFile, maxCABundleBytes)
 	n.etcdCAs = x509.NewCertPool()
-	if err == nil && !n.etcdCAs.AppendCertsFromPEM([]byte(pem)) {
-		err = errors.New("it holds no certificate in PEM")
+	if err == nil {
+		err = pemfile.AddTo(n.etcdCAs, []byte(pem))
 	}
 	if err != nil {
 		return cmdline.Usagef("check --etcd-ca")("%s: %w", caFile, err)

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+
+	"flotilla/internal/util/pemfile"
 )
 
 // The controller gives each tenant the address of the cluster, and the CAs with which to verify the
@@ -30,7 +32,9 @@ func (o *observer) verifyServers(ctx context.Context, address, serverCAs, previo
 		// connection as a refused client.
 		Certificates: []tls.Certificate{o.cfg.Credentials.Current().Certificate},
 	}}
-	dialer.Config.RootCAs.AppendCertsFromPEM([]byte(serverCAs))
+	if err := pemfile.AddTo(dialer.Config.RootCAs, []byte(serverCAs)); err != nil {
+		return fmt.Sprintf("the nodes' CAs cannot be read: %v", err)
+	}
 	fault = previous
 	for _, endpoint := range o.cfg.EtcdEndpoints {
 		conn, err := dialer.DialContext(ctx, "tcp", endpoint)

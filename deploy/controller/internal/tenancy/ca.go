@@ -5,7 +5,6 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/pemfile"
 )
 
 // clientUser is the common name of the client certificates. If a keyspace turns on etcd's
@@ -60,7 +60,7 @@ func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair,
 }
 
 func parseKeyPair(certPEM, keyPEM []byte) (*keyPair, error) {
-	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	pair, err := pemfile.KeyPair(certPEM, keyPEM)
 	if err != nil {
 		return nil, err
 	}

@@ -1,11 +1,11 @@
 package cert
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -22,6 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/certlife"
+	"flotilla/internal/util/pemfile"
 	"flotilla/internal/util/textutil"
 
 	"github.com/urfave/cli/v2"
@@ -124,21 +125,31 @@ func readRevocationFile(path string) (catalog.Revocation, error) {
 	return certauth.RevocationOf(leaf), nil
 }
 
-// leafInFile returns the certificate in a PEM file. Besides any CAs, the file must hold exactly one
-// certificate.
+// leafInFile returns the certificate in a PEM file. Besides the CAs of its chain, the file must hold
+// no other, because that one would go on working after the command has succeeded.
 func leafInFile(path string) (*x509.Certificate, error) {
 	text, err := textutil.ReadFile(path, shell.MaxCAFileBytes)
 	if err != nil {
 		return nil, err
 	}
-	var leaves []*x509.Certificate
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA {
-			leaves = append(leaves, c)
-		}
+	certs, err := pemfile.Certificates([]byte(text))
+	if err != nil {
+		return nil, err
 	}
+	leaves := slices.DeleteFunc(slices.Clone(certs), func(c *x509.Certificate) bool { return c.IsCA })
 	if len(leaves) != 1 {
 		return nil, fmt.Errorf("want one certificate in PEM that is not a CA's, found %d", len(leaves))
+	}
+
+	// A client's certificate can be marked as a CA too, which is what `openssl req -x509` does.
+	for _, ca := range certs {
+		isIssuedByIt := func(c *x509.Certificate) bool {
+			return !c.Equal(ca) && bytes.Equal(c.RawIssuer, ca.RawSubject)
+		}
+		if ca.IsCA && !slices.ContainsFunc(certs, isIssuedByIt) {
+			return nil, fmt.Errorf("the CA %.100q has issued no other certificate in the file, and cannot be revoked: "+
+				"take it out, and shut its clients out with `flotilla keyspace distrust` if need be", ca.Subject)
+		}
 	}
 	return leaves[0], nil
 }
@@ -224,8 +235,30 @@ func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 				)
 			}
 		}
+		if err := checkNoneStaysRevoked(known, s.Args, all); err != nil {
+			return err
+		}
 		return changeRevocations(c, sh, s.Args, all, false, c.Unrevoke)
 	})
+}
+
+// checkNoneStaysRevoked fails if a certificate would still be refused once the revocations in
+// undone are taken from known. args[i] is the argument that named undone[i]. Only a file shows the
+// certificate's keyspace.
+func checkNoneStaysRevoked(known []catalog.Revocation, args []string, undone []catalog.Revocation) error {
+	left := slices.DeleteFunc(slices.Clone(known), func(r catalog.Revocation) bool {
+		return slices.ContainsFunc(undone, func(u catalog.Revocation) bool { return u.Compare(r) == 0 })
+	})
+	for _, arg := range args {
+		if leaf := leafInRegularFile(arg); leaf != nil && certauth.IsRevoked(left, leaf) {
+			return exit.New(
+				exit.Precondition,
+				fmt.Errorf("%s would stay revoked, together with all certificates of its keyspace", arg),
+				"issue a new certificate: flotilla cert client",
+			)
+		}
+	}
+	return nil
 }
 
 // changeRevocations calls change for each revocation in turn, and prints each success. args[i] is

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
@@ -23,6 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/pemfile"
 	"flotilla/quictransport/pki"
 	"flotilla/server/survey"
 
@@ -117,9 +117,8 @@ func caResults(certs []*x509.Certificate) ([]caResult, *shell.Table) {
 	return results, t
 }
 
-// readCAs returns the CAs in a file, or in standard input if path is "-". It prints a warning for
-// each certificate in the file that cannot be used as a CA.
-func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
+// readCAFile returns the contents of a file, or of standard input if path is "-".
+func readCAFile(sh *shell.Shell, path string) ([]byte, error) {
 	in := sh.In
 	if path != "-" {
 		f, err := os.Open(path)
@@ -129,18 +128,28 @@ func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
 		defer f.Close()
 		in = f
 	}
+	file, err := io.ReadAll(io.LimitReader(in, shell.MaxCAFileBytes+1))
+	if len(file) > shell.MaxCAFileBytes {
+		return nil, invalidCAFile("%s: it has more than %d bytes", path, shell.MaxCAFileBytes)
+	}
+	return file, err
+}
 
-	file, err := io.ReadAll(io.LimitReader(in, shell.MaxCAFileBytes))
+// invalidCAFile makes the usage error for a wrong file of CAs. It is called like fmt.Errorf.
+var invalidCAFile = cmdline.Usagef(
+	"give the certificate of the CA that signed the clients' certificates, in PEM or DER")
+
+// readCAs returns the CAs in the file that readCAFile reads. It prints a warning for each
+// certificate in the file that cannot be used as a CA.
+func readCAs(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
+	file, err := readCAFile(sh, path)
 	if err != nil {
 		return nil, err
 	}
 
 	cas, skipped, err := pki.ParseAuthorities(file)
 	if err != nil {
-		// Usagef takes the hint, and returns a function that formats the error.
-		return nil, cmdline.Usagef("give the certificate of the CA that signed the clients' certificates, in PEM or DER")(
-			"%s: %v", path, err,
-		)
+		return nil, invalidCAFile("%s: %v", path, err)
 	}
 
 	for _, why := range skipped {
@@ -270,66 +279,52 @@ func printChangedCAs(sh *shell.Shell, mode, name, state string, certs []*x509.Ce
 // colons that openssl prints.
 var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
 
-// selectCAs returns the CAs that selector, an argument of "keyspace distrust", stands for. It is a
-// file, a fingerprint or "all".
+// selectCAs returns those of the CAs in accepted that selector, an argument of "keyspace distrust",
+// stands for. It is the beginning of a fingerprint if it looks like one and no file has that name.
+// Otherwise it is a file.
 //
-// selectCAs first looks among trusted, the CAs that the keyspace trusts. If none matches, it calls
-// issuers, which returns the CAs of other flotilla clusters whose certificates the keyspace
-// accepts. Finding none there either is an error, because a mistyped argument must not look as if
-// access had been taken away.
-func selectCAs(
-	sh *shell.Shell,
-	selector string,
-	trusted []*x509.Certificate,
-	issuers func() []catalog.Issuer,
-) ([]*x509.Certificate, error) {
-	if selector == "all" {
-		return trusted, nil
-	}
-	matches, err := caMatcher(sh, selector)
-	if err != nil {
-		return nil, err
-	}
-
-	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool {
-		return !matches(c)
-	})
-	if len(found) > 0 {
-		return found, nil
-	}
-
-	for _, issuer := range issuers() {
-		if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil && matches(ca) {
-			found = append(found, ca)
+// The fingerprint, or each certificate in the file, must match a CA. Otherwise a mistyped argument,
+// or an intermediate CA whose root stays trusted, would look as if access had been taken away.
+func selectCAs(sh *shell.Shell, selector string, accepted []*x509.Certificate) ([]*x509.Certificate, error) {
+	var found []*x509.Certificate
+	add := func(what string, matches func(*x509.Certificate) bool) error {
+		if !slices.ContainsFunc(accepted, matches) {
+			return exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no CA that matches %s", what),
+				"nothing was changed; see which it trusts, and give their fingerprints: flotilla keyspace access NAME")
 		}
+		for _, ca := range accepted {
+			if matches(ca) {
+				found = append(found, ca)
+			}
+		}
+		return nil
 	}
-	if len(found) == 0 {
-		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no CA that matches %s", selector),
-			"see which it trusts: flotilla keyspace access NAME")
-	}
-	return found, nil
-}
 
-// caMatcher returns a function that reports whether selector stands for a CA. selector is the
-// beginning of a fingerprint if it looks like one and no file has that name. Otherwise it is a
-// file.
-func caMatcher(sh *shell.Shell, selector string) (func(*x509.Certificate) bool, error) {
 	prefix := strings.ToLower(strings.ReplaceAll(selector, ":", ""))
 	_, statErr := os.Stat(selector)
 	if fingerprintLike.MatchString(prefix) && errors.Is(statErr, os.ErrNotExist) {
-		return func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }, nil
+		err := add(selector, func(ca *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(ca), prefix) })
+		return found, err
 	}
 
-	inFile, err := readCAs(sh, selector)
+	file, err := readCAFile(sh, selector)
 	if err != nil {
 		return nil, err
 	}
-	// Compare the keys, because a renewed certificate with the same key accepts the same clients.
-	return func(c *x509.Certificate) bool {
-		return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
-			return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+	inFile, err := pemfile.CertificatesOrDER(file)
+	if err != nil {
+		return nil, invalidCAFile("%s: %v", selector, err)
+	}
+	for _, c := range inFile {
+		// Compare the keys, because a renewed certificate with the same key accepts the same clients.
+		err := add(fmt.Sprintf("%.100q in %s", c.Subject, selector), func(ca *x509.Certificate) bool {
+			return slices.Equal(ca.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 		})
-	}, nil
+		if err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
 }
 
 // keyspaceDistrust withdraws a keyspace's trust in the CAs that the arguments select. It never asks
@@ -342,14 +337,23 @@ func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings)
 			return err
 		}
 
+		// The keyspace also accepts certificates from the CAs of other flotilla clusters.
+		accepted := slices.Clone(access.Authorities)
+		for _, issuer := range c.IssuersOf(ctx, name) {
+			if ca, err := x509.ParseCertificate([]byte(issuer.CA)); err == nil {
+				accepted = append(accepted, ca)
+			}
+		}
+
 		var gone []*x509.Certificate
 		var fingerprints [][sha256.Size]byte
 		for _, selector := range s.Args[1:] {
-			named, err := selectCAs(sh, selector, access.Authorities, func() []catalog.Issuer {
-				return c.IssuersOf(ctx, name)
-			})
-			if err != nil {
-				return err
+			named := accepted
+			if selector != "all" {
+				named, err = selectCAs(sh, selector, accepted)
+				if err != nil {
+					return err
+				}
 			}
 			for _, a := range named {
 				if !slices.ContainsFunc(gone, a.Equal) {

@@ -77,9 +77,7 @@ func ReadNodeID(s *cmdline.Settings, arg int) wire.NodeID {
 	return wire.NodeID(s.Argument(arg, "node", 1, uint64(wire.MaxNodeID)))
 }
 
-// MaxCAFileBytes is how many bytes of a file with CA certificates a command reads at most. It is
-// above the limit of pki.ParseAuthorities, so that a file which is too large is reported by that
-// function, and is not silently cut short.
+// MaxCAFileBytes is how many bytes of a file with certificates a command reads at most.
 const MaxCAFileBytes = 1 << 20
 
 // ReadInitialCluster returns the nodes' addresses from --initial-cluster, whose value has the form

@@ -8,14 +8,13 @@
 package pemfile
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"regexp"
 	"strings"
-
-	"crypto/tls"
 )
 
 // ErrEmpty says that a file has no bytes, as while it is being written.

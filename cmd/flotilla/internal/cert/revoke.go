@@ -125,8 +125,8 @@ func readRevocationFile(path string) (catalog.Revocation, error) {
 	return certauth.RevocationOf(leaf), nil
 }
 
-// leafInFile returns the certificate in a PEM file. Besides the CAs of its chain, the file must hold
-// no other, because that one would go on working after the command has succeeded.
+// leafInFile returns the certificate in a PEM file. Besides the CAs of its chain, the file must
+// hold no other, because that one would go on working after the command has succeeded.
 func leafInFile(path string) (*x509.Certificate, error) {
 	text, err := textutil.ReadFile(path, shell.MaxCAFileBytes)
 	if err != nil {

@@ -316,7 +316,7 @@ func selectCAs(sh *shell.Shell, selector string, accepted []*x509.Certificate) (
 		return nil, invalidCAFile("%s: %v", selector, err)
 	}
 	for _, c := range inFile {
-		// Compare the keys, because a renewed certificate with the same key accepts the same clients.
+		// Compare the keys: a renewed certificate with the same key accepts the same clients.
 		err := add(fmt.Sprintf("%.100q in %s", c.Subject, selector), func(ca *x509.Certificate) bool {
 			return slices.Equal(ca.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
 		})

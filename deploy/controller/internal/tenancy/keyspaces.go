@@ -266,8 +266,8 @@ func (p *reconciliation) admit(w wantedKeyspace) (*claim, error) {
 		return nil, refuse(
 			reasonKeyspaceTaken,
 			"keyspace %s is retained, and may be that of an earlier namespace of this name: choose another name "+
-				"for the resource; or the operator can delete the keyspace, or set `reclaim` in the limits of "+
-				"this namespace if the data is this team's",
+				"for the resource, or, if the data is this team's, have the operator set `reclaim` in the limits "+
+				"of this namespace",
 			w.keyspace,
 		)
 	}

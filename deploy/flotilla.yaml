@@ -18,11 +18,11 @@ tls-dir: /etc/flotilla/tls
 # Remove bootstrap after the first start. After a lost disk it founds a second, empty cluster, which runs until a member dials it.
 #bootstrap: true
 
-# By default the HTTP API, metrics and the dashboard are open to every local user, at 127.0.0.1:7480.
+# By default every local user can read the status, metrics and the dashboard, at 127.0.0.1:7480. Keys need a credential.
 #http: 0.0.0.0:7480
 #http-tls: true
 
-# Serves keyspaces over etcd's API. Off loopback it uses TLS and demands client certificates.
+# Serves keyspaces over etcd's API. It uses TLS and demands client certificates. On a loopback address, add etcd-tls: true.
 #etcd-listen: 0.0.0.0:2379
 #etcd-advertise: 10.0.0.1:2379
 

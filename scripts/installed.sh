@@ -163,7 +163,7 @@ check_smoke() {
 	at_exit "kill $!; wait $!"
 	local -x AWS_CA_BUNDLE=$PWD/s3/ca.crt AWS_ACCESS_KEY_ID=trial AWS_SECRET_ACCESS_KEY=trial AWS_SESSION_TOKEN=''
 	$program serve --config deb$config --data data --tls-dir tls-1 --node-id 1 --bootstrap --listen 127.0.0.1:0 --http 127.0.0.1:0 \
-		--etcd-listen 127.0.0.1:0 >log 2>&1 &
+		--etcd-listen 127.0.0.1:0 --unsafe-trust-local >log 2>&1 &
 	at_exit "kill $!; wait $!"
 	eventually says '^ready ' cat log
 	ready=$(grep '^ready ' log)
@@ -441,7 +441,7 @@ check_alerts() {
 		  static_configs: [{targets: ["127.0.0.1:$http", "127.0.0.1:$((http + 1))", "127.0.0.1:$((http + 2))"]}]
 	END
 	at_exit cluster down
-	local -x FLOTILLA_ETCD_LISTEN=127.0.0.1:0 # a keyspace without an etcd port is a finding
+	local -x FLOTILLA_ETCD_LISTEN=127.0.0.1:0 FLOTILLA_ETCD_TLS=true # a keyspace without an etcd port is a finding
 	FLOTILLA_SCRUB_INTERVAL=2s cluster up >/dev/null
 	client=(--endpoints "$(cluster endpoints)" --tls-dir cluster/tls-client --timeout 1m)
 	prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address "$prometheus" --log.level error &

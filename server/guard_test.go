@@ -52,6 +52,33 @@ func TestForeignNamesAreRefused(t *testing.T) {
 	}
 }
 
+func TestKeysNeedACredential(t *testing.T) {
+	w := newHTTPNode(t, Config{LocalNames: true, KeysNeedCredential: true})
+	for request, want := range map[string]int{
+		"PUT /v1/kv/k": 401, "GET /v1/kv/k": 401, "DELETE /v1/kv/k": 401, "GET /v1/keys": 401, "GET /v1/%6beys": 401,
+		"GET /v1/status": 200, "GET /livez": 200, "GET /version": 200,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		if got, _, _ := w.do(t, method, path, ""); got != want {
+			t.Errorf("%s: status %d, want %d", request, got, want)
+		}
+	}
+
+	guarded := newHTTPNode(t, Config{KeysNeedCredential: true, Token: []byte("secret")})
+	if got, _, _ := guarded.do(t, http.MethodPut, "/v1/kv/k", "v", "Authorization", "Bearer secret"); got != 200 {
+		t.Errorf("with the token: status %d", got)
+	}
+
+	ca := must[*pki.Authority](t)(pki.CreateCA("test"))
+	leaf := must[*pki.Bundle](t)(ca.IssueClient("test", time.Hour)).Certificate
+	answer, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "https://localhost/v1/kv/k", nil)
+	r.TLS.PeerCertificates = append(r.TLS.PeerCertificates, leaf)
+	w.server.Handler().ServeHTTP(answer, r)
+	if answer.Code != 200 {
+		t.Errorf("with a certificate: status %d", answer.Code)
+	}
+}
+
 // Each kind of caller against each kind of path of a listener off loopback that has no token.
 func TestClientCertificates(t *testing.T) {
 	ca := must[*pki.Authority](t)(pki.CreateCA("test"))

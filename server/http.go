@@ -182,6 +182,8 @@ func isPublic(r *http.Request) bool {
 //   - Otherwise, with ClientCerts, r must have a client certificate.
 //   - Otherwise, with LocalNames, r's Host header must be localhost or an IP address. That stops
 //     DNS rebinding, in which a web page points its own host name at the loopback address.
+//
+// With KeysNeedCredential, a request for keys needs the token or a certificate in any case.
 func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sha256.Size]byte) bool {
 	if err := cmp.Or(s.permitCertificate(r), permitHTTP(r)); err != nil {
 		s.auditHTTPRefusal(r, err.Detail)
@@ -209,11 +211,20 @@ func (s *Server) authorize(w http.ResponseWriter, r *http.Request, tokenHash [sh
 		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 			return refuse("no client certificate", "present one: curl --cacert ca.crt --cert client.crt --key client.key")
 		}
+	case s.cfg.KeysNeedCredential && isForKeys(r) && leafOf(r.TLS) == nil:
+		return refuse("keys need a token or a client certificate",
+			"start the node with --http-token-file, or with --http-tls and present a certificate; "+
+				"--unsafe-trust-local lets every local process in")
 	case s.cfg.LocalNames && !isLocalhostOrIP(r.Host):
 		return refuse("without a token, the host must be an IP address or localhost, not "+strconv.Quote(r.Host),
 			"use the IP address, or start the node with --http-token-file")
 	}
 	return true
+}
+
+// isForKeys reports whether r reads, writes or lists the keys of package kv.
+func isForKeys(r *http.Request) bool {
+	return r.URL.Path == listPath || strings.HasPrefix(r.URL.Path, kvPrefix)
 }
 
 // hasBearerToken reports whether r carries the token whose hash is want. It compares hashes, so

@@ -27,7 +27,8 @@ import (
 )
 
 // This file denies access at the native port and at HTTP to callers whose certificate is revoked,
-// and has the operations that manage revocations.
+// and has the operations that manage revocations. The certificate of a removed node counts as
+// revoked.
 //
 // Revocations are stored in the catalog, and each node checks certificates against its own copy. A
 // node that is cut off from the cluster cannot know of new revocations. So s.contact keeps
@@ -55,12 +56,14 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 	s.contact.Provisional = host.Provisional
 	s.goroutines.Go(func() { s.contact.Run(s.ctx) })
 	s.goroutines.Go(func() {
-		// Whenever the cluster's revocations or other access settings change, check the open
-		// connections again.
+		// Whenever the cluster's revocations or other access settings change, or a node is removed,
+		// check the open connections again.
 		var checked catalog.Access
+		checkedRemoved := 0
 		for view := range host.Topology(s.ctx) {
-			if now := view.ClusterAccess(); !now.Equal(checked) {
-				checked = now
+			now, removed := view.ClusterAccess(), certauth.CountRemoved(view)
+			if !now.Equal(checked) || removed != checkedRemoved {
+				checked, checkedRemoved = now, removed
 				s.disconnectRevoked()
 			}
 		}
@@ -73,7 +76,7 @@ func (s *Server) disconnectRevoked() {
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
 	for _, c := range conns {
-		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
+		if err := certauth.CheckClient(s.view(), c.leaf); err != nil {
 			// reject blocks until the connection's own goroutine has noticed the close, so it runs
 			// in the background.
 			s.goroutines.Go(func() { c.reject(err.Error()) })
@@ -84,7 +87,7 @@ func (s *Server) disconnectRevoked() {
 // rejectIfRevoked closes the connection if the client's certificate is revoked, and reports whether
 // it is.
 func (c *clientConn) rejectIfRevoked() bool {
-	err := certauth.CheckRevoked(c.server.view(), c.leaf)
+	err := certauth.CheckClient(c.server.view(), c.leaf)
 	if err != nil {
 		c.reject(err.Error())
 	}
@@ -113,7 +116,7 @@ func leafOf(state *tls.ConnectionState) *x509.Certificate {
 // handshake.
 func (s *Server) permitCertificate(r *http.Request) *wire.Error {
 	leaf := leafOf(r.TLS)
-	err := certauth.CheckRevoked(s.view(), leaf)
+	err := certauth.CheckClient(s.view(), leaf)
 	if leaf != nil && !leaf.NotAfter.IsZero() && time.Now().After(leaf.NotAfter) {
 		err = certauth.ExpiredError(leaf.NotAfter)
 	}

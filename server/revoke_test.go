@@ -27,7 +27,10 @@ type certClient struct {
 }
 
 func (f *realCluster) certClient(id wire.NodeID, validity time.Duration) certClient {
-	b := must[*pki.Bundle](f.t)(f.ca.IssueClient("harbour", validity))
+	return f.clientWith(id, must[*pki.Bundle](f.t)(f.ca.IssueClient("harbour", validity)))
+}
+
+func (f *realCluster) clientWith(id wire.NodeID, b *pki.Bundle) certClient {
 	source := pki.NewSource(must[*pki.Credentials](f.t)(b.Credentials()))
 	c := must[*client.Client](f.t)(client.Dial(f.t.Context(), client.Config{
 		Endpoints: []string{f.peers[id]},
@@ -92,4 +95,22 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	f.await(2, protocol.Unavailable, "node_cut_off")
 	admin.node = f.nodes[2].server
 	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no contact")
+}
+
+func TestARemovedNodeIsRefusedAtTheNativePortAndAtHTTP(t *testing.T) {
+	t.Parallel()
+	f, ctx := newRealCluster(t, 1), t.Context()
+	f.start(Config{}, 1)
+	f.await(1, protocol.Healthy)
+	admin := f.certClient(1, time.Hour)
+	orFatal(t, admin.AddNode(ctx, 2, "127.0.0.1:1"))
+	former := f.clientWith(1, must[*pki.Bundle](t)(f.ca.IssueNode("harbour", 2, nil, time.Hour)))
+	wantText(t, former.connected()+former.get("/version"), "connected200")
+
+	orFatal(t, admin.RemoveNode(ctx, 2))
+	until(t, former.connected)
+	wantText(t, former.get("/v1/kv/k"), "node 2, which was removed")
+	if _, err := former.Get(ctx, key(1)); !errors.Is(err, client.ErrAuth) {
+		t.Errorf("the certificate of a removed node gets %v", err)
+	}
 }

@@ -43,6 +43,9 @@ type Config struct {
 	// exemptions. Use it for plain HTTP on loopback without a Token. It stops DNS rebinding, where
 	// a web page points its own name at loopback.
 	LocalNames bool
+	// KeysNeedCredential keeps the keys of package kv from callers that have neither Token nor a
+	// client certificate, which the listener must verify. They still get status and metrics.
+	KeysNeedCredential bool
 	// LeaderWait bounds how long a request waits for its group to have a leader. It should be three
 	// election timeouts. Zero means 3 s.
 	LeaderWait time.Duration

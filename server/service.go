@@ -131,7 +131,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 // Handler returns the node's HTTP handler, which serves the status page, /v1/status, /livez,
 // /readyz and /metrics. Mount it at "/", beside your own routes. If the machines are those of
 // package kv, it also lets callers read and write their keys. So set Config.Token or
-// Config.ClientCerts unless you serve it on a loopback address.
+// Config.ClientCerts, or Config.KeysNeedCredential on a loopback address.
 func (s *Service) Handler() http.Handler { return s.Server.Handler() }
 
 // Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot

@@ -126,7 +126,7 @@ func (w *crossing) addAnyClient() {
 		c.host = oneOf(w, c.host, "service.etcd.test", c.keyspace+".etcd.test")
 		c.login = "app@" + c.keyspace
 	case c.credential.namesKeyspace():
-		c.host = oneOf(w, c.host, oneOf(w, tenantNames...)+".etcd.test")
+		c.host = oneOf(w, c.host, oneOf(w, c.keyspace, "service")+".etcd.test")
 	case by == "host":
 		c.host = c.keyspace + oneOf(w, ".etcd.test", ".test")
 	case c.credential == ofTrustedCA:

@@ -114,7 +114,7 @@ var methodRequests = map[string]struct {
 
 var (
 	inBase64 = regexp.MustCompile(`<[^>]*>`)
-	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|may not use a keyspace|a standby needs a certificate`)
+	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|different keyspaces|may not use a keyspace|a standby needs a certificate`)
 )
 
 // anotherPort serves a node's keyspaces on one more port.

@@ -2,7 +2,6 @@ package etcd_test
 
 import (
 	"crypto/tls"
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -149,26 +148,6 @@ func TestARootAndItsIntermediateTakeNoClientsFromEachOther(t *testing.T) {
 			wantError(t, c.admin.MoveClients(t.Context(), second, cas[1-older].Certificate), nil)
 			c.wantKeyspace(client, "", "", second)
 		}
-	})
-}
-
-func TestACertificateThatDialsAnotherKeyspaceIsReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		c := startNamed(t, "a", "a-events")
-		for _, host := range []string{
-			"", "a.etcd.test", "service.etcd.test", "a-events.etcd.test", "a-events.etcd.test",
-		} {
-			c.wantKeyspace(c.ClientTLS(tenantOf("a")), host, "", "a")
-		}
-		s := c.Node(1).Server
-		found := s.Findings()
-		if len(found) != 1 ||
-			!strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
-			t.Errorf("the findings are %v", found)
-		}
-		c.Kill(1) // an hour of a running node takes a while even on simulated time
-		time.Sleep(time.Hour + time.Second)
-		wantError(t, equal(len(s.Findings()), 0), nil)
 	})
 }
 

@@ -174,7 +174,7 @@ func (caller *httpCaller) login(body io.Reader) (any, error) {
 // a call of etcd's API. Otherwise a page that is left open would keep the keyspace awake, and be
 // one of its busiest clients.
 func (caller *httpCaller) diagnosis() (_ any, err error) {
-	c := &call{ctx: caller.ctx, server: caller.server, conn: caller.conn, token: caller.token}
+	c := caller.newCall()
 	err = caller.permitReadingAll(c)
 	if err != nil {
 		c.auditRefusal("Diagnosis", statusOf(err))
@@ -188,9 +188,6 @@ func (caller *httpCaller) permitReadingAll(c *call) (err error) {
 	c.keyspace, err = c.choose()
 	if err != nil {
 		return err
-	}
-	if c.keyspace.name != caller.keyspace {
-		return errTwoKeyspaces
 	}
 	// c.caller is the user whose rights apply. It is nil for the keyspace's owner.
 	if c.caller == nil {

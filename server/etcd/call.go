@@ -72,8 +72,8 @@ type call struct {
 	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
 	hostHeader string
 	// pathKeyspace is the keyspace named in the gRPC path, before the method, or "". Another
-	// cluster that follows a keyspace here selects it in this way. If it is set, it is used instead
-	// of the host name.
+	// cluster that follows a keyspace here selects it in this way, and the status page in its own
+	// URLs. If it is set, it is used instead of the host name.
 	pathKeyspace string
 	// token is what the client has sent as its token, if anything.
 	token string

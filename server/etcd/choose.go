@@ -20,10 +20,11 @@ import (
 // This file decides the keyspace and the caller's identity for every call. docs/reference/access.md
 // has the rules as tables. What the caller may do is checked later, by the keyspace itself.
 //
-// Three things can name a keyspace: the client's certificate, the host name that it has dialled,
+// These things can name a keyspace: the client's certificate, the host name that it has dialled,
 // and its login (USER@KEYSPACE) or the token from that login. selectKeyspace combines them. Another
 // cluster that follows a keyspace here may put the name into the gRPC path instead of the host name
-// (pathKeyspace). A "mismatch" is an error which says that these lead to no keyspace that the
+// (pathKeyspace). The request's Host header chooses nothing under TLS, but must agree like the rest
+// (agreement.go). A "mismatch" is an error which says that these lead to no keyspace that the
 // caller may use.
 //
 // There are these kinds of callers:
@@ -57,8 +58,10 @@ func (c *call) choose() (*keyspace, error) {
 		c.refusalCause = err
 	}
 
-	if isMismatch(err) && (isToken || c.conn.isAnonymous()) {
-		// A new login may lead this caller to a keyspace.
+	// A new login may lead a caller with a token to a keyspace, but cannot settle a disagreement.
+	// An anonymous caller gets the same answer for every mismatch.
+	mayLogInAgain := isToken && !errors.Is(err, errTwoKeyspaces)
+	if isMismatch(err) && (mayLogInAgain || c.conn.isAnonymous()) {
 		return nil, c.loginNeeded()
 	}
 	if err != nil {
@@ -144,10 +147,13 @@ type loginTarget struct {
 	// shortName is the login name without its suffix @KEYSPACE, if the suffix names this keyspace,
 	// and is empty otherwise. Either the short name or the whole name may be that of the user.
 	shortName string
-	// namesOtherKeyspace says that the suffix seems to name another keyspace than the one that the
+	// conflict is set if the suffix seems to name another keyspace than the one that the
 	// certificate or the host name selects. The suffix was then ignored, and the whole name is
-	// taken as the user's.
-	namesOtherKeyspace bool
+	// taken as the user's. conflict refuses the login unless there is such a user.
+	conflict error
+	// suffixIsKeyspace says that a keyspace has the suffix as its name, or has had it. Any other
+	// suffix may be a part of the user's name, or even of a password.
+	suffixIsKeyspace bool
 }
 
 // chooseForLogin returns the keyspace for a login with this name. During a login, c.keyspace is a
@@ -161,13 +167,8 @@ func (c *call) chooseForLogin(name string) (target loginTarget, err error) {
 	}
 
 	target.keyspace, err = c.keyspaceFor(named)
-	// The suffix conflicts with the certificate or the host. Try the whole name as a user's name,
-	// in the keyspace that those select.
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
-		target.keyspace, err = c.keyspaceFor("")
-		target.shortName = ""
-		target.namesOtherKeyspace = c.hostKeyspace == "" ||
-			certauth.IsKeyspaceName(c.server.host.View(), named)
+		target, err = c.chooseForWholeName(named, err)
 	}
 	if isMismatch(err) {
 		c.refusalCause = c.causeOfLoginMismatch(err, named)
@@ -176,6 +177,34 @@ func (c *call) chooseForLogin(name string) (target loginTarget, err error) {
 		target.keyspace, err = c.keyspace, nil
 	}
 	return target, err
+}
+
+// chooseForWholeName is chooseForLogin for a name whose suffix conflicts with the certificate or
+// the host, as the error conflict says. It takes the whole name for a user's name, in the keyspace
+// that those select.
+func (c *call) chooseForWholeName(suffix string, conflict error) (target loginTarget, err error) {
+	target.suffixIsKeyspace = certauth.IsKeyspaceName(c.server.host.View(), suffix)
+	target.keyspace, err = c.keyspaceFor("")
+	switch {
+	case target.suffixIsKeyspace && isMismatch(err):
+		err = conflict
+	case target.suffixIsKeyspace:
+		target.conflict = conflict
+	case c.hostKeyspace == "" && c.pathKeyspace == "":
+		// This error does not quote the suffix.
+		target.conflict = errTwoKeyspaces
+	}
+	return target, err
+}
+
+// refuseConflict returns the error for a login that is refused because of target.conflict. An
+// anonymous caller is not told the names.
+func (c *call) refuseConflict(target loginTarget) error {
+	c.refusalCause = target.conflict
+	if c.conn.isAnonymous() {
+		return errTwoKeyspaces
+	}
+	return target.conflict
 }
 
 // causeOfLoginMismatch returns the cause to log for a login that has failed with mismatch. suffix
@@ -199,19 +228,21 @@ func isMismatch(err error) bool {
 		errors.Is(err, errNoBoundKeyspace)
 }
 
-// keyspaceFor gathers the facts for selectKeyspace, and returns the keyspace that it selects.
-// loginKeyspace is the keyspace that a token or a login names, and may be empty.
-func (c *call) keyspaceFor(loginKeyspace string) (_ *keyspace, err error) {
+// keyspaceFor gathers the facts for selectKeyspace, and returns the keyspace that it selects if the
+// call's hosts agree. loginKeyspace is the keyspace that a token or a login names, or empty.
+func (c *call) keyspaceFor(loginKeyspace string) (*keyspace, error) {
 	conn := c.conn
-	facts := selectors{
-		rights:        conn.rights,
-		hostIsCertain: conn.serverCertKeyspace != "" || c.pathKeyspace != "",
-		login:         loginKeyspace,
-		foreign:       conn.credential.kind == foreignCertificate,
-	}
-	facts.host, err = c.hostSelector(loginKeyspace)
+	hosts, err := c.hostsThatCount(loginKeyspace)
 	if err != nil {
 		return nil, err
+	}
+	facts := selectors{
+		rights:        conn.rights,
+		host:          hosts.selected,
+		hostIsCertain: conn.serverCertKeyspace != "",
+		path:          c.pathKeyspace,
+		login:         loginKeyspace,
+		foreign:       conn.credential.kind == foreignCertificate,
 	}
 
 	view := c.server.host.View()
@@ -226,11 +257,27 @@ func (c *call) keyspaceFor(loginKeyspace string) (_ *keyspace, err error) {
 
 	chosen, err := selectKeyspace(view, facts)
 	c.hostKeyspace = chosen.host
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case facts.foreign:
-		return c.cachedKeyspace(chosen.name, chosen.id)
+	}
+	k, err := c.findChosen(view, chosen)
+	if status.Code(err) == codes.NotFound && chosen.host != "" && !facts.hostIsCertain {
+		err = c.blameHost(err)
+	}
+	if err == nil {
+		err = hosts.checkHosts(chosen.naming)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+// findChosen returns the keyspace that selectKeyspace has chosen in view.
+func (c *call) findChosen(view *catalog.View, chosen selection) (*keyspace, error) {
+	switch conn := c.conn; {
+	case conn.credential.kind == foreignCertificate:
+		return c.cachedKeyspace(chosen.keyspace, chosen.id)
 	case conn.lostIssuer(view):
 		// Another cluster has issued the certificate. A keyspace that is a copy from that cluster
 		// can accept such certificates, but this one has stopped accepting them.
@@ -238,44 +285,34 @@ func (c *call) keyspaceFor(loginKeyspace string) (_ *keyspace, err error) {
 	case conn.credential.issuer.CA != "":
 		// Another cluster has issued the certificate, and the keyspace in view accepts it. Use that
 		// keyspace's id, because a later keyspace of the same name may not accept it.
-		id, _ := view.Keyspace(chosen.name)
-		return c.cachedKeyspace(chosen.name, id)
+		id, _ := view.Keyspace(chosen.keyspace)
+		return c.cachedKeyspace(chosen.keyspace, id)
 	}
-	k, err := c.findKeyspace(chosen.name)
-	if status.Code(err) == codes.NotFound && chosen.host != "" && !facts.hostIsCertain {
-		err = c.blameHost(err)
-	}
-	return k, err
+	return c.findKeyspace(chosen.keyspace)
 }
 
-// hostSelector returns the name of the keyspace that the dialled host selects. It returns "" if the
-// host selects none, or if the caller's certificate makes the host irrelevant.
-func (c *call) hostSelector(loginKeyspace string) (string, error) {
+// noHostNames stands for hosts that play no part in a call.
+var noHostNames = &hostNames{}
+
+// hostsThatCount returns what the call's hosts name, unless they are irrelevant to the caller.
+func (c *call) hostsThatCount(loginKeyspace string) (*hostNames, error) {
 	rights := c.conn.rights
-	if rights.Keyspace != "" {
-		// A certificate that is limited to one keyspace decides alone. A path that names another
-		// keyspace is refused. A host name that suggests another only causes a notice for the
-		// operator.
-		if c.pathKeyspace != "" && c.pathKeyspace != rights.Keyspace {
-			return "", errOtherPath
-		}
-		c.recordWrongHost()
-		return "", nil
-	}
 	if rights.Scope == pki.ScopeMetrics {
 		// This call is refused anyway, so it must not cause a lookup in group 0.
-		return "", nil
+		return noHostNames, nil
+	}
+	if c.pathKeyspace != "" && rights.Keyspace == "" && loginKeyspace == "" {
+		// The path stands in for the host. A standby copies all keyspaces through one host, and no
+		// keyspace may stop that by having the host's name.
+		return noHostNames, nil
 	}
 
-	name, err := c.namedByHost()
-	if err != nil {
-		return "", err
-	}
-	if c.conn.credential.kind == foreignCertificate && name != "" && loginKeyspace == "" {
+	hosts, err := c.namedByHosts()
+	if err == nil && c.conn.credential.kind == foreignCertificate && hosts.selected != "" && loginKeyspace == "" {
 		// Make sure that the local catalog is not too old to know the host name's keyspace.
-		return name, c.confirmHost(name)
+		err = c.confirmHost(hosts.selected)
 	}
-	return name, nil
+	return hosts, err
 }
 
 // admittedTo reports whether the caller may use k without a password while k's Auth is off. k must

@@ -60,7 +60,8 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 			{all, "A.etcd.test:1", "a"},
 			{all, "a.test", "a"},
 			{tenantOf("a"), c.Node(1).Addr, "a"},
-			{tenantOf("a"), "default.etcd.test", "a"},
+			{tenantOf("a"), "balancer.test", "a"},
+			{tenantOf("a"), "no-keyspace.etcd.test", "a"},
 		} {
 			for range 2 { // the second time as a client that has synced its endpoints
 				conn := dialAs(c, c.ClientTLS(x.rights), x.host)

@@ -100,7 +100,7 @@ func (c *conn) certificateUses(scope limitScope) []diagnose.Use {
 // recordClosed remembers the certificate of a connection that has closed. It skips a revoked
 // certificate, which nobody needs to renew.
 func (l *listener) recordClosed(c *conn, scope limitScope) {
-	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
+	if c.certificate != nil && certauth.CheckClient(l.view(), c.leaf) == nil {
 		for _, use := range c.certificateUses(scope) {
 			l.certificates.Closed(use)
 		}

@@ -119,8 +119,8 @@ func (s *Server) servingMembers() (members []*member, self *member) {
 // needsHostName reports whether the client would reach another keyspace if it dialled a node's bare
 // address in place of the host name that it has used.
 func (c *call) needsHostName() bool {
-	if c.hostKeyspace == "" || c.pathKeyspace != "" {
-		// The host name has selected no keyspace, or the gRPC path selects it.
+	if c.hostKeyspace == "" {
+		// The host name has selected no keyspace.
 		return false
 	}
 	if c.hostKeyspace == DefaultKeyspace {

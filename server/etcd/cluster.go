@@ -40,14 +40,14 @@ func (c *call) membersBeforeLogin(request *pb.MemberListRequest) (encoded, error
 	if request.Linearizable || !c.conn.isAnonymous() {
 		return nil, c.loginNeeded()
 	}
-	var err error
 	// Set hostKeyspace to the keyspace that the host name suggests, whether or not it exists, so
 	// that the URLs do not reveal whether it does. For a caller with a token, the earlier selection
 	// of the keyspace (choose) has set the field only if that keyspace exists.
-	c.hostKeyspace, err = c.namedByHost()
+	hosts, err := c.namedByHosts()
 	if err != nil {
 		return nil, err
 	}
+	c.hostKeyspace = hosts.selected
 	response := &pb.MemberListResponse{
 		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},
 		Members: c.members(),

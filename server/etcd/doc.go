@@ -119,6 +119,7 @@
 //	choose.go         which keyspace a call is for, and as whom
 //	selection.go      the rules that select a keyspace, as a pure function
 //	hostname.go       the keyspace that a host name selects
+//	agreement.go      refusing a request that names two keyspaces
 //	instructions.go   the lines to paste with which a client reaches a keyspace
 //	refusallog.go     logging why a client is refused, within limits
 //	notices.go        reporting clients whose access is set up wrongly

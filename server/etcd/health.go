@@ -68,7 +68,7 @@ func (c *call) hasUnwritableKeyspace() bool {
 // Other callers only fall to the default keyspace. A probe of the node is among them, and must not
 // have the node restarted, or taken from all tenants, because that one keyspace has no leader.
 func (c *call) namesKeyspace() bool {
-	return c.hostKeyspace != "" || c.token != "" ||
+	return c.hostKeyspace != "" || c.pathKeyspace != "" || c.token != "" ||
 		c.conn.rights.Keyspace != "" || c.conn.credential.kind == foreignCertificate
 }
 

@@ -1,7 +1,7 @@
 package etcd
 
 import (
-	"cmp"
+	"context"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -13,14 +13,24 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
 )
 
-// hostChoice caches the result of namedByHost for one connection. keyspace is the keyspace that was
-// selected for a call with this host header, or "" if there was none.
-type hostChoice struct{ hostHeader, keyspace string }
+// hostNames has the keyspaces that the hosts of a call name. There are two hosts: the one that the
+// client has dialled, and the one in the request's Host header. They differ if a client or a proxy
+// uses one TLS connection for several hosts. A hostNames is immutable.
+type hostNames struct {
+	// hostHeader and catalogVersion are what the other fields were derived from.
+	hostHeader     string
+	catalogVersion uint64
+	// selected is the keyspace that the dialled host selects, or "". It need not exist.
+	selected string
+	// existing has the keyspaces that the two hosts name, as far as they exist.
+	existing [2]naming
+}
 
-// namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace
-// need not exist.
+// namedByHosts returns the keyspaces that the call's hosts name. The connection keeps the result
+// until the header or the catalog changes.
 //
 // As a rule, the host's first label is the keyspace: shop.etcd.example.com selects shop. But
 // clients also reach the cluster under names that mean no keyspace, such as that of a load
@@ -34,27 +44,90 @@ type hostChoice struct{ hostHeader, keyspace string }
 //     keyspace (catchUpOnHost). It then remembers the label as an alias, which is just another name
 //     for the cluster.
 //
-// Two things take precedence over the host: a keyspace named in the gRPC path (pathKeyspace), and a
-// keyspace whose own server certificate the client was shown (serverCertKeyspace).
-func (c *call) namedByHost() (string, error) {
-	if name := cmp.Or(c.pathKeyspace, c.conn.serverCertKeyspace); name != "" {
-		return name, nil
-	}
-	if last := c.conn.lastHost.Load(); last != nil && last.hostHeader == c.hostHeader {
-		return last.keyspace, nil
+// If the client was shown a keyspace's own server certificate, the host selects that keyspace.
+func (c *call) namedByHosts() (*hostNames, error) {
+	s, last := c.server, c.conn.lastHosts.Load()
+	sameHeader := last != nil && last.hostHeader == c.hostHeader
+	if sameHeader && last.catalogVersion == s.host.View().Topology.Version {
+		return last, nil
 	}
 
-	name, ifItExists := c.server.keyspaceOfHost(c.dialled())
-	if ifItExists {
-		if err := c.catchUpOnHost(name); err != nil {
-			return "", err
-		}
-		if !certauth.IsKeyspaceName(c.server.host.View(), name) {
-			name = ""
+	dialled, ifItExists := c.conn.serverCertKeyspace, false
+	if dialled == "" {
+		dialled, ifItExists = s.keyspaceOfHost(c.dialled())
+	}
+	inHeader := c.namedByHeader()
+	// Group 0 is not asked again after a change of the catalog. So an open connection goes on while
+	// group 0 has no leader.
+	if !sameHeader {
+		if err := c.catchUpOnHosts(dialled, inHeader, ifItExists); err != nil {
+			return nil, err
 		}
 	}
-	c.conn.lastHost.Store(&hostChoice{c.hostHeader, name})
-	return name, nil
+
+	view := s.host.View()
+	names := &hostNames{hostHeader: c.hostHeader, catalogVersion: view.Topology.Version}
+	if !ifItExists || certauth.IsKeyspaceName(view, dialled) {
+		names.selected = dialled
+	}
+	for i, host := range [...]naming{{byDialledHost, dialled}, {byHostHeader, inHeader}} {
+		if _, exists := view.Keyspace(host.keyspace); exists {
+			names.existing[i] = host
+		}
+	}
+	// A call that may not ask group 0 must not keep the next call from doing so.
+	if !c.skipsLookups {
+		c.conn.lastHosts.Store(names)
+	}
+	return names, nil
+}
+
+// namedByHeader returns the keyspace that a client would select by dialling the host in the call's
+// Host header. It returns "" if the client has dialled that very host. It also does for the host
+// of any node, because some clients send their first endpoint in the header to all nodes.
+func (c *call) namedByHeader() string {
+	host := hostOf(firstAddress(c.hostHeader))
+	if host == c.dialled() {
+		return ""
+	}
+	s := c.server
+	if shown := s.serverCertificates().shownAt(host); shown.keyspace != "" {
+		return shown.keyspace
+	}
+	advertises := func(n catalog.Node) bool { return hostOf(s.advertised(n.ID).Host) == host }
+	if slices.ContainsFunc(s.host.View().Topology.Nodes, advertises) {
+		return ""
+	}
+	name, _ := s.keyspaceOfHost(host)
+	return name
+}
+
+// catchUpOnHosts makes sure that the local catalog is not too old to know the keyspaces that the
+// two hosts name. ifItExists is the result of keyspaceOfHost for the dialled one.
+func (c *call) catchUpOnHosts(dialled, inHeader string, ifItExists bool) error {
+	c.tryToConfirmHost(inHeader)
+	if c.conn.rights.Keyspace != "" {
+		c.tryToConfirmHost(dialled)
+	} else if ifItExists {
+		return c.catchUpOnHost(dialled)
+	}
+	return nil
+}
+
+// tryToConfirmHost is confirmHost for a host that does not choose the call's keyspace, and can only
+// contradict it. The call goes on without an answer, so that it does not depend on group 0.
+func (c *call) tryToConfirmHost(name string) {
+	if name == "" || c.skipsLookups {
+		return
+	}
+	if meta, _ := c.server.host.Replica(wire.MetadataGroup); meta.Leader == wire.NoNode {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
+	defer cancel()
+	brief := c.withContext(ctx)
+	brief.window = c.window
+	_ = brief.confirmHost(name)
 }
 
 // confirmHost brings the local catalog up to date if it has no keyspace with the dialled name. It

@@ -42,8 +42,8 @@ type httpCaller struct {
 	keyspace, token string
 }
 
-// admitHTTPCaller admits the sender of r as if it had dialled the etcd port under a keyspace's host
-// name. Its calls then take the same path as all others, with the same checks and limits.
+// admitHTTPCaller admits the sender of r as if it had dialled the etcd port with a keyspace in the
+// path. Its calls then take the same path as all others, with the same checks and limits.
 //
 // The sender is identified by the certificate that it has presented to the HTTP port, and by the
 // token of an etcd login. The bearer token that protects the HTTP port gives no access to keys.
@@ -53,9 +53,6 @@ func (s *Server) admitHTTPCaller(ctx context.Context, r *http.Request, keyspace 
 	raw := remoteConn{peer: net.TCPAddrFromAddrPort(peer)}
 	l := s.listener
 	c := &conn{Conn: raw, raw: raw, listener: l, usage: connUsage(&s.cfg), sentAway: make(chan struct{})}
-	// A call normally selects its keyspace by its host header, and lastHost caches the last such
-	// choice. These calls have no host header, so a preset lastHost selects the keyspace.
-	c.lastHost.Store(&hostChoice{keyspace: keyspace})
 	c.ctx, c.disconnect = context.WithCancel(ctx)
 	local := peer.Addr().IsLoopback() && isDirect(r)
 	if err := l.admitHTTPConn(c, r, local); err != nil {
@@ -147,23 +144,19 @@ func (caller *httpCaller) invoke(name string, request, response proto.Message) e
 		return err
 	}
 
-	m := caller.server.methods[name]
-	c := &call{
-		ctx:       caller.ctx,
-		server:    caller.server,
-		conn:      caller.conn,
-		token:     caller.token,
-		transport: &memoryTransport{request: message, response: response},
+	c := caller.newCall()
+	c.transport = &memoryTransport{request: message, response: response}
+	return c.serve(caller.server.methods[name])
+}
+
+func (caller *httpCaller) newCall() *call {
+	return &call{
+		ctx:          caller.ctx,
+		server:       caller.server,
+		conn:         caller.conn,
+		pathKeyspace: caller.keyspace,
+		token:        caller.token,
 	}
-	err = c.serve(m)
-	id, _ := caller.server.host.View().Keyspace(caller.keyspace)
-	// A certificate or a token may have selected another keyspace than the page has asked for. The
-	// check does not apply to a method that needs no keyspace or finds its own (nodeLevel).
-	if err == nil && !m.nodeLevel && c.keyspace.id != id {
-		proto.Reset(response)
-		return errTwoKeyspaces
-	}
-	return err
 }
 
 // memoryTransport is the transport of a call that has one request and one response, both in memory.

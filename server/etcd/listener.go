@@ -310,7 +310,7 @@ type conn struct {
 	// concurrent calls may overwrite them.
 
 	lastKeyspace atomic.Pointer[keyspace]
-	lastHost     atomic.Pointer[hostChoice]
+	lastHosts    atomic.Pointer[hostNames]
 	lastToken    atomic.Pointer[presentedToken]
 
 	// The following fields are shared by all calls of the connection, mostly as counters.

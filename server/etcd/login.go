@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/status/diagnose"
 	"flotilla/internal/testutil/probe"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/pki"
 )
 
 const (
@@ -66,8 +67,8 @@ var errCostlyHash = status.Errorf(
 // calls. The steps are:
 //
 //  1. chooseForLogin finds the keyspace. In its result, shortName is the name without its suffix,
-//     if the suffix names that keyspace. namesOtherKeyspace says that the suffix names another
-//     keyspace than the client's certificate or host name does.
+//     if the suffix names that keyspace. conflict says that the suffix names another keyspace
+//     than the client's certificate or host name does.
 //  2. findUser reads the user's password hash from the keyspace, together with the state of its
 //     Auth, which is etcd's system of users and roles.
 //  3. If the keyspace has Auth on, the password is checked, and the token is signed. With Auth off,
@@ -118,12 +119,12 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	c.recordLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
-		if err := target.checkWithAuthOff(state); err != nil {
+		if err := c.checkWithAuthOff(target, state); err != nil {
 			return nil, err
 		}
 	} else {
 		if err := c.checkPassword(k, request.Name, state.Credentials, request.Password); err != nil {
-			return nil, err
+			return nil, c.blameConflict(target, err)
 		}
 		counted.login = user // only after the check, since people may type a password as the name
 		// Tell the operator if the login seems to come through a proxy that lends its own
@@ -143,9 +144,9 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 
 // checkWithAuthOff decides on a login to a keyspace that needs no password. It returns nil if the
 // login only serves to choose the keyspace.
-func (target loginTarget) checkWithAuthOff(state authState) error {
-	if target.namesOtherKeyspace {
-		return errTwoKeyspaces
+func (c *call) checkWithAuthOff(target loginTarget, state authState) error {
+	if target.conflict != nil {
+		return c.refuseConflict(target)
 	}
 	if state.HasUsers && target.shortName == "" {
 		// The keyspace has users, and the name has no suffix @KEYSPACE. So this is a real login.
@@ -154,6 +155,20 @@ func (target loginTarget) checkWithAuthOff(state authState) error {
 		return rpctypes.ErrGRPCAuthNotEnabled
 	}
 	return nil
+}
+
+// blameConflict returns the error for a login whose password has been refused with err. If the
+// login names another keyspace, that is the likely cause. But an anonymous caller must not learn
+// that the keyspace exists, and the callers behind a proxy may be anonymous.
+func (c *call) blameConflict(target loginTarget, err error) error {
+	if target.conflict == nil || !target.suffixIsKeyspace || !errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
+		return err
+	}
+	c.refusalCause = target.conflict
+	if c.conn.isAnonymous() || c.conn.rights.Scope == pki.ScopeProxy {
+		return err
+	}
+	return target.conflict
 }
 
 // issue returns a signed token for a user. authRevision is the keyspace's Auth revision when the
@@ -193,10 +208,10 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 
-	// A foreign certificate is one from a CA that keyspaces trust, and not from the cluster's. If
-	// its holder names a keyspace that the certificate does not lead to, it must not get the
-	// metrics of the certificate's keyspace instead.
-	wrongKeyspace := target.namesOtherKeyspace && c.conn.credential.kind == foreignCertificate
+	// A caller that names another keyspace than its certificate or host must not get the metrics of
+	// theirs instead. With a certificate of the cluster, a suffix that is no keyspace is ignored.
+	wrongKeyspace := target.conflict != nil &&
+		(target.suffixIsKeyspace || c.conn.credential.kind == foreignCertificate)
 	// A caller that its certificate or a loopback port lets in needs no password.
 	if !c.conn.isAnonymous() && !wrongKeyspace {
 		return k, c.server.accessDenied(k)
@@ -215,13 +230,13 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 	if c.needsNoPassword(k, state) {
-		if target.namesOtherKeyspace {
-			return nil, errTwoKeyspaces
+		if target.conflict != nil {
+			return nil, c.refuseConflict(target)
 		}
 		return k, c.enterKeyspace(k)
 	}
 
-	err = c.checkPassword(k, name, state.Credentials, password)
+	err = c.blameConflict(target, c.checkPassword(k, name, state.Credentials, password))
 	if err != nil {
 		c.auditLogin(scrapeAction, k, user, state, err)
 		return nil, err

@@ -85,7 +85,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 			}
 		}
 
-		wantError(t, tryPut(as, c.Dial(2, "default"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantCode(t, tryPut(as, c.Dial(2, "default"), "k", "v"), codes.PermissionDenied, "different keyspaces")
 
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)

@@ -24,7 +24,7 @@ const healthKey = "health"
 // (choose) has failed with err. All of these must hold:
 //
 //   - The caller's certificate gives rights to the whole cluster.
-//   - The caller has not selected a keyspace by the host that it dialled, and has no login token.
+//   - The caller has not selected a keyspace by its host or path, and has no login token.
 //   - The caller is not another cluster that follows the keyspace "default" (isLink). Such a
 //     cluster must not mistake the node's answers for those of that keyspace.
 //   - err says that the keyspace "default" does not exist. choose says so only after a linearizable
@@ -34,6 +34,7 @@ const healthKey = "health"
 func (c *call) asksAboutNode(err error) bool {
 	return c.conn.rights.Scope == pki.ScopeCluster &&
 		c.hostKeyspace == "" &&
+		c.pathKeyspace == "" &&
 		c.token == "" &&
 		!c.isLink() &&
 		errors.Is(err, noSuchKeyspace(DefaultKeyspace)) &&

@@ -15,10 +15,8 @@ import (
 
 // Some calls show that a client's access is set up wrongly, and the client cannot be told. This
 // file tells the operator instead, in the log and as a finding. A notice is this node's record of
-// such a finding. There are four kinds:
+// such a finding. There are three kinds:
 //
-//   - KeyspaceMismatch: a client dials one keyspace with the certificate of another. To dial a
-//     keyspace is to connect under a host name that selects it, such as shop.etcd.example.com.
 //   - PasswordsLockedOut: clients with only a password cannot get into a keyspace.
 //   - UnsafeForProxy: a proxy seems to use a certificate that gives its callers rights without
 //     a login.
@@ -39,8 +37,8 @@ const (
 type notice struct {
 	kind     *findings.Kind
 	keyspace string
-	// detail is the dialled keyspace for findings.KeyspaceMismatch, the certificate's serial for
-	// findings.UnsafeForProxy, and the dialled host for findings.EtcdMemberList.
+	// detail is the certificate's serial for findings.UnsafeForProxy, and the dialled host for
+	// findings.EtcdMemberList.
 	detail string
 }
 
@@ -55,33 +53,6 @@ type recentNotice struct {
 type notices struct {
 	mu   sync.Mutex
 	list []recentNotice
-}
-
-// recordWrongHost records a notice if the client has dialled one keyspace, and its certificate
-// names another. The certificate decides which keyspace is used, so the client's data ends up where
-// nobody looks for it.
-func (c *call) recordWrongHost() {
-	// The client has sent no host name in a TLS handshake.
-	if c.conn.serverName == "" {
-		return
-	}
-	// Work out which keyspace the client has dialled, once for each connection. If the client was
-	// shown a keyspace's own server certificate (serverCertKeyspace), it is that keyspace.
-	host := c.conn.lastHost.Load()
-	if host == nil {
-		name, _ := c.server.keyspaceOfHost(c.dialled())
-		if c.conn.serverCertKeyspace != "" {
-			name = c.conn.serverCertKeyspace
-		}
-		host = &hostChoice{c.hostHeader, name}
-		c.conn.lastHost.Store(host)
-	}
-
-	if certified := c.conn.rights.Keyspace; host.keyspace != certified {
-		if _, exists := c.server.host.View().Keyspace(host.keyspace); exists {
-			c.server.recordNotice(notice{findings.KeyspaceMismatch, certified, host.keyspace})
-		}
-	}
 }
 
 // recordLockout is called for each login to k. It records a notice if a client with only a password
@@ -190,12 +161,6 @@ func (n notice) finding(node flotilla.NodeID) protocol.Finding {
 	var text phrase.Phrase
 	var next phrase.Step
 	switch n.kind {
-	case findings.KeyspaceMismatch:
-		text = phrase.Of("a client of node %d dials keyspace %s with a certificate for keyspace %s, so it reads and writes %[3]s",
-			node, n.detail, n.keyspace)
-		advice := fmt.Sprintf("have it dial the host name of %s, or copy its keys and give it a certificate of `flotilla cert client --keyspace %s`",
-			n.keyspace, n.detail)
-		next = phrase.Next("dial_or_copy", advice, n.keyspace, n.detail)
 	case findings.PasswordsLockedOut:
 		text = phrase.Of("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open",
 			node, n.keyspace)

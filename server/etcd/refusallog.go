@@ -147,7 +147,7 @@ func (c *call) explainRefusal(err error) (reason, next string) {
 	reason = strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")
 	if name != "" {
 		reason = "keyspace " + name + ": " + reason
-	} else if c.hostKeyspace != "" {
+	} else if _, hasNames := errors.AsType[detailedError](err); !hasNames && c.hostKeyspace != "" {
 		reason = fmt.Sprintf("%s the keyspace %.64s: %s", opening, c.hostKeyspace, reason)
 	}
 	return reason, ""

@@ -23,14 +23,14 @@ var (
 		"flotilla: the keyspace that the CA of your certificate is bound to is gone or "+
 			"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`",
 	)
-	errOtherPath    = status.Error(codes.PermissionDenied, "flotilla: the URL and the certificate name different keyspaces")
-	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
+	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the request names different keyspaces")
 )
 
 // selectors are the facts about a call that decide its keyspace. etcd's API has no field for a
 // keyspace, so a client can name one in these ways:
 //   - Its certificate from this cluster's CA is limited to one keyspace (rights).
-//   - It dials a host name, or a URL with a path, that names the keyspace (host).
+//   - It dials a host name that names the keyspace (host).
+//   - Its URL has a path that names the keyspace (path). Only flotilla's own clients send one.
 //   - It logs in as USER@KEYSPACE, or sends the token of such a login (login).
 //
 // Each of these names may be empty, and a client that names none reaches DefaultKeyspace.
@@ -44,9 +44,11 @@ type selectors struct {
 	rights pki.Rights
 	// host is the keyspace that the dialled host names, as shop.example.com names shop.
 	// hostIsCertain is true if this name is certainly meant as a keyspace: the server has shown the
-	// client that keyspace's own certificate, or the client has named the keyspace in the path.
+	// client that keyspace's own certificate.
 	host          string
 	hostIsCertain bool
+	// path is the keyspace in the path of the URL. It is used in place of host.
+	path string
 	// login is the keyspace that a token or a login names.
 	login string
 	// foreign is true if the client's certificate is from another CA than the cluster's. Only then
@@ -63,7 +65,8 @@ type selectors struct {
 
 // selection is the result of selectKeyspace.
 type selection struct {
-	name string
+	// naming is the keyspace, and the part of the request that has chosen it.
+	naming
 	// id is set only for a foreign certificate. For any other caller, selectKeyspace does not look
 	// the name up, because the keyspace may be missing, or newer than this node's view of the
 	// catalog.
@@ -73,14 +76,15 @@ type selection struct {
 	host string
 }
 
-// selectKeyspace returns the keyspace of a call. The certificate's name takes precedence, then the
-// host's, and then the login's. It is an error if the login names another keyspace than the one
-// that is chosen. selectKeyspace has no side effects.
+// selectKeyspace returns the keyspace of a call. It is an error if the certificate, the login and
+// the path or host do not agree. A host that does not count here is checked later, against the
+// keyspaces that exist (checkHosts). selectKeyspace has no side effects.
 //
 // These are examples with certificates from the cluster's CA, where shop and blog are keyspaces:
 //
 //	certificate   host    login   result
-//	for shop      blog    -       shop
+//	for shop      node1   -       shop
+//	for shop      -       blog    errTwoKeyspaces
 //	for all       shop    -       shop
 //	for all       node1   blog    blog, because node1 is taken for the server's name
 //	for all       shop    blog    errTwoKeyspaces
@@ -95,23 +99,35 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 		chosen.host = s.host
 	}
 
-	name := cmp.Or(s.rights.Keyspace, chosen.host, s.login)
-	if s.login != "" && s.login != name {
-		return chosen, errTwoKeyspaces
+	var named naming
+	for _, n := range [...]naming{
+		{byCertificate, s.rights.Keyspace},
+		{byLogin, s.login},
+		{byPath, s.path},
+		{byDialledHost, chosen.host},
+	} {
+		if n.contradicts(named) {
+			return chosen, disagreement(named, n)
+		}
+		if named.keyspace == "" && n.keyspace != "" {
+			named = n
+		}
 	}
 	if !s.foreign {
-		chosen.name = cmp.Or(name, DefaultKeyspace)
+		chosen.naming = cmp.Or(named, naming{byDefault, DefaultKeyspace})
 		return chosen, nil
 	}
 
 	// A client that names no keyspace reaches the one that its CA is bound to, and never another in
 	// its place.
-	name = cmp.Or(name, s.boundKeyspace)
-	switch id, found := view.Keyspace(name); {
+	named = cmp.Or(named, naming{byAuthority, s.boundKeyspace})
+	switch id, found := view.Keyspace(named.keyspace); {
 	case found && slices.Contains(s.trustedBy, id):
-		chosen.name, chosen.id = name, id
+		chosen.naming, chosen.id = named, id
 		return chosen, nil
-	case name != "" || len(s.trustedBy) == 0:
+	case named.contradicts(naming{byAuthority, s.boundKeyspace}):
+		return chosen, notTrusted(named, s.boundKeyspace)
+	case named.keyspace != "" || len(s.trustedBy) == 0:
 		// The keyspace of that name is missing or does not trust the CA, or no keyspace trusts it.
 		return chosen, errNotTrusted
 	case len(s.trustedBy) > 1 && !s.isBound:
@@ -127,14 +143,14 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 
 // hostCounts reports whether the dialled host takes part in the choice. The difficulty is that a
 // host name may be just the server's own name, and not that of a keyspace.
-//   - With a certificate for one keyspace, the host never counts.
+//   - With a certificate for one keyspace, or with a path, the host never chooses.
 //   - A login chooses a keyspace, and so does a CA that only one keyspace trusts (otherChooses).
 //     The host then counts only if hostIsCertain is set, or if a present or past keyspace has that
 //     name. Any other name is taken for the server's own.
 //   - Otherwise the host counts, so that a mistyped name fails instead of reaching another
 //     keyspace.
 func (s selectors) hostCounts(view *catalog.View) bool {
-	if s.host == "" || s.rights.Keyspace != "" {
+	if s.host == "" || s.rights.Keyspace != "" || s.path != "" {
 		return false
 	}
 	otherChooses := s.login != "" || len(s.trustedBy) == 1

@@ -13,7 +13,8 @@ import (
 // This file takes access away from clients that are already connected (ADR 0025). There are three
 // reasons:
 //
-//   - The client's certificate is revoked. That closes its connection.
+//   - The client's certificate is revoked, or is that of a removed node. That closes its
+//     connection.
 //   - The operator has suspended the keyspace.
 //   - The node has been out of contact with the cluster for so long that it may have missed a
 //     revocation or a suspension (checkContact).
@@ -161,7 +162,7 @@ func (s *Server) endDenied() {
 
 // checkRevoked returns an error if the client's certificate is revoked in view.
 func (c *conn) checkRevoked(view *catalog.View) error {
-	err := certauth.CheckRevoked(view, c.leaf)
+	err := certauth.CheckClient(view, c.leaf)
 	if err == nil && c.rights.Keyspace != "" {
 		return certauth.CheckFormerTenant(view, c.leaf, c.rights.Keyspace, c.credential.issuer)
 	}

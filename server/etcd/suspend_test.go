@@ -91,6 +91,29 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 	})
 }
 
+func TestARemovedNodeLosesItsConnections(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true})
+		dialAsNode := func(id flotilla.NodeID) (pb.Lease_LeaseKeepAliveClient, error) {
+			conf := c.AnonymousTLS()
+			issued := mustValue(mustValue(c.CA.IssueNode("test", id, nil, pki.NodeValidity)).Credentials())
+			conf.Certificates = []tls.Certificate{issued.Certificate}
+			return idleStream(ctx, c.Dial(1, "default", etcdtest.WithTLS(conf)))
+		}
+		member, removed := mustValue(dialAsNode(2)), mustValue(dialAsNode(3))
+
+		eventuallyEquals(t, nil, func() error { return c.Node(1).Host.Admin().RemoveNode(ctx, 3, flotilla.Force) })
+		synctest.Wait()
+		if sendKeepAlive(removed) == nil {
+			t.Error("the stream of the removed node goes on")
+		}
+		wantCode(t, errOf(dialAsNode(3)), codes.Unauthenticated, "node 3, which was removed")
+		wantError(t, sendKeepAlive(member), nil)
+		c.Kill(3)
+	})
+}
+
 // The first attempt has been interrupted after the deletion.
 func TestRepeatedDeletionRevokes(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {

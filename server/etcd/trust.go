@@ -402,14 +402,16 @@ func (c *conn) disconnectIfAccessLost() {
 	c.disconnectIfNoLongerOpen()
 }
 
-// followAccess runs until the server closes. Whenever the Access of any group has changed, it
-// checks all streams (endDenied) and connections (disconnectIfAccessLost) again.
+// followAccess runs until the server closes. Whenever the Access of any group has changed, or a
+// node is removed, it checks all streams (endDenied) and connections (disconnectIfAccessLost).
 func (s *Server) followAccess() {
 	var checked *trustIndex
+	checkedRemoved := 0
 	for view := range s.host.Topology(s.ctx) {
 		// The index is replaced whenever any Access changes, not only when the CAs do.
-		if index := s.listener.trust.stateAt(view).index; index != checked {
-			checked = index
+		index, removed := s.listener.trust.stateAt(view).index, certauth.CountRemoved(view)
+		if index != checked || removed != checkedRemoved {
+			checked, checkedRemoved = index, removed
 			s.endDenied()
 			for _, c := range s.listener.connections() {
 				c.disconnectIfAccessLost()

@@ -120,7 +120,7 @@ func TestStoppedNodeIsStartedBeforeARestore(t *testing.T) {
 func TestManyFindingsOfOneKindHideNoOther(t *testing.T) {
 	w, act := healthy(1), phrase.Next("act", "act")
 	for i := range 2 * protocol.MaxFindings {
-		w[1].Findings = append(w[1].Findings, emit.Finding(findings.KeyspaceMismatch, phrase.Of("tenant %d", i), act))
+		w[1].Findings = append(w[1].Findings, emit.Finding(findings.PasswordsLockedOut, phrase.Of("tenant %d", i), act))
 	}
 	w[2].Findings = []protocol.Finding{emit.Finding(findings.ReplacedKept, phrase.Words("kept"), act)}
 	found := w.mergeAt(1).Findings

@@ -101,7 +101,6 @@ var (
 	KeyspaceFilling    = warning("keyspace_filling", "FlotillaKeyspaceFilling")
 	LimitNear          = warning("limit_near", "FlotillaLimitNear")
 	CompactionDiffers  = warning("compaction_differs")
-	KeyspaceMismatch   = warning("keyspace_mismatch")
 	PasswordsLockedOut = warning("passwords_locked_out")
 	UnsafeForProxy     = warning("unsafe_for_proxy")
 	// ReplacedKept means that a replaced keyspace is kept, and may have acknowledged writes that

@@ -56,13 +56,41 @@ func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
 	return checkRevoked(view.FindRevocation, c)
 }
 
-// IsShutOut reports whether nobody needs to renew c, because it is revoked, or because the keyspace
-// that it was used for is deleted. keyspace is empty if there was none.
+// CheckClient is CheckRevoked for the ports of clients. A node's certificate has all rights there,
+// so CheckClient also refuses that of a node which has been removed from the cluster.
+func CheckClient(view *catalog.View, c *x509.Certificate) error {
+	if err := CheckRevoked(view, c); err != nil || c == nil {
+		return err
+	}
+	name, _, err := pki.RightsOf(c)
+	if err != nil || name.Role != pki.RoleNode || name.Cluster != view.Identity.ClusterName {
+		return nil
+	}
+	if n, _ := view.Topology.Find(name.Node); n.State == catalog.NodeRemoved {
+		return fmt.Errorf("the certificate is that of node %d, which was removed: use one of `flotilla cert client`",
+			name.Node)
+	}
+	return nil
+}
+
+// CountRemoved returns the number of removed nodes. A removal is final, so open connections need
+// another CheckClient whenever this number has changed.
+func CountRemoved(view *catalog.View) (count int) {
+	for _, n := range view.Topology.Nodes {
+		if n.State == catalog.NodeRemoved {
+			count++
+		}
+	}
+	return count
+}
+
+// IsShutOut reports whether nobody needs to renew c, because CheckClient refuses it, or because the
+// keyspace that it was used for is deleted. keyspace is empty if there was none.
 func IsShutOut(view *catalog.View, keyspace string, c *x509.Certificate) bool {
 	if _, exists := view.Keyspace(keyspace); keyspace != "" && !exists {
 		return true
 	}
-	return CheckRevoked(view, c) != nil
+	return CheckClient(view, c) != nil
 }
 
 // CheckFormerTenant returns an error if c, a certificate for one keyspace, was issued for an

@@ -4,7 +4,7 @@ package app
 // TestExamples checks them against its flags.
 var examples = map[string][]string{
 	"serve": {
-		"flotilla serve --node-id 1 --bootstrap --tls-dir tls-1 --etcd-listen 127.0.0.1:2379",
+		"flotilla serve --node-id 1 --bootstrap --tls-dir tls-1 --etcd-listen 127.0.0.1:2379 --etcd-tls",
 		"flotilla serve --node-id 2 --listen 10.0.0.2:7400 --tls-dir tls-2 --initial-cluster 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400",
 		"flotilla serve --config /etc/flotilla/flotilla.yaml",
 	},

@@ -89,6 +89,7 @@ var nodeFlags = []cmdline.Group{
 	},
 	{Title: "Metrics and dashboard", Detail: cmdline.Named, Names: "http http-tls http-token-file"},
 	{Title: "Logs", Detail: cmdline.Named, Names: "log-level log-format audit-log"},
+	{Title: "Access without a credential", Detail: cmdline.OnRequest, Names: "unsafe-trust-local"},
 	{
 		Title: "Memory and timing", Detail: cmdline.OnRequest,
 		Names: "memory heartbeat election-timeout drain-timeout cut-off-after tls-wait etcd-watch-progress-interval",

@@ -103,7 +103,7 @@ var etcdServerFlags = equivalents{
 
 	{"cert-file", "etcd-cert", ""},
 	{"key-file", "etcd-key", ""},
-	{"client-cert-auth auto-tls", "etcd-tls", "; TLS and client certificates are the default, except on a loopback address"},
+	{"client-cert-auth auto-tls", "etcd-tls", "; TLS and client certificates are the default, and only a loopback address needs this flag"},
 	{"trusted-ca-file", "", "each keyspace trusts its own CAs: flotilla keyspace trust NAME FILE"},
 	{"client-transport-security", "etcd-cert", " and etcd-key; for the clients' CA: flotilla keyspace trust NAME FILE"},
 	{"client-crl-file peer-crl-file", "", "revoke certificates with: flotilla cert revoke"},

@@ -195,8 +195,8 @@ func (n *Nodes) LoadCertificates(dir, caFile, keyspace string) (err error) {
 	}
 	n.Credentials = n.source.Current()
 
-	// Refuse here if --keyspace differs from the keyspace of the certificate. The node would not
-	// refuse: it serves the certificate's keyspace whatever name is dialled.
+	// Refuse here if --keyspace differs from the keyspace of the certificate. The node would refuse
+	// only if that keyspace exists. It takes any other name for that of a load balancer.
 	if own := n.Credentials.Rights.Keyspace; own != "" {
 		if keyspace != "" && keyspace != own {
 			err := fmt.Errorf("the certificate in %s is for keyspace %s, not for %s", dir, own, keyspace)

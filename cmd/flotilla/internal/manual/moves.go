@@ -38,6 +38,7 @@ var moves = moveTable{
 
 	"reference/limits.md#known-gaps":           "reference/known-gaps.md",
 	"reference/recovery.md#a-majority-is-gone": "disasters.md",
+	"troubleshooting.md#keyspace_mismatch":     "reference/changelog.md#before-you-leave-09",
 	"upgrading.md#versions":                    "reference/changelog.md#versions",
 
 	"migrate-from-etcd.md#etcds-flags":              "reference/keyspaces.md#etcds-flags",

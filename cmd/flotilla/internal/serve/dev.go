@@ -306,6 +306,7 @@ func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 			TLS:            pki.NewSource(credentials),
 		},
 		http: httpOptions{addr: web}, etcd: d.etcd.options(ctx, i), version: d.sh.Version,
+		trustsLocal: true,
 	}, d.log.With("node", i))
 }
 

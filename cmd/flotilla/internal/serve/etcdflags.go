@@ -24,8 +24,9 @@ func etcdFlags() []cli.Flag {
 	d := etcd.DefaultLimits()
 	return []cli.Flag{
 		cmdline.Text("etcd-listen", "",
-			"TCP `HOST:PORT` that serves keyspaces over etcd's API; unless it is a loopback address, clients need TLS and a certificate"),
-		cmdline.Toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback too"),
+			"TCP `HOST:PORT` that serves keyspaces over etcd's API; clients need TLS and a certificate; "+
+				"a loopback address needs --etcd-tls or --unsafe-trust-local"),
+		cmdline.Toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback, as on any other address"),
 		cmdline.Toggle("etcd-passwords",
 			"use TLS, and also accept etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
 		cmdline.Text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it again"),
@@ -157,7 +158,7 @@ func readEtcdSecurity(s *cmdline.Settings, addr string, o *etcdOptions) {
 	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
 	needsTLS := asksTLS || c.Passwords || o.certFile != "" || c.CertificateDir != ""
 	// The port runs without TLS if the operator insists, or if it is on loopback and no flag
-	// needs TLS.
+	// needs TLS. The latter needs the operator's consent too (refuseOpenLoopback).
 	c.Plain = c.UnsafePlain || (shell.IsLoopback(addr) && !needsTLS)
 	switch {
 	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):

@@ -38,8 +38,12 @@ func Flags() []cli.Flag {
 		cmdline.Text("zone", "", "`NAME` of the rack or availability zone that this node is in; voters are spread over the zones"),
 		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
 		cmdline.Toggle("http-tls",
-			"serve HTTPS with the node's certificate; except on a loopback address, clients need a certificate or the token of --http-token-file"),
+			"serve HTTPS with the node's certificate; clients need a certificate or the token of --http-token-file, "+
+				"except for status and metrics on a loopback address"),
 		cmdline.Text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
+		cmdline.Toggle("unsafe-trust-local",
+			"let every local process read and write without a credential: "+
+				"all keyspaces at a loopback --etcd-listen without TLS, and kv at a loopback --http"),
 		cmdline.Text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
 		cmdline.Text("initial-cluster", "",
 			"nodes of a new cluster, at its first start: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
@@ -109,6 +113,8 @@ type options struct {
 	http    httpOptions
 	etcd    etcdOptions
 	memory  nodeMemory
+	// trustsLocal says that a process on this machine needs no credential at a loopback port.
+	trustsLocal bool
 	// waitsForRenewal says that a certificate which is not valid at this time does not end a start.
 	waitsForRenewal bool
 	// drain is how long a shutdown may take.
@@ -161,7 +167,9 @@ func readOptions(s *cmdline.Settings) options {
 		o.node.Zone = x.Value
 	}
 
+	o.trustsLocal = s.On("unsafe-trust-local")
 	o.etcd = readEtcdOptions(s)
+	refuseOpenLoopback(s, o)
 	readFirstStart(s, &o.node)
 	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
 	// The error can be ignored, because OneOf has already recorded an unknown level in s.
@@ -288,6 +296,16 @@ func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
 	_, _, err := net.SplitHostPort(c.Listen)
 	if err == nil && c.Bootstrap && c.Advertise == "" && shell.DialableHost(c.Listen) == "" {
 		s.Invalid(s.Find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
+	}
+}
+
+// refuseOpenLoopback refuses an etcd port that would give every local process all keyspaces, unless
+// the operator has asked for that. The node does not turn TLS on by itself. That would lock out the
+// port's plain clients, one node after another, while every node looks healthy.
+func refuseOpenLoopback(s *cmdline.Settings, o options) {
+	if c := o.etcd.config; c.Plain && !c.UnsafePlain && !o.trustsLocal {
+		s.Invalid(s.Find("etcd-listen"), "%s is a loopback address: add --etcd-tls, so that clients need a certificate, "+
+			"or --unsafe-trust-local, so that every local process reaches every keyspace", o.etcd.addr)
 	}
 }
 

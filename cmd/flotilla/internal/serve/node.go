@@ -68,6 +68,8 @@ func startNode(ctx context.Context, o options, log *slog.Logger) (_ *node.Node, 
 		Manual:      new(manual.Site),
 		ClientCerts: o.http.tls && !shell.IsLoopback(o.http.addr),
 		LocalNames:  !o.http.tls && len(token) == 0,
+
+		KeysNeedCredential: !o.trustsLocal,
 	}
 	names := peeraddr.Load(ctx, o.node.Dir)
 	defer names.Close()

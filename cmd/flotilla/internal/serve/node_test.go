@@ -48,7 +48,7 @@ func TestBusyWriteTimeReachesTheScheduler(t *testing.T) {
 		"--data", t.TempDir(),
 		"--listen", fmt.Sprint("127.0.0.1:", base),
 		"--http", fmt.Sprint("127.0.0.1:", base+1),
-		"--etcd-listen", fmt.Sprint("127.0.0.1:", base+2),
+		"--etcd-listen", fmt.Sprint("127.0.0.1:", base+2), "--etcd-tls",
 		"--etcd-busy-write-time", want.String(),
 	})
 	must(t, err)

@@ -142,13 +142,16 @@ func (s *Steward) provenanceToPropose(p catalog.Provenance) catalog.Provenance {
 	return s.withPolicyOfNames(p)
 }
 
-// hostOfKeyspace returns a host name that is listed in this node's certificate and that selects the
-// keyspace of this name, or "" if there is none.
+// hostOfKeyspace returns a host name of the cluster that selects the keyspace of this name, or ""
+// if there is none.
 func (a *Admin) hostOfKeyspace(name string) string {
 	if name == "default" {
 		return "" // It has the clients that name no keyspace in any case.
 	}
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
+	if keyspaces, ok := a.s.restorer.(stewardhooks.HostLister); ok {
+		hosts = slices.Concat(hosts, keyspaces.Hosts())
+	}
 	for _, host := range hosts {
 		// A host selects the keyspace that its first label names: shop.example.com selects shop.
 		// There are two exceptions, which select no keyspace. One is localhost. The other is a host

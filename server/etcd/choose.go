@@ -92,6 +92,7 @@ func (c *call) choose() (*keyspace, error) {
 	if err := c.enterKeyspace(k); err != nil {
 		return nil, err
 	}
+	c.noteSharedHosts()
 	return k, nil
 }
 

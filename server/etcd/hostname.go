@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -18,7 +19,7 @@ import (
 
 // hostNames has the keyspaces that the hosts of a call name. There are two hosts: the one that the
 // client has dialled, and the one in the request's Host header. They differ if a client or a proxy
-// uses one TLS connection for several hosts. A hostNames is immutable.
+// uses one TLS connection for several hosts. Only isNoted ever changes.
 type hostNames struct {
 	// hostHeader and catalogVersion are what the other fields were derived from.
 	hostHeader     string
@@ -27,6 +28,10 @@ type hostNames struct {
 	selected string
 	// existing has the keyspaces that the two hosts name, as far as they exist.
 	existing [2]naming
+	// shared has those of the two hosts that would name a keyspace if it existed, as that of a load
+	// balancer does. isNoted says that they are in Server.sharedHosts.
+	shared  [2]string
+	isNoted atomic.Bool
 }
 
 // namedByHosts returns the keyspaces that the call's hosts name. The connection keeps the result
@@ -70,9 +75,12 @@ func (c *call) namedByHosts() (*hostNames, error) {
 	if !ifItExists || certauth.IsKeyspaceName(view, dialled) {
 		names.selected = dialled
 	}
+	hosts := [...]string{c.dialled(), hostOf(firstAddress(c.hostHeader))}
 	for i, host := range [...]naming{{byDialledHost, dialled}, {byHostHeader, inHeader}} {
 		if _, exists := view.Keyspace(host.keyspace); exists {
 			names.existing[i] = host
+		} else if host.keyspace != "" && len(hosts[i]) <= maxHostBytes {
+			names.shared[i] = hosts[i]
 		}
 	}
 	// A call that may not ask group 0 must not keep the next call from doing so.
@@ -81,6 +89,26 @@ func (c *call) namedByHosts() (*hostNames, error) {
 	}
 	return names, nil
 }
+
+// noteSharedHosts records the hosts by which a call has been let into a keyspace that they do not
+// name. A new keyspace of such a name would lock that client out. If only a wildcard covers a load
+// balancer, its clients are the only evidence of it.
+func (c *call) noteSharedHosts() {
+	names := c.conn.lastHosts.Load()
+	if names == nil || names.isNoted.Load() {
+		return
+	}
+	for _, host := range names.shared {
+		// The local catalog may have lacked the call's own keyspace when names was made.
+		if label, _, _ := strings.Cut(host, "."); label != "" && label != c.requestedKeyspace {
+			c.server.sharedHosts.Add(host)
+		}
+	}
+	names.isNoted.Store(true)
+}
+
+// hosts returns the host names by which clients reach this port, apart from those of keyspaces.
+func (s *Server) hosts() []string { return slices.Concat(s.certifiedNames(), s.sharedHosts.Sorted()) }
 
 // namedByHeader returns the keyspace that a client would select by dialling the host in the call's
 // Host header. It returns "" if the client has dialled that very host. It also does for the host

@@ -3,9 +3,11 @@ package etcd_test
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +23,7 @@ import (
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -181,5 +184,36 @@ func TestANewTenantDoesNotTakeTheClientsOfAHost(t *testing.T) {
 		var file bytes.Buffer
 		mustValue(c.admin.ExportKeyspace(ctx, "other", &file))
 		mustValue(c.admin.RestoreKeyspace(ctx, "restored", &file, flotilla.RestoreOptions{Replace: true}))
+	})
+}
+
+func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		dir, ca := t.TempDir(), etcdtest.NewAuthority(t, "company")
+		ca.WriteDir(dir, "server", ca.Issue("server", func(x *x509.Certificate) { x.DNSNames = []string{"public.example"} }))
+		public := mustValue(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))
+		c := asNamed(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true, Server: func(c *etcd.Config) {
+			c.Certificate = public
+		}}))
+		c.add("shop")
+		etcdcaller.AddHostNames(t, c.Cluster, 3, "third.test")
+		// Only the wildcard *.etcd.test covers these hosts. The second has led to no keyspace.
+		c.wantKeyspace(c.ClientTLS(ofShop), "balancer.etcd.test", "", "shop")
+		early := c.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "cart"})
+		c.wantKeyspace(early, "cart.etcd.test", "", "")
+		time.Sleep(time.Minute)
+
+		admin := c.Node(2).Host.Admin()
+		for name, host := range map[string]string{
+			"public":   "public.example",
+			"third":    "third.test",
+			"balancer": "balancer.etcd.test",
+		} {
+			_, err := admin.CreateKeyspace(t.Context(), name)
+			if !errors.Is(err, flotilla.ErrNameReserved) || !strings.Contains(err.Error(), "dial "+host) {
+				t.Errorf("a keyspace named after %s: %v", host, err)
+			}
+		}
+		mustValue(admin.CreateKeyspace(t.Context(), "cart"))
 	})
 }

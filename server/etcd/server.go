@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/diagnose"
 	"flotilla/internal/tenant/certauth"
@@ -96,6 +97,8 @@ type Server struct {
 	stuck atomic.Bool
 	// notices holds problems with clients, which Findings reports to the operator.
 	notices notices
+	// sharedHosts has the hosts that noteSharedHosts has recorded.
+	sharedHosts peeraddr.Aliases
 
 	// mu guards the fields below, and each keyspace's strandedCtx, clientAccess and
 	// standbyAccess.
@@ -171,6 +174,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		Bytes:  int64(s.cfg.Limits.RequestBytes),
 		TxnOps: int64(s.cfg.Limits.TxnOps),
 	})
+	s.node.SetHosts(s.hosts)
 	// Begin to accept clients.
 	s.running.Go(s.listener.run)
 	// Each Serve fails only once its queue is closed.

@@ -59,6 +59,9 @@ var (
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
 	// Versions before 0.5 lack it.
 	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
+	// hostsService answers with the host names by which clients reach a node's etcd port. Versions
+	// before 0.10 lack it.
+	hostsService = peerrpc.NewService("keyspace.hosts", peerrpc.Empty, recordOf[hostsReply]())
 
 	// creditService asks a keyspace's leader for credit of its write rate. Versions before 0.9 lack
 	// it.

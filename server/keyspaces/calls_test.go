@@ -105,5 +105,6 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 		300, "cd012c", flotilla.StateHash{Group: 7, Index: 9, Sum: [32]byte{1, 2}},
 		"930709c4200102"+strings.Repeat("00", 30))
 	peerrpctest.Golden(t, limitsService, "keyspace.limits", none, "", &RequestLimits{1 << 16, 128}, "92ce00010000cc80")
+	peerrpctest.Golden(t, hostsService, "keyspace.hosts", none, "", hostsReply{[]string{"a.b"}}, "9191a3612e62")
 	peerrpctest.Golden(t, retireService, "keyspace.retire", 300, "cd012c", none, "")
 }

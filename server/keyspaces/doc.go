@@ -101,6 +101,8 @@
 // Snapshots of etcd:
 //
 //	import.go         making a keyspace from one
+//	hosts.go          the host names by which clients reach the nodes
+//	peeranswer.go     sharing one round of calls to all nodes
 //	requestlimits.go  the nodes' limits on requests, and which writes of a history exceed them
 //	export.go         fetching one from a node with a replica
 //	exportfile.go     making one at that node, and holding it until it is read

@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"sync/atomic"
-	"time"
 
 	"flotilla"
 	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 )
@@ -19,14 +17,9 @@ import (
 // limits. Its clients would then be refused here. This file finds the lowest limits of all nodes,
 // and the largest writes in such data. Package limitadvice compares the two.
 
-const (
-	// MaxRequestBytes is the size of the largest client request that fits into a keyspace's log. It
-	// is 1 KiB less than the largest command, because the node adds a little to each request.
-	MaxRequestBytes = MaxCommand - 1<<10
-	// reuseLimitsFor is how long the nodes' limits are remembered, so that the checks of many
-	// keyspaces share one round of calls.
-	reuseLimitsFor = 2 * time.Second
-)
+// MaxRequestBytes is the size of the largest client request that fits into a keyspace's log. It is
+// 1 KiB less than the largest command, because the node adds a little to each request.
+const MaxRequestBytes = MaxCommand - 1<<10
 
 // RequestLimits holds the two limits on one request that etcd has too: its size, and the number of
 // operations in a transaction. The type is exported for flotilla's own packages.
@@ -38,13 +31,8 @@ func DefaultRequestLimits() RequestLimits { return RequestLimits{Bytes: 3 << 19,
 // requestLimits holds the limits of this node's etcd port, and caches the lowest limits of
 // all nodes.
 type requestLimits struct {
-	own atomic.Pointer[RequestLimits] // nil if the node has no etcd port
-
-	// gate is a lock whose wait can be canceled. It guards lowest, and asked, the time at which the
-	// nodes were last asked.
-	gate   *fair.Gate
-	lowest RequestLimits
-	asked  time.Time
+	own    atomic.Pointer[RequestLimits] // nil if the node has no etcd port
+	lowest peerAnswer[RequestLimits]
 }
 
 // SetRequestLimits records the limits of this node's etcd port. Package server/etcd calls it.
@@ -58,18 +46,10 @@ func (n *Node) serveRequestLimits(context.Context, flotilla.NodeID, peerrpc.None
 // the nodes that are down, and those before version 0.5, which do not answer the call. If no node
 // has an etcd port, it returns the defaults.
 func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
-	r := &n.requestLimits
-	if err := r.gate.Acquire(ctx, 1); err != nil {
-		return RequestLimits{}, err
-	}
-	defer r.gate.Release(1)
-	if time.Since(r.asked) < reuseLimitsFor {
-		return r.lowest, nil
-	}
+	return n.requestLimits.lowest.get(ctx, n, n.askForLowestLimits)
+}
 
-	// Other callers share the result, so the calls must not end with this caller's context.
-	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
-	defer cancel()
+func (n *Node) askForLowestLimits(ctx context.Context) RequestLimits {
 	var lowest *RequestLimits
 	for _, l := range limitsService.Gather(ctx, n.host, n.host.Reached(), peerrpc.None{}) {
 		if l == nil {
@@ -82,9 +62,7 @@ func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 		lowest.Bytes = min(lowest.Bytes, l.Bytes)
 		lowest.TxnOps = min(lowest.TxnOps, l.TxnOps)
 	}
-	r.lowest = *cmp.Or(lowest, new(DefaultRequestLimits()))
-	r.asked = time.Now()
-	return r.lowest, nil
+	return *cmp.Or(lowest, new(DefaultRequestLimits()))
 }
 
 // LargestWrites returns the sizes of the largest writes that this node's replica of g still has in

@@ -46,7 +46,8 @@ func (a *Aliases) Add(name string) {
 	a.set[a.newest] = true
 }
 
-func (a *Aliases) sorted() []string {
+// Sorted returns all names.
+func (a *Aliases) Sorted() []string {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	return slices.Sorted(maps.Keys(a.set))

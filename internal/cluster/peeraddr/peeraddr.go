@@ -191,7 +191,7 @@ func (k *Keeper) storeLoop(ctx context.Context, peers func() []quictransport.Pee
 			fileFormat,
 			sortedEntries(&k.Book, append(namesOf(peers()), k.listenNames...)),
 			sortedEntries(k.Bucket, k.Bucket.Names()),
-			k.Aliases.sorted(),
+			k.Aliases.Sorted(),
 		}
 		if len(known.Of)+len(known.Bucket)+len(known.Aliases) > 0 {
 			b := codec.Marshal(&known)

@@ -21,6 +21,7 @@ type Keyspaces[Lag any] interface {
 	RetirementReporter
 	Resumer
 	NameReuser
+	HostLister
 	LagReporter[Lag]
 }
 
@@ -57,6 +58,14 @@ type Resumer interface {
 type NameReuser interface {
 	// ReusesNames reports whether any keyspace may have any free name, as in `flotilla dev`.
 	ReusesNames() bool
+}
+
+// HostLister is asked before a new tenant gets a name. Without it, only the hosts in this node's
+// certificate are protected.
+type HostLister interface {
+	// Hosts returns the host names by which clients reach the etcd ports of the cluster, with the
+	// wildcards in their certificates. It may wait briefly for other nodes.
+	Hosts() []string
 }
 
 // LagReporter is asked before the deletion of a keyspace. Without it, no deletion waits.

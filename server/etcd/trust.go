@@ -221,8 +221,12 @@ func (t *trust) check(x *trustIndex, chain []*x509.Certificate, was *trustResult
 // a parent or an intermediate CA. That part of the chain is unverified, which is safe: a binding
 // only chooses among the keyspaces that the client could name anyway.
 func (index *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
+	cas := slices.Clone(chain[1:])
 	for _, ca := range signers {
-		b, stored := certauth.Find(index.view, certauth.IDOf(ca.cert))
+		cas = append(cas, ca.cert)
+	}
+	for _, ca := range signers {
+		b, stored := certauth.FindForChain(index.view, certauth.IDOf(ca.cert), cas)
 		if !stored {
 			var names []string
 			for _, id := range index.groups[ca] {
@@ -234,8 +238,8 @@ func (index *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trusted
 	}
 
 	for _, cert := range chain {
-		own, _ := certauth.Find(index.view, certauth.IDOf(cert))
-		issuer, _ := certauth.Find(index.view, certauth.IssuerOf(cert))
+		own, _ := certauth.FindForChain(index.view, certauth.IDOf(cert), cas)
+		issuer, _ := certauth.FindForChain(index.view, certauth.IssuerOf(cert), cas)
 		bound = bound.Merge(own).Merge(issuer)
 	}
 	return bound

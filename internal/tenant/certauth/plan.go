@@ -1,7 +1,6 @@
 package certauth
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/x509"
 	"fmt"
@@ -80,7 +79,7 @@ func IsBound(v *catalog.View, ca *x509.Certificate) bool {
 // keyspaces trust the CA. Unlike IsBound, it does not visit the other keyspaces.
 func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
 	if b, found := Find(v, IDOf(ca)); found {
-		return b.LeadsTo(keyspace)
+		return b.LeadsTo(keyspace) && !isMarked(v, IDOf(ca))
 	}
 	// The binding is inherited. Only the keyspace "default" is then the home no matter which other
 	// keyspaces trust the CA.
@@ -147,7 +146,7 @@ func Routes(v *catalog.View, g *catalog.Group) (routes map[catalog.Authority][]c
 // records, their clients would go to whichever keyspace is restored first.
 //
 // Each record gets a rank that wins over own, and over any binding that the other cluster makes
-// when a keyspace trusts ca.
+// when a keyspace trusts ca. longchain.go covers the CAs that are further away.
 func chainRoutes(v *catalog.View, ca *x509.Certificate, own Binding) (routes []catalog.Revocation) {
 	for _, id := range append(signedBy(v, ca), IssuerOf(ca)) {
 		b, _ := Find(v, id)
@@ -160,7 +159,7 @@ func chainRoutes(v *catalog.View, ca *x509.Certificate, own Binding) (routes []c
 			routes = append(routes, nextRecord(caPrefix+string(id), winner))
 		}
 	}
-	return routes
+	return append(routes, longChainRoutes(v, ca, own)...)
 }
 
 // signedBy returns the trusted CAs that name ca as their issuer.
@@ -220,7 +219,7 @@ func HasManyBindings(v *catalog.View) bool { return len(records(v, caPrefix)) >=
 // that the controller makes: they sign themselves, and allow no intermediates. An operator's CA of
 // that form does not count, because another CA may have signed its key too.
 func standsAlone(ca *x509.Certificate) bool {
-	return MadeByController(ca) && ca.MaxPathLenZero && bytes.Equal(ca.RawSubject, ca.RawIssuer)
+	return MadeByController(ca) && ca.MaxPathLenZero && isRoot(ca)
 }
 
 // storeInherited returns the changes that store an inherited binding, which is one derived from the
@@ -239,7 +238,7 @@ func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Chan
 	b, _ := Find(v, IDOf(ca))
 	b.home = fitToNote(keyspace)
 	b.rank = inheritedRank - v.Topology.Version
-	return store(v, caPrefix+string(IDOf(ca)), b)
+	return append(store(v, caPrefix+string(IDOf(ca)), b), unmark(v, keyspace, ca)...)
 }
 
 // BeforeUnrevoke returns the changes to make before the revocation r is removed. If r revokes the
@@ -302,7 +301,8 @@ func pruneUnused(v *catalog.View) []catalog.Change {
 	trusted := map[ID]bool{}
 	for g := range v.Live() {
 		for _, der := range g.Access.Authorities {
-			trusted[idOfDER(der)] = true
+			id := idOfDER(der)
+			trusted[id], trusted[markOf(id)] = true, true
 		}
 	}
 	return dropOldest(v, slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool {

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
+	"flotilla/internal/util/pemfile"
 	"flotilla/internal/util/textutil"
 )
 
@@ -39,8 +40,11 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	}
 
 	// Accept an empty file, which is what an optional mount leaves.
-	if text != "" && !pool.AppendCertsFromPEM([]byte(text)) {
-		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", caBundleEnv, path)
+	if text == "" {
+		return pool, nil
+	}
+	if err := pemfile.AddTo(pool, []byte(text)); err != nil {
+		return nil, fmt.Errorf("%s names %s: %w", caBundleEnv, path, err)
 	}
 	return pool, nil
 }

@@ -155,8 +155,13 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 		t.Errorf("the setting compaction before the upgrade is finalized: %s, %v", out, err)
 	}
 
-	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
-	c.mustCommand(t, "keyspace", "delete", "doomed", "--revoke", "--yes")
+	doomed := "doomed-" + k.name
+	c.mustCommand(t, "keyspace", "copy", k.name, doomed)
+	c.mustCommand(t, "keyspace", "delete", doomed, "--revoke", "--yes")
+	if c.bin != *oldBinary {
+		// Below level 10 this stores a record that the old version must carry along.
+		c.mustCommand(t, "keyspace", "reuse", doomed)
+	}
 	// from 0.4 on, this stores an entry and asks for an audit
 	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup"))
 	c.mustCommand(t, "snapshot", "save", c.Path(k.name+".snap"))

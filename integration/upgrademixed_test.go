@@ -82,7 +82,7 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 				)...)
 				must(t, err)
 			}
-			k := c.newKeyspace(t, "doomed") // the name is free again each time
+			k := c.newKeyspace(t, fmt.Sprintf("doomed-%d-%d-%d", upgraded, asked, place))
 			c.etcd(t, k.voters[0], k, "kv/put", fields{"key": []byte("k")})
 			// so that there are files to remove
 			c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))

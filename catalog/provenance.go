@@ -93,9 +93,15 @@ func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 	if p.Follows || (p.Tenant == g.Tenant && g.Lineage == 0) {
 		g.Lineage = p.Lineage
 	}
-	sources := slices.Clone(g.CopyOf)
+	g.CopyOf = p.Sources(g.CopyOf, g.Tenant)
+}
+
+// Sources returns Group.CopyOf for a keyspace of the tenant own that has the sources earlier, and
+// gets the data of p. It is exported for flotilla's own packages.
+func (p Provenance) Sources(earlier []uint64, own uint64) []uint64 {
+	sources := slices.Clone(earlier)
 	for _, tenant := range append(slices.Clip(p.CopyOf), p.Tenant) {
-		if tenant != g.Tenant && !slices.Contains(sources, tenant) {
+		if tenant != own && !slices.Contains(sources, tenant) {
 			sources = append(sources, tenant)
 		}
 	}
@@ -103,7 +109,7 @@ func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 	if excess := len(sources) - MaxCopySources; excess > 0 {
 		sources = slices.Delete(sources, 1, 1+excess)
 	}
-	g.CopyOf = sources
+	return sources
 }
 
 // validProvenance checks that only keyspaces record a provenance, and only from upgrade level 10

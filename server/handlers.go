@@ -110,6 +110,7 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.CheckName, checkName, func(q ops.NameRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),
+	command(ops.ListOrigins, listOrigins, nil),
 	command(ops.SetAside, setKeyspaceAside, func(q ops.KeyspaceRequest) (keyspace, target string) {
 		return q.Keyspace, ""
 	}),

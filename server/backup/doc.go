@@ -123,6 +123,7 @@
 //	bump.go            how far a restored revision must rise
 //	past.go            which names have had a keyspace with data
 //	tenants.go         whose each keyspace of a name was
+//	origins.go         whose data each keyspace has
 //	purge.go           removing a deleted keyspace
 //	plan.go            what goes into an archive
 //	plansnapshots.go   reading the snapshots that a plan has chosen

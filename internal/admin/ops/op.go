@@ -22,6 +22,7 @@
 //	bundle.go          `flotilla debug bundle`
 //	aside.go           `flotilla aside`
 //	reservation.go     `flotilla keyspace reuse`, and the check of a name before a restore
+//	origins.go         whose data each keyspace has, for a deletion and a purge
 //	setaside.go        `flotilla keyspace set-aside`
 //	connect.go         how a client reaches a keyspace
 //	diagnosis.go       explaining and compacting a keyspace

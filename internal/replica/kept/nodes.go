@@ -82,8 +82,9 @@ func overview(view *catalog.View, names []string) (list ops.AsideList) {
 	for g := range view.Live() {
 		if g.FormerName != "" && slices.Contains(names, g.FormerName) {
 			list.Replaced = append(list.Replaced, ops.ReplacedKeyspace{Name: g.Name, Former: g.FormerName})
-		} else if g.Stage() == stage.Live && stage.MayBeTemporary(g.Name) {
-			// The copy that a resumption makes has only its name to show where it came from.
+		} else if g.Stage() == stage.Live && len(g.CopyOf) == 0 && stage.MayBeTemporary(g.Name) {
+			// A keyspace that was resumed below upgrade level 10 has only its name to show where
+			// it came from.
 			for _, name := range names {
 				if stage.MayBeResumedFrom(g.Name, name) {
 					list.Replaced = append(list.Replaced, ops.ReplacedKeyspace{Name: g.Name, Former: name})

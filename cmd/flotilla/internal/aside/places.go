@@ -90,7 +90,8 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 		p.addGap("the cluster has not said whether it has a backup, which would still have the data")
 	}
 	left := askForLeftLives(c)
-	if backup.IsZero() && len(left.Lives) == 0 && len(p.namesakes) == 0 {
+	copies := p.askForCopies(c)
+	if backup.IsZero() && len(left.Lives) == 0 && len(p.namesakes) == 0 && len(copies) == 0 {
 		return p
 	}
 
@@ -98,6 +99,7 @@ func BeforeDeletion(c connect.Connection, names []string) *Places {
 	isEncrypted := len(backup.Recipients) > 0
 	subjects := describe(c, names, !isEncrypted)
 	p.addNamesakes(c, subjects)
+	p.addCopies(copies, subjects)
 	for _, s := range subjects {
 		if backup.IsZero() {
 			break

@@ -13,6 +13,7 @@
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup
 //	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest
+//	purgecopies.go      finds the copies that keep a purge from being complete
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation

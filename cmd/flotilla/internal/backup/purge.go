@@ -38,8 +38,8 @@ func purgeCommand(sh *shell.Shell, from string) *cli.Command {
 //
 // The backup stores data by group. A name can belong to several groups over time, and those to
 // several tenants. The command purges the groups of one tenant (see purgeChoice), and says which
-// others the backup has. With --force it does not check that they are deleted, and refuses only if
-// the cluster still runs.
+// others the backup has. It fails if a copy still has the data. With --force it does not check that
+// the groups are deleted, and refuses only if the cluster still runs.
 //
 // The command reads and changes the backup directly. c.Client is set only if the backup is that of
 // the running cluster.
@@ -51,6 +51,9 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if exit.HasCause[nothingToPurge](err) {
 			// A repeated purge must still say where the data may be.
 			sh.PrintNotes(aside.AfterPurge(c, plan.subject, plan.gone, nil, nil))
+			if left, err := choice.findLeftovers(c, reader, plan); err == nil {
+				sh.PrintNotes(choice.describeLeftovers(left))
+			}
 		}
 		if err != nil {
 			return err
@@ -92,8 +95,19 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 		sh.PrintNotes(plan.notes)
 		sh.PrintNotes(aside.AfterPurge(c, plan.subject, slices.Concat(plan.groups, plan.gone), others, choice.place))
-		return sh.ShowDone(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)",
-			choice.name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
+
+		removed := progress.Size(done.Bytes) + " of " + choice.name + " are removed"
+		left, err := choice.findLeftovers(c, reader, plan)
+		if err != nil {
+			return exit.Named(exit.Unknown, "purge_incomplete",
+				fmt.Errorf("%s, but the search for copies has failed: %w", removed, err), "repeat the command")
+		}
+		sh.PrintNotes(choice.describeLeftovers(left))
+		if err := left.verdict(removed, choice.commandToRepeat(plan)); err != nil {
+			return err
+		}
+		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: %s (objects deleted: %d, packs rewritten: %d)",
+			choice.describeDone(), progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
 }
 

@@ -86,11 +86,26 @@ func readPurgeChoice(s *cmdline.Settings) purgeChoice {
 
 func (q *purgeChoice) isExact() bool { return q.tenant != 0 || q.group != 0 }
 
+// describeDone says what a complete purge has achieved, and claims no more than was asked for.
+func (q *purgeChoice) describeDone() string {
+	switch {
+	case q.group != 0:
+		return fmt.Sprintf("group %d of keyspace %s is purged", q.group, q.name)
+	case q.earlier && q.tenant == 0:
+		return fmt.Sprintf("the deleted keyspaces %s are purged", q.name)
+	}
+	return fmt.Sprintf("keyspace %s is purged", q.name)
+}
+
 // purgePlan is what a purge does.
 type purgePlan struct {
 	subject aside.Subject
 	// groups are to be purged. gone are chosen too, but have no data left.
 	groups, gone []wire.GroupID
+	// tenants has the tenant ids of both, with 0 for any that is not known. spared are the groups
+	// of the name that were not chosen.
+	tenants []uint64
+	spared  []wire.GroupID
 	// notes name the keyspaces of the name that stay in the backup.
 	notes []string
 }
@@ -100,7 +115,7 @@ type nothingToPurge struct{ error }
 
 func (e nothingToPurge) Unwrap() error { return e.error }
 
-// plan decides what to purge. After nothingToPurge, the plan's subject and gone are valid.
+// plan decides what to purge. After nothingToPurge, the plan has no groups but is valid.
 func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan purgePlan, _ error) {
 	all, err := reader.Namesakes(c.BaseCtx, q.name)
 	if err != nil {
@@ -124,7 +139,10 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 			others = append(others, k)
 		}
 	}
-	plan.subject = q.subjectAmong(all)
+	plan.subject, plan.spared = q.subjectAmong(all), groupsOf(others)
+	if q.tenant != 0 {
+		plan.tenants = []uint64{q.tenant}
+	}
 	existing, err := q.findExisting(c, reader, chosen, others)
 	if err != nil {
 		return plan, err
@@ -136,6 +154,11 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 			staying = append(staying, k)
 		} else {
 			plan.groups = append(plan.groups, k.Group)
+		}
+	}
+	for _, k := range all {
+		if slices.Contains(plan.groups, k.Group) || slices.Contains(plan.gone, k.Group) {
+			plan.tenants = append(plan.tenants, k.Tenant)
 		}
 	}
 	plan.notes = q.describeRest(slices.Concat(staying, others), existing)

@@ -1,0 +1,79 @@
+package ops
+
+import (
+	"context"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/stage"
+	"flotilla/raft/wire"
+)
+
+// ListOrigins says whose data each keyspace has. With it, a deletion and a purge find the copies of
+// a tenant.
+var ListOrigins = NewCommand[OriginsRequest, Origins](Op{
+	Name:   "keyspace delete --origins",
+	Action: "look for copies",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  Quiet,
+})
+
+// OriginsRequest asks for the keyspaces with a group id above After. OnlyCopies leaves out those
+// that have no other tenant's data.
+type OriginsRequest struct {
+	After      wire.GroupID
+	OnlyCopies bool
+}
+
+// Origins is the reply of ListOrigins.
+type Origins struct {
+	// Keyspaces is sorted by group. More says that further ones follow.
+	Keyspaces []Origin `max:"groups"`
+	More      bool
+	// Recorded is false below upgrade level 10, where a copy looks like any other keyspace.
+	Recorded bool
+}
+
+// OriginsPerReply keeps a reply with the longest names and lists below MaxReplyBytes.
+const OriginsPerReply = 1000
+
+// Origin says whose data a keyspace has.
+type Origin struct {
+	Group wire.GroupID
+	// Name is what the keyspace is called now, and OwnName the name under which the backup has it.
+	Name, OwnName string `max:"name"`
+	// Tenant is 0 if that is not known, as for an import that is still under way.
+	Tenant  uint64
+	CopyOf  []uint64 `max:"copies"`
+	Deleted bool
+}
+
+// OriginOf returns the Origin of the keyspace g in the given cluster.
+func OriginOf(g *catalog.Group, cluster wire.ClusterID) Origin {
+	return Origin{
+		Group:   g.ID,
+		Name:    g.Name,
+		OwnName: g.OwnName(),
+		Tenant:  g.TenantID(cluster),
+		CopyOf:  g.CopyOf,
+		Deleted: g.Stage() == stage.Deleting,
+	}
+}
+
+// AllOrigins calls ListOrigins until it has all keyspaces.
+func AllOrigins(ctx context.Context, c Sender, onlyCopies bool) (all Origins, _ error) {
+	op, q := ListOrigins, OriginsRequest{OnlyCopies: onlyCopies}
+	for {
+		page, err := op.Call(ctx, c, q)
+		if err != nil {
+			return Origins{}, err
+		}
+		all.Keyspaces, all.Recorded = append(all.Keyspaces, page.Keyspaces...), page.Recorded
+		if !page.More || len(page.Keyspaces) == 0 {
+			return all, nil
+		}
+		q.After = page.Keyspaces[len(page.Keyspaces)-1].Group
+	}
+}

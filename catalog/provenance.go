@@ -100,8 +100,8 @@ func (s *pendingView) recordProvenance(g *Group, p Provenance) {
 // gets the data of p. It is exported for flotilla's own packages.
 func (p Provenance) Sources(earlier []uint64, own uint64) []uint64 {
 	sources := slices.Clone(earlier)
-	for _, tenant := range append(slices.Clip(p.CopyOf), p.Tenant) {
-		if tenant != own && !slices.Contains(sources, tenant) {
+	for _, tenant := range slices.Concat(p.CopyOf, []uint64{p.Lineage, p.Tenant}) {
+		if tenant != 0 && tenant != own && !slices.Contains(sources, tenant) {
 			sources = append(sources, tenant)
 		}
 	}

@@ -34,9 +34,9 @@ const (
 type Reservation struct {
 	Name  string
 	State NameState
-	// Lineage identifies the tenant for which the name is reserved; see Group.LineageID. It is 0 if
-	// the name was lost below upgrade level 10, and the keyspace is gone. The name is then reserved
-	// for its last holder.
+	// Lineage identifies the tenant for which the name is or was reserved; see Group.LineageID. It
+	// is 0 if the name was lost below upgrade level 10, and the keyspace is gone. The name is then
+	// reserved for its last holder.
 	Lineage uint64
 	// OwnAfter, unless it is 0, is a Unix time. The certificates that this cluster has issued for
 	// the name up to then are revoked, but not those of the keyspace's issuers (see giveName).
@@ -168,9 +168,10 @@ func (c ReuseName) apply(s *pendingView, _ wire.Term) Result {
 	if r.State == NameLifted {
 		return Result{Unchanged, s.Topology.Version}
 	}
+	last := r.Lineage
 	r = Reservation{Name: c.Name, OwnAfter: r.OwnAfter}
 	if c.Remember {
-		r.State, r.order = NameLifted, s.Topology.Version
+		r.State, r.Lineage, r.order = NameLifted, last, s.Topology.Version
 	}
 	cluster := s.ClusterAccess()
 	cluster.Reservations = cluster.Reservations.with(r)

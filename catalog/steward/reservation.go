@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/remarks"
 	"flotilla/internal/format/level"
 	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/tenant/certauth"
@@ -99,14 +100,14 @@ func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) er
 	if host := a.hostOfKeyspace(name); host != "" {
 		return &wire.Error{Code: wire.CodeUnsafe, Cause: ErrNameReserved, Detail: fmt.Sprintf(
 			"a keyspace called %s would take the clients that dial %s: choose another name, or, "+
-				"if that host is meant for it, run `flotilla keyspace reuse %[1]s` first", name, host)}
+				"if that host is meant for it, run `flotilla keyspace reuse %[1]s --keep-certificates` first", name, host)}
 	}
 	return nil
 }
 
 // admitNameAgain repeats the check of the reservation just before name is given. It returns the
 // tenant id that the keyspace keeps, or 0 if it gets a new one.
-func (a *Admin) admitNameAgain(name string, p catalog.Provenance) (returning uint64, _ error) {
+func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, _ error) {
 	v := a.s.cfg.Meta.View()
 	if _, isTaken := v.NameHolder(name); isTaken {
 		return 0, nil
@@ -115,7 +116,24 @@ func (a *Admin) admitNameAgain(name string, p catalog.Provenance) (returning uin
 	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
 		return 0, nameReserved(name)
 	}
+	if r.State == catalog.NameLifted {
+		return 0, a.keepNextTenantOut(ctx, v, name, p)
+	}
 	return v.ReturningTenant(r, p), nil
+}
+
+// keepNextTenantOut revokes a lifted name again if its last tenant's data returns under it. The
+// certificates that were issued since the reuse may be for another tenant.
+func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name string, p catalog.Provenance) error {
+	last := v.Reservation(name)
+	last.State = catalog.NameReserved
+	_, wasRevoked := v.FindRevocation(catalog.RevokedKeyspace, name)
+	// A follower's clients have their certificates from its source.
+	if !wasRevoked || !v.Returns(last, p) || p.OtherTenant || p.Follows {
+		return nil
+	}
+	remarks.Add(ctx, "the name "+name+" was freed for another tenant, so all its certificates are revoked: issue new ones")
+	return a.revokeForGood(ctx, name)
 }
 
 func nameReserved(name string) error {

@@ -340,7 +340,8 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		}
 	}
 
-	if err := checkRoomToRevokeName(a.s.cfg.Meta.View(), name); err != nil {
+	revocation.Name = nameInCertificates(a.s.cfg.Meta.View(), name)
+	if err := checkRoomToRevokeName(a.s.cfg.Meta.View(), revocation.Name); err != nil {
 		return err
 	}
 	if err := a.deleteKeyspace(ctx, name, how); err != nil {
@@ -349,9 +350,20 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	if err := a.Revoke(ctx, revocation); err != nil {
 		return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf(
 			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)",
-			name,
+			revocation.Name,
 			err,
 		)}
 	}
 	return nil
+}
+
+// nameInCertificates returns the name by which the certificates of the keyspace name know it. That
+// is the former name of one that is set aside, for as long as no other keyspace has had it.
+func nameInCertificates(v *catalog.View, name string) string {
+	id, _ := v.Keyspace(name)
+	g, _ := v.FindGroup(id)
+	if last, found := v.LastHolder(g.FormerName); found && last.ID == id {
+		return g.FormerName
+	}
+	return name
 }

@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/client"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/keyspacerestore"
@@ -215,5 +216,33 @@ func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
 			}
 		}
 		mustValue(admin.CreateKeyspace(t.Context(), "cart"))
+	})
+}
+
+func TestTheLastTenantsDataAdmitsNoCertificateOfTheNextOne(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx := t.Context()
+		kept := mustValue(c.Node(1).Host.Admin().SetKeyspaceAside(ctx, "shop"))
+		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
+		ofNext := c.ClientTLS(ofShop)
+		mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
+		c.wantKeyspace(ofNext, "shop.etcd.test", "", "")
+		c.wantKeyspace(c.ClientTLS(ofShop), "shop.etcd.test", "", "shop")
+	})
+}
+
+func TestDeletingAKeyspaceThatIsSetAsideRevokesItsOwnName(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx, host := t.Context(), c.Node(1).Host
+		for name, isTaken := range map[string]bool{"shop": false, "other": true} {
+			kept := mustValue(host.Admin().SetKeyspaceAside(ctx, name))
+			if isTaken {
+				mustValue(c.admin.CopyKeyspace(ctx, kept, name, 0))
+			}
+			must(t, host.Admin().DeleteKeyspaceAndRevoke(ctx, kept, steward.Gently))
+			if _, isRevoked := host.View().FindRevocation(catalog.RevokedKeyspace, name); isRevoked == isTaken {
+				t.Errorf("%s is in use: %v, and revoked: %v", name, isTaken, isRevoked)
+			}
+		}
 	})
 }

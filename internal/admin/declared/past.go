@@ -90,7 +90,7 @@ func askForPast(ctx context.Context, c ops.Sender, q ops.PastRequest) (pasts ops
 //
 // So CheckPast returns a *HadDataError if the plan creates a keyspace under the name of one that
 // had data. There are three exceptions:
-//   - The keyspace's entry in f has AllowEmpty.
+//   - The keyspace's entry in f has AllowEmpty, or its name was freed for another tenant.
 //   - f stands for a Keyspace resource of Kubernetes, and the earlier keyspace was deleted while no
 //     resource used it.
 //   - f is no real file, but was built by a single command (any origin but fromFile).
@@ -105,7 +105,7 @@ func (p *Plan) CheckPast(ctx context.Context, c ops.Sender, f File) ([]ops.PastK
 	for _, k := range f.Keyspaces {
 		if _, exists := p.State.Keyspaces[k.Name]; !exists {
 			created = append(created, k.Name)
-			allowed[k.Name] = k.AllowEmpty
+			allowed[k.Name] = k.AllowEmpty || slices.Contains(p.State.Lifted, k.Name)
 		}
 	}
 

@@ -31,6 +31,8 @@ type State struct {
 	// Deleted names the requested keyspaces that the cluster remembers deleting. It tells a
 	// deliberate deletion from a loss: a keyspace that was lost with the nodes' disks is not in it.
 	Deleted []string
+	// Lifted names the requested keyspaces whose names were freed for another tenant.
+	Lifted []string
 }
 
 // Actual is the state of one keyspace. Trust has the CAs whose clients it accepts. Open says that
@@ -39,6 +41,8 @@ type Actual struct {
 	Group wire.GroupID
 	// Tenant is the tenant id, or 0 from a node before version 0.8.
 	Tenant uint64
+	// Lineage is catalog.Group.LineageID, or 0 from a node before version 0.10.
+	Lineage uint64
 	// Quota and Size are in bytes. Both are 0 if no replica has answered.
 	Quota, Size     int64
 	Settings        map[string]string
@@ -152,6 +156,9 @@ func StateOf(d *ops.Description) (*State, error) {
 		Keyspaces:  map[string]Actual{},
 	}
 	for _, k := range d.Keyspaces {
+		if k.Lifted {
+			s.Lifted = append(s.Lifted, k.Name)
+		}
 		if k.Deleted {
 			s.Deleted = append(s.Deleted, k.Name)
 		}
@@ -163,6 +170,7 @@ func StateOf(d *ops.Description) (*State, error) {
 		a := Actual{
 			Group:        k.Group,
 			Tenant:       k.Tenant,
+			Lineage:      k.Lineage,
 			Quota:        k.Quota,
 			Size:         k.Size,
 			Settings:     byName(k.Settings),

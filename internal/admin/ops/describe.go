@@ -132,6 +132,8 @@ type DescribedKeyspace struct {
 	Lineage, OwnAfter uint64 `record:",optional"`
 	// Reserved says why a new keyspace gets the name only after `flotilla keyspace reuse`.
 	Reserved string `cut:"text" record:",optional"`
+	// Lifted says that `flotilla keyspace reuse` has freed the name for another tenant.
+	Lifted bool `record:",optional"`
 }
 
 // Access returns who may access the keyspace.

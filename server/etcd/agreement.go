@@ -65,8 +65,8 @@ func notTrusted(asked naming, bound string) error {
 }
 
 // checkHosts returns an error if the dialled host or the Host header is that of another keyspace
-// than the chosen one. Only a keyspace that exists counts, because any other name may be that of a
-// load balancer.
+// than the chosen one. Only a keyspace that exists or has existed counts, because any other name
+// may be that of a load balancer.
 func (h *hostNames) checkHosts(chosen naming) error {
 	for _, host := range h.existing {
 		if host.contradicts(chosen) {

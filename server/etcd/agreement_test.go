@@ -187,6 +187,7 @@ func TestAnOpenConnectionLearnsOfTheKeyspaceOfItsHost(t *testing.T) {
 		c.Create("staging")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
+		wantError(t, c.Node(1).Host.Admin().ForgetKeyspaceName(ctx, "staging"), nil)
 		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
 	})
 }
@@ -212,5 +213,19 @@ func TestANodeThatLagsKnowsTheKeyspaceOfAHost(t *testing.T) {
 			}
 		}
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "staging")
+	})
+}
+
+func TestTheHostOfADeletedKeyspaceStillDisagrees(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := startTwoTenants(t, "")
+		etcdcaller.AddHostNames(t, c.Cluster, 1, "staging.test")
+		ofProd := c.ClientTLS(tenantOf("prod"))
+		must(t, c.admin.DeleteKeyspace(t.Context(), "staging"))
+		c.wantKeyspace(ofProd, "staging.etcd.test", "", "")
+		// A host that the certificate lists may be a load balancer's.
+		c.wantKeyspace(ofProd, "staging.test", "", "prod")
+		must(t, c.Node(1).Host.Admin().ForgetKeyspaceName(t.Context(), "staging"))
+		c.wantKeyspace(ofProd, "staging.etcd.test", "", "prod")
 	})
 }

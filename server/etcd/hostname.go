@@ -26,7 +26,9 @@ type hostNames struct {
 	catalogVersion uint64
 	// selected is the keyspace that the dialled host selects, or "". It need not exist.
 	selected string
-	// existing has the keyspaces that the two hosts name, as far as they exist.
+	// existing has the keyspaces that the two hosts name, as far as they exist. One that was
+	// deleted counts too, unless the node's certificate lists its host, which may be a load
+	// balancer's.
 	existing [2]naming
 	// shared has those of the two hosts that would name a keyspace if it existed, as that of a load
 	// balancer does. isNoted says that they are in Server.sharedHosts.
@@ -61,7 +63,7 @@ func (c *call) namedByHosts() (*hostNames, error) {
 	if dialled == "" {
 		dialled, ifItExists = s.keyspaceOfHost(c.dialled())
 	}
-	inHeader := c.namedByHeader()
+	inHeader, headerIsListed := c.namedByHeader()
 	// Group 0 is not asked again after a change of the catalog. So an open connection goes on while
 	// group 0 has no leader.
 	if !sameHeader {
@@ -76,8 +78,10 @@ func (c *call) namedByHosts() (*hostNames, error) {
 		names.selected = dialled
 	}
 	hosts := [...]string{c.dialled(), hostOf(firstAddress(c.hostHeader))}
+	isListed := [...]bool{ifItExists, headerIsListed}
 	for i, host := range [...]naming{{byDialledHost, dialled}, {byHostHeader, inHeader}} {
-		if _, exists := view.Keyspace(host.keyspace); exists {
+		_, exists := view.Keyspace(host.keyspace)
+		if exists || (host.keyspace != "" && !isListed[i] && certauth.IsKeyspaceName(view, host.keyspace)) {
 			names.existing[i] = host
 		} else if host.keyspace != "" && len(hosts[i]) <= maxHostBytes {
 			names.shared[i] = hosts[i]
@@ -113,21 +117,20 @@ func (s *Server) hosts() []string { return slices.Concat(s.certifiedNames(), s.s
 // namedByHeader returns the keyspace that a client would select by dialling the host in the call's
 // Host header. It returns "" if the client has dialled that very host. It also does for the host
 // of any node, because some clients send their first endpoint in the header to all nodes.
-func (c *call) namedByHeader() string {
+func (c *call) namedByHeader() (name string, ifItExists bool) {
 	host := hostOf(firstAddress(c.hostHeader))
 	if host == c.dialled() {
-		return ""
+		return "", false
 	}
 	s := c.server
 	if shown := s.serverCertificates().shownAt(host); shown.keyspace != "" {
-		return shown.keyspace
+		return shown.keyspace, false
 	}
 	advertises := func(n catalog.Node) bool { return hostOf(s.advertised(n.ID).Host) == host }
 	if slices.ContainsFunc(s.host.View().Topology.Nodes, advertises) {
-		return ""
+		return "", false
 	}
-	name, _ := s.keyspaceOfHost(host)
-	return name
+	return s.keyspaceOfHost(host)
 }
 
 // catchUpOnHosts makes sure that the local catalog is not too old to know the keyspaces that the

@@ -19,6 +19,7 @@ func lineageOf(source linkwire.Identity) uint64 { return cmp.Or(source.Lineage, 
 // provenanceOf returns the provenance of a follower of source that is to be called name.
 func (m *Manager) provenanceOf(ctx context.Context, name string, source linkwire.Identity) catalog.Provenance {
 	p := catalog.Provenance{Tenant: source.Tenant, Lineage: lineageOf(source), Follows: true}
+	p.CopyOf = source.CopyOf[:min(len(source.CopyOf), catalog.MaxCopySources)]
 	view := m.host.View()
 	if source.Tenant == 0 || view.Admits(view.Reservation(name), p) {
 		return p

@@ -50,6 +50,7 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 	i := linkwire.Identity{
 		Tenant:  view.TenantOf(id),
 		Lineage: g.Lineage,
+		CopyOf:  g.CopyOf,
 		Retired: !g.Stage().IsSetAside() && n.Retired(ctx, id),
 	}
 	if l.Follows() {

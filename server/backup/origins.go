@@ -55,16 +55,47 @@ func (r *Reader) Origins(ctx context.Context) (ops.Origins, error) {
 	return all, nil
 }
 
-// TenantOf returns the tenant id of the keyspace that has had this name and group, or 0 if no
-// catalog that can be read has it. It is exported for flotilla's own packages.
-func (r *Reader) TenantOf(ctx context.Context, name string, id wire.GroupID) (uint64, error) {
-	a, err := r.readAccount(ctx, question{need: newestState})
+// FindPurged returns what the saved catalogs say of a keyspace of this name that has no data left.
+// It is the one of this group, or else the last of this tenant. The result is zero if no catalog
+// that can be read has it. It is exported for flotilla's own packages.
+func (r *Reader) FindPurged(ctx context.Context, name string, group wire.GroupID, tenant uint64) (Namesake, error) {
+	a, err := r.readAccount(ctx, question{need: wholeHistory})
 	if err != nil || a.newest.View == nil {
-		return 0, err
+		return Namesake{}, err
 	}
-	row, err := a.lastRow(ctx, records.HistoryID{Name: name, Group: id})
+	var row savedRow
+	if group != 0 {
+		row, err = a.lastRow(ctx, records.HistoryID{Name: name, Group: group})
+	} else {
+		row, err = a.searchTenant(ctx, tenant)
+	}
 	if err != nil && !isPieceError(err) {
-		return 0, err
+		return Namesake{}, err
 	}
-	return a.tenantOf(&row), nil
+	return Namesake{Group: row.ID, Tenant: a.tenantOf(&row), Lineage: row.Lineage}, nil
+}
+
+// searchTenant returns the newest saved row of a tenant, or the zero row.
+func (a *account) searchTenant(ctx context.Context, tenant uint64) (savedRow, error) {
+	catalogs := a.usableCatalogs()
+	for i := len(catalogs) - 1; i >= 0; i-- {
+		if !mayPrecedeDeletion(catalogs, i) {
+			continue
+		}
+		c, err := a.readOlderCatalog(ctx, catalogs[i])
+		if isPieceError(err) {
+			continue
+		} else if err != nil {
+			return savedRow{}, err
+		}
+		for g := range c.Live() {
+			if g.Name != "" && g.TenantID(a.Cluster()) == tenant {
+				return savedRow{Group: *g, in: c}, nil
+			}
+		}
+		if c.Level() < level.Version10 {
+			break // No earlier row has a lineage.
+		}
+	}
+	return savedRow{}, nil
 }

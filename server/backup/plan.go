@@ -261,21 +261,27 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 		return
 	}
 
-	last, isRecorded, err := p.lastPolicy(ctx, records.HistoryID{Name: g.Name, Group: g.ID})
+	id := records.HistoryID{Name: g.Name, Group: g.ID}
+	last, isRecorded, err := p.lastPolicy(ctx, id)
 	if err != nil {
 		p.addFault(wholeCluster, fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
 	}
 	g.Access = certauth.Restricted(g.Access, last.Access)
-	id, exists := p.newest.Keyspace(g.Name)
+	holder, exists := p.newest.Keyspace(g.Name)
 	if !exists {
 		// A tenant may have come and gone, or be about to come.
 		r := certauth.ReservationOf(p.newest.View, g.Name)
-		if r.State == catalog.NameLifted || (r.Lineage != 0 && r.Lineage != last.Provenance.Lineage) {
+		isLastHolder := r.Lineage == last.Provenance.Lineage
+		if r.State == catalog.NameReserved && r.Lineage == 0 {
+			err := p.checkLastHolder(ctx, id, &last.Provenance)
+			isLastHolder = err == nil && last.Provenance.LastBelow != 0
+		}
+		if r.State == catalog.NameLifted || (r.State == catalog.NameReserved && !isLastHolder) {
 			p.revokeNextTenant(g, revokedThen)
 		}
 		return
 	}
-	owner, _ := p.newest.FindGroup(id)
+	owner, _ := p.newest.FindGroup(holder)
 	if !isRecorded {
 		g.Access = certauth.Restricted(g.Access, owner.Access)
 	}

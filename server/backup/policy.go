@@ -77,11 +77,32 @@ func (a *account) findPolicy(ctx context.Context, name string, group wire.GroupI
 	if err == nil && !isRecorded {
 		policy, err = a.restrictedPolicyWithoutTenure(ctx, id)
 	}
+	if err == nil {
+		err = a.checkLastHolder(ctx, id, &policy.Provenance)
+	}
 	if err != nil {
 		return Terms{}, err
 	}
-	policy.Revoked = a.newest.Revocations()
+	policy.Revoked = certauth.RevocationsToRestore(a.newest.View, name)
 	return policy, nil
+}
+
+// checkLastHolder clears p.LastBelow if the name has had a later holder than id, whose data is
+// purged. Only a reservation that does not know its tenant goes by LastBelow.
+func (a *account) checkLastHolder(ctx context.Context, id records.HistoryID, p *catalog.Provenance) error {
+	_, isTaken := a.newest.Keyspace(id.Name)
+	if p.LastBelow == 0 || isTaken || a.newest.Reservation(id.Name).Lineage != 0 {
+		return nil
+	}
+	row, err := a.lastRow(ctx, id)
+	if err != nil {
+		return err
+	}
+	later, err := a.laterWithoutData(ctx, id.Name, &row)
+	if later.Name != "" && later.LineageID(a.Cluster()) != p.Lineage {
+		p.LastBelow = 0
+	}
+	return err
 }
 
 // lastPolicy returns the last policy of a holder's tenant, without the revocations. isRecorded is

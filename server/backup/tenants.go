@@ -16,6 +16,8 @@ type Namesake struct {
 	Group wire.GroupID
 	// Tenant is its tenant id, or 0 if no catalog that can be read has one.
 	Tenant uint64
+	// Lineage is catalog.Group.Lineage.
+	Lineage uint64
 	// HasData is false if the backup has only its row in a catalog, as after a purge.
 	HasData bool
 }
@@ -40,7 +42,7 @@ func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ 
 		if err != nil && !isPieceError(err) {
 			return nil, err
 		}
-		all = append(all, Namesake{history.id().Group, a.tenantOf(&last), true})
+		all = append(all, Namesake{history.id().Group, a.tenantOf(&last), last.Lineage, true})
 	}
 
 	if last.Name == "" || last.hasNameStill() {
@@ -48,7 +50,7 @@ func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ 
 	}
 	purged, err := a.laterWithoutData(ctx, name, &last)
 	if purged.Name != "" {
-		all = append(all, Namesake{Group: purged.ID, Tenant: a.tenantOf(&purged)})
+		all = append(all, Namesake{Group: purged.ID, Tenant: a.tenantOf(&purged), Lineage: purged.Lineage})
 	}
 	return all, err
 }
@@ -84,8 +86,7 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 
 	catalogs := a.usableCatalogs()
 	for i := len(catalogs) - 2; i >= 0; i-- {
-		// The deletionMark in a key may be one catalog late (see addSnapshots).
-		if catalogs[i].Revision == catalogs[min(i+2, len(catalogs)-1)].Revision {
+		if !mayPrecedeDeletion(catalogs, i) {
 			continue
 		}
 		c, err := a.readOlderCatalog(ctx, catalogs[i])
@@ -103,6 +104,12 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 		}
 	}
 	return savedRow{}, nil
+}
+
+// mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
+func mayPrecedeDeletion(catalogs []piece, i int) bool {
+	// The deletionMark in a key may be one catalog late (see addSnapshots).
+	return i == len(catalogs)-1 || catalogs[i].Revision != catalogs[min(i+2, len(catalogs)-1)].Revision
 }
 
 // isAfter reports whether r has had its name after other. Without ranks the ids must do.

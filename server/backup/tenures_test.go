@@ -372,9 +372,9 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 		second := c.create("a")
 		view := c.nodes[1].host.View()
 		want := []Namesake{
-			{first, view.TenantOf(first), true},
-			{restored, view.TenantOf(first), true},
-			{second, view.TenantOf(second), true},
+			{first, view.TenantOf(first), 0, true},
+			{restored, view.TenantOf(first), 0, true},
+			{second, view.TenantOf(second), 0, true},
 		}
 		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 
@@ -390,6 +390,30 @@ func TestNamesakesRememberAPurgedTenant(t *testing.T) {
 			_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{second})
 			check(t, err)
 			want[2].HasData = false
+		}
+	})
+}
+
+// Below level 10 a reservation knows no tenant, so the backup must tell who was the last.
+func TestAPurgeMakesNoEarlierTenantTheLastHolder(t *testing.T) {
+	simulateAt(t, level.Version09, 1, func(t *testing.T, c *cluster) {
+		first := c.createBackedUp("a")
+		c.delete("a")
+		claimsName := func() bool {
+			policy, err := c.reader().Terms(t.Context(), "a", first)
+			check(t, err)
+			return policy.Provenance.LastBelow != 0
+		}
+		if !claimsName() {
+			t.Error("the only tenant is not the last")
+		}
+
+		second := c.createBackedUp("a")
+		c.delete("a")
+		_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{second})
+		check(t, err)
+		if claimsName() {
+			t.Error("the first tenant would get the name, which the second's certificates open")
 		}
 	})
 }

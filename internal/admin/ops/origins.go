@@ -44,10 +44,10 @@ type Origin struct {
 	Group wire.GroupID
 	// Name is what the keyspace is called now, and OwnName the name under which the backup has it.
 	Name, OwnName string `max:"name"`
-	// Tenant is 0 if that is not known, as for an import that is still under way.
-	Tenant  uint64
-	CopyOf  []uint64 `max:"copies"`
-	Deleted bool
+	// Tenant and Lineage are 0 if they are not known, as for an import that is still under way.
+	Tenant, Lineage uint64
+	CopyOf          []uint64 `max:"copies"`
+	Deleted         bool
 }
 
 // OriginOf returns the Origin of the keyspace g in the given cluster.
@@ -57,6 +57,7 @@ func OriginOf(g *catalog.Group, cluster wire.ClusterID) Origin {
 		Name:    g.Name,
 		OwnName: g.OwnName(),
 		Tenant:  g.TenantID(cluster),
+		Lineage: g.LineageID(cluster),
 		CopyOf:  g.CopyOf,
 		Deleted: g.Stage() == stage.Deleting,
 	}

@@ -1,6 +1,10 @@
 package linkwire
 
-import "flotilla/mvcc/mvccwire"
+import (
+	"encoding/binary"
+
+	"flotilla/mvcc/mvccwire"
+)
 
 // identityField is the field of etcd's StatusResponse that holds an Identity. etcd has no field of
 // that number.
@@ -15,6 +19,7 @@ const (
 	identityAuthRevision
 	identityRetired
 	identityLineage
+	identityCopyOf
 )
 
 // Identity is what a keyspace says about itself to another keyspace that follows it, that is,
@@ -41,6 +46,8 @@ type Identity struct {
 	Retired bool
 	// Lineage is catalog.Group.Lineage. It is 0 if the tenant id stands for it.
 	Lineage uint64
+	// CopyOf is catalog.Group.CopyOf.
+	CopyOf []uint64
 }
 
 // Append appends i as a field of etcd's StatusResponse.
@@ -53,6 +60,13 @@ func (i Identity) Append(b []byte) []byte {
 		identityAuthRevision: int64(i.AuthRevision),
 		identityLineage:      int64(i.Lineage),
 	})
+	var copyOf []byte
+	for _, tenant := range i.CopyOf {
+		copyOf = binary.LittleEndian.AppendUint64(copyOf, tenant)
+	}
+	if len(copyOf) > 0 {
+		fields = mvccwire.AppendBytes(fields, identityCopyOf, copyOf)
+	}
 	return mvccwire.AppendBytes(b, identityField, mvccwire.AppendBool(fields, identityRetired, i.Retired))
 }
 
@@ -60,8 +74,12 @@ func (i Identity) Append(b []byte) []byte {
 // none, or if it is malformed.
 func ReadIdentity(fields []byte) Identity {
 	for f := (mvccwire.Fields{Rest: fields}); f.Next(); {
-		n := [identityLineage + 1]int64{}
-		if f.Number == identityField && mvccwire.Decode(f.Bytes, n[:], nil) == nil {
+		n, blobs := [identityLineage + 1]int64{}, [identityCopyOf + 1][]byte{}
+		if f.Number == identityField && mvccwire.Decode(f.Bytes, n[:], blobs[:]) == nil {
+			var copyOf []uint64
+			for rest := blobs[identityCopyOf]; len(rest) >= 8; rest = rest[8:] {
+				copyOf = append(copyOf, binary.LittleEndian.Uint64(rest))
+			}
 			return Identity{
 				Tenant:       uint64(n[identityTenant]),
 				Source:       uint64(n[identitySource]),
@@ -70,6 +88,7 @@ func ReadIdentity(fields []byte) Identity {
 				AuthRevision: uint64(n[identityAuthRevision]),
 				Retired:      n[identityRetired] != 0,
 				Lineage:      uint64(n[identityLineage]),
+				CopyOf:       copyOf,
 			}
 		}
 	}

@@ -106,7 +106,8 @@ func (c *comparison) renewedIssuers(name string, has []catalog.Issuer) []catalog
 // copy or its fenced predecessor. Any other keyspace of that name may be another tenant's.
 func (c *comparison) hasTakenOver(name string) bool {
 	there := c.keyspacesThere[name]
-	return there != nil && (there.Fenced || there.link.Follows()) && slices.Contains(c.primary, name)
+	_, isPrimary := slices.BinarySearch(c.primary, name)
+	return there != nil && (there.Fenced || there.link.Follows()) && isPrimary
 }
 
 func validFrom(issuer catalog.Issuer) time.Time {

@@ -13,6 +13,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -124,6 +125,11 @@ func TestAStandbyCopiesNoOtherTenantUnderAReservedName(t *testing.T) {
 		settle()
 		wantOnlyTheSourcesTenant()
 		a.wantValue(b.certificate(ofKeyspace("blog")), "blog", "blog")
+
+		// A restore into another cluster with b's CA must keep the former tenant out too.
+		if !certauth.IsRevoked(certauth.RevocationsToRestore(b.view(), "blog"), ofFormer.Leaf) {
+			t.Error("a restore would admit the former tenant")
+		}
 	})
 }
 
@@ -238,5 +244,17 @@ func TestACopyOfARevokedTenantAdmitsNoNextOne(t *testing.T) {
 		b.wantRefusal(ofAside, "aside", "")
 		b.wantRefusal(ofAside, kept, "")
 		b.wantRefusal(a.certificate(ofKeyspace("left")), "left", "")
+	})
+}
+
+func TestAStandbyLearnsWhichKeyspacesAreCopies(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("shop")
+		a.ok(a.admin.CopyKeyspace(a.ctx(), "shop", "test", 0))
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("shop", "test")
+		if shop, test := b.row("shop"), b.row("test"); shop.Lineage == 0 || !slices.Contains(test.CopyOf, shop.Lineage) {
+			t.Errorf("shop has the lineage %x, and its copy the sources %x", shop.Lineage, test.CopyOf)
+		}
 	})
 }

@@ -112,7 +112,7 @@ func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 			Wishes:  g.Wishes,
 			Saved:   saved.Manifest().Saved,
 			Tenant:  g.TenantID(saved.Manifest().ClusterID),
-			Revoked: saved.Catalog().Revocations(),
+			Revoked: certauth.RevocationsToRestore(saved.Catalog(), g.OwnName()),
 			Shared:  certauth.Shared(saved.Catalog(), &g),
 			Routes:  certauth.Routes(saved.Catalog(), &g),
 

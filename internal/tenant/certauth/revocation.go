@@ -108,6 +108,20 @@ func CheckFormerTenant(view *catalog.View, c *x509.Certificate, keyspace string,
 	return nil
 }
 
+// RevocationsToRestore returns the revocations that must hold in a cluster into which the keyspace
+// name is restored from view. That cluster has no use for the name's OwnAfter, so it becomes a
+// revocation again, although that also covers the older certificates of the keyspace's issuers.
+func RevocationsToRestore(view *catalog.View, name string) []catalog.Revocation {
+	all, after := view.Revocations(), view.OwnAfter(name)
+	if r, _ := view.FindRevocation(catalog.RevokedKeyspace, name); r.At >= after {
+		return all
+	}
+	r := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name, At: after, Until: after + uint64(pki.CAValidity/time.Second)}
+	all = slices.DeleteFunc(slices.Clone(all), func(old catalog.Revocation) bool { return old.Compare(r) == 0 })
+	i, _ := slices.BinarySearchFunc(all, r, catalog.Revocation.Compare)
+	return slices.Insert(all, i, r)
+}
+
 // IsRevoked reports whether a revocation in list applies to c. It is for a client, which has no
 // catalog but can fetch the list from a node.
 func IsRevoked(list Revocations, c *x509.Certificate) bool {

@@ -43,8 +43,20 @@ func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	if text == "" {
 		return pool, nil
 	}
-	if err := pemfile.AddTo(pool, []byte(text)); err != nil {
+	blocks, err := pemfile.Blocks([]byte(text))
+	if err != nil {
 		return nil, fmt.Errorf("%s names %s: %w", caBundleEnv, path, err)
+	}
+	// A system's bundle may have a CA that Go rejects, and that no bucket needs.
+	hasCA := false
+	for _, block := range blocks {
+		if ca, err := x509.ParseCertificate(block.Bytes); err == nil {
+			pool.AddCert(ca)
+			hasCA = true
+		}
+	}
+	if !hasCA {
+		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", caBundleEnv, path)
 	}
 	return pool, nil
 }

@@ -43,7 +43,11 @@ func (p *Places) askForCopies(c connect.Connection) []ops.Origin {
 func (p *Places) addCopies(copies []ops.Origin, subjects []Subject) {
 	names, isSubject := map[uint64][]string{}, map[string]bool{}
 	for _, s := range subjects {
-		names[s.Owner], isSubject[s.Name] = append(names[s.Owner], s.Name), true
+		isSubject[s.Name] = true
+		// A copy that was made at the other site has only the lineage.
+		for _, id := range []uint64{s.Owner, s.Lineage} {
+			names[id] = append(names[id], s.Name)
+		}
 	}
 	for _, o := range copies {
 		for _, source := range o.CopyOf {

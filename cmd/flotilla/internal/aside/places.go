@@ -65,6 +65,8 @@ type Subject struct {
 	Tenant uint64
 	// Owner is the tenant id of the keyspace even if only its group is meant, or 0.
 	Owner uint64
+	// Lineage is the id by which the other site knows Owner, or 0.
+	Lineage uint64
 }
 
 // Purge returns the command that removes the data of s from the backup, with further flags.
@@ -124,6 +126,7 @@ func describe(c connect.Connection, names []string, byTenant bool) (subjects []S
 	setAside := c.SetAsideAmong(names)
 	for _, name := range names {
 		s := Subject{Name: name, OwnName: name, Group: present[name].Group, Owner: present[name].Tenant}
+		s.Lineage = present[name].Lineage
 		if k, found := setAside[name]; found {
 			_, s.OwnName = serving.StageOf(k)
 		} else if byTenant {

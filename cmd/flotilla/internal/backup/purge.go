@@ -106,7 +106,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		if err := left.verdict(removed, choice.commandToRepeat(plan)); err != nil {
 			return err
 		}
-		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: %s (objects deleted: %d, packs rewritten: %d)",
+		return sh.ShowDone(c.Mode, fmt.Sprintf("%s from this backup: %s (objects deleted: %d, packs rewritten: %d)",
 			choice.describeDone(), progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
 }

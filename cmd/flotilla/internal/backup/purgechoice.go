@@ -14,6 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
@@ -102,10 +103,9 @@ type purgePlan struct {
 	subject aside.Subject
 	// groups are to be purged. gone are chosen too, but have no data left.
 	groups, gone []wire.GroupID
-	// tenants has the tenant ids of both, with 0 for any that is not known. spared are the groups
-	// of the name that were not chosen.
-	tenants []uint64
-	spared  []wire.GroupID
+	// purged describes both. spared are the groups of the name that were not chosen.
+	purged []backup.Namesake
+	spared []wire.GroupID
 	// notes name the keyspaces of the name that stay in the backup.
 	notes []string
 }
@@ -117,7 +117,7 @@ func (e nothingToPurge) Unwrap() error { return e.error }
 
 // plan decides what to purge. After nothingToPurge, the plan has no groups but is valid.
 func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan purgePlan, _ error) {
-	all, err := reader.Namesakes(c.BaseCtx, q.name)
+	all, err := q.listNamesakes(c, reader)
 	if err != nil {
 		return plan, err
 	}
@@ -140,9 +140,6 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 		}
 	}
 	plan.subject, plan.spared = q.subjectAmong(all), groupsOf(others)
-	if q.tenant != 0 {
-		plan.tenants = []uint64{q.tenant}
-	}
 	existing, err := q.findExisting(c, reader, chosen, others)
 	if err != nil {
 		return plan, err
@@ -158,7 +155,7 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 	}
 	for _, k := range all {
 		if slices.Contains(plan.groups, k.Group) || slices.Contains(plan.gone, k.Group) {
-			plan.tenants = append(plan.tenants, k.Tenant)
+			plan.purged = append(plan.purged, k)
 		}
 	}
 	plan.notes = q.describeRest(slices.Concat(staying, others), existing)
@@ -174,6 +171,34 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 		return plan, q.notDeleted(staying, all, existing)
 	}
 	return plan, nil
+}
+
+// listNamesakes returns the keyspaces of the name in the backup. It first waits a while for those
+// that are deleted, and of which the backup has nothing yet, because their data is about to arrive.
+func (q *purgeChoice) listNamesakes(c connect.Connection, reader *backup.Reader) ([]backup.Namesake, error) {
+	var present ops.Origins
+	if c.Client != nil && !q.force {
+		// After an error, findLeftovers asks again, and keeps the purge from succeeding.
+		present, _ = ops.AllOrigins(c.BaseCtx, connect.PerRequest{Connection: c}, false)
+	}
+	all, err := reader.Namesakes(c.BaseCtx, q.name)
+	if err != nil {
+		return nil, err
+	}
+	var awaited []wire.GroupID
+	for _, o := range present.Keyspaces {
+		hasData := func(k backup.Namesake) bool { return k.Group == o.Group && k.HasData }
+		if o.Deleted && o.OwnName == q.name && !slices.ContainsFunc(all, hasData) {
+			awaited = append(awaited, o.Group)
+		}
+	}
+	if len(awaited) == 0 {
+		return all, nil
+	}
+	if _, err := awaitDeletions(c, awaited, selection.Groups(awaited...)); err != nil {
+		return nil, err
+	}
+	return reader.Namesakes(c.BaseCtx, q.name)
 }
 
 // selects reports whether q means k. last is the last keyspace of the name. Keyspaces whose tenant

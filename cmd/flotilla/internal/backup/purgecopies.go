@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -33,13 +34,14 @@ type leftovers struct {
 // findLeftovers looks for the data of the purged tenants in the backup, and in the cluster if c has
 // a Client.
 func (q *purgeChoice) findLeftovers(c connect.Connection, reader *backup.Reader, plan purgePlan) (leftovers, error) {
-	if q.group != 0 && len(plan.tenants) == 0 {
-		// When the purge is repeated, only a saved catalog still knows the group.
-		tenant, err := reader.TenantOf(c.BaseCtx, q.name, q.group)
+	if q.isExact() && len(plan.purged) == 0 {
+		// When the purge is repeated, only a saved catalog still knows the keyspace.
+		k, err := reader.FindPurged(c.BaseCtx, q.name, q.group, q.tenant)
 		if err != nil {
 			return leftovers{}, err
 		}
-		plan.tenants, plan.gone = []uint64{tenant}, []wire.GroupID{q.group}
+		k.Group, k.Tenant = q.group, cmp.Or(q.tenant, k.Tenant)
+		plan.purged = []backup.Namesake{k}
 	}
 	all, err := reader.Origins(c.BaseCtx)
 	if err != nil {
@@ -78,12 +80,16 @@ func withPresent(saved, present ops.Origins) ops.Origins {
 
 // leftoversAmong picks the leftovers of plan from all keyspaces.
 func (q *purgeChoice) leftoversAmong(all ops.Origins, plan purgePlan) leftovers {
-	purged := slices.Concat(plan.groups, plan.gone)
-	isPurged := func(tenant uint64) bool { return tenant != 0 && slices.Contains(plan.tenants, tenant) }
+	purged := groupsOf(plan.purged)
+	// The copies that were made at the other site know a tenant only by its lineage.
+	isPurged := func(id uint64) bool {
+		return id != 0 && slices.ContainsFunc(plan.purged, func(k backup.Namesake) bool { return k.Tenant == id || k.Lineage == id })
+	}
+	isOfUnknownTenant := slices.ContainsFunc(plan.purged, func(k backup.Namesake) bool { return k.Tenant == 0 })
 	// --group asks for only a part of a tenant, and so does --earlier for the one that has the
 	// name.
-	isPartial := func(tenant uint64) bool {
-		hasName := func(o ops.Origin) bool { return o.Name == q.name && o.Tenant == tenant && !o.Deleted }
+	isPartial := func(lineage uint64) bool {
+		hasName := func(o ops.Origin) bool { return o.Name == q.name && o.Lineage == lineage && !o.Deleted }
 		return q.group != 0 || (q.tenant == 0 && slices.ContainsFunc(all.Keyspaces, hasName))
 	}
 
@@ -91,17 +97,17 @@ func (q *purgeChoice) leftoversAmong(all ops.Origins, plan purgePlan) leftovers 
 	for _, o := range all.Keyspaces {
 		// Group ids only rise, so a copy has a higher one than its source.
 		isLater := len(purged) == 0 || o.Group > slices.Min(purged)
-		lacksEvidence := (o.Tenant == 0 && len(o.CopyOf) == 0) || (len(o.CopyOf) > 0 && slices.Contains(plan.tenants, 0))
+		lacksEvidence := (o.Tenant == 0 && len(o.CopyOf) == 0) || (len(o.CopyOf) > 0 && isOfUnknownTenant)
 		switch {
 		case slices.Contains(purged, o.Group):
 			// The cluster may still show its deletion.
-		case isPurged(o.Tenant):
-			if !isPartial(o.Tenant) {
+		case isPurged(o.Tenant) || isPurged(o.Lineage):
+			if !isPartial(o.Lineage) {
 				left.certain = append(left.certain, o)
 			}
 		case slices.ContainsFunc(o.CopyOf, isPurged) || q.wasResumed(o, plan):
 			left.certain = append(left.certain, o)
-		case all.Recorded && isLater && lacksEvidence && o.OwnName != q.name:
+		case all.Recorded && isLater && lacksEvidence && (o.OwnName != q.name || len(o.CopyOf) > 0):
 			left.possible = append(left.possible, o)
 		}
 	}
@@ -118,7 +124,7 @@ func (q *purgeChoice) wasResumed(o ops.Origin, plan purgePlan) bool {
 // describeLeftovers returns a sentence for each keyspace that has data of the purged tenant.
 func (q *purgeChoice) describeLeftovers(left leftovers) (notes []string) {
 	for _, o := range left.certain {
-		purge := aside.Subject{OwnName: o.OwnName, Tenant: o.Tenant, Group: o.Group}.Purge(q.source...)
+		purge := aside.Subject{OwnName: o.OwnName, Group: o.Group}.Purge(q.source...)
 		switch {
 		case q.force:
 			notes = append(notes, aside.DescribeDeletedCopy(o, q.name, append(purge, "--force")))
@@ -138,8 +144,8 @@ func (q *purgeChoice) describeLeftovers(left leftovers) (notes []string) {
 // not do, because the backup no longer has it.
 func (q *purgeChoice) commandToRepeat(plan purgePlan) textutil.Command {
 	subject := plan.subject
-	if purged := slices.Concat(plan.gone, plan.groups); q.earlier && !q.isExact() && len(purged) > 0 {
-		subject.Tenant, subject.Group = plan.tenants[len(plan.tenants)-1], purged[len(purged)-1]
+	if n := len(plan.purged); q.earlier && !q.isExact() && n > 0 {
+		subject.Tenant, subject.Group = plan.purged[n-1].Tenant, plan.purged[n-1].Group
 	}
 	if q.force {
 		return append(subject.Purge(q.source...), "--force")
@@ -171,11 +177,13 @@ const maxNamedLeftovers = 10
 
 func namesOf(keyspaces []ops.Origin) string {
 	var names []string
-	for _, o := range keyspaces[:min(len(keyspaces), maxNamedLeftovers)] {
+	for _, o := range keyspaces {
 		names = append(names, o.Name)
 	}
-	if more := len(keyspaces) - len(names); more > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(names, ", "), more)
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if more := len(names) - maxNamedLeftovers; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamedLeftovers], ", "), more)
 	}
 	return strings.Join(names, ", ")
 }

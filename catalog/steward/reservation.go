@@ -65,8 +65,8 @@ func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptio
 	if v.Level() < level.Version10 {
 		return a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change { return certauth.Lift(v, name) })
 	}
-	// A name that keeps its certificates needs no record, unless it would be refused for its host.
-	remember := !o.KeepCertificates || a.hostOfKeyspace(name) != ""
+	// A name that keeps its certificates needs no record, unless it would still be refused.
+	remember := !o.KeepCertificates || certauth.IsFormerAtSource(v, name) || a.hostOfKeyspace(name) != ""
 	r, err := a.s.propose(ctx, catalog.ReuseName{Name: name, Remember: remember})
 	if err == nil && r.Outcome == catalog.RefusedName {
 		return nameTaken(name, wire.GroupID(r.Value))
@@ -89,6 +89,11 @@ func (a *Admin) CheckName(name string, p catalog.Provenance) error {
 func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) error {
 	r := certauth.ReservationOf(v, name)
 	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
+		return nameReserved(name)
+	}
+
+	// The source has checked a follower's name.
+	if r.State == catalog.NameHeld && certauth.IsFormerAtSource(v, name) && !p.Follows && !p.OtherTenant {
 		return nameReserved(name)
 	}
 

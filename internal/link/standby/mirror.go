@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/internal/tenant/certauth"
 )
 
@@ -62,6 +63,11 @@ func (c *comparison) rulesToMirror(pairs []pair) certauth.Mirror {
 		return c.isCopy(name) || (c.keyspacesHere[name] == nil && c.declared.Covers(name))
 	}
 	m.LeftOut = func(why error) { c.problems.add(failed("a revocation is not copied", why)) }
+
+	isOwn := func(theirs catalog.Issuer) bool { return slices.ContainsFunc(c.here.Issuers, theirs.IsSameCA) }
+	if slices.ContainsFunc(c.there.Issuers, isOwn) {
+		m.Former = slices.DeleteFunc(slices.Clone(c.there.Former), func(name string) bool { return c.keyspacesThere[name] != nil })
+	}
 
 	c.addRoutingRules(&m, pairs)
 	return m

@@ -4,16 +4,19 @@ package standby_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link/source"
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -256,5 +259,25 @@ func TestAStandbyLearnsWhichKeyspacesAreCopies(t *testing.T) {
 		if shop, test := b.row("shop"), b.row("test"); shop.Lineage == 0 || !slices.Contains(test.CopyOf, shop.Lineage) {
 			t.Errorf("shop has the lineage %x, and its copy the sources %x", shop.Lineage, test.CopyOf)
 		}
+	})
+}
+
+func TestAStandbyWithItsSourcesCAReservesTheSourcesNames(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		a := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster { return etcdtest.Simulate(t, o) })
+		b := newSite(t, 1, a.Beside)
+		a.fill("shop", "old")
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "old"))
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("shop")
+		settle()
+
+		admin := b.Node(1).Host.Admin()
+		if _, err := admin.CreateKeyspace(b.ctx(), "old"); !errors.Is(err, flotilla.ErrNameReserved) {
+			t.Fatalf("the former tenant's certificates would open the keyspace: %v", err)
+		}
+		b.ok(nil, admin.ReuseKeyspaceName(b.ctx(), "old", flotilla.ReuseOptions{KeepCertificates: true}))
+		settle()
+		b.ok(admin.CreateKeyspace(b.ctx(), "old"))
 	})
 }

@@ -11,7 +11,7 @@ import (
 // record of the deleted name (deletedKey) gets a mark instead. Every version drops that record
 // before it deletes the name's next keyspace (BeforeDistrust), so the mark counts once.
 
-// liftedRank is the rank of a record with the mark. No other record of a name has one so low.
+// liftedRank is the rank of a record with the mark. Ordinary records of names have higher ones.
 const liftedRank = inheritedRank - 1
 
 // ReservationOf is catalog.View.Reservation, for any upgrade level.

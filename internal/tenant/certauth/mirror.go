@@ -84,6 +84,9 @@ type Mirror struct {
 	// dials. If this cluster did not know such a name, it would ignore it, and route the client to
 	// that other keyspace.
 	Reserved []string
+	// Former lists the names that the source has deleted and not revoked, if its certificates are
+	// this cluster's too. They would open a new keyspace of such a name here.
+	Former []string
 	// LeftOut is told why a revocation is not copied that would shut out a node of this cluster.
 	// Everything else is copied all the same. If LeftOut is nil, such a revocation is an error.
 	LeftOut func(why error)
@@ -143,15 +146,20 @@ func (m Mirror) compareRevocations(
 	return toCopy, ended
 }
 
-// reserveNames returns the changes that record the names in m.Reserved. Records share their space
-// with the real revocations, so at most maxEagerRecords names are recorded.
+// reserveNames returns the changes that record the names in m.Former and m.Reserved. Records share
+// their space with the real revocations, so at most maxEagerRecords names are recorded.
 func (m Mirror) reserveNames(
 	v *catalog.View,
 	local Revocations,
 	toCopy map[string]catalog.Revocation,
 ) (changes []catalog.Change) {
 	room := maxEagerRecords - len(records(v, deletedPrefix))
-	for _, name := range m.Reserved {
+	isFormer := map[string]bool{}
+	for _, name := range m.Former {
+		isFormer[name] = true
+	}
+	others := slices.DeleteFunc(slices.Clone(m.Reserved), func(name string) bool { return isFormer[name] })
+	for _, name := range slices.Concat(m.Former, others) {
 		if _, revoked := local.Find(catalog.RevokedKeyspace, name); revoked || room <= 0 {
 			continue // a revocation reserves its name too
 		}
@@ -167,10 +175,23 @@ func (m Mirror) reserveNames(
 			// Adding the topology's version, which only rises, gives a later record a higher rank,
 			// as for the name of a deleted keyspace.
 			b.rank = inheritedRank + v.Topology.Version
+			if isFormer[name] {
+				b.rank = formerAtSourceRank
+			}
 			changes = append(changes, store(v, deletedKey(name), b)...)
 		}
 	}
 	return changes
+}
+
+// formerAtSourceRank marks the record of a name in Mirror.Former.
+const formerAtSourceRank = liftedRank - 1
+
+// IsFormerAtSource reports whether a Mirror has had name in Former. The mark ends when a keyspace
+// of that name is deleted here, which reserves the name in the usual way.
+func IsFormerAtSource(v *catalog.View, name string) bool {
+	b, _ := findByKey(v, deletedKey(name))
+	return b.rank == formerAtSourceRank
 }
 
 // copyBindings returns the changes that store those of the source's bindings that differ here.

@@ -112,7 +112,7 @@ func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) er
 
 // admitNameAgain repeats the check of the reservation just before name is given. It returns the
 // tenant id that the keyspace keeps, or 0 if it gets a new one.
-func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, _ error) {
+func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, err error) {
 	v := a.s.cfg.Meta.View()
 	if _, isTaken := v.NameHolder(name); isTaken {
 		return 0, nil
@@ -121,10 +121,10 @@ func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Prove
 	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
 		return 0, nameReserved(name)
 	}
-	if r.State == catalog.NameLifted {
-		return 0, a.keepNextTenantOut(ctx, v, name, p)
+	if r.State == catalog.NameLifted || certauth.WasLifted(v, name) {
+		err = a.keepNextTenantOut(ctx, v, name, p)
 	}
-	return v.ReturningTenant(r, p), nil
+	return v.ReturningTenant(r, p), err
 }
 
 // keepNextTenantOut revokes a lifted name again if its last tenant's data returns under it. The
@@ -133,8 +133,10 @@ func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name str
 	last := v.Reservation(name)
 	last.State = catalog.NameReserved
 	_, wasRevoked := v.FindRevocation(catalog.RevokedKeyspace, name)
-	// A follower's clients have their certificates from its source.
-	if !wasRevoked || !v.Returns(last, p) || p.OtherTenant || p.Follows {
+	hasItsData := v.Returns(last, p) || slices.Contains(p.CopyOf, last.Lineage)
+	// The clients of a standby's copy have their certificates from its source.
+	isStandbyCopy := p.Follows && v.Standby().Covers(name)
+	if !wasRevoked || !hasItsData || p.OtherTenant || isStandbyCopy {
 		return nil
 	}
 	remarks.Add(ctx, "the name "+name+" was freed for another tenant, so all its certificates are revoked: issue new ones")

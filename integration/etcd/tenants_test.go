@@ -87,7 +87,7 @@ func TestKeyspacesAreApart(t *testing.T) {
 
 	_, err = c.Admin(ctx, "keyspace", "delete", "a", "--yes")
 	must(t, err)
-	_, err = c.Admin(ctx, "keyspace", "reuse", "a")
+	_, err = c.Admin(ctx, "keyspace", "reuse", "a", "--keep-certificates")
 	must(t, err)
 	_, err = c.Admin(ctx, "keyspace", "create", "a")
 	must(t, err)

@@ -101,7 +101,12 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		// Nothing is left, but a node may have recorded the groups again meanwhile. Report any
 		// unreadable pack, because it may still have some of the data.
 		if len(found.keys)+len(found.packs) == 0 {
-			return done, cmp.Or(r.dropRecords(ctx, ids), r.dropFloorWith(ctx, ids), r.unreadableSince(0))
+			return done, cmp.Or(
+				r.dropRecords(ctx, ids),
+				r.dropFloorWith(ctx, ids),
+				bucket.RemoveInterrupted(ctx, r.url),
+				r.unreadableSince(0),
+			)
 		}
 		// Delete whole objects first, because that needs no space in a full bucket.
 		if err := r.bucket.Delete(ctx, found.keys); err != nil {

@@ -4,6 +4,8 @@ package backup
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"flotilla"
@@ -67,6 +69,20 @@ func TestInterruptedPurgeLeavesNoRecordOfALoss(t *testing.T) {
 		}
 		if _, faults := c.verify(); faults != nil {
 			t.Error(faults)
+		}
+	})
+}
+
+// The file of an interrupted upload may be a pack with the data of any keyspace.
+func TestPurgeRemovesInterruptedUploads(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		deleted, _ := c.deleteAudited()
+		left := filepath.Join(c.source.URL, ".partial", "left")
+		check(t, os.WriteFile(left, []byte("k"), 0o600))
+		_, err := c.reader().Purge(t.Context(), []flotilla.GroupID{deleted})
+		check(t, err)
+		if _, err := os.Stat(left); err == nil {
+			t.Error("the file is still there")
 		}
 	})
 }

@@ -185,6 +185,7 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 	before := func(c *lagging) {
 		c.Create("mail")
 		c.Create("doomed")
+		c.Create("passed-on")
 		c.SetOpen("shop", true)
 		c.Trust("shop", etcdtest.NewAuthority(c.t, "old"))
 	}
@@ -219,8 +220,11 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 			c.admin.SetKeyspaceSuspended(ctx, "default", true),
 			c.admin.DeleteKeyspace(ctx, "brief"),
 			c.admin.DeleteKeyspace(ctx, "doomed"),
+			c.admin.DeleteKeyspace(ctx, "passed-on"),
+			c.admin.ReuseKeyspaceName(ctx, "passed-on", client.ReuseOptions{}),
 		))
 		c.loseOthers()
+		lostAt := time.Now()
 
 		plan, err := c.recover(ctx, disaster.BackupOptions{}, true)
 		must(err)
@@ -229,7 +233,7 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		// The backup has one more command of the deleted keyspace, which is its seal.
 		want := []string{
 			"default from survivor", "doomed from backup", "mail from backup", "newcomer from backup",
-			"shop from backup",
+			"passed-on from backup", "shop from backup",
 		}
 		if !slices.Equal(sourcesOf(plan), want) || !slices.Equal(sourcesOf(r), want) {
 			t.Errorf("planned %q, and done %q", sourcesOf(plan), sourcesOf(r))
@@ -238,8 +242,8 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 		c.expect("shop", "early", "late")
 		c.expect("newcomer", "late")
 		c.expect("mail", "late", "restored")
-		c.expectKeyspaces("default", "doomed", "mail", "newcomer", "shop")
-		c.expectNotes(r, "the deletion of keyspace doomed",
+		c.expectKeyspaces("default", "doomed", "mail", "newcomer", "passed-on", "shop")
+		c.expectNotes(r, "the deletion of keyspace doomed", "the deletion of keyspace passed-on",
 			"the opening of keyspace mail", "keyspace brief was created and deleted")
 		if item, err := c.admin.Get(ctx, []byte("late")); err != nil || string(item.Value) != "v" {
 			t.Errorf("kv has %+v, %v", item, err)
@@ -260,6 +264,12 @@ func TestRecoveryTakesWhatOnlyTheBackupHas(t *testing.T) {
 
 		if _, found := view.FindRevocation(revoked.Kind, revoked.Name); !found {
 			t.Error("the revocation is lost")
+		}
+		// The survivor has no reservation for brief. doomed is back with its tenant.
+		for name, want := range map[string]bool{"brief": true, "passed-on": true, "doomed": false, "newcomer": false} {
+			if r, _ := view.FindRevocation(catalog.RevokedKeyspace, name); (int64(r.At) >= lostAt.Unix()) != want {
+				t.Errorf("%s has the revocation %+v", name, r)
+			}
 		}
 		c.expectBackupFindings()
 

@@ -120,7 +120,7 @@ func (b *Bucket) compareCatalogs(ctx context.Context, lives []string) (changes [
 		case err != nil:
 			return changes, err
 		default:
-			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostGroupChanges(live, later))
+			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostReservations(live, later), b.lostGroupChanges(live, later))
 		}
 	}
 	return changes, damage

@@ -27,5 +27,6 @@
 //	namedplace.go  having the nodes compare the place that --from names
 //	repeat.go   repeating those restores if they lose their connection
 //	backupcatalog.go  step 4: comparing the recovered catalog with a later one in the backup
+//	reservations.go   step 4: revoking the names whose reservations that catalog alone has
 //	replaced.go  step 5
 package disaster

@@ -16,10 +16,17 @@ const liftedRank = inheritedRank - 1
 
 // ReservationOf is catalog.View.Reservation, for any upgrade level.
 func ReservationOf(v *catalog.View, name string) catalog.Reservation {
-	if b, _ := findByKey(v, deletedKey(name)); b.rank == liftedRank && v.Level() < level.Version10 {
+	if WasLifted(v, name) && v.Level() < level.Version10 {
 		return catalog.Reservation{Name: name, State: catalog.NameLifted}
 	}
 	return v.Reservation(name)
+}
+
+// WasLifted reports whether name has the mark. That outlasts the finalization of the upgrade, which
+// reserves the name again.
+func WasLifted(v *catalog.View, name string) bool {
+	b, _ := findByKey(v, deletedKey(name))
+	return b.rank == liftedRank
 }
 
 // Lift returns the changes that lift the reservation of a name below upgrade level 10. Of many

@@ -17,6 +17,7 @@ import (
 
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/testutil/probe"
+	"flotilla/internal/util/syncutil"
 	"flotilla/server/backup/internal/storage"
 )
 
@@ -250,6 +251,44 @@ func (d directory) removeOldPartials() {
 			_ = os.Remove(filepath.Join(d.path(partialFolder), entry.Name()))
 		}
 	}
+}
+
+// partialPause is how long a file in partialFolder must stay untouched for RemoveInterrupted.
+const partialPause = 2 * time.Second
+
+// RemoveInterrupted removes what interrupted uploads have left at the place url. Such a file may
+// have the data of any keyspace. An upload that has merely stalled fails, and is repeated.
+func RemoveInterrupted(ctx context.Context, url string) error {
+	if IsS3(url) {
+		return nil
+	}
+	folder := filepath.Join(url, partialFolder)
+	entries, err := os.ReadDir(folder)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // A copy of a backup may lack the folder.
+	} else if err != nil || len(entries) == 0 {
+		return err
+	}
+
+	// The file system may have another clock, so its times are compared only with each other.
+	changedAt := map[string]time.Time{}
+	for _, entry := range entries {
+		if info, err := entry.Info(); err == nil {
+			changedAt[filepath.Join(folder, entry.Name())] = info.ModTime()
+		}
+	}
+	if err := syncutil.Sleep(ctx, partialPause); err != nil {
+		return err
+	}
+	for path, then := range changedAt {
+		if info, err := os.Stat(path); err != nil || !info.ModTime().Equal(then) {
+			continue
+		}
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (directory) Close() {}

@@ -138,9 +138,13 @@ func (s *scene) savedState(name string) []byte {
 	return state
 }
 
-// restore makes the keyspace name from a state, in place if replaces is set.
+// restore makes the keyspace name from a state, in place if replaces is set. That state is saved
+// then, and the restore says whose it is, as the command does.
 func (s *scene) restore(name string, state []byte, replaces bool) error {
 	options := client.RestoreOptions{State: true, Replace: replaces}
+	if replaces {
+		options.Provenance = &s.provenance
+	}
 	_, err := s.admin.RestoreKeyspace(s.bounded(), name, bytes.NewReader(state), options)
 	return err
 }

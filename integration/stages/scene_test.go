@@ -64,6 +64,8 @@ type scene struct {
 	// early is what the subject held when saved was made, and last what it holds now.
 	early, last contents
 	saved       []byte
+	// provenance is that of saved.
+	provenance catalog.Provenance
 	// names counts the keyspaces that the checks have made.
 	names int
 }
@@ -141,6 +143,8 @@ func (s *scene) reachStage() {
 	s.early = s.read(origin)
 	s.last = s.early
 	s.saved = s.savedState(origin)
+	original, _ := s.view().FindGroup(s.group)
+	s.provenance = original.Provenance(s.view().Identity.ClusterID)
 
 	switch s.stage {
 	case stage.None:

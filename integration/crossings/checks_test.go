@@ -63,6 +63,9 @@ func (w *crossing) check() {
 
 	atEach((*crossing).checkNodes)
 	atEach(func(w *crossing) { w.eventually(time.Second, w.checkStandbys) })
+	atEach((*crossing).checkWhoReads)
+	clear(w.toVisit)
+	w.must(w.wronglyPassed)
 	atEach((*crossing).checkAdministration)
 	atEach((*crossing).checkEmbedder)
 	if !w.rightsOnly {

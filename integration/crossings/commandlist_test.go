@@ -14,7 +14,7 @@ import (
 // TestEveryOperationIsInTheCrossings demands a step for each of those.
 var sendsOperations = []string{
 	"keyspace create", "keyspace list", "keyspace show", "keyspace get", "keyspace set", "keyspace quota",
-	"aside list", "aside save", "aside discard", "keyspace set-aside",
+	"aside list", "aside save", "aside discard", "keyspace set-aside", "keyspace reuse",
 	"keyspace compact", "keyspace delete", "keyspace copy", "keyspace import", "keyspace access", "keyspace trust",
 	"keyspace distrust", "keyspace open", "keyspace close", "keyspace suspend", "keyspace resume",
 	"keyspace follow", "keyspace compare", "keyspace switch", "keyspace finish", "keyspace forget",

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
@@ -185,6 +186,8 @@ func (w *crossing) noteDeclared(k *tenant) {
 		return
 	}
 	twin := w.twin(k)
+	w.notePassed(k, byDeclaration, w.rulingOnCopy(k))
+	w.occupy(k, twin.occupant)
 	k.bond = tenantDeleted
 	if twin.exists() {
 		k.bond, twin.bond = sameTenant, reversed
@@ -218,6 +221,17 @@ func (w *crossing) awaitMirror() {
 	}
 }
 
+// nameReserved is the advice for a name that a declaration covers, and that another tenant has had.
+const nameReserved = "standby_conflict/name_reserved"
+
+// reportsReserved reports whether the status says that a name gets no copy because it is reserved.
+func (w *crossing) reportsReserved(k *tenant) bool {
+	st, _ := w.operator().Survey(w.ctx()) // a status that has failed says nothing
+	return slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
+		return stepOf(f) == nameReserved && names(f, k.name)
+	})
+}
+
 // checkDeclaration fails while a keyspace of the other site that takes writes has no copy here, or
 // one with other terms.
 func (w *crossing) checkDeclaration() error {
@@ -234,6 +248,8 @@ func (w *crossing) checkDeclaration() error {
 		}
 
 		switch {
+		case !k.exists() && w.rulingOnCopy(k) != mustPass && w.reportsReserved(k):
+			w.reused[byDeclaration+refusedSuffix] += weightIf(w.rulingOnCopy(k) == mustRefuse, 1)
 		case !k.exists(), k.fence == fenced && twin.bond == sameTenant && w.knowsTenants,
 			k.follows && k.bond == sameTenant && w.stored(k.group).link.State == linkwire.Copying:
 			mayPass = errors.Join(mayPass, fmt.Errorf("%s is declared a standby, and has no copy", k.name))

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/disaster"
@@ -45,8 +46,9 @@ func callFor[T any](method func(*client.Client, context.Context, T) error, argum
 type disturbances struct {
 	// disturbed counts how the attempts of all seeds have gone. It is nil if no step is disturbed.
 	disturbed map[string]int
-	// disturbsNext says that the present step's next command is disturbed.
-	disturbsNext bool
+	// disturbsNext says that the present step's next command is disturbed, and wasDisturbed that an
+	// earlier one was.
+	disturbsNext, wasDisturbed bool
 	// sealsNext, unless it is 0, is a group which that command seals. It then meets faultAtSeal.
 	sealsNext   flotilla.GroupID
 	faultAtSeal sealFault
@@ -59,7 +61,7 @@ type disturbances struct {
 func (w *crossing) drawDisturbance(step crossingStep, k *tenant) {
 	dice := w.dice('d')
 	w.disturbsNext = w.disturbed != nil && (w.partitioned() || dice.IntN(2) == 0)
-	w.sealsNext = 0
+	w.sealsNext, w.wasDisturbed = 0, false
 	if w.disturbed != nil && slices.Contains(sealingSteps, step.name) && dice.IntN(2) == 0 {
 		w.sealsNext, w.faultAtSeal = w.sealed(k.name), sealFault(dice.IntN(int(sealFaults)))
 		w.disturbsNext = w.disturbsNext || w.sealsNext != 0
@@ -97,6 +99,7 @@ func (w *crossing) makeKeyspace(
 		return err
 	})
 	if err == nil && group == 0 { // the answer with the group was lost
+		w.awaitCatalog()
 		group, _ = w.view().Keyspace(k.name)
 	}
 	return group, err
@@ -135,7 +138,7 @@ func (w *crossing) attempt(s span, c command) (a attempted, tried bool) {
 	if !w.disturbsNext {
 		return a, false
 	}
-	w.disturbsNext = false
+	w.disturbsNext, w.wasDisturbed = false, true
 	dice, before := w.dice('a'), w.footprint()
 	from := w.drawSeat(dice)
 	m := w.drawMishap(dice, s, from.node)
@@ -211,13 +214,14 @@ func outcomeOf(err error) commandOutcome {
 	_, begun := errors.AsType[*disaster.BegunError](err)
 	_, incomplete := errors.AsType[*disaster.IncompleteError](err)
 	_, isOtherTenant := errors.AsType[*keyspacerestore.OtherTenantError](err)
+	_, isReserved := errors.AsType[*declared.ReservedError](err)
 	e, fromClient := errors.AsType[*client.Error](err)
 	switch {
 	case err == nil:
 		return succeeded
 	case begun, incomplete, errors.Is(err, errInPart), errors.Is(err, client.ErrOutcomeUnknown):
 		return uncertain
-	case isOtherTenant:
+	case isOtherTenant, isReserved:
 		return declined
 	case fromClient && (e.Class == protocol.ClassPrecondition || e.Class == protocol.ClassFenced && e.Code == "unsafe"):
 		return declined

@@ -215,8 +215,7 @@ func (w *crossing) giveFollow(k *tenant, q ops.FollowRequest) (flotilla.GroupID,
 func (w *crossing) follow(k *tenant) {
 	w.ask(k)
 	forward := oneOf(w, false, true)
-	made, err := w.callFollow(k, forward)
-	w.must(err)
+	made := w.giveName(k, byFollow, w.rulingOnCopy(k), func() (flotilla.GroupID, error) { return w.callFollow(k, forward) })
 	w.becameStandby(k, made, forward)
 }
 
@@ -225,6 +224,7 @@ func (w *crossing) becameStandby(k *tenant, made flotilla.GroupID, forward bool)
 		k.origin = ownLink
 	}
 	k.bond, w.twin(k).bond, k.revision = sameTenant, reversed, 0
+	w.occupy(k, w.twin(k).occupant)
 	w.interrupt(func(*modelClient) bool { return true })
 	w.named(k, made, &content{follows: true, forwards: forward})
 }

@@ -237,6 +237,7 @@ type crossingRun struct {
 	knowsTenants bool
 
 	disturbances
+	ownership
 	ledger
 	// scratch is a directory for the ledger's readers, and for volumes that are not mounted.
 	scratch string
@@ -324,6 +325,7 @@ func newRun(t *testing.T, seed uint64) *crossingRun {
 		random:       rand.New(rand.NewPCG(seed, 0)),
 		credentials:  t.TempDir(),
 		tally:        newAdviceTally(),
+		ownership:    newOwnership(),
 		ledger:       newLedger(),
 		disturbances: disturbances{atSeals: sealTally{}},
 		scratch:      t.TempDir(),
@@ -387,6 +389,7 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 		east.cas = w.cas
 		begins += ", " + east.beginStandby()
 	}
+	clear(w.toVisit) // no name has had another tenant yet
 	w.check()
 	w.history[0] = begins
 	return w

@@ -24,13 +24,16 @@ import (
 //
 // The record follows only from the commands that the steps have given. It takes no tenant id, no
 // tenure and no policy from a catalog. Where it cannot know, it forgets: after a recovery that has
-// lost changes, and after a deletion that the backup may have missed. It has nothing of two sites,
-// since a link changes keys and policies by itself.
+// lost changes, and after a deletion that the backup may have missed. With two sites it has no
+// earlier keyspaces and no settings, since a link changes those by itself.
 
-// occupant is one tenant of a name. It stays the same through restores.
+// occupant is one tenant of a name. It stays the same through restores, and a copy at the other
+// site has the occupant of its original.
 type occupant struct {
 	name   string
 	number int
+	// clienteles are those whose certificates the operator has meant for it.
+	clienteles []clientele
 	// audits is its setting audit-writes, which stands for all settings.
 	audits bool
 	// last has its terms at the time left, when it has last lost the name. While it has the name,
@@ -40,6 +43,17 @@ type occupant struct {
 }
 
 func (o *occupant) String() string { return fmt.Sprintf("tenant %d of %s", o.number, o.name) }
+
+// clientele stands for the certificates that a site has issued for a name between two turnovers. A
+// turnover is a `keyspace reuse` that does not keep the certificates.
+type clientele struct {
+	site, name string
+	turnovers  int
+}
+
+func (w *crossing) clienteleOf(name string) clientele {
+	return clientele{w.name, name, w.turnovers[name]}
+}
 
 // stay is a moment at which a backup is known to have one keyspace of an occupant. That backup also
 // knows the occupant's last policy, or will once it has caught up.
@@ -59,34 +73,57 @@ type stay struct {
 type nameRevocation struct {
 	at        time.Time
 	isCertain bool
+	// undoing is the ruling on `cert unrevoke`.
+	undoing ruling
 }
 
 // occupancy is a site's record of its occupants.
 type occupancy struct {
+	// occupantOf has that of each keyspace which has got its name at upgrade level 10.
+	occupantOf map[flotilla.GroupID]*occupant
+	stays      []*stay
+	// These are by the name. certified has a client for each time that the name was given.
+	revoked   map[string]nameRevocation
+	reserved  map[string]reservation
+	turnovers map[string]int
+	certified map[string][]visitor
+}
+
+// ownership is the part of the record that the sites share.
+type ownership struct {
 	occupants int
 	// owners has the occupant that has written each key, and those that were given the key since.
 	owners map[string][]*occupant
-	stays  []*stay
-	// revoked has the revocations by the name.
-	revoked map[string]nameRevocation
+	// toVisit has the names that the visitors try after the present step.
+	toVisit map[string]bool
+	// wronglyPassed says that a command of that step must have been refused, and was not.
+	wronglyPassed error
 	// reused counts for all seeds.
 	reused reuseTally
 }
 
+func newOwnership() ownership {
+	return ownership{owners: map[string][]*occupant{}, toVisit: map[string]bool{}, reused: reuseTally{}}
+}
+
 func newOccupancy() occupancy {
-	return occupancy{owners: map[string][]*occupant{}, revoked: map[string]nameRevocation{}, reused: reuseTally{}}
+	return occupancy{
+		occupantOf: map[flotilla.GroupID]*occupant{},
+		revoked:    map[string]nameRevocation{},
+		reserved:   map[string]reservation{},
+		turnovers:  map[string]int{},
+		certified:  map[string][]visitor{},
+	}
 }
 
 // moveIn gives a free name a new occupant.
 func (w *crossing) moveIn(k *tenant) {
-	if w.other != nil {
-		return
-	}
 	w.occupants++
 	w.occupy(k, &occupant{name: k.name, number: w.occupants})
 }
 
-// occupy gives a free name an occupant, which may have had it before.
+// occupy gives a name an occupant, which may have had it before. That gets a certificate, and goes
+// on trying it after it has left.
 func (w *crossing) occupy(k *tenant, o *occupant) {
 	k.occupant = o
 	k.previous = nil
@@ -94,11 +131,24 @@ func (w *crossing) occupy(k *tenant, o *occupant) {
 		// A former place of the backup learns nothing of an occupant that returns.
 		return s.name == k.name && (s.at.IsZero() || s.occupant == o && s.source.URL != w.bucket)
 	})
+	// A revocation may be undone only while the name stays with its tenant.
+	if w.rulingOnNew(k) == mustPass || w.rulingOn(k, o) == mustRefuse {
+		w.restrictUndoing(k.name, mustRefuse)
+	} else if w.rulingOn(k, o) == eitherWay {
+		w.restrictUndoing(k.name, eitherWay)
+	}
+	if o == nil {
+		return
+	}
+	o.clienteles = append(o.clienteles, w.clienteleOf(k.name))
+	w.certified[k.name] = append(w.certified[k.name], w.certify(k.name, fmt.Sprint("the certificate of ", o)))
+	w.toVisit[k.name] = true
 }
 
 // moveOut records that the occupant of a name loses it. isSaved says that the backup must get its
 // last policy. It returns the occupant if that can then be brought back.
 func (w *crossing) moveOut(k *tenant, isSaved bool) *occupant {
+	w.reserve(k.name, mustRefuse, k.occupant)
 	if k.occupant != nil {
 		k.occupant.last = k.terms
 		k.occupant.left = time.Now()
@@ -112,8 +162,9 @@ func (w *crossing) moveOut(k *tenant, isSaved bool) *occupant {
 }
 
 // hand gives the keys of c to the occupant of a name. Call it only where the operator has asked for
-// that, or where it opens them to nobody new.
+// that.
 func (w *crossing) hand(c *content, k *tenant) {
+	w.toVisit[k.name] = true
 	for key := range c.writes {
 		owners, isKnown := w.owners[key]
 		switch {
@@ -132,7 +183,7 @@ func (w *crossing) noteStays() {
 	source := w.backupSource()
 	w.forgetStays(func(s *stay) bool { return s.source.URL == source.URL && s.source.Life != source.Life })
 	for _, k := range filtered(w.tenants, w.works) {
-		if k.occupant == nil || !w.recordsTenures() {
+		if k.occupant == nil || !w.recordsTenures() || w.other != nil {
 			continue
 		}
 		w.forgetStays(func(s *stay) bool { return s.group == k.group })
@@ -153,10 +204,17 @@ func (w *crossing) forgetStays(which func(*stay) bool) { w.stays = slices.Delete
 func (w *crossing) forgetOccupants() {
 	w.stays = nil
 	clear(w.owners)
+	clear(w.occupantOf)
+	clear(w.certified)
 	for _, k := range w.tenants {
 		k.occupant = nil
 		k.previous = nil
-		w.revoked[k.name] = nameRevocation{at: time.Now()}
+		w.revoked[k.name] = nameRevocation{at: time.Now(), undoing: eitherWay}
+		w.reserve(k.name, eitherWay, nil)
+	}
+	// The revocation of a turnover may be lost too.
+	for _, c := range w.clients {
+		c.clientele = w.clienteleOf(c.keyspace)
 	}
 }
 
@@ -183,17 +241,28 @@ type visitor struct {
 	isAdmitted func(*occupant, terms) bool
 }
 
-// visitors returns one client of each kind that a policy can admit to a name.
+// certify returns a visitor with a new certificate for a name.
+func (w *crossing) certify(name, certificate string) visitor {
+	conf := w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
+	of := w.clienteleOf(name)
+	return visitor{
+		"a client with " + w.prefix() + certificate,
+		func() *tls.Config { return conf },
+		func(o *occupant, _ terms) bool { return slices.Contains(o.clienteles, of) },
+	}
+}
+
+// visitors returns one client of each kind that a policy can admit to a name, and those of all
+// tenants that have had the name.
 func (w *crossing) visitors(name string) []visitor {
 	all := []visitor{
 		{"a client without a certificate", w.cluster.AnonymousTLS, func(_ *occupant, t terms) bool { return t.open }},
-		{
-			"a client with a new certificate for " + name,
-			func() *tls.Config { return w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}) },
-			func(o *occupant, _ terms) bool {
-				return o.name == name && (w.tenant(name).occupant == o || !w.isRevokedSinceItLeft(o))
-			},
-		},
+		w.certify(name, "a new certificate for "+name),
+	}
+	all = append(all, w.certified[name]...)
+	// Sites that share their CA cannot tell their certificates apart.
+	if w.other != nil && w.other.cluster.CA != w.cluster.CA {
+		all = append(all, w.other.certified[name]...)
 	}
 	for ca := range w.cas {
 		all = append(all, visitor{
@@ -213,34 +282,28 @@ func (w *crossing) admits(o *occupant, v visitor) bool {
 	return v.isAdmitted(o, o.last)
 }
 
-// newcomers describes the visitors that the present occupant of a name admits, and former does not.
-func (w *crossing) newcomers(k *tenant, former *occupant) (all []string) {
-	for _, v := range w.visitors(k.name) {
-		if w.admits(k.occupant, v) && !w.admits(former, v) {
-			all = append(all, v.description)
+// checkWhoReads lets each visitor read the keys of the names that the step has given, or given keys
+// or clients. Handshakes are dear, so checkClients judges the other steps.
+func (w *crossing) checkWhoReads() {
+	for _, k := range w.tenants {
+		if w.toVisit[k.name] && k.occupant != nil && !k.suspended && w.hasQuorum(k.group) {
+			w.checkVisitors(k.name, w.visitors(k.name), !k.follows && k.fence == unfenced)
 		}
 	}
-	return all
 }
 
-// checkWhoReads lets each visitor read the keys of a name. Handshakes are dear, so it runs only
-// when a keyspace has got keys that it has not written. checkClients judges the other steps.
-func (w *crossing) checkWhoReads(k *tenant) {
-	if k.occupant == nil || k.suspended {
-		return
+// checkVisitors fails if a visitor reads a key that is not for it. mustServe says that the keyspace
+// must answer an administrator.
+func (w *crossing) checkVisitors(name string, visitors []visitor, mustServe bool) {
+	id := pick(w.dice('v'), w.in(up)...)
+	request := &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0"), KeysOnly: true, Serializable: !mustServe}
+	if mustServe { // one that does not serve yet would keep everybody out
+		operator := w.dialKeyspace(id, name)
+		defer operator.Close()
+		w.eventually(time.Second, func() error {
+			return errOf(pb.NewKVClient(operator).Range(w.within(putTimeout), request))
+		})
 	}
-	w.checkVisitors(k.name, w.visitors(k.name))
-}
-
-func (w *crossing) checkVisitors(name string, visitors []visitor) {
-	id := w.anyNode()
-	request := &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0"), KeysOnly: true}
-	// A keyspace that does not serve yet would keep everybody out.
-	operator := w.dialKeyspace(id, name)
-	defer operator.Close()
-	w.eventually(time.Second, func() error {
-		return errOf(pb.NewKVClient(operator).Range(w.within(putTimeout), request))
-	})
 
 	for _, v := range visitors {
 		conn := etcdcaller.At(w.cluster, w.cluster.Node(id).Addr, cheapTLS(v.tls())).Dial(w.t, name+".etcd.test")
@@ -264,7 +327,7 @@ func (w *crossing) checkLastPolicy(k *tenant) {
 	if got := w.termsOf(k.group); got != k.terms {
 		w.failf("%s is restored with %+v, and its tenant's last policy gives %+v", k.name, got, k.terms)
 	}
-	if k.occupant == nil {
+	if k.occupant == nil || w.other != nil {
 		return
 	}
 	if got := w.view().AuditsWrites(k.group); got != k.occupant.audits {
@@ -280,18 +343,21 @@ const (
 	keyRead          = "keys that a client has read"
 	policyJudged     = "policies of restored tenants"
 	earlierReturned  = "restores of an earlier tenant under the free name"
-	refusedInPlace   = "refused restores over another tenant"
-	allowedInPlace   = "restores over another tenant with no further clients"
+	revocationStayed = "revocations that could not be undone"
 	overriddenByFlag = "restores with --other-tenant"
 	fromFormerPlace  = "restores from a former place"
 	afterMove        = "restores of what only the move has saved"
 	resumedCopy      = "resumed keyspaces"
+
+	// These follow a way of giving a name.
+	refusedSuffix  = ": refusals of another tenant"
+	returnedSuffix = ": returns of the same tenant"
 )
 
 // report logs the counts, and fails a run of at least enough seeds in which one of them is zero.
-func (c reuseTally) report(t *testing.T, seeds, enough uint64) {
+func (c reuseTally) report(t *testing.T, seeds, enough uint64, further ...string) {
 	t.Log("names used again:", c)
-	for _, what := range []string{keyRead, policyJudged, earlierReturned, refusedInPlace, allowedInPlace, resumedCopy} {
+	for _, what := range append(further, keyRead, policyJudged, earlierReturned, inPlace+refusedSuffix, resumedCopy) {
 		if seeds >= enough && c[what] == 0 {
 			t.Errorf("there were no %s, so nothing was judged", what)
 		}

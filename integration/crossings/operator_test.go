@@ -28,6 +28,20 @@ func (a *accidentSite) try(c command) error {
 	return err
 }
 
+// tryToName is try for a command that gives a name. If that is reserved, the operator lifts the
+// reservation, and repeats the command.
+func (a *accidentSite) tryToName(name string, c command) error {
+	err := a.try(c)
+	if isForAnother(name, err) && a.reuseName(name) == nil {
+		return a.try(c)
+	}
+	return err
+}
+
+func (a *accidentSite) reuseName(name string) error {
+	return a.try(call(ops.ReuseName, ops.ReuseRequest{Keyspace: name}))
+}
+
 // groupOf returns the group that the newest catalog has for a name, or 0.
 func (a *accidentSite) groupOf(name string) flotilla.GroupID {
 	if !a.runs() {
@@ -81,7 +95,7 @@ func (a *accidentSite) saveStates() {
 // asRecovery it is the order of a recovery, which may come long after the keyspace is back.
 func (a *accidentSite) restoreOldState(name string, asRecovery bool) {
 	options := client.RestoreOptions{State: true, Replace: true, Recover: asRecovery}
-	_ = a.try(func(ctx context.Context, c *client.Client) error {
+	_ = a.tryToName(name, func(ctx context.Context, c *client.Client) error {
 		return errOf(c.RestoreKeyspace(ctx, name, bytes.NewReader(a.oldStates[name]), options))
 	})
 }
@@ -237,6 +251,8 @@ func hasOldStates(a *accidentSite) bool { return a.runs() && len(a.oldStates) > 
 
 func (a *accidentSite) createKeyspaces() {
 	for _, name := range filtered(accidentNames, func(name string) bool { return a.groupOf(name) == 0 }) {
-		_ = a.try(func(ctx context.Context, c *client.Client) error { return errOf(c.CreateKeyspace(ctx, name)) })
+		_ = a.tryToName(name, func(ctx context.Context, c *client.Client) error {
+			return errOf(c.CreateKeyspace(ctx, name))
+		})
 	}
 }

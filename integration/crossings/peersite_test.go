@@ -48,7 +48,7 @@ func (a *accidentSite) declareStandby() error {
 // followPeer is `keyspace follow --from` with the present addresses of the other site.
 func (a *accidentSite) followPeer(name string, anew bool) error {
 	from := ops.Source{Endpoints: a.peer.urls(), Credentials: a.credentialsFor(name)}
-	return a.try(call(ops.Follow, ops.FollowRequest{Keyspace: name, Source: from, Anew: anew}))
+	return a.tryToName(name, call(ops.Follow, ops.FollowRequest{Keyspace: name, Source: from, Anew: anew}))
 }
 
 // restoreFromImage loses all disks of the site, and restores a cluster of one node from the image

@@ -20,6 +20,10 @@ type raceState struct {
 	exists, suspended, open, audits, quota bool
 	// unfinished says that the name is held for a command that will fail. No race may end so.
 	unfinished bool
+	// others is the ruling on a new tenant, while the name is free. ofSource says that the name's
+	// tenant, or its last one, is that of the source. Only the commands' outcomes show these two.
+	others   ruling
+	ofSource bool
 	// keys has a letter for each key of the keyspace. It is empty for a standby, whose keys are
 	// those of its source. replaced has the keys of each keyspace that a restore has set aside, and
 	// copied those of the copy, in parentheses.
@@ -42,6 +46,11 @@ const (
 
 // byItself returns the states that follow from s without a command.
 func (s raceState) byItself() (all []raceState) {
+	if s.others == eitherWay {
+		next := s
+		next.others = mustRefuse
+		all = append(all, next)
+	}
 	for i, member := range s.members {
 		if member == catalog.NodeLeaving {
 			next := s
@@ -50,6 +59,12 @@ func (s raceState) byItself() (all []raceState) {
 		}
 	}
 	return all
+}
+
+// visible returns the part of s that a race observes.
+func (s raceState) visible() raceState {
+	s.others, s.ofSource = mustPass, false
+	return s
 }
 
 // raceCommand is a command, and its specification.
@@ -76,7 +91,7 @@ var (
 	forKeyspaces = []string{
 		"restore", "restore", "restore", "restore a state", "restore a state", "create", "create", "import",
 		"copy to", "copy from", "delete", "delete", "delete --unsafe-force", "suspend", "resume", "open", "set",
-		"quota", "quota", "put", "put",
+		"quota", "quota", "put", "put", "reuse", "reuse", "reuse",
 	}
 	forMembers = []string{
 		"add", "add elsewhere", "replace-address", "remove the newcomer", "remove the newcomer --unsafe-force",
@@ -86,7 +101,7 @@ var (
 	forLinks = []string{
 		"follow", "follow", "switch", "switch", "switch", "switch --source-lost", "finish", "finish --force",
 		"delete", "restore", "restore", "create", "suspend", "quota", "put", "put at the source",
-		"put at the source",
+		"put at the source", "reuse",
 	}
 )
 
@@ -113,10 +128,10 @@ func ifExists(change func(*raceState)) func(*raceState) bool {
 // ifFree returns the specification of a command that makes a keyspace with these keys.
 func ifFree(keys string) func(*raceState) bool {
 	return func(s *raceState) bool {
-		if s.exists {
+		if s.exists || s.others == mustRefuse {
 			return false
 		}
-		s.exists, s.keys = true, keys
+		s.exists, s.keys, s.ofSource = true, keys, false
 		return true
 	}
 }
@@ -141,6 +156,16 @@ func keyspaceCommands() []raceCommand {
 			name: "create", span: brief, apply: ifFree(""),
 			give: func(ctx context.Context, r *race, c *client.Client) error {
 				return errOf(c.CreateKeyspace(ctx, r.name))
+			},
+		},
+		{
+			name: "reuse", span: brief,
+			apply: func(s *raceState) bool {
+				s.others = mustPass
+				return !s.exists
+			},
+			give: func(ctx context.Context, r *race, c *client.Client) error {
+				return c.ReuseKeyspaceName(ctx, r.name, client.ReuseOptions{KeepCertificates: true})
 			},
 		},
 		{
@@ -207,10 +232,11 @@ func restoreCommand(name, letter string, isState bool) raceCommand {
 			if s.follows || s.unfinished {
 				return false
 			}
-			if s.exists {
-				s.replaced = withKeyspace(s.replaced, s.keys)
+			if !s.exists {
+				return ifFree(letter)(s)
 			}
-			s.exists, s.keys, s.quota = true, letter, s.quota && !isState
+			s.replaced = withKeyspace(s.replaced, s.keys)
+			s.keys, s.quota = letter, s.quota && !isState
 			return true
 		},
 		give: func(ctx context.Context, r *race, c *client.Client) error {
@@ -232,6 +258,10 @@ func deleteCommand(name string, call func(*client.Client, context.Context, strin
 	return raceCommand{
 		name: name, span: brief, deletes: true,
 		apply: ifExists(func(s *raceState) {
+			s.others = mustRefuse
+			if s.unfinished { // it may not have become a keyspace yet
+				s.others = eitherWay
+			}
 			s.exists, s.unfinished, s.keys = false, false, ""
 			s.suspended, s.open, s.audits, s.quota = false, false, false, false
 			s.follows, s.switched = false, false
@@ -338,8 +368,8 @@ func linkCommands() []raceCommand {
 		{
 			name: "follow", span: lengthy, holdsName: true, hasOtherRefusals: true,
 			apply: func(s *raceState) bool {
-				if !s.exists {
-					s.exists, s.follows = true, true
+				if !s.exists && (s.ofSource || s.others != mustRefuse) {
+					s.exists, s.follows, s.ofSource = true, true, true
 				}
 				return s.follows
 			},

@@ -180,6 +180,7 @@ func (track *raceTrack) prepare() *race {
 		r.begin, err = r.observe()
 		return err
 	})
+	r.begin.ofSource = r.begin.follows || r.begin.switched
 	r.note("from %v:", r.begin)
 	r.drawCommands()
 	return r

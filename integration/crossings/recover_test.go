@@ -491,6 +491,7 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 		w.asked[propertyOf{k.name, ""}] = true
 		w.noteReplaced(k, false)
 		w.moveOut(k, false)
+		w.reserve(k.name, eitherWay, nil)
 		if group != 0 && group < cmp.Or(k.group, k.former) && !named && !said.all {
 			w.accountLostSuccessor(k, left, said)
 		}
@@ -628,7 +629,9 @@ func (w *crossing) adoptRevocations(saved bool) {
 	for _, c := range filtered(w.clients, func(c *modelClient) bool { return c.certificate() != nil }) {
 		was := c.revoked || c.nameRevoked
 		c.revoked = isRevoked(view, c.certificate())
-		c.nameRevoked = !c.revoked && certauth.CheckRevoked(view, c.certificate()) != nil
+		isFormer := c.credential.namesKeyspace() &&
+			certauth.CheckFormerTenant(view, c.certificate(), c.keyspace, catalog.Issuer{}) != nil
+		c.nameRevoked = !c.revoked && (isFormer || certauth.CheckRevoked(view, c.certificate()) != nil)
 		if saved && was && !c.revoked && !c.nameRevoked {
 			w.failf("the backup had the revocation of a client of %s with %s, and the recovery has lost it",
 				c.keyspace, c.credential)

@@ -207,9 +207,16 @@ var linkRemedies = []remedy{
 			w.ask(a.tenant)
 			request := w.followRequest(a.tenant)
 			request.Anew = true
-			made, err := w.giveFollow(a.tenant, request)
-			w.must(err)
-			w.becameStandby(a.tenant, made, request.Source.Forward)
+			var made flotilla.GroupID
+			anew := func() (err error) {
+				made, err = w.giveFollow(a.tenant, request)
+				return err
+			}
+			if w.isRefused(a.tenant, byFollowAnew, w.rulingOnCopy(a.tenant), anew) {
+				w.copyNextTenant(a.tenant)
+			} else {
+				w.becameStandby(a.tenant, made, request.Source.Forward)
+			}
 		},
 	},
 	{
@@ -289,6 +296,12 @@ var siteRemedies = []remedy{
 		// The finding is as old as the last comparison with the source.
 		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() && w.view().Level() >= ops.SetAside.Level }),
 		func(w *crossing, a advised) { w.setAside(a.tenant) },
+	},
+	{
+		steps(nameReserved),
+		rare,
+		func(w *crossing, a advised) bool { return a.tenant != nil && w.awaitsCopy(a.tenant) && w.mustMirror() },
+		func(w *crossing, a advised) { w.reuse(a.tenant, oneOf(w, false, false, true)) },
 	},
 }
 

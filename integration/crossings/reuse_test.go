@@ -3,30 +3,30 @@
 package crossings
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/server/backup"
 )
 
 const (
 	restoreEarlier = "restore an earlier keyspace"
+	copyImmutable  = "copy what is set aside"
 	moveBackup     = "the backup moves"
 )
 
@@ -34,13 +34,11 @@ const (
 // give several commands with no time in between, so no saved catalog need separate those.
 var reuseSteps = []crossingStep{
 	{"the tenant leaves", nil, func(w *crossing, k *tenant) int {
-		return weightIf(w.other == nil && w.works(k) && w.hasOtherTenants(k), 15)
+		return weightIf(w.works(k) && w.hasOtherTenants(k), 15)
 	}, (*crossing).leave},
-	{"another tenant comes", nil, onTenant(8, func(w *crossing, k *tenant) bool {
-		return w.other == nil && canBeMade(w, k)
-	}), (*crossing).welcome},
+	{"another tenant comes", nil, onTenant(8, canBeMade), (*crossing).welcome},
 	{"the tenant changes", nil, onTenant(12, func(w *crossing, k *tenant) bool {
-		return w.other == nil && w.works(k) && w.takesGroups()
+		return !w.covers(k.name) && w.works(k) && w.takesGroups()
 	}), func(w *crossing, k *tenant) {
 		w.leave(k)
 		w.welcome(k)
@@ -53,6 +51,13 @@ var reuseSteps = []crossingStep{
 		all = append(all, filtered(all, func(s *stay) bool { return s.group != k.former })...)
 		w.restoreStay(k, oneOf(w, all...), oneOf(w, false, false, true))
 	}},
+	{"reuse", rows(ops.ReuseName.Op), onTenant(2, nameFree), func(w *crossing, k *tenant) {
+		w.note("%s", k.name)
+		w.reuse(k, oneOf(w, false, true))
+	}},
+	{copyImmutable, rows(ops.Copy), onTenant(10, func(w *crossing, k *tenant) bool {
+		return w.other == nil && canBeMade(w, k) && len(w.immutableOf(k)) > 0
+	}), (*crossing).copyImmutable},
 	{"resume what is set aside", rows(ops.Resume), onTenant(4, func(w *crossing, k *tenant) bool {
 		return w.other == nil && w.recordsTenures() && w.takesGroups() && len(w.immutableOf(k)) > 0
 	}), (*crossing).resumeImmutable},
@@ -143,45 +148,45 @@ func (w *crossing) restoreStay(k *tenant, s *stay, insists bool) {
 		return
 	}
 	w.reused[earlierReturned] += weightIf(s.occupant != k.previous, 1)
-	w.bringBack(k, saved, s.occupant, w.dueTerms(s.occupant))
+	due := w.rulingOn(k, s.occupant)
+	if insists && due == mustRefuse {
+		if w.isRefused(k, byRestore, due, func() error { return errOf(w.giveRestore(k, saved.request)) }) {
+			w.insist(&saved)
+		}
+		w.reserve(k.name, mustPass, nil)
+		due = mustPass
+	}
+	w.bringBack(k, saved, s.occupant, due, w.dueTerms(s.occupant))
 }
 
-// restoreStayInPlace demands a refusal exactly if the keys would be open to further clients.
-func (w *crossing) restoreStayInPlace(k *tenant, s *stay, saved savedMoment, insists bool) {
-	isOther := s.occupant != k.occupant
-	newcomers := w.newcomers(k, s.occupant)
-	// A revocation in the saved tenant's own time may be taken for one after it.
-	isRevokedSince := w.revoked[k.name].at.Unix() >= saved.state.Time.Unix()
-	mayRefuse := len(newcomers) > 0 || isOther && isRevokedSince
+func (w *crossing) insist(saved *savedMoment) {
+	w.note("--other-tenant")
+	w.reused[overriddenByFlag]++
+	saved.request.OtherTenant = true
+}
 
-	group, err := w.giveRestore(k, saved.request)
-	_, isRefused := errors.AsType[*keyspacerestore.OtherTenantError](err)
-	if isRefused && mayRefuse {
-		w.note("(refused: %v)", err)
-		w.reused[refusedInPlace]++
+// restoreStayInPlace demands a refusal exactly if the name has another tenant now.
+func (w *crossing) restoreStayInPlace(k *tenant, s *stay, saved savedMoment, insists bool) {
+	due := mustPass
+	if s.occupant != k.occupant {
+		due = mustRefuse
+	}
+	var group flotilla.GroupID
+	restore := func() (err error) {
+		group, err = w.giveRestore(k, saved.request)
+		return err
+	}
+	c := saved.stored.content()
+	if w.isRefused(k, inPlace, due, restore) {
 		if !insists {
 			return
 		}
-		w.note("--other-tenant")
-		w.reused[overriddenByFlag]++
-		saved.request.OtherTenant = true
-		group, err = w.giveRestore(k, saved.request)
-	}
-	w.must(err)
-
-	c := saved.stored.content()
-	isRight := isRefused || len(newcomers) == 0
-	if isRight {
+		w.insist(&saved)
+		w.must(restore())
 		w.hand(c, k)
 	}
+	w.toVisit[k.name] = true
 	w.restored(k, group, c)
-	w.checkWhoReads(k)
-	// A suspension or the keyspace's users may have kept the newcomers out so far.
-	if !isRight {
-		w.failf("a restore has given the keys of %v to %v, which admits %s",
-			s.occupant, k.occupant, strings.Join(newcomers, " and "))
-	}
-	w.reused[allowedInPlace] += weightIf(isOther && !isRefused, 1)
 }
 
 // immutableOf returns the keyspaces that have lost a name, have a quorum, and are not being
@@ -194,6 +199,23 @@ func (w *crossing) immutableOf(k *tenant) (all []catalog.Group) {
 		}
 	}
 	return all
+}
+
+// copyImmutable copies a keyspace that has lost its name to that name.
+func (w *crossing) copyImmutable(k *tenant) {
+	immutable := oneOf(w, w.immutableOf(k)...)
+	w.note("%s to", immutable.Name)
+	c := w.stored(immutable.ID).content()
+	group := w.giveName(k, byCopy, w.rulingOn(k, w.occupantOf[immutable.ID]), func() (flotilla.GroupID, error) {
+		return w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+			return c.CopyKeyspace(ctx, immutable.Name, k.name, 0)
+		})
+	})
+	w.ask(k)
+	k.revision = 0
+	w.moveInWithData(k)
+	w.hand(c, k)
+	w.named(k, group, c)
 }
 
 // resumeImmutable resumes a keyspace that has lost its name. The result must have the same keys,
@@ -212,7 +234,7 @@ func (w *crossing) resumeImmutable(k *tenant) {
 	if got := w.stored(group).keys; !maps.Equal(got, want) {
 		w.failf("%s is resumed with the keys %v, want %v", immutable.Name, got, want)
 	}
-	w.checkVisitors(immutable.Name, w.visitors(k.name))
+	w.checkVisitors(immutable.Name, w.visitors(k.name), true)
 
 	key := w.nextKey()
 	conn := w.dialKeyspace(w.anyNode(), immutable.Name)
@@ -296,22 +318,38 @@ func (w *crossing) noteNewPlace(path string) {
 func TestNamesAreUsedAgain(t *testing.T) {
 	reused := reuseTally{}
 	seeds := eachSeed(t, 0, 30, func(t *testing.T, seed uint64) {
-		w := newCrossing(t, seed, 1, false)
+		w := newCrossing(t, seed, cmp.Or(*crossingSites, 1+weightIf(seed%3 == 0, 1)), false)
 		w.reused, w.disturbed = reused, map[string]int{}
 		w.drawsOnly = steps(
-			"restore from the backup", "restore a file", "copy", "delete", "set aside",
+			"restore from the backup", "restore a file", "copy", "export and import", byApply, byLibrary,
+			"delete", "set aside",
 			"trust", "distrust", "open", "close", "suspend", "resume", "revoke all", "unrevoke",
 			"finalize", "bucket fails", "bucket returns", "backup configure", "backup stop",
 		)
+		if w.other != nil {
+			w.drawsOnly = append(w.drawsOnly,
+				"follow", "switch", "finish", "go back", "declare the standby", "switch --all", followAdvice)
+		}
 		for _, s := range reuseSteps {
 			w.drawsOnly = append(w.drawsOnly, s.name)
 		}
 		for range *crossingLength {
-			_, step, k := w.draw()
-			w.take(step, k)
+			site, step, k := w.draw()
+			site.take(step, k)
 		}
 	})
-	reused.report(t, seeds, 30)
+	var ways []string
+	if seeds >= 300 && *crossingSites == 0 {
+		for _, way := range steps(
+			byCreate, byApply, byLibrary, byImport, byCopy, byFile, byRestore, byFollow, byFollowAnew, byDeclaration,
+		) {
+			ways = append(ways, way+refusedSuffix)
+		}
+		for _, way := range steps(byCopy, byRestore, byFollow, byDeclaration) {
+			ways = append(ways, way+returnedSuffix)
+		}
+	}
+	reused.report(t, seeds, 30, ways...)
 }
 
 // Release 0.8 fails each of these stories.

@@ -37,6 +37,8 @@ type modelClient struct {
 	// namesNone says that only the CA of its certificate leads it to its keyspace.
 	namesNone            bool
 	revoked, nameRevoked bool
+	// clientele is that of its certificate, if that names its keyspace.
+	clientele clientele
 
 	tls   *tls.Config
 	conns [len(etcdcaller.Protocols)]*modelConn
@@ -71,8 +73,9 @@ func (c *modelClient) certificate() *x509.Certificate {
 func (c *modelClient) expected(k *tenant, auth bool) etcdcaller.Access {
 	ours := c.credential == ofAdministrator || c.credential == ofTenant || c.credential == ofReader
 	anonymous := c.credential == ofNobody || c.credential == ofPlainText
+	isStranger := c.credential.namesKeyspace() && k.occupant != nil && !slices.Contains(k.occupant.clienteles, c.clientele)
 	switch {
-	case !k.exists(), k.suspended, c.revoked, c.nameRevoked, c.credential == ofTrustedCA && !k.trusts[c.ca],
+	case !k.exists(), k.suspended, c.revoked, c.nameRevoked, isStranger, c.credential == ofTrustedCA && !k.trusts[c.ca],
 		!auth && anonymous && !k.open,
 		auth && c.login == "" && (anonymous || c.credential == ofLoopback || c.credential == ofProxy):
 		return etcdcaller.Access{}
@@ -105,6 +108,7 @@ func (w *crossing) addClient(c *modelClient) {
 	if c.tls != nil {
 		cheapTLS(c.tls)
 	}
+	c.clientele = w.clienteleOf(c.keyspace)
 	w.clients = append(w.clients, c)
 }
 

@@ -22,12 +22,16 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// addSite starts a second cluster, which has a backup of its own and no keyspace. It shares the CA
-// and the network of the first.
+// addSite starts a second cluster, which has a backup of its own and no keyspace. It shares the
+// network of the first, and in odd seeds its CA.
 func (w *crossing) addSite() {
 	east := w.newSite("east")
 	w.name, w.other, east.other = "west", east, w
-	east.adopt(w.cluster.Beside(east.options(3, nil)))
+	start := w.cluster.Beside
+	if w.seed%2 == 0 {
+		start = w.cluster.OtherSite
+	}
+	east.adopt(start(east.options(3, nil)))
 	for _, name := range tenantNames {
 		east.tenants = append(east.tenants, &tenant{name: name, content: &content{}, forgotten: true})
 	}
@@ -90,11 +94,11 @@ func (w *crossing) urls() (all []string) {
 }
 
 // credentialsFor returns a directory with an administrator's certificate, whose host name selects a
-// keyspace of either site.
+// keyspace of the other site.
 func (w *crossing) credentialsFor(keyspace string) string {
-	dir := filepath.Join(w.credentials, keyspace)
+	dir := filepath.Join(w.credentials, w.other.name, keyspace)
 	if _, err := os.Stat(dir); err != nil {
-		w.must(mustValue(w.cluster.CA.IssueClientWithRights("test", pki.AllRights(), 24*time.Hour)).WriteDir(dir))
+		w.must(mustValue(w.other.cluster.CA.IssueClientWithRights("test", pki.AllRights(), 24*time.Hour)).WriteDir(dir))
 		w.must(os.WriteFile(filepath.Join(dir, "server-name"), []byte(keyspace+"."+etcdtest.Domain), 0o600))
 	}
 	return dir

@@ -20,6 +20,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
@@ -57,6 +58,8 @@ func canBeMade(w *crossing, k *tenant) bool { return !k.exists() && w.takesGroup
 
 var keyspaceSteps = []crossingStep{
 	{"create", rows(ops.CreateKeyspace), onTenant(6, canBeMade), (*crossing).create},
+	{byApply, nil, onTenant(2, canBeMade), (*crossing).apply},
+	{byLibrary, nil, onTenant(2, canBeMade), (*crossing).createInProcess},
 	deletion("delete", ops.DeleteKeyspace, (*client.Client).DeleteKeyspace, (*crossing).works),
 	deletion("delete --revoke", ops.DeleteAndRevoke, (*client.Client).DeleteKeyspaceAndRevoke, (*crossing).works),
 	deletion("delete --unsafe-force", ops.ForceDeleteKeyspace, (*client.Client).ForceDeleteKeyspace, nameTaken),
@@ -70,20 +73,18 @@ var keyspaceSteps = []crossingStep{
 	{"copy", rows(ops.Copy), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
 		from := oneOf(w, w.originals()...)
 		w.note("%s to", from.name)
-		group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+		group := w.importNew(k, byCopy, func(ctx context.Context, c *client.Client) (client.Imported, error) {
 			return c.CopyKeyspace(ctx, from.name, k.name, 0)
 		})
-		w.must(err)
 		w.born(k, group, from.copied())
 	}},
 	{"export and import", rows(ops.Export, ops.Import), onTenant(6, canBeCopy), func(w *crossing, k *tenant) {
 		from, file := oneOf(w, w.originals()...), new(bytes.Buffer)
 		w.note("%s to", from.name)
 		w.must(errOf(w.operator().ExportKeyspace(w.ctx(), from.name, file)))
-		group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+		group := w.importNew(k, byImport, func(ctx context.Context, c *client.Client) (client.Imported, error) {
 			return c.ImportKeyspace(ctx, k.name, bytes.NewReader(file.Bytes()), from.quota)
 		})
-		w.must(err)
 		w.born(k, group, from.copied())
 	}},
 	{"restore a file", rows(ops.Restore), onTenant(2, func(w *crossing, k *tenant) bool {
@@ -91,7 +92,7 @@ var keyspaceSteps = []crossingStep{
 	}), (*crossing).restoreFile},
 	{
 		"restore from the backup",
-		rows(ops.Restore, ops.NoteMissing.Op, ops.SetTenant.Op, ops.SetIssuers.Op),
+		rows(ops.Restore, ops.CheckName.Op, ops.NoteMissing.Op, ops.SetTenant.Op, ops.SetIssuers.Op),
 		onTenant(8, func(w *crossing, k *tenant) bool {
 			return w.takesGroups() && w.backupRuns() && !k.follows && w.lastKeyspaceOf(k).heldIn == w.life
 		}),
@@ -107,9 +108,53 @@ func (w *crossing) create(k *tenant) {
 	create := func(ctx context.Context, c *client.Client) (flotilla.GroupID, error) {
 		return c.CreateKeyspace(ctx, k.name)
 	}
-	group, err := w.makeKeyspace(k, w.operator, brief, create)
-	w.must(err)
+	w.createBy(k, byCreate, create)
+}
+
+func (w *crossing) createBy(k *tenant, way string, c func(context.Context, *client.Client) (flotilla.GroupID, error)) {
+	give := func() (flotilla.GroupID, error) { return w.makeKeyspace(k, w.operator, brief, c) }
+	w.born(k, w.giveName(k, way, w.rulingOnNew(k), give), &content{})
+}
+
+// apply creates a keyspace as `flotilla apply` does.
+func (w *crossing) apply(k *tenant) {
+	file := mustValue(declared.Parse("keyspaces.yaml", "keyspaces: [{name: "+k.name+"}]", ""))
+	// Otherwise the backup's earlier keyspaces would refuse the file before the reservation does.
+	file.Keyspaces[0].AllowEmpty = true
+	w.createBy(k, byApply, func(ctx context.Context, c *client.Client) (flotilla.GroupID, error) {
+		plan, err := declared.Prepare(ctx, c, file)
+		if err != nil {
+			return 0, err
+		}
+		return 0, plan.Apply(ctx, c, declared.Options{})
+	})
+}
+
+// createInProcess creates a keyspace as a program does that embeds a node.
+func (w *crossing) createInProcess(k *tenant) {
+	admin := w.cluster.Node(w.anyNode()).Host.Admin()
+	var group flotilla.GroupID
+	create := func() (err error) {
+		group, err = admin.CreateKeyspace(w.ctx(), k.name)
+		return err
+	}
+	if w.isRefused(k, byLibrary, w.rulingOnNew(k), create) {
+		o := flotilla.ReuseOptions{KeepCertificates: oneOf(w, false, false, true)}
+		w.note("(reuse with %+v)", o)
+		w.must(admin.ReuseKeyspaceName(w.ctx(), k.name, o))
+		w.noteReuse(k, o.KeepCertificates)
+		w.must(create())
+	}
 	w.born(k, group, &content{})
+}
+
+// importNew is importKeyspace for a free name, and data that says nothing of that name's tenant.
+func (w *crossing) importNew(
+	k *tenant,
+	way string,
+	c func(context.Context, *client.Client) (client.Imported, error),
+) flotilla.GroupID {
+	return w.giveName(k, way, w.rulingOnNew(k), func() (flotilla.GroupID, error) { return w.importKeyspace(k, c) })
 }
 
 // deletion returns the step for one of the four ways to delete a keyspace.
@@ -210,6 +255,9 @@ func (w *crossing) named(k *tenant, group flotilla.GroupID, c *content) {
 	k.saved = nil
 	w.contents[group] = c
 	w.awaitCatalog()
+	if w.reservesNames() {
+		w.occupantOf[group] = k.occupant
+	}
 	if c.quota == 0 || w.rightsOnly {
 		w.setQuota(k)
 	}
@@ -239,9 +287,16 @@ func (w *crossing) restoreFile(k *tenant) {
 
 	w.note("of %s to", from.name)
 	options := client.RestoreOptions{State: !exported, Replace: true}
-	group, err := w.importKeyspace(k, func(ctx context.Context, c *client.Client) (client.Imported, error) {
+	restore := func(ctx context.Context, c *client.Client) (client.Imported, error) {
 		return c.RestoreKeyspace(ctx, k.name, bytes.NewReader(file.Bytes()), options)
-	})
+	}
+	if !k.exists() {
+		group := w.importNew(k, byFile, restore)
+		w.moveIn(k)
+		w.restoredData(k, group, c)
+		return
+	}
+	group, err := w.importKeyspace(k, restore)
 	if k.follows {
 		w.note("%s", k.name)
 		if w.unlessRefused(err, protocol.ClassPrecondition) {
@@ -253,12 +308,8 @@ func (w *crossing) restoreFile(k *tenant) {
 	w.restoredData(k, group, c)
 }
 
-// restoredData is restored for keys that the operator has meant for whoever has the name. A free
-// name gets a new tenant, which admits nobody.
+// restoredData is restored for keys that the operator has meant for whoever has the name.
 func (w *crossing) restoredData(k *tenant, group flotilla.GroupID, c *content) {
-	if !k.exists() {
-		w.moveIn(k)
-	}
 	w.hand(c, k)
 	w.restored(k, group, c)
 }
@@ -293,13 +344,33 @@ func (w *crossing) restoreMoment(k *tenant, was *content, moment backup.Moment) 
 	}
 
 	if k.saved != nil {
-		w.bringBack(k, saved, k.previous, *k.saved)
+		w.bringBack(k, saved, k.previous, w.rulingOnLast(k), *k.saved)
 		return
 	}
 	saved.request.DataOnly = true
-	group, err := w.giveRestore(k, saved.request)
-	w.must(err)
+	restore := func() (flotilla.GroupID, error) { return w.giveRestore(k, saved.request) }
+	if k.exists() {
+		group, err := restore()
+		w.must(err)
+		w.restoredData(k, group, saved.stored.content())
+		return
+	}
+	group := w.giveName(k, byRestore, w.rulingOnLast(k), restore)
+	w.moveInWithData(k)
 	w.restoredData(k, group, saved.stored.content())
+}
+
+// moveInWithData gives a free name the occupant of a keyspace that has no policy. Under a name that
+// is reserved that is the holder, and under any other a new tenant.
+func (w *crossing) moveInWithData(k *tenant) {
+	if w.rulingOnNew(k) == mustPass {
+		w.moveIn(k)
+		return
+	}
+	w.occupy(k, w.reserved[k.name].holder)
+	if k.occupant != nil {
+		k.occupant.audits = false
+	}
 }
 
 // savedMoment is a keyspace that was read from a backup, with the request that restores it under
@@ -352,18 +423,19 @@ func (w *crossing) giveRestore(k *tenant, request keyspacerestore.Request) (flot
 
 // bringBack restores a tenant under its free name, where it must get the terms due. o is nil if the
 // model does not know which tenant that is.
-func (w *crossing) bringBack(k *tenant, saved savedMoment, o *occupant, due terms) {
-	isDisturbed := w.disturbsNext
-	group, err := w.giveRestore(k, saved.request)
-	w.must(err)
+func (w *crossing) bringBack(k *tenant, saved savedMoment, o *occupant, v ruling, due terms) {
+	revocation := w.revoked[k.name]
+	group := w.giveName(k, byRestore, v, func() (flotilla.GroupID, error) { return w.giveRestore(k, saved.request) })
+	if w.revoked[k.name] != revocation {
+		due = terms{suspended: due.suspended}
+	}
 	w.occupy(k, o)
 	k.terms = due
 	w.asked[propertyOf{k.name, ""}] = true
-	if isDisturbed {
+	if w.wasDisturbed {
 		w.adoptMissingTerms(k, group)
 	}
 	w.restored(k, group, saved.stored.content())
-	w.checkWhoReads(k)
 	w.checkLastPolicy(k)
 }
 
@@ -434,14 +506,12 @@ var rightsSteps = []crossingStep{
 		}))
 		w.note("%s", k.name)
 		w.noteRevoked(k, true)
+		// Below upgrade level 10, a revocation may be the only trace of a tenant.
+		if !k.exists() && !w.reservesNames() && w.isUnused(k) {
+			w.reserve(k.name, eitherWay, nil)
+		}
 	}},
-	{"unrevoke", rows(ops.Unrevoke), onTenant(1, anyName), func(w *crossing, k *tenant) {
-		w.must(w.give(func(ctx context.Context, c *client.Client) error {
-			return c.Unrevoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: k.name})
-		}))
-		w.note("%s", k.name)
-		w.noteRevoked(k, false)
-	}},
+	{"unrevoke", rows(ops.Unrevoke), onTenant(1, anyName), (*crossing).unrevoke},
 	{"auth on", nil, onTenant(3, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && !k.auth }), (*crossing).switchAuth},
 	{"auth off", nil, onTenant(2, func(w *crossing, k *tenant) bool { return w.serves(k) && !k.switched && k.auth }), (*crossing).switchAuth},
 	// Where the rule of version 0.3 gives the same binding, the catalog becomes as that version
@@ -528,9 +598,11 @@ func (w *crossing) setHome(ca int, name string) {
 func (w *crossing) noteRevoked(k *tenant, revoked bool) {
 	w.ask(nil, property.Revocations)
 	w.interrupt(func(c *modelClient) bool { return c.keyspace == k.name })
-	delete(w.revoked, k.name)
 	if revoked {
-		w.revoked[k.name] = nameRevocation{at: time.Now(), isCertain: true}
+		w.revoked[k.name] = nameRevocation{at: time.Now(), isCertain: true, undoing: w.rulingOnUndoing(k)}
+	} else {
+		delete(w.revoked, k.name)
+		w.toVisit[k.name] = true
 	}
 	time.Sleep(time.Second) // a revocation covers the certificates of its whole second
 	k.saved = nil

@@ -115,6 +115,7 @@ func typedCommands() []typedCommand {
 		{name: "keyspace set-aside", run: func(a *accidentSite, c typed) error {
 			return a.try(call(ops.SetAside, ops.KeyspaceRequest{Keyspace: c.name()}))
 		}},
+		{name: "keyspace reuse", run: func(a *accidentSite, c typed) error { return a.reuseName(c.name()) }},
 		{name: "keyspace copy", preserves: true, run: func(a *accidentSite, c typed) error {
 			to := c.name() + "-copy"
 			if len(c.words) > 1 {
@@ -203,8 +204,9 @@ func (a *accidentSite) typeRestore(c typed) error {
 		return err
 	}
 	options := client.RestoreOptions{State: true, Replace: !c.has("--as")}
-	return a.try(func(ctx context.Context, operator *client.Client) error {
-		return errOf(operator.RestoreKeyspace(ctx, cmp.Or(c.value("--as"), c.name()), &state, options))
+	name := cmp.Or(c.value("--as"), c.name())
+	return a.tryToName(name, func(ctx context.Context, operator *client.Client) error {
+		return errOf(operator.RestoreKeyspace(ctx, name, bytes.NewReader(state.Bytes()), options))
 	})
 }
 

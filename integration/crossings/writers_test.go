@@ -71,6 +71,7 @@ func (w *crossing) changeCatalogAt(side writer, dice *rand.Rand) {
 	if k := pick(dice, w.tenants...); k.exists() {
 		_ = admin.DeleteKeyspace(w.within(2*crossingElection), k.name)
 	} else {
+		_ = admin.ReuseKeyspaceName(w.within(2*crossingElection), k.name, flotilla.ReuseOptions{KeepCertificates: true})
 		_, _ = admin.CreateKeyspace(w.within(2*crossingElection), k.name)
 	}
 }

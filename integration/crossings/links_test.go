@@ -138,6 +138,9 @@ var linkSteps = []crossingStep{
 		k.forwards, k.changed = !k.forwards, k.revision
 		w.must(errOf(w.callFollow(k, k.forwards)))
 	}},
+	{byFollowAnew, rows(ops.Follow.Op), func(w *crossing, k *tenant) int {
+		return weightIf(k.bond == tenantDeleted && w.canFollowAnew(k), 10)
+	}, (*crossing).followAnew},
 	{
 		"compare",
 		rows(ops.Compare.Op),
@@ -217,6 +220,28 @@ func (w *crossing) follow(k *tenant) {
 	forward := oneOf(w, false, true)
 	made := w.giveName(k, byFollow, w.rulingOnCopy(k), func() (flotilla.GroupID, error) { return w.callFollow(k, forward) })
 	w.becameStandby(k, made, forward)
+}
+
+func (w *crossing) canFollowAnew(k *tenant) bool {
+	return k.follows && w.works(k) && w.canFollow(k) && w.reachesSource(k)
+}
+
+// followAnew is `keyspace follow --anew`. If the source is another tenant, the operator does what
+// the refusal says.
+func (w *crossing) followAnew(k *tenant) {
+	w.ask(k)
+	request := w.followRequest(k)
+	request.Anew = true
+	var made flotilla.GroupID
+	anew := func() (err error) {
+		made, err = w.giveFollow(k, request)
+		return err
+	}
+	if w.isRefused(k, byFollowAnew, w.rulingOnCopy(k), anew) {
+		w.copyNextTenant(k)
+		return
+	}
+	w.becameStandby(k, made, request.Source.Forward)
 }
 
 func (w *crossing) becameStandby(k *tenant, made flotilla.GroupID, forward bool) {

@@ -239,6 +239,8 @@ type visitor struct {
 	tls         func() *tls.Config
 	// isAdmitted reports whether an occupant with these terms admits it, unless it is suspended.
 	isAdmitted func(*occupant, terms) bool
+	// clientele is that of its certificate, if that names a keyspace.
+	clientele clientele
 }
 
 // certify returns a visitor with a new certificate for a name.
@@ -249,6 +251,7 @@ func (w *crossing) certify(name, certificate string) visitor {
 		"a client with " + w.prefix() + certificate,
 		func() *tls.Config { return conf },
 		func(o *occupant, _ terms) bool { return slices.Contains(o.clienteles, of) },
+		of,
 	}
 }
 
@@ -256,7 +259,11 @@ func (w *crossing) certify(name, certificate string) visitor {
 // tenants that have had the name.
 func (w *crossing) visitors(name string) []visitor {
 	all := []visitor{
-		{"a client without a certificate", w.cluster.AnonymousTLS, func(_ *occupant, t terms) bool { return t.open }},
+		{
+			description: "a client without a certificate",
+			tls:         w.cluster.AnonymousTLS,
+			isAdmitted:  func(_ *occupant, t terms) bool { return t.open },
+		},
 		w.certify(name, "a new certificate for "+name),
 	}
 	all = append(all, w.certified[name]...)
@@ -266,9 +273,9 @@ func (w *crossing) visitors(name string) []visitor {
 	}
 	for ca := range w.cas {
 		all = append(all, visitor{
-			fmt.Sprint("a client of CA ", ca),
-			func() *tls.Config { return w.cluster.ForeignTLS(w.cas[ca], "app") },
-			func(_ *occupant, t terms) bool { return t.trusts[ca] },
+			description: fmt.Sprint("a client of CA ", ca),
+			tls:         func() *tls.Config { return w.cluster.ForeignTLS(w.cas[ca], "app") },
+			isAdmitted:  func(_ *occupant, t terms) bool { return t.trusts[ca] },
 		})
 	}
 	return all
@@ -312,13 +319,38 @@ func (w *crossing) checkVisitors(name string, visitors []visitor, mustServe bool
 		_ = conn.Close()
 		for _, kv := range read.GetKvs() {
 			owners, isKnown := w.owners[string(kv.Key)]
-			if isKnown && !slices.ContainsFunc(owners, func(o *occupant) bool { return w.admits(o, v) }) {
+			w.reused[keyRead] += weightIf(isKnown, 1)
+			if !isKnown || slices.ContainsFunc(owners, func(o *occupant) bool { return w.admits(o, v) }) {
+				continue
+			}
+			gap := w.gapFor(v)
+			if gap == "" {
 				w.failf("%s reads another tenant's key in %s: %s belongs to %v, which does not admit it",
 					v.description, name, kv.Key, owners)
 			}
-			w.reused[keyRead] += weightIf(isKnown, 1)
+			w.reused[gap]++
 		}
 	}
+}
+
+// gapFor returns the known gap by which a visitor reads another tenant's key, or "". A keyspace
+// goes on admitting the other site's certificates for its name after a turnover there, unless it is
+// a copy whose declaration sees that. So only a later tenant of the other site can get through.
+func (w *crossing) gapFor(v visitor) string {
+	if w.other == nil || v.clientele.site != w.other.name {
+		return ""
+	}
+	k := w.tenant(v.clientele.name)
+	isEarlier := func(c clientele) bool { return c.site == v.clientele.site && c.turnovers < v.clientele.turnovers }
+	switch {
+	case !slices.ContainsFunc(k.occupant.clienteles, isEarlier):
+		return ""
+	case !k.follows:
+		return gapAfterFailover
+	case !w.covers(k.name) || !w.mustMirror():
+		return gapAtStandby
+	}
+	return ""
 }
 
 // checkLastPolicy runs when a restore has brought an occupant back under its name, and the model
@@ -348,6 +380,8 @@ const (
 	fromFormerPlace  = "restores from a former place"
 	afterMove        = "restores of what only the move has saved"
 	resumedCopy      = "resumed keyspaces"
+	gapAfterFailover = "KNOWN GAP: keys read by the next tenant of a former source"
+	gapAtStandby     = "KNOWN GAP: keys read at a standby that has missed a reuse"
 
 	// These follow a way of giving a name.
 	refusedSuffix  = ": refusals of another tenant"

@@ -12,6 +12,9 @@ var rareAdvice = []story{
 		"west: cluster restore --from directories", "west: delete", "west: create",
 		"east: source_replaced/declare_or_copy_anew",
 	)},
+	{"name that is reserved at the standby", twoCAs, steps(
+		"west: delete", "east: delete", "west: create", "east: wait", "east: "+nameReserved,
+	)},
 	{"replaced keyspace without a voter", oneSite, steps(
 		"keep one replica", "restore a file", "keep all replicas", "lose the replaced keyspace",
 		"member remove --unsafe-force", "majority_removed/recover_or_give_up",

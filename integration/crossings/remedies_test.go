@@ -200,24 +200,12 @@ var linkRemedies = []remedy{
 		w.must(errOf(w.giveFollow(a.tenant, request)))
 	}},
 	{
-		steps("source_replaced/source_replaced", "source_replaced/declare_or_copy_anew"),
-		rare,
-		ifKeyspace(func(w *crossing, k *tenant) bool { return k.follows && w.canFollow(k) && w.reachesSource(k) }),
-		func(w *crossing, a advised) {
-			w.ask(a.tenant)
-			request := w.followRequest(a.tenant)
-			request.Anew = true
-			var made flotilla.GroupID
-			anew := func() (err error) {
-				made, err = w.giveFollow(a.tenant, request)
-				return err
-			}
-			if w.isRefused(a.tenant, byFollowAnew, w.rulingOnCopy(a.tenant), anew) {
-				w.copyNextTenant(a.tenant)
-			} else {
-				w.becameStandby(a.tenant, made, request.Source.Forward)
-			}
-		},
+		steps("source_replaced/source_replaced"), rare, ifKeyspace((*crossing).canFollowAnew),
+		func(w *crossing, a advised) { w.followAnew(a.tenant) },
+	},
+	{
+		steps("source_replaced/declare_or_copy_anew"), rare, ifKeyspace((*crossing).canFollowAnew),
+		func(w *crossing, a advised) { w.copyNextTenant(a.tenant) },
 	},
 	{
 		steps(

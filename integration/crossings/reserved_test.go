@@ -148,8 +148,9 @@ func (w *crossing) notePassed(k *tenant, way string, due ruling) {
 		w.turnovers[k.name]++
 		w.wronglyPassed = fmt.Errorf("%s is another tenant's name, and %q was not refused", k.name, way)
 	}
-	isReserved := !k.exists() && w.reserved[k.name].others == mustRefuse
-	w.reused[way+returnedSuffix] += weightIf(due == mustPass && isReserved, 1)
+	if due == mustPass && !k.exists() && w.reserved[k.name].others == mustRefuse {
+		w.reused[way+returnedSuffix]++
+	}
 }
 
 // giveName gives a command that makes a keyspace under a free name. If that is refused, the

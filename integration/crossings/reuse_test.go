@@ -90,7 +90,8 @@ func stepIn(all []crossingStep, name string) crossingStep {
 	return all[slices.IndexFunc(all, func(s crossingStep) bool { return s.name == name })]
 }
 
-// welcome creates a name again, mostly with a CA that its last tenant did not trust in the end.
+// welcome gives a name to a new tenant in any way, mostly with a CA that its last tenant did not
+// trust in the end.
 func (w *crossing) welcome(k *tenant) {
 	cas := []int{0, 1}
 	for ca := range w.cas {
@@ -98,15 +99,22 @@ func (w *crossing) welcome(k *tenant) {
 			cas = append(cas, ca)
 		}
 	}
-	w.createFor(k, oneOf(w, cas...))
+	ways := steps("create", byApply, byLibrary)
+	if len(w.originals()) > 0 {
+		ways = append(ways, "copy", "export and import", "restore a file")
+	}
+	if w.canFollow(k) && !w.covers(k.name) {
+		ways = append(ways, "follow", "follow", "follow")
+	}
+	w.giveFor(k, oneOf(w, ways...), oneOf(w, cas...))
 	if oneOf(w, false, true) {
 		w.setKeyspace(k, "audit-writes", "on")
 	}
 }
 
-func (w *crossing) createFor(k *tenant, ca int) {
-	w.note("(create with CA %d)", ca)
-	w.create(k)
+func (w *crossing) giveFor(k *tenant, way string, ca int) {
+	w.note("(%s with CA %d)", way, ca)
+	stepIn(slices.Concat(keyspaceSteps, linkSteps), way).do(w, k)
 	w.trust(k, ca, false)
 }
 
@@ -328,7 +336,7 @@ func TestNamesAreUsedAgain(t *testing.T) {
 		)
 		if w.other != nil {
 			w.drawsOnly = append(w.drawsOnly,
-				"follow", "switch", "finish", "go back", "declare the standby", "switch --all", followAdvice)
+				"follow", byFollowAnew, "switch", "finish", "go back", "declare the standby", "switch --all", followAdvice)
 		}
 		for _, s := range reuseSteps {
 			w.drawsOnly = append(w.drawsOnly, s.name)
@@ -352,9 +360,12 @@ func TestNamesAreUsedAgain(t *testing.T) {
 	reused.report(t, seeds, 30, ways...)
 }
 
-// Release 0.8 fails each of these stories.
+// Release 0.9 fails the first of these stories, and 0.8 each.
 func TestNameIsNoTenant(t *testing.T) {
 	tell(t, []story{
+		{"every way", oneSite, steps(
+			"delete", byApply, "set aside", byLibrary, "delete", "copy", "delete", "export and import", "unrevoke",
+		)},
 		{"in place over the next tenant", oneSite, steps(
 			"trust only CA 0", "delete, and create for CA 1", "restore the first", "insist on the first",
 		)},
@@ -370,6 +381,23 @@ func TestNameIsNoTenant(t *testing.T) {
 	}, tenantStorySteps...)
 }
 
+// This is a known gap: a keyspace that has taken over admits every certificate that its former
+// source issues for the name. Once it is closed, gapFor must lose its case.
+func TestNextTenantOfAFormerSourceReadsWhatHasFailedOver(t *testing.T) {
+	tell(t, []story{{"reuse", twoCAs, steps("east: switch --all", "west: pass the name on", "east: has been read")}},
+		crossingStep{"pass the name on", nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
+			stepIn(keyspaceSteps, "delete").do(w, k)
+			w.reuse(k, false)
+			w.create(k)
+		}},
+		crossingStep{"has been read", nil, onTenant(1, nameTaken), func(w *crossing, _ *tenant) {
+			if w.reused[gapAfterFailover] == 0 {
+				w.failf("the next tenant of the former source reads nothing, so the gap is closed")
+			}
+		}},
+	)
+}
+
 // tenantStorySteps are those of reuseSteps with nothing left to chance.
 var tenantStorySteps = []crossingStep{
 	{"trust only CA 0", nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
@@ -382,7 +410,7 @@ var tenantStorySteps = []crossingStep{
 	}},
 	{"delete, and create for CA 1", nil, onTenant(1, nameTaken), func(w *crossing, k *tenant) {
 		stepIn(keyspaceSteps, "delete").do(w, k)
-		w.createFor(k, 1)
+		w.giveFor(k, "create", 1)
 	}},
 	restoreFirst("restore the first", false),
 	restoreFirst("insist on the first", true),

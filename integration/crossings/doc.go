@@ -23,9 +23,10 @@
 // The model does not follow an ending. Its measure is what the whole backup, or the live cluster,
 // gives.
 //
-// A name passes from one tenant to the next. The model keeps its own record of those, and finds no
-// client that reads another tenant's key, and no restore with another policy than the tenant's
-// last. TestNamesAreUsedAgain draws mostly such steps, and TestNameIsNoTenant has fixed ones.
+// A name passes from one tenant to the next. The model keeps its own record of those, by which it
+// knows whether a used name must be given or refused. It finds no client that reads another
+// tenant's key, and no restore with another policy than the tenant's last. TestNamesAreUsedAgain
+// draws mostly such steps, and TestNameIsNoTenant has fixed ones.
 //
 // TestRaces has two operators give commands at once. The steps cannot overlap, because each changes
 // the model as it goes. So a race has a small state of its own, and each command a pure
@@ -53,6 +54,7 @@
 // The steps:
 //   - tenants_test.go: keyspaces, rights, settings and the backup
 //   - reuse_test.go: passing a name on, restoring earlier tenants, resuming, and moving the backup
+//   - reserved_test.go: giving a used name, when that must be refused, and lifting its reservation
 //   - nodes_test.go: members, groups and faults
 //   - embedder_test.go: the groups of an embedder's machine, and the checks of its files
 //   - diskmachine_test.go: that machine

@@ -360,7 +360,7 @@ func TestNamesAreUsedAgain(t *testing.T) {
 	reused.report(t, seeds, 30, ways...)
 }
 
-// Release 0.9 fails the first of these stories, and 0.8 each.
+// Release 0.9 fails the first four of these stories, and 0.8 each.
 func TestNameIsNoTenant(t *testing.T) {
 	tell(t, []story{
 		{"every way", oneSite, steps(

@@ -232,10 +232,9 @@ func (b *besideStep) checkContent(h *heldReader) (err error) {
 		was := b.before[now.name]
 		got, has := h.got.keyspaces[now.name]
 		if !has {
-			// The name was free for a moment if the step has given it to another tenant, or if a
+			// The name was free for a moment if the step has freed it and given it again, or if a
 			// declaration has made a deleted standby again.
-			hasNewTenant := now.occupant != nil && now.occupant != was.occupant
-			wasFree := now.group != was.group && (hasNewTenant || b.w.covers(now.name))
+			wasFree := now.group != was.group && (now.timesFreed > was.timesFreed || b.w.covers(now.name))
 			if h.ofAll && was.exists() && now.exists() && !wasFree {
 				err = errors.Join(err, fmt.Errorf("it lacks %s, which was group %d and is group %d",
 					now.name, was.group, now.group))

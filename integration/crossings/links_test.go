@@ -218,8 +218,8 @@ func (w *crossing) giveFollow(k *tenant, q ops.FollowRequest) (flotilla.GroupID,
 func (w *crossing) follow(k *tenant) {
 	w.ask(k)
 	forward := oneOf(w, false, true)
-	made := w.giveName(k, byFollow, w.rulingOnCopy(k), func() (flotilla.GroupID, error) { return w.callFollow(k, forward) })
-	w.becameStandby(k, made, forward)
+	give := func() (flotilla.GroupID, error) { return w.callFollow(k, forward) }
+	w.becameStandby(k, w.giveName(k, byFollow, w.rulingOnCopy(k), give), forward)
 }
 
 func (w *crossing) canFollowAnew(k *tenant) bool {

@@ -58,6 +58,7 @@ type tenant struct {
 	// While the name is free, group is 0, content is empty, and former is the group that had
 	// it last.
 	group, former flotilla.GroupID
+	timesFreed    int
 	*content
 	terms
 	// revision is the highest that a client has seen under this name, since it last got a keyspace

@@ -303,8 +303,9 @@ func (w *crossing) checkWhoReads() {
 // must answer an administrator.
 func (w *crossing) checkVisitors(name string, visitors []visitor, mustServe bool) {
 	id := pick(w.dice('v'), w.in(up)...)
-	request := &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0"), KeysOnly: true, Serializable: !mustServe}
-	if mustServe { // one that does not serve yet would keep everybody out
+	request := &pb.RangeRequest{Key: []byte(writePrefix), RangeEnd: []byte("w0"), KeysOnly: true}
+	request.Serializable = !mustServe // a copy serves no other reads
+	if mustServe {                    // one that does not serve yet would keep everybody out
 		operator := w.dialKeyspace(id, name)
 		defer operator.Close()
 		w.eventually(time.Second, func() error {

@@ -336,7 +336,9 @@ func TestNamesAreUsedAgain(t *testing.T) {
 		)
 		if w.other != nil {
 			w.drawsOnly = append(w.drawsOnly,
-				"follow", byFollowAnew, "switch", "finish", "go back", "declare the standby", "switch --all", followAdvice)
+				"follow", byFollowAnew, "switch", "finish", "go back", "declare the standby", "switch --all",
+				followAdvice,
+			)
 		}
 		for _, s := range reuseSteps {
 			w.drawsOnly = append(w.drawsOnly, s.name)

@@ -73,7 +73,8 @@ func (c *modelClient) certificate() *x509.Certificate {
 func (c *modelClient) expected(k *tenant, auth bool) etcdcaller.Access {
 	ours := c.credential == ofAdministrator || c.credential == ofTenant || c.credential == ofReader
 	anonymous := c.credential == ofNobody || c.credential == ofPlainText
-	isStranger := c.credential.namesKeyspace() && k.occupant != nil && !slices.Contains(k.occupant.clienteles, c.clientele)
+	isStranger := c.credential.namesKeyspace() && k.occupant != nil &&
+		!slices.Contains(k.occupant.clienteles, c.clientele)
 	switch {
 	case !k.exists(), k.suspended, c.revoked, c.nameRevoked, isStranger, c.credential == ofTrustedCA && !k.trusts[c.ca],
 		!auth && anonymous && !k.open,

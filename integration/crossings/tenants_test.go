@@ -211,7 +211,14 @@ func (w *crossing) freed(k *tenant, isSaved bool) {
 	}
 	last := k.terms
 	previous := w.moveOut(k, isSaved)
-	*k = tenant{name: k.name, content: &content{}, revision: k.revision, former: k.group, previous: previous}
+	*k = tenant{
+		name:       k.name,
+		former:     k.group,
+		timesFreed: k.timesFreed + 1,
+		content:    &content{},
+		revision:   k.revision,
+		previous:   previous,
+	}
 	if isSaved {
 		k.saved = &last
 	}

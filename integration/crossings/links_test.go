@@ -222,8 +222,10 @@ func (w *crossing) follow(k *tenant) {
 	w.becameStandby(k, w.giveName(k, byFollow, w.rulingOnCopy(k), give), forward)
 }
 
+// canFollowAnew reports whether a standby could be copied again, or else be set aside.
 func (w *crossing) canFollowAnew(k *tenant) bool {
-	return k.follows && w.works(k) && w.canFollow(k) && w.reachesSource(k)
+	return k.follows && w.works(k) && w.canFollow(k) && w.reachesSource(k) &&
+		(w.view().Level() >= ops.SetAside.Level || w.whole())
 }
 
 // followAnew is `keyspace follow --anew`. If the source is another tenant, the operator does what

@@ -244,6 +244,12 @@ func (w *crossing) unrevoke(k *tenant) {
 
 // copyNextTenant sets a keyspace aside, so that its name gets a copy of the twin.
 func (w *crossing) copyNextTenant(k *tenant) {
+	if w.view().Level() < ops.SetAside.Level { // the refusal of set-aside advises this
+		w.note("(finalize)")
+		w.ask(nil, levelProperty)
+		w.must(w.give(call(ops.FinalizeUpgrade, ops.None{})))
+		w.awaitCatalog()
+	}
 	w.setAside(k)
 	if !w.covers(k.name) {
 		w.follow(k)

@@ -150,7 +150,13 @@ type Issuer struct {
 	// After is the Reservation.OwnAfter of the keyspace's name in that cluster. The certificates
 	// that were issued until then are a former tenant's. It needs upgrade level 10.
 	After uint64 `record:",optional"`
+	// Until, unless it is 0, is the Unix time at which that cluster has given up the name. The
+	// certificates that were issued later may be its next tenant's. It needs upgrade level 10.
+	Until uint64 `record:",optional"`
 }
+
+// HasTimes reports whether i has a field that needs upgrade level 10.
+func (i Issuer) HasTimes() bool { return i.After != 0 || i.Until != 0 }
 
 // IsSameCA reports whether i and o are the same CA of the same cluster.
 func (i Issuer) IsSameCA(o Issuer) bool { return i.Cluster == o.Cluster && i.CA == o.CA }

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
@@ -335,8 +336,8 @@ func (w *crossing) checkVisitors(name string, visitors []visitor, mustServe bool
 }
 
 // gapFor returns the known gap by which a visitor reads another tenant's key, or "". A keyspace
-// goes on admitting the other site's certificates for its name after a turnover there, unless it is
-// a copy whose declaration sees that. So only a later tenant of the other site can get through.
+// goes on admitting the other site's certificates for its name after a turnover there, unless its
+// declaration sees that. So only a later tenant of the other site can get through.
 func (w *crossing) gapFor(v visitor) string {
 	if w.other == nil || v.clientele.site != w.other.name {
 		return ""
@@ -346,9 +347,7 @@ func (w *crossing) gapFor(v visitor) string {
 	switch {
 	case !slices.ContainsFunc(k.occupant.clienteles, isEarlier):
 		return ""
-	case !k.follows:
-		return gapAfterFailover
-	case !w.covers(k.name) || !w.mustMirror():
+	case !k.follows && w.view().Level() < level.Version10, !w.covers(k.name), !w.mustMirror():
 		return gapAtStandby
 	}
 	return ""
@@ -381,7 +380,6 @@ const (
 	fromFormerPlace  = "restores from a former place"
 	afterMove        = "restores of what only the move has saved"
 	resumedCopy      = "resumed keyspaces"
-	gapAfterFailover = "KNOWN GAP: keys read by the next tenant of a former source"
 	gapAtStandby     = "KNOWN GAP: keys read at a standby that has missed a reuse"
 
 	// These follow a way of giving a name.

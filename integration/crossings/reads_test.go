@@ -107,6 +107,11 @@ var crossingReads = []crossingRead{
 		isPresent := func(l ops.LeftLife) bool { return l.AtPresentPlace && l.Life == present }
 		return slices.ContainsFunc(left.Lives, isPresent), false, err
 	}},
+	{ops.ListOrigins.Op, func(w *crossing, c *client.Client, k *tenant) (any, any, error) {
+		all, err := ops.AllOrigins(w.ctx(), c, false)
+		isListed := func(o ops.Origin) bool { return o.Name == k.name && o.Tenant == w.view().TenantOf(k.group) }
+		return slices.ContainsFunc(all.Keyspaces, isListed), k.exists(), err
+	}},
 	{ops.ShowLastSettings.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		b := w.view().Backup()
 		last, err := ops.ShowLastSettings.Call(w.ctx(), c, ops.BackupPlace{URL: b.To, Endpoint: b.Endpoint})

@@ -630,7 +630,7 @@ func (w *crossing) adoptRevocations(saved bool) {
 		was := c.revoked || c.nameRevoked
 		c.revoked = isRevoked(view, c.certificate())
 		isFormer := c.credential.namesKeyspace() &&
-			certauth.CheckFormerTenant(view, c.certificate(), c.keyspace, catalog.Issuer{}) != nil
+			certauth.CheckTenant(view, c.certificate(), c.keyspace, catalog.Issuer{}) != nil
 		c.nameRevoked = !c.revoked && (isFormer || certauth.CheckRevoked(view, c.certificate()) != nil)
 		if saved && was && !c.revoked && !c.nameRevoked {
 			w.failf("the backup had the revocation of a client of %s with %s, and the recovery has lost it",

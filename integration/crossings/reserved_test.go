@@ -118,7 +118,7 @@ func (w *crossing) rulingOnCopy(k *tenant) ruling {
 // the error has the way out.
 func isForAnother(name string, err error) bool {
 	_, isOtherTenant := errors.AsType[*keyspacerestore.OtherTenantError](err)
-	return isOtherTenant || err != nil && strings.Contains(err.Error(), "`flotilla keyspace reuse "+name+"`")
+	return isOtherTenant || err != nil && strings.Contains(err.Error(), "`flotilla keyspace reuse "+name)
 }
 
 // isRefused gives a command that a name's tenant may stand in the way of. A refusal must be

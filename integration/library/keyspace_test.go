@@ -81,6 +81,7 @@ func TestKeyspaceNames(t *testing.T) {
 		_, err := c.hosts[2].Keyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrNoKeyspace)
 
+		check(t, admin.ReuseKeyspaceName(ctx, "a", flotilla.ReuseOptions{}))
 		made := make(chan flotilla.GroupID, len(c.hosts))
 		var creators sync.WaitGroup
 		for _, h := range c.hosts {
@@ -227,6 +228,7 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 			b.restore(path)
 			b.openAll()
 			b.wantKeyspace("kept", "kept")
+			check(t, b.hosts[1].Admin().ReuseKeyspaceName(t.Context(), "gone", flotilla.ReuseOptions{}))
 			if id := createKeyspace(t, b.hosts[1], "gone"); id <= gone {
 				t.Errorf("group %d came back", id)
 			}

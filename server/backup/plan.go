@@ -313,7 +313,7 @@ func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live
 // features it may use. v keeps its level, so that the release of that moment can run the restored
 // cluster.
 //
-// Below level 10 it has no table of reservations, and no issuer that needs Issuer.After.
+// Below level 10 it has no table of reservations, and no issuer with times.
 //
 // For a level before 0.5, the fields that 0.5 has added are cleared too: Origin, Issuers and
 // RevokedNames. All revocations go into the one list Access.Revoked of group 0. If they do not fit
@@ -322,9 +322,8 @@ func fitAccessToLevel(v, newest *catalog.View) {
 	if v.Level() < level.Version10 {
 		v.Groups[wire.MetadataGroup].Access.Reservations = nil
 		for i := range v.Groups {
-			hasAfter := func(issuer catalog.Issuer) bool { return issuer.After != 0 }
-			if access := &v.Groups[i].Access; slices.ContainsFunc(access.Issuers, hasAfter) {
-				access.Issuers = slices.DeleteFunc(slices.Clone(access.Issuers), hasAfter)
+			if access := &v.Groups[i].Access; slices.ContainsFunc(access.Issuers, catalog.Issuer.HasTimes) {
+				access.Issuers = slices.DeleteFunc(slices.Clone(access.Issuers), catalog.Issuer.HasTimes)
 			}
 		}
 	}

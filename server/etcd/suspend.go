@@ -164,7 +164,7 @@ func (s *Server) endDenied() {
 func (c *conn) checkRevoked(view *catalog.View) error {
 	err := certauth.CheckClient(view, c.leaf)
 	if err == nil && c.rights.Keyspace != "" {
-		return certauth.CheckFormerTenant(view, c.leaf, c.rights.Keyspace, c.credential.issuer)
+		return certauth.CheckTenant(view, c.leaf, c.rights.Keyspace, c.credential.issuer)
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/server/survey"
 )
@@ -45,8 +46,8 @@ func (c *comparison) issuersOf(original *side) []catalog.Issuer {
 // worthStoring returns issuers without duplicates, retired CAs and this cluster's own.
 func (c *comparison) worthStoring(issuers []catalog.Issuer) (list []catalog.Issuer) {
 	for _, issuer := range issuers {
-		// Without its time, which needs upgrade level 10, an issuer would admit a former tenant.
-		canBeStored := issuer.After == 0 || c.here.Description.Level >= level.Version10
+		// Without its times, which need upgrade level 10, an issuer would admit another tenant.
+		canBeStored := !issuer.HasTimes() || c.here.Description.Level >= level.Version10
 		if canBeStored &&
 			!slices.ContainsFunc(c.here.Issuers, issuer.IsSameCA) &&
 			!c.isRetired(issuer) &&
@@ -87,7 +88,17 @@ func (c *comparison) renewIssuers(ctx context.Context, local localCluster) (left
 // is still rotating it out.
 func (c *comparison) renewedIssuers(name string, has []catalog.Issuer) []catalog.Issuer {
 	list := slices.DeleteFunc(slices.Clone(has), c.isRetired)
-	if len(has) == 0 || !c.hasTakenOver(name) {
+	if len(has) == 0 {
+		return list
+	}
+	if at := c.givenUpAt(name); at != 0 {
+		for i, issuer := range list {
+			if issuer.Until == 0 && issuer.After < at && slices.ContainsFunc(c.there.Issuers, issuer.IsSameCA) {
+				list[i].Until = at
+			}
+		}
+	}
+	if !c.hasTakenOver(name) {
 		return list
 	}
 	for _, offered := range c.there.Issuers {
@@ -100,6 +111,39 @@ func (c *comparison) renewedIssuers(name string, has []catalog.Issuer) []catalog
 		}
 	}
 	return c.worthStoring(list)
+}
+
+// givenUpAt returns the time at which the source has revoked a name whose tenant it no longer has,
+// and whose keyspace here takes writes. It returns 0 if there is no such time. The source's later
+// certificates may be for its next tenant. The earlier ones must go on working, because tidying up
+// the old site must not lock out the clients of the new one.
+func (c *comparison) givenUpAt(name string) uint64 {
+	here, there := c.keyspacesHere[name], c.keyspacesThere[name]
+	if !c.revoked[name] || here == nil || here.link.Follows() || c.here.Description.Level < level.Version10 {
+		return 0
+	}
+	if slices.Contains(c.there.Former, name) {
+		return 0 // The revocation is older than the deletion.
+	}
+	if there != nil && (there.Fenced || there.link.Follows() || there.Lineage == here.Lineage) {
+		return 0
+	}
+	// A revocation that the keyspace has seen as a copy was meant for an earlier tenant.
+	if at := revokedAt(c.there, name); at != revokedAt(c.here, name) {
+		return at
+	}
+	return 0
+}
+
+func revokedAt(s *ops.Site, name string) uint64 {
+	for r := range s.RevokedNames.From(name).All() {
+		if r.Name == name {
+			return r.At
+		} else if r.Name > name {
+			break
+		}
+	}
+	return 0
 }
 
 // hasTakenOver reports whether the keyspace name takes writes here, and the source has only its

@@ -281,3 +281,17 @@ func TestAStandbyWithItsSourcesCAReservesTheSourcesNames(t *testing.T) {
 		b.ok(admin.CreateKeyspace(b.ctx(), "old"))
 	})
 }
+
+func TestAKeyspaceThatHasTakenOverAdmitsNoNextTenantOfItsSource(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("shop")
+		ofTenant := a.certificate(ofKeyspace("shop"))
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("shop")
+		b.switchOver(ops.SwitchRequest{}, "shop")
+		a.passOn("shop")
+		settle()
+		b.wantRefusal(a.certificate(ofKeyspace("shop")), "shop", "")
+		b.wantValue(ofTenant, "shop", "shop")
+	})
+}

@@ -127,7 +127,9 @@ func Restricted(a, other catalog.Access) catalog.Access {
 		case TrustedCA:
 			a.Authorities = without(a.Authorities, c.CA)
 		case TrustedIssuer:
-			a.Issuers = without(a.Issuers, catalog.Issuer{Cluster: c.Cluster, CA: c.CA})
+			if i := slices.IndexFunc(a.Issuers, catalog.Issuer{Cluster: c.Cluster, CA: c.CA}.IsSameCA); i >= 0 {
+				a.Issuers = without(a.Issuers, a.Issuers[i])
+			}
 		}
 	}
 	return a

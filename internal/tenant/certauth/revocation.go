@@ -93,10 +93,10 @@ func IsShutOut(view *catalog.View, keyspace string, c *x509.Certificate) bool {
 	return CheckClient(view, c) != nil
 }
 
-// CheckFormerTenant returns an error if c, a certificate for one keyspace, was issued for an
-// earlier tenant of the name than the one that a standby has copied. issuer is the other cluster's
+// CheckTenant returns an error if c, a certificate for one keyspace, was issued for an earlier or
+// later tenant of the name than the one that a standby has copied. issuer is the other cluster's
 // CA that has issued c, or zero for this cluster.
-func CheckFormerTenant(view *catalog.View, c *x509.Certificate, keyspace string, issuer catalog.Issuer) error {
+func CheckTenant(view *catalog.View, c *x509.Certificate, keyspace string, issuer catalog.Issuer) error {
 	after := issuer.After
 	if issuer.CA == "" {
 		after = view.OwnAfter(keyspace)
@@ -104,6 +104,10 @@ func CheckFormerTenant(view *catalog.View, c *x509.Certificate, keyspace string,
 	if after != 0 && pki.IssuedAt(c).Unix() <= int64(after) {
 		return fmt.Errorf("the name %s has passed to another tenant on %s, and the certificate of serial %s is older%s",
 			keyspace, date(after), c.SerialNumber.Text(16), backdatingNote(c))
+	}
+	if issuer.Until != 0 && pki.IssuedAt(c).Unix() > int64(issuer.Until) {
+		return fmt.Errorf("the other site has given up the name %s on %s, and its certificate of serial %s is newer: use one of this cluster",
+			keyspace, date(issuer.Until), c.SerialNumber.Text(16))
 	}
 	return nil
 }

@@ -21,10 +21,10 @@ type Provenance struct {
 	// not 0 if Tenant is not.
 	Tenant, Lineage uint64
 	CopyOf          []uint64 `max:"copies"`
-	// Cluster identifies that keyspace's cluster (clusterTag). LastBelow, unless it is 0, says that
-	// no group there with a lower id has had the name after this tenant. They are the evidence for
-	// a Reservation that does not know its tenant.
-	Cluster   uint64
+	// Holder identifies that keyspace's cluster and name (holderTag). LastBelow, unless it is 0,
+	// says that no group there with a lower id has had the name after this tenant. They are the
+	// evidence for a Reservation that does not know its tenant.
+	Holder    uint64
 	LastBelow wire.GroupID
 	// Follows says that the keyspace follows the one from which its data comes.
 	Follows bool
@@ -41,13 +41,15 @@ func (g *Group) Provenance(cluster wire.ClusterID) Provenance {
 		Tenant:  g.TenantID(cluster),
 		Lineage: g.LineageID(cluster),
 		CopyOf:  g.CopyOf,
-		Cluster: clusterTag(cluster),
+		Holder:  holderTag(cluster, g.OwnName()),
 	}
 }
 
-// clusterTag shortens a cluster's id to a number. A record with the id itself would never count as
-// zero, and so would be sent to nodes that cannot read it.
-func clusterTag(cluster wire.ClusterID) uint64 { return hashedID(cluster[:]) }
+// holderTag shortens a cluster's id and a name to a number. A record with the id itself would never
+// count as zero, and so would be sent to nodes that cannot read it.
+func holderTag(cluster wire.ClusterID, name string) uint64 {
+	return hashedID(append(cluster[:], name...))
+}
 
 // ProvenanceOfCopy returns the provenance of a copy of the keyspace id that is to be called name.
 // It is exported for flotilla's own packages.
@@ -67,7 +69,7 @@ func (p Provenance) equal(o Provenance) bool {
 	return p.Tenant == o.Tenant &&
 		p.Lineage == o.Lineage &&
 		slices.Equal(p.CopyOf, o.CopyOf) &&
-		p.Cluster == o.Cluster &&
+		p.Holder == o.Holder &&
 		p.LastBelow == o.LastBelow &&
 		p.Follows == o.Follows &&
 		p.Restores == o.Restores &&

@@ -72,7 +72,7 @@ func (s *View) Returns(r Reservation, p Provenance) bool {
 	case r.Lineage != 0:
 		return r.Lineage == p.Lineage
 	}
-	return p.LastBelow != 0 && p.Cluster == clusterTag(s.Identity.ClusterID) && !s.mayHaveLostName(r.Name, p.LastBelow)
+	return p.LastBelow != 0 && p.Holder == holderTag(s.Identity.ClusterID, r.Name) && !s.mayHaveLostName(r.Name, p.LastBelow)
 }
 
 // Admits reports whether r lets a keyspace with the provenance p have its name. It is exported for

@@ -50,7 +50,7 @@ func TestAReservedNameGoesOnlyToItsTenant(t *testing.T) {
 
 				c, path = atLevel(t, level.Version10)
 				apply(t, c, 1, lose)
-				for _, other := range []Provenance{{}, {Tenant: 7, Lineage: 7, Cluster: own.Cluster, LastBelow: 99}} {
+				for _, other := range []Provenance{{}, {Tenant: 7, Lineage: 7, Holder: own.Holder, LastBelow: 99}} {
 					wantOutcomes(t, apply(t, c, 1, get(other)[0]), RefusedReserved)
 				}
 				apply(t, c, 1, get(own)...)
@@ -150,7 +150,7 @@ func TestNamesThatRelease09RemembersAreReserved(t *testing.T) {
 		}
 
 		// Without a tenant id, only evidence that covers all deleted groups brings a name back.
-		r, p := v.Reservation("deleted"), Provenance{Tenant: 7, Lineage: 7, Cluster: clusterTag(v.Identity.ClusterID)}
+		r, p := v.Reservation("deleted"), Provenance{Tenant: 7, Lineage: 7, Holder: holderTag(v.Identity.ClusterID, "deleted")}
 		again, _ := v.Keyspace("again")
 		for below, want := range map[wire.GroupID]bool{0: false, 2: false, again: true, v.NextGroupID(): true} {
 			p.LastBelow = below
@@ -158,9 +158,13 @@ func TestNamesThatRelease09RemembersAreReserved(t *testing.T) {
 				t.Errorf("at level %d, the last holder below group %d returns: %t", v.Level(), below, !want)
 			}
 		}
-		p.Cluster, p.LastBelow = 1, again
+		p.Holder, p.LastBelow = holderTag(wire.ClusterID{0xee}, "deleted"), again
 		if v.Returns(r, p) {
 			t.Errorf("at level %d, the last holder in another cluster returns", v.Level())
+		}
+		p.Holder = holderTag(v.Identity.ClusterID, "unused")
+		if v.Returns(r, p) {
+			t.Errorf("at level %d, the last holder of another name returns", v.Level())
 		}
 	}
 	wantReserved()

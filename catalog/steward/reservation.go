@@ -132,11 +132,11 @@ func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Prove
 func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name string, p catalog.Provenance) error {
 	last := v.Reservation(name)
 	last.State = catalog.NameReserved
+	// HadTenant means that no revocation has followed the deletion.
 	_, wasRevoked := v.FindRevocation(catalog.RevokedKeyspace, name)
+	wasRevoked = wasRevoked && !v.HadTenant(name)
 	hasItsData := v.Returns(last, p) || slices.Contains(p.CopyOf, last.Lineage)
-	// The clients of a standby's copy have their certificates from its source.
-	isStandbyCopy := p.Follows && v.Standby().Covers(name)
-	if !wasRevoked || !hasItsData || p.OtherTenant || isStandbyCopy {
+	if !wasRevoked || !hasItsData || p.OtherTenant {
 		return nil
 	}
 	remarks.Add(ctx, "the name "+name+" was freed for another tenant, so all its certificates are revoked: issue new ones")

@@ -225,7 +225,10 @@ func TestTheLastTenantsDataAdmitsNoCertificateOfTheNextOne(t *testing.T) {
 		kept := mustValue(c.Node(1).Host.Admin().SetKeyspaceAside(ctx, "shop"))
 		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
 		ofNext := c.ClientTLS(ofShop)
-		mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
+		copied := mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
+		if !strings.Contains(strings.Join(copied.Notes, "\n"), "all its certificates are revoked") {
+			t.Errorf("the notes are %q", copied.Notes)
+		}
 		c.wantKeyspace(ofNext, "shop.etcd.test", "", "")
 		c.wantKeyspace(c.ClientTLS(ofShop), "shop.etcd.test", "", "shop")
 	})

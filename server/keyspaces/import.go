@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/limitadvice"
+	"flotilla/internal/admin/remarks"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
@@ -142,7 +143,8 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 			cancel()
 		}
 	})
-	imported, err := install(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
+	installCtx, said := remarks.Collect(ctx)
+	imported, err := install(installCtx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
 	cancel()
 	// Unblock the producer if install has not read everything. The producer then fails with
 	// context.Canceled. That is not the cause of the failure, and is ignored below.
@@ -157,6 +159,9 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 
 	imported.Revision = summary.Revision
 	imported.Notes = append(imported.Notes, summary.Notes...)
+	if remark := said.String(); remark != "" {
+		imported.Notes = append(imported.Notes, remark)
+	}
 	// Warn if the revision has more digits than a client in Lua can print.
 	if revisions.Long(imported.Revision) {
 		imported.Notes = append(imported.Notes, revisions.Warning)

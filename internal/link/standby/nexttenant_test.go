@@ -295,3 +295,20 @@ func TestAKeyspaceThatHasTakenOverAdmitsNoNextTenantOfItsSource(t *testing.T) {
 		b.wantValue(ofTenant, "shop", "shop")
 	})
 }
+
+func TestTheWayBackAdmitsNoCertificateThatWasIssuedAfterAReuse(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		a.fill("shop")
+		b.apply("%s", a.declaration("except: [default]"))
+		b.awaitCopies("shop")
+		b.switchOver(ops.SwitchRequest{}, "shop")
+		a.ok(nil, a.admin.DeleteKeyspace(a.ctx(), "shop"))
+		a.reuse("shop")
+		ofNext, ofTenant := a.certificate(ofKeyspace("shop")), b.certificate(ofKeyspace("shop"))
+		a.apply("%s", b.declaration("except: [default]"))
+		a.awaitCopies("shop")
+		settle()
+		a.wantRefusal(ofNext, "shop", "")
+		a.wantValue(ofTenant, "shop", "shop")
+	})
+}

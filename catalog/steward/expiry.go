@@ -23,8 +23,10 @@ const (
 // Clock is a node's time for whatever is destroyed once it is old enough. It is exported for
 // flotilla's own packages.
 type Clock interface {
-	// Now reads the wall clock. Every deadline must come from here.
+	// Now reads the wall clock.
 	Now() time.Time
+	// Date is Now, but makes the clock known to the other nodes. Every deadline must come from here.
+	Date(ctx context.Context) time.Time
 	// Slowest returns the time by which something expires that is to be kept for period. It lags
 	// behind Now if a clock was slower within that period. It may ask the other nodes.
 	Slowest(ctx context.Context, period time.Duration) time.Time
@@ -34,6 +36,7 @@ type Clock interface {
 type wallClock struct{}
 
 func (wallClock) Now() time.Time                                   { return time.Now() }
+func (wallClock) Date(context.Context) time.Time                   { return time.Now() }
 func (wallClock) Slowest(context.Context, time.Duration) time.Time { return time.Now() }
 
 // Clock returns the node's Clock. It is exported for package server/backup.
@@ -47,7 +50,9 @@ func (s *Steward) clock() Clock {
 }
 
 // replacedUntil returns the catalog.Group.Until of a keyspace that gets a temporary name now.
-func (s *Steward) replacedUntil() int64 { return s.clock().Now().Add(replacedTTL).Unix() }
+func (s *Steward) replacedUntil(ctx context.Context) int64 {
+	return s.clock().Date(ctx).Add(replacedTTL).Unix()
+}
 
 // expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads
 // group 0. A group is normally closed by a last log entry before it is deleted. These need none,

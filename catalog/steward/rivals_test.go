@@ -143,7 +143,7 @@ func TestASwapWhoseAnswerWasLostIsNotReportedAsRefused(t *testing.T) {
 	s.cfg.Meta = &forgetfulMeta{overtakenMeta{m, func() {
 		m.mustApply(t, catalog.SetAside{ID: successor.ID, Name: "a", NewName: "a-aside", Until: catalog.Forever})
 	}}}
-	_, err := s.swap(t.Context(), s.newSwap(successor.ID, live.ID, Replacement{Name: "a"}), catalog.Policy{})
+	_, err := s.swap(t.Context(), s.newSwap(t.Context(), successor.ID, live.ID, Replacement{Name: "a"}), catalog.Policy{})
 	if wire.CodeOf(err) != wire.CodeUnknownOutcome {
 		t.Errorf("the keyspaces are %v, and the swap has ended with %v", m.View().Keyspaces(), err)
 	}
@@ -167,7 +167,7 @@ func TestSuccessorBringsNoSettingsToANameThatWasFreed(t *testing.T) {
 	_, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
 	must(t, err)
 
-	_, err = s.swap(t.Context(), s.newSwap(successor.ID, 0, Replacement{Name: "a"}), catalog.Policy{})
+	_, err = s.swap(t.Context(), s.newSwap(t.Context(), successor.ID, 0, Replacement{Name: "a"}), catalog.Policy{})
 	if _, isTaken := m.View().Keyspace("a"); isTaken || !errors.Is(err, ErrNameMoved) {
 		t.Errorf("the swap gives %v, and the name is taken: %t", err, isTaken)
 	}

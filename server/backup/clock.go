@@ -48,18 +48,19 @@ type retentionTime struct {
 func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime, differ error) {
 	clock := s.host.Admin().Clock()
 	now.slowest = clock.Slowest(ctx, t.keep())
+	now.wall = clock.Date(ctx)
 
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	readings := clockService.Gather(ctx, s.host, s.host.Reached(), clockReading{})
-	now.wall = clock.Now()
+	own := clock.Now()
 	for _, node := range slices.Sorted(maps.Keys(readings)) {
 		// Nodes before release 0.8 tell only their present time, so Slowest has not seen it.
 		theirs := timeAt(readings[node].UnixMilli)
 		if theirs.Before(now.slowest) {
 			now.slowest = theirs
 		}
-		if difference := now.wall.Sub(theirs).Abs(); difference > maxClockError && differ == nil {
+		if difference := own.Sub(theirs).Abs(); difference > maxClockError && differ == nil {
 			differ = fmt.Errorf(
 				"old objects are kept longer, because this node's clock differs from that of node %d by %v: set the clocks",
 				node, difference.Round(time.Minute),

@@ -9,32 +9,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Node 2 restores two keyspaces while its clock is behind, and stops before the leader of group 0
-// has asked for that clock. The operator has set only one of the replaced keyspaces aside.
-func TestReplacedKeyspaceThatIsSetAsideOutlastsASlowClock(t *testing.T) {
+// Node 2 restores a keyspace while its clock is behind, and stops before the leader of group 0 has
+// asked for that clock.
+func TestReplacedKeyspaceOutlastsTheSlowClockOfAStoppedNode(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		skew := c.skewClocks(2)
 		c.startAll()
-		kept, left := c.create("kept"), c.create("left")
+		kept := c.create("kept")
 		written := c.apply(kept, put("k", "v", 0))
 		c.lead(kept, 2)
-		c.lead(left, 2)
 		c.lead(wire.MetadataGroup, 1)
 
 		skew.Store(int64(-25 * time.Hour))
 		slow := c.nodes[2]
 		c.replace(slow, "kept", kept)
-		c.replace(slow, "left", left)
-		c.setAside(slow.host.View().NameOf(kept))
 		c.kill(2)
 		c.wait(150 * time.Second) // two searches for what has expired
 
 		copied, err := c.leader(kept).node.CopyKeyspace(t.Context(), kept, "rescued", 0)
 		if err != nil || copied.Revision != written.revision {
 			t.Errorf("its copy is %+v, want revision %d: %v", copied, written.revision, err)
-		}
-		if !isDeleted(c.nodes[1].host.View(), left) {
-			t.Error("the other keyspace has not expired, so the known gap is closed")
 		}
 	})
 }

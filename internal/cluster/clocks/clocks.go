@@ -38,13 +38,16 @@ const (
 	maxSaveInterval = time.Hour
 	// savedStep is the step of the wall clock from which the file is written at once.
 	savedStep = 10 * time.Second
-	// askTimeout is how long a node waits for the clocks of its peers.
+	// askTimeout is how long a node waits for the answers of its peers.
 	askTimeout = time.Second
 )
 
 var (
-	codec   = record.Codec{}
-	service = peerrpc.NewService("flotilla.clocks", peerrpc.Empty, peerrpc.Record[readings](&codec))
+	codec = record.Codec{}
+	// With askService a node asks a peer for the clocks that it has seen, and with tellService it
+	// passes on its own.
+	askService  = peerrpc.NewService("flotilla.clocks", peerrpc.Empty, peerrpc.Record[readings](&codec))
+	tellService = peerrpc.NewService("flotilla.clocks.tell", peerrpc.Record[readings](&codec), peerrpc.Empty)
 )
 
 // Config is what a Memory needs of its node. All fields are required.
@@ -87,19 +90,35 @@ func Load(cfg Config) *Memory {
 	return m
 }
 
-// Serve registers the handler with which this node tells its peers of the clocks that it has seen.
+// Serve registers the handlers with which this node exchanges clocks with its peers.
 func (m *Memory) Serve(at peerrpc.Server) {
-	service.Serve(at, func(context.Context, wire.NodeID, peerrpc.None) (readings, error) {
+	tellService.Serve(at, func(_ context.Context, _ wire.NodeID, theirs readings) (peerrpc.None, error) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.seen.merge(theirs, m.uptime())
+		return peerrpc.None{}, nil
+	})
+	askService.Serve(at, func(context.Context, wire.NodeID, peerrpc.None) (readings, error) {
 		m.observe()
 		return m.readings(1), nil
 	})
 }
 
-// Now reads the wall clock, and remembers it. Take every deadline from here, and also call it
-// regularly, so that a step is noticed. It may write the file.
+// Now reads the wall clock, and remembers it. Call it regularly, so that a step is noticed. It may
+// write the file.
 func (m *Memory) Now() time.Time {
 	now, seen := m.observe()
 	m.saveIfDue(seen)
+	return now
+}
+
+// Date is Now for a deadline. It first tells the reachable peers of this node's clock, because the
+// one that judges the deadline may no longer be able to ask.
+func (m *Memory) Date(ctx context.Context) time.Time {
+	now := m.Now()
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	tellService.Gather(ctx, m.cfg.Peers, m.cfg.Reached(), m.readings(1))
 	return now
 }
 
@@ -108,7 +127,7 @@ func (m *Memory) Now() time.Time {
 func (m *Memory) Slowest(ctx context.Context, period time.Duration) time.Time {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answers := service.Gather(ctx, m.cfg.Peers, m.cfg.Reached(), peerrpc.None{})
+	answers := askService.Gather(ctx, m.cfg.Peers, m.cfg.Reached(), peerrpc.None{})
 	m.observe()
 
 	m.mu.Lock()

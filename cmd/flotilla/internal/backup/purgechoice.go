@@ -160,15 +160,16 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 	}
 	plan.notes = q.describeRest(slices.Concat(staying, others), existing)
 	mayBePartial := q.earlier || q.isExact()
-	if !mayBePartial && len(plan.groups) > 1 && chosen[0].Tenant == 0 {
-		plan.notes = append(plan.notes, fmt.Sprintf("groups %v count as one tenant's, because no catalog that can be "+
-			"read tells them apart: for an encrypted backup, give --identity or --group", plan.groups))
-	}
+	mayBeAnothers := func(k backup.Namesake) bool { return k.Tenant == 0 && k.Group != all[len(all)-1].Group }
 	switch {
 	case len(chosen) == 0 && !q.isExact():
 		return plan, q.notFound(c, reader, plan.notes)
 	case len(staying) > 0 && (len(plan.groups) == 0 || !mayBePartial):
 		return plan, q.notDeleted(staying, all, existing)
+	case !mayBePartial && slices.ContainsFunc(chosen, mayBeAnothers):
+		cause := fmt.Errorf("the name %s has had the groups %v, and no catalog that can be read tells their tenants apart",
+			q.name, groupsOf(all))
+		return plan, exit.New(exit.Refused, cause, "give --identity if the backup is encrypted, or choose one with --group")
 	}
 	return plan, nil
 }
@@ -202,7 +203,7 @@ func (q *purgeChoice) listNamesakes(c connect.Connection, reader *backup.Reader)
 }
 
 // selects reports whether q means k. last is the last keyspace of the name. Keyspaces whose tenant
-// is not known count as one tenant's.
+// is not known may be that one's.
 func (q *purgeChoice) selects(k, last backup.Namesake) bool {
 	switch {
 	case q.group != 0:

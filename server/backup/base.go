@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/format/level"
+	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
@@ -32,6 +33,10 @@ const (
 	// the others.
 	jobBackoff = 4 * shipInterval
 )
+
+// snapshotRate is how many bytes a second the snapshots of one group may add to the backup, as long
+// as the settings allow so long an interval.
+const snapshotRate = 100 << 10
 
 // jobs tracks the uploads that run in the background. A group has at most one such job.
 //
@@ -53,6 +58,8 @@ type jobs struct {
 	running map[flotilla.GroupID]bool
 	// failed has the time at which a group's last job has failed.
 	failed map[flotilla.GroupID]time.Time
+	// savedBytes has the size of the last snapshot that this node has saved of a group.
+	savedBytes map[flotilla.GroupID]int64
 	// lastCatalog is the catalog that this node knows to be saved, or nil. lastCatalogSeries is the
 	// backup's Series at that time, a number that changes when the backup starts over.
 	lastCatalog       *catalog.View
@@ -63,6 +70,24 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.running[g]
+}
+
+func (j *jobs) setSavedBytes(g flotilla.GroupID, size int64) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.savedBytes == nil {
+		j.savedBytes = map[flotilla.GroupID]int64{}
+	}
+	j.savedBytes[g] = size
+}
+
+// saveInterval returns the time between two snapshots of the group g, if it keeps changing. Each is
+// a full copy, so a larger group waits longer.
+func (j *jobs) saveInterval(g flotilla.GroupID, settings catalog.Backup) time.Duration {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	seconds := min(j.savedBytes[g]/snapshotRate, settings.EverySeconds)
+	return max(time.Duration(seconds)*time.Second, MinEvery)
 }
 
 func (j *jobs) setLastCatalog(view *catalog.View, series uint64) {
@@ -176,7 +201,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart boo
 //
 // The catalog is saved by the coordinator, which is the node that maintains the whole backup. It
 // does so whenever the catalog has changed in more than the placement of replicas. Each other group
-// is saved by its leader, at the configured interval, if it has changed.
+// is saved by its leader, once it has changed and its saveInterval has passed.
 //
 // A node that does not have one of these duties records a nil error for it, which clears an earlier
 // failure.
@@ -203,7 +228,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		at, known, _ := s.tracker.position(g.ID)
 		// The group was never saved, or an audit of the bucket has not found its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
-		interval := time.Duration(t.settings.EverySeconds) * time.Second
+		interval := s.jobs.saveInterval(g.ID, t.settings)
 		if missing || (r.Applied > at.Index && at.snapshotOlderThan(interval)) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				_, err := s.saveGroup(ctx, t, g.ID)
@@ -325,22 +350,25 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		tied = s.tiesOfSnapshot(e)
 	} else {
 		tied.Parent = s.parentOfCatalog()
-		// A catalog has no revision, so the field carries its deletionMark. The removal of expired
-		// objects from the backup needs that.
+		// A catalog has no revision, so the field carries its deletionMark. Readers find the
+		// deletions by that.
 		e.Revision = storedDeletionMark(s.host.View())
 		e.To = s.catalogIndex(r.Applied)
 	}
 
+	var size int64
 	err := t.putPiece(ctx, e, func(w *records.ObjectWriter) error {
 		return w.Add(e, tied, func(to io.Writer) error {
-			header, err := s.host.Group(id).Export(ctx, to)
-			after.Index = header.Index
+			counted := &byteio.CountingWriter{To: to}
+			header, err := s.host.Group(id).Export(ctx, counted)
+			after.Index, size = header.Index, counted.N
 			return err
 		})
 	})
 	if err != nil {
 		return "", fmt.Errorf("group %d: %w", id, err)
 	}
+	s.jobs.setSavedBytes(id, size)
 	s.audits.clearWork(id)
 	s.announce(ctx, t, []position{after})
 	return e.Key(t.lifeID), nil

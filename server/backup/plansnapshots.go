@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/saved"
-	"flotilla/internal/util/textutil"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 	"flotilla/snapshotstream"
@@ -58,10 +56,8 @@ func (p *plan) checkSnapshot(ctx context.Context, snapshot piece) error {
 func (p *plan) describeSnapshot(ctx context.Context, g *saved.Group, snapshot piece) error {
 	g.Open = func(ctx context.Context) (saved.State, error) { return p.openSnapshot(ctx, snapshot) }
 	state, err := p.openSnapshot(ctx, snapshot)
-	every := time.Duration(p.catalog.Backup().EverySeconds) * time.Second
 	g.Position = state.Position
-	g.Lacks = fmt.Sprintf("all writes after %s: it was saved only every %s",
-		formatTime(snapshot.Last), textutil.FormatDuration(every))
+	g.Lacks = "writes after " + formatTime(snapshot.Last)
 	return err
 }
 

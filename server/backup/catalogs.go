@@ -53,9 +53,10 @@ func deletionMark(v *catalog.View) int64 {
 	return mark
 }
 
-// storedDeletionMark returns what the name of the catalog's snapshot has in the field Revision. The
-// retention cannot decrypt snapshots, and uses this to find the last catalog that still has a
-// deleted keyspace.
+// storedDeletionMark returns what the name of the catalog's snapshot has in the field Revision, so
+// that a reader finds the deletions without reading every catalog. The name is chosen before the
+// snapshot is made, so its mark may be too low. With the marks 4, 4, 6, the second snapshot may
+// already reflect the deletion.
 func storedDeletionMark(v *catalog.View) int64 {
 	// Older versions store the plain count, and may take turns with this one below level 8.
 	if v.Level() < level.Version08 {
@@ -107,7 +108,8 @@ func (r *Reader) readCatalog(ctx context.Context, p piece) (c savedCatalog, err 
 
 // checkNoneLostBetween fails if a group was deleted between two catalogs that are neighbours in the
 // bucket, and another was saved between them. Only that one had the last trust and settings of the
-// deleted keyspace. Without a deletion a gap proves nothing, because the retention makes such gaps.
+// deleted keyspace. Without a deletion a gap proves nothing, because release 0.9 has let such
+// catalogs expire.
 func (r *Reader) checkNoneLostBetween(before, after savedCatalog) error {
 	if after.previous <= before.state.Index || deletionMark(before.View) == deletionMark(after.View) {
 		return nil
@@ -134,41 +136,56 @@ func (r *Reader) lastCatalog(ctx context.Context, snapshots []piece) (c savedCat
 	return c, faults, err
 }
 
-// catalogAt returns a catalog that has every keyspace that existed at the given time, and perhaps
-// later ones. Like lastCatalog, it also returns the errors of the snapshots that it had to skip.
+// catalogAt returns the catalog of the given time. Like lastCatalog, it also returns the errors of
+// the snapshots that it had to skip.
 //
-// It chooses between the last snapshot before that time and the first one after it. Say that they
-// are from 10:00 and 10:10, and the time is 10:05. The one from 10:10 is preferred, because the one
-// from 10:00 lacks a keyspace that was created at 10:02.
-//
-// But if a group was deleted between the two, the one from 10:10 may lack a keyspace that still
-// existed at 10:05, so the one from 10:00 is used. The retention keeps the snapshots on both sides
-// of a deletion. So it has removed none between these two, and the one from 10:00 really was the
-// newest at 10:05.
-func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
+// That is the last snapshot before the time. But a catalog is saved some seconds after it has
+// changed, or after an outage of the bucket, so that one may lack a group that existed by then. The
+// next snapshot therefore supplies the groups if it has further ones and has lost none. The
+// settings remain those of the earlier one.
+func (p *plan) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (savedCatalog, []error, error) {
 	// snapshots[i], if it exists, is the first one after the time. If it is missing or unusable,
 	// lastCatalog falls back to one from before the time. There is then nothing to choose between,
 	// and neither is there if no snapshot precedes the time (i is 0).
 	i := countSavedBy(snapshots, at)
-	after, faults, err := r.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
+	after, faults, err := p.lastCatalog(ctx, snapshots[:min(i+1, len(snapshots))])
 	if err != nil || i == 0 || after.savedAt <= at.UnixMilli() {
 		return after, faults, err
 	}
-	// Keep the later catalog if no earlier one is usable, or if no group was deleted between them.
-	before, faults, err := r.lastCatalog(ctx, snapshots[:i])
+	before, faults, err := p.lastCatalog(ctx, snapshots[:i])
 	if isPieceError(err) {
 		return after, []error{err}, nil
 	} else if err != nil {
 		return before, faults, err
 	}
-	if deletionMark(before.View) == deletionMark(after.View) {
-		return after, nil, nil
+	if after.previous > before.state.Index {
+		p.addWarning(wholeCluster, "the settings are those of %s, because the next catalogs are no longer in the backup",
+			formatTime(before.savedAt))
+	}
+	if deletionMark(before.View) == deletionMark(after.View) && hasFurtherGroups(after.View, before.View) {
+		for i := range after.Groups {
+			if earlier, found := before.FindGroup(after.Groups[i].ID); found {
+				after.Groups[i].Wishes = earlier.Wishes
+			}
+		}
+		return after, faults, nil
 	}
 	// A catalog that was skipped already explains a gap.
-	if lost := r.checkNoneLostBetween(before, after); lost != nil && len(faults) == 0 {
+	if lost := p.checkNoneLostBetween(before, after); lost != nil && len(faults) == 0 {
 		faults = append(faults, lost)
 	}
 	return before, faults, nil
+}
+
+// hasFurtherGroups reports whether later has a group that earlier lacks, or has under another name,
+// or routes the keys of kv otherwise.
+func hasFurtherGroups(later, earlier *catalog.View) bool {
+	for g := range later.Live() {
+		if was, found := earlier.FindGroup(g.ID); !found || was.Name != g.Name {
+			return true
+		}
+	}
+	return later.Routing.Version != earlier.Routing.Version
 }
 
 // countSavedBy returns how many of the snapshots were saved by that time. The zero time stands for

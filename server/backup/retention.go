@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/storage"
 )
@@ -188,11 +189,9 @@ func (history *keyspaceHistory) safelyExpired(
 //   - A keyspace keeps its last base from before now-keep, and everything that follows that base.
 //   - A deleted group follows the same rules until keep has passed since its end marker. Then all
 //     of its pieces expire.
-//   - A group that is not a keyspace keeps its newest snapshot, and the last one of each day
-//     within keep.
-//   - The catalog's snapshots just before and just after the deletion of a group stay too. The
-//     earlier one has the last trusted CAs and settings of the deleted keyspace, and the later one
-//     proves that it is the last.
+//   - The catalog keeps each snapshot that was the newest at some time within keep. Only that one
+//     has the settings of its time, and perhaps the last trusted CAs of a deleted keyspace.
+//   - Any other group keeps its newest snapshot, and the last one of each day within keep.
 func (history *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	x := expirySearch{now: now, keep: keep}
 	endMarkers := history.ofKind(records.KindEnded)
@@ -227,40 +226,24 @@ func (x *expirySearch) dueAt(at int64) {
 
 // addSnapshots finds the expired snapshots of a group that is not a keyspace.
 func (x *expirySearch) addSnapshots(history *keyspaceHistory) {
-	now, keep := x.now, x.keep
-	// A deleted keyspace stays for keep after its end marker was written, and the catalog's
-	// snapshots that describe it must stay as long. But the marker is written some time after the
-	// deletion. The backup's maintenance must first sort the uploads into the groups' folders, and
-	// then run applyRetention. That takes less than half of keep, and at most a few hours.
-	// markDelay is an upper bound on this delay.
+	// A deleted keyspace stays for keep after its end marker was written, and the last catalog that
+	// describes it must stay as long. But the marker is written some time after the deletion. The
+	// backup's maintenance must first sort the uploads into the groups' folders, and then run
+	// applyRetention. That takes less than half of keep, and at most a few hours. markDelay is an
+	// upper bound on this delay.
+	markDelay := min(x.keep, dayMillis)
 	snapshots := history.ofKind(records.KindSnapshot)
-	markDelay := min(keep, dayMillis)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		// For a snapshot of the catalog, Revision is its deletionMark, so a deletion lies between
-		// two snapshots whose Revisions differ. But Revision is part of the object's name, which is
-		// chosen before the snapshot is made, and so may be too low. With the Revisions 4, 4, 6,
-		// the second snapshot may already reflect the deletion. Only the first then has the deleted
-		// keyspace. So compare p with the snapshot two ahead.
-		later := snapshots[min(i+2, len(snapshots)-1)]
-		lastOfDay := p.Last/dayMillis != next.Last/dayMillis
-		followsDeletion := p.Revision != snapshots[max(i-1, 0)].Revision
-		precedesDeletion := p.Revision != later.Revision
-		// The first snapshot that reflects a deletion dates it. If p is the last one before, that
-		// is next, whatever its Revision. No later snapshot may date it: those expire, and each
-		// would pass the date on to a still later one.
-		deletedKeptUntil := next.Last + keep + markDelay
-		previousKeptUntil := p.Last + keep + markDelay
-		switch {
-		case precedesDeletion && deletedKeptUntil > now:
-			// The deleted keyspace may still be in the backup.
-			x.dueAt(deletedKeptUntil)
-		case followsDeletion && previousKeptUntil > now:
-			// Without p, a catalog from before the deletion would seem lost.
-			x.dueAt(previousKeptUntil)
-		case lastOfDay && p.Last+keep > now:
-			x.dueAt(p.Last + keep)
-		default:
+		var keptUntil int64
+		if p.Group == wire.MetadataGroup {
+			keptUntil = next.Last + x.keep + markDelay
+		} else if p.Last/dayMillis != next.Last/dayMillis {
+			keptUntil = p.Last + x.keep
+		}
+		if keptUntil > x.now {
+			x.dueAt(keptUntil)
+		} else {
 			x.expired = append(x.expired, p)
 		}
 	}

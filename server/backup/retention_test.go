@@ -74,3 +74,18 @@ func TestSweepChangesNoCountOfDeletions(t *testing.T) {
 		t.Errorf("one deletion counts as %d, and as %d after the sweep", deletionCount(before), deletionCount(after))
 	}
 }
+
+func TestEveryCatalogButOnlyADailyCopyOfKVIsKept(t *testing.T) {
+	const hour, days = dayMillis / 24, 3
+	for group, want := range map[wire.GroupID]int{wire.MetadataGroup: 24 * days, 1: days} {
+		var history keyspaceHistory
+		for hours := range int64(24 * days) {
+			e := records.Extent{Kind: records.KindSnapshot, Group: group, To: wire.Index(hours), Last: hours * hour}
+			history.pieces = append(history.pieces, piece{Extent: e})
+		}
+		expired, _ := history.expired(false, days*dayMillis, 30*dayMillis)
+		if kept := len(history.pieces) - len(expired); kept != want {
+			t.Errorf("group %d keeps %d snapshots, want %d", group, kept, want)
+		}
+	}
+}

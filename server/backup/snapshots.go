@@ -12,7 +12,7 @@ import (
 )
 
 // A group that is not a keyspace is saved as snapshots. The retention keeps one of each day, and
-// those of the catalog around each deletion of a group. In most backups one request lists them all.
+// of the catalog one for each change. In most backups one request lists them all.
 // A reader that needs only the newest snapshots therefore takes them from the inventory only
 // if the listing fills a page.
 

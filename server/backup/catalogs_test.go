@@ -1,0 +1,35 @@
+//go:build integration
+
+package backup
+
+import (
+	"testing"
+	"time"
+)
+
+func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {
+	for name, createsAnother := range map[string]bool{"alone": false, "saved with a new keyspace": true} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+				set := func(compaction string) {
+					check(t, admin.SetKeyspace(t.Context(), "a", "compaction", compaction))
+					c.wait(3 * shipInterval)
+				}
+				set("24h")
+				at := time.Now()
+				c.setBucketUp(false)
+				if createsAnother {
+					c.create("b")
+				}
+				set("1h")
+				c.setBucketUp(true)
+				set("2h")
+
+				if row, _ := c.plannedAt(at).catalog.FindGroup(g); row.Wishes.HistorySeconds != 24*60*60 {
+					t.Errorf("the restored keyspace has the settings %+v", row.Wishes)
+				}
+			})
+		})
+	}
+}

@@ -25,7 +25,7 @@ import (
 // retention. Every node ships to the bucket, so wrong settings must be found before they are
 // stored. Configure therefore goes through these steps:
 //
-//  1. It fills in defaults, and checks the limits.
+//  1. It fills in what is omitted, and checks the limits.
 //  2. It writes a small test object to the bucket, and sends a probe to each node that is up.
 //  3. Each node reads that object, and writes, lists and deletes an object of its own.
 //  4. If all of them succeed, Configure stores the settings in the catalog.
@@ -34,7 +34,7 @@ import (
 // lastsettings.go). Configure itself asks nobody, and takes a shorter retention as given.
 
 // Defaults and limits of two settings. Keep is the retention, which is how far back a restore can
-// go. Every is the interval, catalog.Backup.EverySeconds.
+// go. Every is the longest interval between saves, catalog.Backup.EverySeconds.
 const (
 	DefaultKeep  = 30 * 24 * time.Hour
 	DefaultEvery = time.Hour
@@ -87,7 +87,8 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 }
 
 // Configure starts or changes the backup of the cluster, or ends it if b is zero. The objects in
-// the bucket stay. Durations of 0 get their defaults.
+// the bucket stay. A duration of 0 keeps its last value for that place, or else its present one,
+// or else gets its default.
 //
 // A series is a run of the backup with one location and one set of encryption keys (Recipients).
 // Each series begins with a new base, which is a full copy, of every keyspace. If b.Series is 0,
@@ -112,6 +113,10 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return s.endBackup(ctx, was, b)
 	}
 
+	b, err := s.fillInOmitted(ctx, b, was)
+	if err != nil {
+		return err
+	}
 	b = completeSettings(b, was)
 	if err := checkLimits(b); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
@@ -206,6 +211,9 @@ func checkLimits(b catalog.Backup) error {
 func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+	if err := s.checkOutsideData(t.settings.To); err != nil {
+		return fmt.Errorf("node %d cannot use %s: %w", s.host.NodeID(), t.settings.To, err)
+	}
 	if err := s.prepareIfShared(ctx, t); err != nil {
 		return err
 	}

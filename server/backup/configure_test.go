@@ -351,3 +351,37 @@ func TestBackupReturnsToAShareThatIsMountedBeforeTheCommand(t *testing.T) {
 		})
 	}
 }
+
+func TestOmittedDurationsKeepTheirLastValuesForThePlace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		expectKept := func(after string) {
+			t.Helper()
+			c.configure(catalog.Backup{})
+			if b := c.nodes[1].host.View().Backup(); b.KeepSeconds != yearSeconds || b.EverySeconds != 60 {
+				t.Errorf("after %s, the settings are %+v", after, b)
+			}
+		}
+		c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60})
+		expectKept("no other change")
+		c.stopBackup()
+		expectKept("a stop")
+		elsewhere := catalog.Backup{To: filepath.Join(c.dir, "elsewhere"), KeepSeconds: 600, EverySeconds: 600}
+		check(t, c.nodes[1].Configure(t.Context(), elsewhere))
+		expectKept("a move")
+	})
+}
+
+func TestThePlaceMustLieOutsideEveryDataDirectory(t *testing.T) {
+	simulateRunning(t, 2, func(t *testing.T, c *cluster) {
+		inner, link := filepath.Join(c.nodes[1].dir, "inner"), filepath.Join(c.dir, "link")
+		check(t, os.Mkdir(inner, 0o700))
+		check(t, os.Symlink(inner, link))
+		for _, place := range []string{c.nodes[1].dir, inner, link, link + "/new/place", c.nodes[2].dir + "/backups"} {
+			err := c.nodes[1].Configure(t.Context(), catalog.Backup{To: place})
+			if !strings.Contains(fmt.Sprint(err), "inside the data directory") {
+				t.Errorf("the place %s gives %v", place, err)
+			}
+		}
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: c.nodes[1].dir + "-backups"}))
+	})
+}

@@ -17,8 +17,8 @@ import (
 	"flotilla/server/backup/internal/storage"
 )
 
-// Each `backup configure` replaces all settings, so a forgotten flag can expire a year of history,
-// or end the encryption. The command therefore compares with the last settings for its place.
+// New settings can expire a year of history, or end the encryption. So `backup configure` compares
+// them with the last settings for its place, and takes from those what the operator has omitted.
 //
 // A place is known by what it has: it lists the series that have gone there. That holds under any
 // name and in a copy, and it is how chooseFolder finds the history that the retention will then
@@ -40,6 +40,18 @@ func handleShowLastSettings(s *Shipper, ctx context.Context, q ops.BackupPlace) 
 		last.KeepSeconds, last.EverySeconds = inherited.KeepSeconds, inherited.EverySeconds
 	}
 	return last, err
+}
+
+// fillInOmitted returns b with the retention and the interval that it omits, if they were ever set.
+func (s *Shipper) fillInOmitted(ctx context.Context, b, was catalog.Backup) (catalog.Backup, error) {
+	if b.KeepSeconds != 0 && b.EverySeconds != 0 {
+		return b, nil
+	}
+	last, err := handleShowLastSettings(s, ctx, ops.PlaceOf(b))
+	if err != nil {
+		return b, err
+	}
+	return last.FillIn(b, was)
 }
 
 // lastSettingsFor returns the last settings for the place that q names.

@@ -51,12 +51,12 @@ func (r *lifecycleReport) describe() (text phrase.Phrase, next phrase.Step, foun
 		text = phrase.Of("the bucket's lifecycle rule %s %s objects that a restore needs",
 			fmt.Sprintf("%.64q", r.rules[0].ID), verb)
 		next = phrase.Next("remove_rule", "remove that rule, or exclude the backup's prefix from it; "+
-			"then repeat `flotilla backup configure` with the same flags")
+			"then run `flotilla backup configure`")
 		return text, next, true
 	case len(r.archived) > 0:
 		text = phrase.Of("the bucket has archived objects that a restore needs, of %s", abbreviateNames(r.archived))
 		next = phrase.Next("restore_objects", "stop what archives them, restore them in the bucket, and copy them "+
-			"to the class STANDARD; then repeat `flotilla backup configure` with the same flags")
+			"to the class STANDARD; then run `flotilla backup configure`")
 		return text, next, true
 	}
 	return text, next, false

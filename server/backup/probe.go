@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -132,12 +134,33 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	t, err := s.open(p.Settings)
 	if err == nil {
 		defer t.close()
-		err = probeLocally(ctx, t, p.Key)
+		err = cmp.Or(s.checkOutsideData(p.Settings.To), probeLocally(ctx, t, p.Key))
 	}
 	if err != nil {
 		return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 	}
 	return peerrpc.None{}, nil
+}
+
+// checkOutsideData refuses a place that would be lost together with this node's data directory.
+func (s *Shipper) checkOutsideData(place string) error {
+	if bucket.IsS3(place) {
+		return nil
+	}
+	data, err := os.Stat(s.dir)
+	if err != nil {
+		return err
+	}
+	// The place may not exist yet, and any of its parents may be a symbolic link.
+	for path := filepath.Clean(place); path != filepath.Dir(path); path = filepath.Dir(path) {
+		if target, err := filepath.EvalSymlinks(path); err == nil {
+			path = target
+		}
+		if info, err := os.Stat(path); err == nil && os.SameFile(info, data) {
+			return fmt.Errorf("it is inside the data directory %s, and would be lost with it", s.dir)
+		}
+	}
+	return nil
 }
 
 // probeLocally checks that this node can write, list and delete in the bucket. It also checks that

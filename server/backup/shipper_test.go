@@ -247,7 +247,8 @@ func TestConfigureRefuses(t *testing.T) {
 			"neither an absolute directory": {To: "backups"},
 			"not an age public key":         {To: c.source.URL, Recipients: []string{"AGE-SECRET-KEY-1"}},
 			"the retention must be":         {To: c.source.URL, KeepSeconds: 1},
-			"cannot write to":               {To: "/dev/null/backups"},
+			"cannot write to":               {To: "/dev/null/backups", KeepSeconds: 60, EverySeconds: 60},
+			"cannot read":                   {To: "/dev/null/backups"},
 		} {
 			err := c.nodes[1].Configure(t.Context(), b)
 			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "SECRET") {

@@ -1,9 +1,13 @@
 package ops
 
 import (
+	"cmp"
+	"fmt"
+
 	"flotilla/catalog"
 	"flotilla/internal/format/keydigest"
 	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
 )
 
 // ShowLastSettings returns the last settings of the backup at a place, with which `backup
@@ -17,6 +21,11 @@ var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
 	Audit:  Quiet,
 	Traits: LongTimeout,
 }).inPart(partRow[BackupPlace, LastSettings]{part: backupPart})
+
+// PlaceOf returns the request of ShowLastSettings for the place of b.
+func PlaceOf(b catalog.Backup) BackupPlace {
+	return BackupPlace{URL: b.To, Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
+}
 
 // LastSettings is the result of ShowLastSettings. It has no settings for a place that has had no
 // backup of this cluster, nor of one with its name.
@@ -47,4 +56,17 @@ func LastSettingsOf(b catalog.Backup) LastSettings {
 		Encrypted:    len(b.Recipients) > 0,
 		Keys:         keydigest.Of(b.Recipients),
 	}
+}
+
+// FillIn returns next with the retention and the interval that it omits: those of its place, or
+// else those of the present settings. They stay 0 if neither has any. FillIn refuses to guess the
+// retention of a history that a shorter one would delete.
+func (last LastSettings) FillIn(next, present catalog.Backup) (catalog.Backup, error) {
+	if next.KeepSeconds == 0 && last.KeepSeconds == 0 && last.GoesOn {
+		return next, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
+			"the last retention at %s is not known, and a shorter one would delete history: give --keep", next.To)}
+	}
+	next.KeepSeconds = cmp.Or(next.KeepSeconds, last.KeepSeconds, present.KeepSeconds)
+	next.EverySeconds = cmp.Or(next.EverySeconds, last.EverySeconds, present.EverySeconds)
+	return next, nil
 }

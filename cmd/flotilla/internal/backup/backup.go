@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -15,7 +13,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
@@ -29,7 +26,6 @@ import (
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 
 	"github.com/urfave/cli/v2"
@@ -55,14 +51,14 @@ func Command(sh *shell.Shell) *cli.Command {
 		Name: "backup", Usage: "back up all keyspaces continuously, to a directory or to S3",
 		Subcommands: []*cli.Command{
 			{
-				Name: "configure", Usage: "start the continuous backup, or replace its settings",
+				Name: "configure", Usage: "start the continuous backup, or change its settings; an omitted flag keeps its value",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("at each node"),
 					cmdline.Text("to", "", "the `PLACE`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
 					cmdline.Text("encrypt-to", "", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
-					cmdline.Text("keep", "30d", "how far back a keyspace can be restored, a `DURATION`"),
-					cmdline.Text("every", "1h", "how often groups other than keyspaces are saved, a `DURATION`"),
+					cmdline.Text("keep", "", "how far back a keyspace can be restored, a `DURATION` (at first: 30d)"),
+					cmdline.Text("every", "", "the longest `DURATION` between saves of a large group of kv (at first: 1h)"),
 					cmdline.Toggle("anew", "take a new base snapshot of every keyspace, for example after objects were damaged"),
-					cmdline.Toggle("unencrypted", "confirm turning off the backup's encryption"),
+					cmdline.Toggle("unencrypted", "turn off the backup's encryption"),
 					shell.YesFlag(),
 				)...),
 				Action: sh.Action(backupConfigure),
@@ -118,80 +114,6 @@ func Command(sh *shell.Shell) *cli.Command {
 			settleCommand(sh),
 		},
 	}
-}
-
-func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	shell.ReadRequired(s, "to")
-	b := catalog.Backup{
-		To:           s.Text("to"),
-		Endpoint:     s.Text("s3-endpoint"),
-		Region:       s.Text("s3-region"),
-		Credentials:  s.Text("credentials"),
-		KeepSeconds:  int64(s.Duration("keep", backup.MinKeep, backup.MaxKeep).Seconds()),
-		EverySeconds: int64(s.Duration("every", backup.MinEvery, backup.MaxKeep).Seconds()),
-	}
-	for _, key := range s.Items(s.Find("encrypt-to")) {
-		b.Recipients = append(b.Recipients, key)
-		if !strings.HasPrefix(key, "age1") { // It may be a private key, which must not be sent.
-			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
-		}
-	}
-
-	// bucket.Metadata is a keyword that stands in place of a file's path.
-	if b.Credentials != "" && b.Credentials != bucket.Metadata && !filepath.IsAbs(b.Credentials) {
-		s.Refuse("--credentials names a file at the nodes: give its absolute path")
-	}
-	if s.On("anew") {
-		// Any value but 0 asks the cluster for a new series, which begins with a full copy (a base)
-		// of every keyspace.
-		b.Series = 1
-	}
-
-	yes := s.On("yes")
-	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
-		was, err := c.BackupSettings(ctx)
-		if err != nil {
-			return err
-		}
-		change := settingsChange{was: was, next: b, meansUnencrypted: s.On("unencrypted")}
-		change.askForLast(c.BaseCtx, connect.PerRequest{Connection: c})
-		if change.endsEncryption() {
-			return exit.New(exit.Refused, errors.New("this would turn off the backup's encryption"),
-				"give --encrypt-to again, or --unencrypted if you mean it")
-		}
-
-		// Note whether the directory exists before the nodes get the chance to create it.
-		_, statErr := os.Stat(b.To)
-		l := shell.Loss{Question: "Change the backup?", Costs: change.costs(), Yes: yes}
-		err = sh.ConfirmAndRun(c.BaseCtx, l, func() error {
-			return c.ConfigureBackup(c.BaseCtx, b)
-		})
-		if errors.Is(err, client.ErrPrecondition) {
-			return exit.New(exit.Precondition, err, "fix that on every node, and repeat the command")
-		} else if err != nil {
-			return err
-		}
-		if statErr != nil && !bucket.IsS3(b.To) {
-			sh.PrintNotes([]string{newDirectoryWarning(b.To)})
-		}
-
-		return sh.ShowDone(
-			c.Mode,
-			"the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds",
-			shownSettings(b),
-		)
-	})
-}
-
-// newDirectoryWarning warns of a backup's directory that this machine did not see before. It may be
-// a typo, or a mount that is missing.
-func newDirectoryWarning(path string) string {
-	const check = "check that it is on the file system that you meant"
-	if _, err := os.Stat(path); err != nil {
-		return "this machine does not see " + path +
-			"; if the nodes lacked that directory, they have created it: " + check
-	}
-	return "the nodes have created the directory " + path + ": " + check
 }
 
 // backupSettings is the JSON form of the settings.
@@ -611,7 +533,7 @@ func (t *verifyTally) result() error {
 	if errors.Is(t.failures[0], backup.ErrKey) || !slices.ContainsFunc(t.failures, backup.IsUnsound) {
 		return t.failures[0]
 	}
-	advice := "if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; " +
+	advice := "if a keyspace's last span is at fault, run 'flotilla backup configure --anew'; " +
 		"older faults stay until they expire"
 	// A new base in the same folder would not help, because a restore refuses the whole name.
 	if errors.Is(errors.Join(t.failures...), backup.ErrMixed) {

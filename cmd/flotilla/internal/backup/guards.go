@@ -29,15 +29,10 @@ type settingsChange struct {
 	lastErr error
 }
 
-// askForLast sets c.last. A failure does not stop the command, which may be the one that repairs
-// the backup.
+// askForLast sets c.last. A failure stops only a command that omits --keep, since another may be
+// the one that repairs the backup.
 func (c *settingsChange) askForLast(ctx context.Context, nodes ops.Sender) {
-	c.last, c.lastErr = ops.ShowLastSettings.Call(ctx, nodes, ops.BackupPlace{
-		URL:         c.next.To,
-		Endpoint:    c.next.Endpoint,
-		Region:      c.next.Region,
-		Credentials: c.next.Credentials,
-	})
+	c.last, c.lastErr = ops.ShowLastSettings.Call(ctx, nodes, ops.PlaceOf(c.next))
 	switch {
 	case c.lastErr == nil:
 	case c.goesTo(c.was.To, c.next.Endpoint):
@@ -124,7 +119,7 @@ func (c *settingsChange) retentionCosts() []string {
 func (c *settingsChange) costsSince(earlier ops.LastSettings) (costs []string) {
 	if earlier.EverySeconds != 0 && c.next.EverySeconds > earlier.EverySeconds {
 		costs = append(costs, fmt.Sprintf(
-			"--every rises from %s to %s: a disaster loses that much of the groups other than keyspaces",
+			"--every rises from %s to %s: a disaster can lose that much of a large group of kv",
 			formatSeconds(earlier.EverySeconds),
 			formatSeconds(c.next.EverySeconds),
 		))

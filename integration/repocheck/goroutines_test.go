@@ -23,7 +23,7 @@ var mayStartUnguarded = []string{
 	"etcd.passwordChecks.finish", "etcd.Server.callWhileAlive", "etcd.Server.Close", "etcd.workQueue.run",
 	"etcd.issuedTokens.keep", "keyspaces.Snapshot.remindHolder",
 	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.detectStall", "etcd.webSocket.Read",
-	"etcd.call.refuseWatches", "etcd.call.serveUntilMove", "etcd.listener.takeCensus", "etcd.listener.evict",
+	"etcd.call.refuseWatches", "etcd.call.serveUntilMove",
 	// These serve connections or the node, before any keyspace is known.
 	"etcd.listener.run", "repair.Directory.Run",
 	// These start work that guards each of its steps.

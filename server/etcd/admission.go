@@ -19,8 +19,8 @@ import (
 // This file applies the limits on connections. Every connection is counted in one of two places:
 //
 //   - A connection that belongs to a keyspace, or to a role that its certificate names, is in
-//     l.admitted. It counts against Config.Limits. If the node is full, it may be evicted for a
-//     far smaller keyspace (crowding.go).
+//     l.admitted. It counts against Config.Limits, or has a place in the reserve for small
+//     keyspaces (reserve.go). It is never evicted.
 //   - An anonymous connection, in l.anonymous, has yet to show that it belongs anywhere: it has no
 //     certificate, or is being rejected (c.refusal). Anyone can open such connections, so they have
 //     their own pool and memory account. A new one always gets in, by evicting another if the pool
@@ -52,11 +52,13 @@ type limitScope struct {
 	// keyspace is empty if the connection's certificate is not for one keyspace.
 	keyspace string
 	memory   *budget.Reservation
+	// isInReserve is true if the connection does not count against Limits.Connections.
+	isInReserve bool
 }
 
 // admit counts the new connection c against the limits, or returns an error if they do not allow
 // it. It arranges that c is closed when its certificate expires, and is taken out of the counts
-// when it ends. l.mu is held, but not while c waits for room.
+// when it ends. l.mu is held.
 func (l *listener) admit(c *conn) error {
 	if err := l.countNewConn(c); err != nil {
 		return err
@@ -112,26 +114,25 @@ func (c *conn) disconnectAt(t time.Time) {
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 
-// moveToScope moves c to the limits of scope, if they allow it now or after evictions. l.mu is
-// held, but not during the wait for those.
-func (l *listener) moveToScope(c *conn, scope limitScope) error {
-	err := l.tryScope(c, scope, l.claimed(activity.Connections))
-	if err != nil {
-		err = l.awaitScope(c, scope, err)
-	}
-	l.meterAdmission(c, scope.keyspace, err)
-	return err
-}
-
-// tryScope is like moveToScope, but does not wait. It leaves room for the claimed number of other
-// connections, which an evicted client would otherwise take back. l.mu is held.
-func (l *listener) tryScope(c *conn, scope limitScope, claimed int) (err error) {
+// moveToScope moves c to the limits of scope, if they allow it. l.mu is held.
+func (l *listener) moveToScope(c *conn, scope limitScope) (err error) {
+	defer func() { l.meterAdmission(c, scope.keyspace, err) }()
 	was, assigned := l.admitted[c]
 	if assigned && was.keyspace == scope.keyspace {
 		return nil
 	}
 	limits := l.cfg.Limits
-	if !assigned && len(l.admitted)+claimed >= limits.Connections {
+	id, found := l.view().Keyspace(scope.keyspace) // group 0 if the connection is for no keyspace
+	if !found && scope.keyspace != "" {
+		// Calls that wait for a lookup use the connection's account, and those of past tenants must
+		// not fill that of the operators.
+		id = missingGroup
+	}
+
+	// A place in the reserve does not pass to another keyspace, which may be large.
+	hasPlace := assigned && !was.isInReserve
+	scope.isInReserve = !hasPlace && len(l.admitted)-l.inReserve >= limits.Connections
+	if scope.isInReserve && (id == missingGroup || !l.reserveAdmits(scope)) {
 		return fmt.Errorf("the node is at its limit of %d connections", limits.Connections)
 	}
 	if scope.sharesLimit && l.keyspaceConnections[scope.keyspace] >= limits.KeyspaceConnections {
@@ -141,37 +142,31 @@ func (l *listener) tryScope(c *conn, scope limitScope, claimed int) (err error) 
 		return fmt.Errorf("keyspace %s is at its limit of %d connections", scope.keyspace, limits.KeyspaceConnections)
 	}
 
-	scope.memory, err = l.reserveMemory(c, l.accountGroup(scope))
+	scope.memory, err = l.reserveMemory(c, id)
 	if err != nil {
 		return err
 	}
 
 	l.removeFromLimits(c)
 	l.admitted[c] = scope
-	if scope.sharesLimit {
-		l.keyspaceConnections[scope.keyspace]++
-	}
+	l.countScope(scope, 1)
 	return nil
 }
 
-// accountGroup returns the group whose account pays for the connections in scope.
-func (l *listener) accountGroup(scope limitScope) flotilla.GroupID {
-	id, found := l.view().Keyspace(scope.keyspace) // group 0 if the connection is for no keyspace
-	if !found && scope.keyspace != "" {
-		// Calls that wait for a lookup use the connection's account, and those of past tenants must
-		// not fill that of the operators.
-		return missingGroup
+// countScope adds n, which is 1 or -1, to the counts that include a connection of scope. l.mu is
+// held.
+func (l *listener) countScope(scope limitScope, n int) {
+	if scope.isInReserve {
+		l.inReserve += n
 	}
-	return id
-}
-
-// purposeIn returns the purpose under which c counts in the account of a group.
-func (c *conn) purposeIn(id flotilla.GroupID) budget.Purpose {
-	// Operators' connections, which have all rights and no keyspace, share an account of their own.
-	if id == 0 && c.rights.All() {
-		return budget.Operator
+	if !scope.sharesLimit {
+		l.unsharedConnections += n
+		return
 	}
-	return budget.Session
+	l.keyspaceConnections[scope.keyspace] += n
+	if l.keyspaceConnections[scope.keyspace] == 0 {
+		delete(l.keyspaceConnections, scope.keyspace)
+	}
 }
 
 // meterAdmission counts in a keyspace's metrics that c was admitted, if refusal is nil, or else
@@ -199,7 +194,12 @@ func (l *listener) reserveMemory(c *conn, id flotilla.GroupID) (*budget.Reservat
 	if l.memory == nil {
 		return nil, nil
 	}
-	reservation := l.memory(id).ReservationFor(c.purposeIn(id))
+	purpose := budget.Session
+	// Operators' connections, which have all rights and no keyspace, share an account of their own.
+	if id == 0 && c.rights.All() {
+		purpose = budget.Operator
+	}
+	reservation := l.memory(id).ReservationFor(purpose)
 	if err := reservation.TryTake(connMemory); err != nil {
 		return nil, err
 	}
@@ -212,12 +212,7 @@ func (l *listener) removeFromLimits(c *conn) {
 	if scope, assigned := l.admitted[c]; assigned {
 		delete(l.admitted, c)
 		scope.memory.Close()
-		if scope.sharesLimit {
-			l.keyspaceConnections[scope.keyspace]--
-			if l.keyspaceConnections[scope.keyspace] == 0 {
-				delete(l.keyspaceConnections, scope.keyspace)
-			}
-		}
+		l.countScope(scope, -1)
 	} else if i := slices.IndexFunc(l.anonymous, func(s anonymousConn) bool { return s.conn == c }); i >= 0 {
 		l.anonymous[i].memory.Close()
 		l.anonymous = slices.Delete(l.anonymous, i, i+1)
@@ -310,7 +305,7 @@ func originOfAddr(from net.Addr) (origin netip.Prefix) {
 // longer anonymous. Connections with a certificate of flotilla's own CA, or in plain text on
 // loopback, have their limits from the start, and stay there. The error is a gRPC status.
 func (c *conn) assignToKeyspace(k *keyspace) error {
-	if !c.needsKeyspace() {
+	if kind := c.credential.kind; kind == ownCertificate || kind == plainLoopback || c.assignedToKeyspace.Load() {
 		return nil
 	}
 	l := c.listener
@@ -326,12 +321,6 @@ func (c *conn) assignToKeyspace(k *keyspace) error {
 	}
 	c.assignedToKeyspace.Store(true)
 	return nil
-}
-
-// needsKeyspace reports whether assignToKeyspace has anything to do.
-func (c *conn) needsKeyspace() bool {
-	kind := c.credential.kind
-	return kind != ownCertificate && kind != plainLoopback && !c.assignedToKeyspace.Load()
 }
 
 // connections returns all connections that are admitted or anonymous.

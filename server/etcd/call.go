@@ -223,7 +223,6 @@ func (c *call) serve(m *method) (err error) {
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 
 	c.stopwatch.Start()
-	c.conn.noteCall()
 	// Count the calls that a disconnect would break, so that the server can wait for an idle moment
 	// if it has to close the connection. Watches and keep-alives are not counted, because clients
 	// resume them on a new connection.
@@ -340,11 +339,9 @@ func (c *call) run(m *method) error {
 	defer overhead.Close()
 	// overhead reserves the memory that the call itself takes, besides its messages. Refuse the
 	// call if that is not free. Waiting would not help, because a waiting call uses that memory
-	// too. Only a long-lived call waits, while another keyspace's connections are evicted for it.
+	// too.
 	if err := overhead.TryTake(memory); err != nil {
-		if !m.isLongLived() || !c.awaitStreamMemory(overhead, purpose, memory) {
-			return err
-		}
+		return err
 	}
 	if m.stream != nil {
 		return m.stream(c)
@@ -401,7 +398,7 @@ func (c *call) serveLongLived(m *method) error {
 		// End the call if this node has fallen behind the cluster, and so sees no more commits.
 		defer c.endIfStranded(m, cancel)()
 	}
-	if !c.takeStream() {
+	if !c.streams().take(1) {
 		return c.tooMany(activity.Streams)
 	}
 

@@ -104,7 +104,8 @@ type Limits struct {
 	TxnOps int
 	// Connections limits the connections of all clients. If it exceeds three eighths of the
 	// process's limit on open files, it is lowered to that, and KeyspaceConnections to at most half
-	// as much. With 1,024 files, for example, they become 384 and 192.
+	// as much. With 1,024 files, for example, they become 384 and 192. Beyond this limit, a
+	// quarter as many again are admitted for keyspaces that have few.
 	Connections int
 	// Calls limits the requests in progress. The same limit applies separately to streams.
 	Calls int
@@ -198,9 +199,9 @@ func (c *Config) complete() error {
 }
 
 // fitFiles lowers the limits on connections for a process that may open the given number of files.
-// Connections get three eighths of the files. Elsewhere, handshakes get one eighth, and anonymous
-// connections a sixteenth. The rest is for the keyspaces' files, the log, snapshots and
-// health checks.
+// Connections get three eighths of the files. Elsewhere, handshakes and the reserve for small
+// keyspaces share one eighth, and anonymous connections get a sixteenth. The rest is for the
+// keyspaces' files, the log, snapshots and health checks.
 func (l *Limits) fitFiles(files int) {
 	if upperBound := max(files/8*3, 2); l.Connections > upperBound {
 		l.Connections = upperBound

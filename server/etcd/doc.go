@@ -66,8 +66,6 @@
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory
 //     for the call itself. Calls have a reserve, which connections, streams and watches cannot use
 //     up (internal/util/budget/purpose.go).
-//   - A new connection, stream or watch waits only while connections of a far larger keyspace are
-//     evicted for it, in listener.awaitRoom (crowding.go).
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a
 //     request's timeout.
 //   - A query waits for the memory of its response at the replica that builds it, in
@@ -87,8 +85,7 @@
 //	config.go         Config, Limits and their defaults
 //	listener.go       accepting connections, and handing each to gRPC or HTTP
 //	admission.go      the limits on connections; the pool of anonymous connections
-//	crowding.go       waiting for room at a node that other keyspaces have filled
-//	eviction.go       which of their connections are closed for that
+//	reserve.go        further connections for small keyspaces
 //	certificate.go    which certificate a client is shown
 //	keyspacecerts.go  the server certificates of single keyspaces
 //	credential.go     the TLS handshake, and which rights a client's certificate gives

@@ -179,7 +179,6 @@ func (k *keepAlives) beginNext() error {
 		return err
 	}
 
-	k.conn.noteRenewal(0)
 	r := &renewal{lease: request.ID}
 	if k.unansweredReservation.TryTake(unansweredMemory) != nil {
 		r.answered = make(chan struct{})
@@ -237,13 +236,8 @@ func (k *keepAlives) countAsRequest(r *renewal) bool {
 
 // execute renews the lease of r, and sets its outcome.
 func (k *keepAlives) execute(r *renewal) {
-	r.err = k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() error {
-		answer, err := k.renew(r.lease)
-		var renewed pb.LeaseKeepAliveResponse
-		if err == nil && decode(answer.Message, &renewed) == nil {
-			k.conn.noteRenewal(time.Duration(renewed.TTL) * time.Second)
-		}
-		r.response, err = k.reply(answer, err)
+	r.err = k.server.guard.Do(k.keyspace.id, panicLabelRequest, func() (err error) {
+		r.response, err = k.reply(k.renew(r.lease))
 		return err
 	})
 	if r.done != nil {

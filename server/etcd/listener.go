@@ -49,8 +49,7 @@ const (
 // A connection is anonymous if it has no certificate, or has a refusal. Anyone can open such
 // connections, so they have their own pool, in which a new one evicts another when the pool is
 // full. An anonymous connection leaves the pool once a keyspace lets it in, as after a login. All
-// other connections are called admitted. They are evicted only for a far smaller keyspace that
-// finds no room (crowding.go).
+// other connections are called admitted, and are never evicted.
 type listener struct {
 	ctx           context.Context
 	socket        net.Listener
@@ -60,6 +59,8 @@ type listener struct {
 	refusals      refusalLog
 	maxHandshakes int
 	maxAnonymous  int
+	// handshakeFiles is how many open files the handshakes and the reserve have together.
+	handshakeFiles int
 	// rejected queues the connections with a refusal for the server that tells them why
 	// (reject.go).
 	rejected *connQueue
@@ -82,8 +83,6 @@ type listener struct {
 	// certificates remembers the client certificates of closed connections if they expire soon, so
 	// that a diagnosis can warn of them.
 	certificates diagnose.Certificates
-	// began is when the listener was made.
-	began time.Time
 
 	// mu guards the fields below. Each connection is in exactly one of handshaking, admitted and
 	// anonymous.
@@ -93,19 +92,18 @@ type listener struct {
 	// admitted maps each admitted connection to the limits that it is counted against.
 	admitted map[*conn]limitScope
 	// keyspaceConnections counts, by keyspace, the admitted connections that fall under
-	// Limits.KeyspaceConnections. Connections with all rights do not.
+	// Limits.KeyspaceConnections. Connections with all rights do not, and are in
+	// unsharedConnections.
 	keyspaceConnections map[string]int
+	unsharedConnections int
+	// inReserve counts the admitted connections that have a place in the reserve.
+	inReserve int
 	// anonymous has the anonymous connections, which are not among admitted. The oldest is first.
 	anonymous []anonymousConn
 	// While the anonymous pool is full, new gRPC connections wait in line before they evict another
 	// (evictionDelay). nextEviction is the time at which the wait of the last one in that
 	// line ends.
 	nextEviction time.Time
-	// claims wait for room, the oldest first. censuses has the recent census of each limit for
-	// which there was a claim. lostAt says when a connection of a keyspace was last evicted.
-	claims   []*claim
-	censuses map[activity.Limit]*census
-	lostAt   map[string]time.Time
 }
 
 func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
@@ -122,10 +120,8 @@ func newListener(ctx context.Context, socket net.Listener, cfg *Config, source *
 		tls:                 source.EtcdConfig(),
 		admitted:            map[*conn]limitScope{},
 		keyspaceConnections: map[string]int{},
-		censuses:            map[activity.Limit]*census{},
-		lostAt:              map[string]time.Time{},
-		began:               time.Now(),
 		maxHandshakes:       min(maxHandshakes, max(files/8, 1)),
+		handshakeFiles:      files / 8,
 		maxAnonymous:        min(maxAnonymous, max(files/16, 1)),
 		view:                func() *catalog.View { return &catalog.View{} },
 		// Allow 20 calls a second, in bursts of up to 100.
@@ -151,7 +147,7 @@ func (l *listener) run() {
 		raw = tcpsock.Wrap(raw)
 		l.mu.Lock()
 		l.handshaking = append(l.handshaking, raw)
-		if len(l.handshaking) > l.maxHandshakes {
+		for len(l.handshaking) > l.handshakeLimit() {
 			_ = l.handshaking[0].Close()
 			l.handshaking = slices.Delete(l.handshaking, 0, 1)
 		}
@@ -191,8 +187,7 @@ func (l *listener) route(raw net.Conn) {
 		_ = syncutil.Sleep(l.ctx, l.evictionDelay(originOf(raw)))
 	}
 
-	c.noteCall()
-	if c.credential.kind != plainLoopback && string(c.peeked) == http2Start {
+	if c.certificate != nil && string(c.peeked) == http2Start {
 		c.goAway = &goAwayConn{Conn: c.Conn}
 		c.Conn = c.goAway
 	}
@@ -225,18 +220,17 @@ func (l *listener) route(raw net.Conn) {
 }
 
 // endHandshake takes c off the list of connections in their handshake. It returns handshakeErr if
-// that is not nil, and otherwise admits c first. So that list also bounds those that wait for room.
+// that is not nil, and otherwise admits c.
 func (l *listener) endHandshake(c *conn, handshakeErr error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	err := handshakeErr
-	if err == nil {
-		err = l.admit(c)
-	}
 	l.handshaking = slices.DeleteFunc(l.handshaking, func(other net.Conn) bool {
 		return other == c.raw
 	})
-	return err
+	if handshakeErr != nil {
+		return handshakeErr
+	}
+	return l.admit(c)
 }
 
 // authenticateConn authenticates a connection and reads its first bytes.
@@ -302,7 +296,7 @@ type conn struct {
 	expires time.Time
 	// certificate describes leaf for diagnoses. It is nil unless leaf was accepted.
 	certificate *diagnose.Use
-	// goAway can send the client away. It is nil for HTTP/1, and at the plain loopback port.
+	// goAway can send the client away. It is nil without such a certificate, and for HTTP/1.
 	goAway *goAwayConn
 
 	// The following fields cache the keyspace, the host name and the token that the latest request
@@ -329,10 +323,6 @@ type conn struct {
 	sentAway        chan struct{}
 	isMoving        atomic.Bool
 	begunBeforeMove atomic.Uint32
-	// calledAt is the listener's uptime when the latest call began. Until the uptime sparedUntil,
-	// the connection is not evicted. evictedAt is nil unless it has been.
-	calledAt, sparedUntil atomic.Int64
-	evictedAt             atomic.Pointer[time.Time]
 	// wrote says that a write was answered on this connection. From then on, its serializable reads
 	// do not fall back on a replica that is cut off from the leader, and so might lack that write.
 	wrote atomic.Bool
@@ -349,8 +339,6 @@ type conn struct {
 	// keyspace's limits.
 	account            atomic.Pointer[budget.Account]
 	assignedToKeyspace atomic.Bool
-	// awaitsScope says that the connection waits for room in those limits.
-	awaitsScope bool
 
 	// The following fields record the keyspaces that have let the client in without a password. If
 	// one of them withdraws that permission, the connection is closed.

@@ -53,11 +53,6 @@ func (c *conn) move() {
 	}
 
 	c.goAway.send()
-	c.closeWhenIdle()
-}
-
-// closeWhenIdle closes the connection once it has had no call for idleTime.
-func (c *conn) closeWhenIdle() {
 	for {
 		ended := c.callsEnded.Load()
 		if syncutil.Sleep(c.ctx, idleTime) != nil {
@@ -97,11 +92,7 @@ func (c *call) serveUntilMove(m *method) error {
 		case <-c.conn.sentAway:
 			// A watch that has only just begun gets its first responses meanwhile.
 			_ = syncutil.Sleep(ctx, idleTime)
-			// An evicted connection is cut instead. After a complete response, its client could
-			// send a write on it just as it is closed.
-			if c.conn.evictedAt.Load() == nil {
-				end()
-			}
+			end()
 		case <-ctx.Done():
 		}
 	})

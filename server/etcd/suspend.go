@@ -98,14 +98,7 @@ func (c *call) enterKeyspace(k *keyspace) error {
 	if err := c.accessDenied(k); err != nil {
 		return err
 	}
-	if !c.conn.needsKeyspace() {
-		return nil
-	}
-	if err := c.conn.assignToKeyspace(k); err != nil {
-		return err
-	}
-	// The connection may have waited for room, for seconds.
-	return c.accessDenied(k)
+	return c.conn.assignToKeyspace(k)
 }
 
 // sharedAccess is the context of those long-running calls of a keyspace that lose their access

@@ -149,23 +149,13 @@ func (g *gauge) allows(amount int64, n int) bool {
 	if g.parent == nil || amount == 0 {
 		return true
 	}
-	return g.parent.amount.Load()+int64(n) <= g.nodeCapacity(amount)
-}
-
-// nodeCapacity returns how far a keyspace that holds amount may fill the node's gauge. One that
-// holds little may use all of the node's limit, and any other only the first half.
-func (g *gauge) nodeCapacity(amount int64) int64 {
+	// A keyspace that holds little may use all of the node's limit, and any other only the
+	// first half.
+	capacity := g.parent.limit
 	if amount > int64(max(g.limit/lightUseDivisor, 1)) {
-		return int64(g.parent.limit / 2)
+		capacity /= 2
 	}
-	return int64(g.parent.limit)
-}
-
-// lack returns by how much the node's gauge must fall, so that the keyspace's gauge g can grow by
-// n. ok is false if g's own limit forbids that.
-func (g *gauge) lack(n int64) (lack int64, ok bool) {
-	amount := g.amount.Load() + n
-	return g.parent.amount.Load() + n - g.nodeCapacity(amount), amount <= int64(g.limit)
+	return g.parent.amount.Load()+int64(n) <= int64(capacity)
 }
 
 // take adds n if the limits allow it, and reports whether it has.
@@ -187,7 +177,6 @@ func (c *call) requests() gaugePair {
 	return gaugePair{&c.conn.usage.requests, &c.keyspace.requests}
 }
 func (c *call) streams() gaugePair { return gaugePair{&c.conn.usage.streams, &c.keyspace.streams} }
-func (c *call) watches() gaugePair { return gaugePair{&c.conn.usage.watches, &c.keyspace.watches} }
 func (c *call) requestBytes() gaugePair {
 	return gaugePair{&c.conn.usage.requestBytes, &c.keyspace.requestBytes}
 }

@@ -75,8 +75,8 @@ type watchCall struct {
 	encoder     watch.Encoder
 	// watchMemory reserves the memory of the watches themselves.
 	watchMemory *budget.Reservation
-	// weight is the amount that this stream's watches have added to the counts of its keyspace and
-	// its connection.
+	// weight is the amount that this stream's watches have added to the keyspace's count of
+	// watches.
 	weight int
 	// lastPosition is the result of the last linearizable read, and lastPositionAt is when it came.
 	// Only the goroutine of receive uses them.
@@ -123,7 +123,7 @@ func (c *call) watch() error {
 	defer w.reservation.Close()
 	// w.stream.Close, below, normally takes the weight to 0. Any weight that a panic has left is
 	// given back here.
-	defer func() { c.watches().add(-w.weight) }()
+	defer func() { c.keyspace.watches.add(-w.weight) }()
 	defer w.change(w.stream.Close)
 	// feed.Life is a context that ends if the feed fails. Wake run in that case, so that it ends
 	// the stream.
@@ -202,7 +202,7 @@ func (w *watchCall) wake() { syncutil.Notify(w.woken) }
 func (w *watchCall) change(do func()) {
 	w.feed.Do(func(*watch.Hub) {
 		do()
-		w.watches().add(w.stream.Weight() - w.weight)
+		w.keyspace.watches.add(w.stream.Weight() - w.weight)
 		w.weight = w.stream.Weight()
 		w.watchMemory.Shrink(w.stream.Memory())
 	})
@@ -254,10 +254,7 @@ func (w *watchCall) prepareCreate(wanted watch.Request) func() {
 		w.abort(status.Error(codes.Unavailable, status.Convert(err).Message()))
 		return func() {}
 	}
-
-	hasRoom := w.awaitRoomFor(wanted)
-	position = w.knownPosition() // The wait may have taken seconds.
-	return func() { w.create(wanted, position, hasRoom) }
+	return func() { w.create(wanted, position) }
 }
 
 // positionFor returns the keyspace's position for a new watch.
@@ -271,11 +268,6 @@ func (w *watchCall) positionFor(r watch.Request) watch.Position {
 		w.lastPosition = w.latestPosition()
 		w.lastPositionAt = time.Now()
 	}
-	return w.knownPosition()
-}
-
-// knownPosition returns the latest position that this node knows without asking another.
-func (w *watchCall) knownPosition() watch.Position {
 	here := w.feed.LocalPosition()
 	return w.afterOwnWrites(watch.Position{
 		Revision:  max(here.Revision, w.lastPosition.Revision),
@@ -330,9 +322,8 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 }
 
 // create adds the watch r to the stream, if the limit on watches and the memory budget allow it.
-// hasRoom is the result of awaitRoomFor.
-func (w *watchCall) create(r watch.Request, position watch.Position, hasRoom bool) {
-	if all := &w.keyspace.watches; !hasRoom || !all.fits(r.Weight()) {
+func (w *watchCall) create(r watch.Request, position watch.Position) {
+	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
 		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one",
 			all.limit)

@@ -20,7 +20,8 @@ import (
 // These constants divide a node's memory. Clients and their requests may hold three eighths of it
 // (budgetEighths), and the deadlines of leases a sixteenth (leaseMemoryDivisor). The store of
 // keyspaces takes up to three sixteenths for its caches and recent changes. The rest is for the
-// logs, the transport, and the garbage that builds up between two runs of Go's collector.
+// logs, the transport, the garbage that builds up between two runs of Go's collector, and the extra
+// memory of small keyspaces, which is an eighth of the budget at most.
 const (
 	budgetEighths      = 3
 	leaseMemoryDivisor = 16

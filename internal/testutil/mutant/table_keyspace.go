@@ -402,26 +402,6 @@ var keyspaceFaults = []Mutant{
 		}},
 	},
 	{
-		Name:   "eviction-cuts-write",
-		Breaks: "closes an evicted connection without waiting for the write that crosses its eviction",
-		Killer: "server/etcd TestAWriteThatCrossesAnEvictionIsAnswered",
-		Edits: []Edit{{
-			"server/etcd/eviction.go",
-			"c.move()",
-			"if FAULT { time.AfterFunc(idleTime, c.disconnect) }; c.move()",
-		}},
-	},
-	{
-		Name:   "eviction-ends-lease",
-		Breaks: "evicts a connection that keeps a lease alive",
-		Killer: "server/etcd TestAnEvictionFailsNoWriteAndEndsNoLease",
-		Edits: []Edit{{
-			"server/etcd/eviction.go",
-			"time.Duration(c.sparedUntil.Load())",
-			"time.Duration(c.sparedUntil.Load()) && !FAULT",
-		}},
-	},
-	{
 		Name:   "write-to-replaced",
 		Breaks: "acknowledges a waiting write that only a replaced keyspace has",
 		Killer: "server/etcd TestAWaitingWriteIsNotAcknowledgedByAReplacedKeyspace",

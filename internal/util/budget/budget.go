@@ -14,7 +14,7 @@
 // Connections, streams and watches are long-lived: they last for as long as their clients like.
 // Their memory is shared out in the same way, but together they stay out of the last eighth, and
 // they do not count against their keyspace's requests. So idle clients stop nobody's puts.
-// purpose.go has their limits.
+// purpose.go has their limits. Small keyspaces can get some more, beyond the budget (extra.go).
 //
 // Reservation.fits implements these rules. A request gets memory immediately if it fits and, unless
 // it is small, no earlier request of its keyspace is waiting (Reservation.takeNow). What happens
@@ -59,6 +59,7 @@ type Budget struct {
 	mu        sync.Mutex // guards the accounts and reservations too
 	used      int64
 	longLived int64     // the part of used whose Purpose is long-lived
+	extra     int64     // what the accounts hold beyond used
 	waiting   []*waiter // oldest first
 }
 
@@ -68,7 +69,7 @@ func New(limit int64) *Budget { return &Budget{limit: limit} }
 // Limit returns the size of the budget.
 func (b *Budget) Limit() int64 { return b.limit }
 
-// Used returns the sum of all reservations.
+// Used returns the sum of all reservations, without their extra memory.
 func (b *Budget) Used() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -93,6 +94,8 @@ type Account struct {
 	budget  *Budget
 	used    int64
 	usedFor [purposes]int64
+	// extraFor is the part of usedFor that is extra memory.
+	extraFor [purposes]int64
 	// refused is the shortage for which a request was last refused, and refusedAt is when.
 	refused   Shortage
 	refusedAt time.Time
@@ -200,18 +203,28 @@ func (a *Account) mayOverdraw(n int64) bool {
 // staysSmall reports whether r is still a small reservation after it has grown by the given bytes.
 func (r *Reservation) staysSmall(more int64) bool { return r.size+more <= Small }
 
-// add changes the size of r by n, which may be negative. The caller holds the lock.
+// add changes the size of r by n, which may be negative. An account gives back its extra memory
+// first. The caller holds the lock.
 func (r *Reservation) add(n int64) {
+	returned := min(max(-n, 0), r.account.extraFor[r.purpose])
+	r.addWithExtra(n, -returned)
+}
+
+// addWithExtra changes the size of r by n, of which extra is outside the budget. The caller holds
+// the lock.
+func (r *Reservation) addWithExtra(n, extra int64) {
 	r.size += n
 	r.account.used += n
 	r.account.usedFor[r.purpose] += n
+	r.account.extraFor[r.purpose] += extra
 	b := r.account.budget
-	b.used += n
+	b.extra += extra
+	b.used += n - extra
 	if inDemand := b.used > b.limit/reservePart; inDemand != b.inDemand.Load() {
 		b.inDemand.Store(inDemand)
 	}
 	if r.purpose.isLongLived() {
-		b.longLived += n
+		b.longLived += n - extra
 	}
 	// A reservation that shrinks cannot be overdrawn by more than it holds.
 	r.setOverdrawn(min(r.overdrawn, r.size))

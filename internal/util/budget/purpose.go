@@ -78,19 +78,7 @@ func (a *Account) requestBytes() int64 { return a.usedFor[Work] + a.usedFor[Call
 
 // fitsLongLived reports whether a may reserve n more bytes for the long-lived purpose p. The caller
 // holds the lock.
-func (a *Account) fitsLongLived(p Purpose, n int64) bool { return a.lack(p, n) <= 0 }
-
-// Lack returns how many bytes the long-lived reservations of other accounts must give back, so that
-// a may reserve n more for the long-lived purpose p. It is negative if they could even grow.
-// Requests can keep a from those bytes too, but they do not count here, since they end soon.
-func Lack(a *Account, p Purpose, n int64) int64 {
-	a.budget.mu.Lock()
-	defer a.budget.mu.Unlock()
-	return a.lack(p, n)
-}
-
-// lack is Lack for a caller that holds the lock.
-func (a *Account) lack(p Purpose, n int64) int64 {
+func (a *Account) fitsLongLived(p Purpose, n int64) bool {
 	b := a.budget
 	limitParts := [purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}
 	own := a.usedFor[p] + n                          // what the account would hold for p
@@ -101,14 +89,13 @@ func (a *Account) lack(p Purpose, n int64) int64 {
 	//   - The operators hold at most two thirds of the budget without its reserve.
 	//   - The account's sessions take at most guaranteedSessionBytes.
 	if (p == Operator && own <= b.limitWithoutReserve()/3*2) || (p == Session && own <= guaranteedSessionBytes) {
-		return -free
+		return free >= 0
 	}
 	// Otherwise the account's share shrinks as the budget fills. It may hold smallFactor (2) times
 	// what stays free outside the newcomerParts, or 1/newcomerFactor of all that stays free if that
 	// is more. For example, let the newcomerParts be 400 MiB. If 600 MiB stay free, the account may
 	// hold 400 MiB. If 160 MiB stay free, it may hold 10 MiB.
-	mustStayFree := min(b.parts(newcomerParts)+(own+smallFactor-1)/smallFactor, newcomerFactor*own)
-	return mustStayFree - free
+	return own <= max(smallFactor*(free-b.parts(newcomerParts)), free/newcomerFactor)
 }
 
 // Shortage says why an account is refused memory.

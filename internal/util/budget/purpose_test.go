@@ -78,24 +78,3 @@ func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
 		}
 	})
 }
-
-func TestLackIsWhatOtherLongLivedReservationsMustGiveBack(t *testing.T) {
-	for _, wanted := range []int64{1 << 10, 48 << 10, 5 * mib} {
-		b := New(96 * mib)
-		newcomer, leaked := b.Account(), b.Account().ReservationFor(Waiting)
-		leaked.Count(80 * mib)
-		lack := Lack(newcomer, Waiting, wanted)
-		leaked.Shrink(80*mib - lack + 1)
-		if newcomer.ReservationFor(Waiting).TryTake(wanted) == nil {
-			t.Errorf("%d bytes fit although one is lacking", wanted)
-		}
-		leaked.Shrink(80*mib - lack)
-		testenv.NoError(t, newcomer.ReservationFor(Waiting).TryTake(wanted))
-	}
-
-	b := New(96 * mib)
-	b.Account().Reservation().Count(96 * mib)
-	if lack := Lack(b.Account(), Session, bytesPerClient); lack > 0 {
-		t.Errorf("beside requests alone, a connection lacks %d bytes", lack)
-	}
-}

@@ -134,8 +134,11 @@ func (r *Reservation) takeNow(n int64) bool {
 		return false
 	}
 	mustWaitInLine := r.account.largeWaiters > 0 && !r.staysSmall(n) && !r.purpose.isLongLived()
-	if mustWaitInLine || !r.fits(n) {
+	if mustWaitInLine {
 		return false
+	}
+	if !r.fits(n) {
+		return r.takeExtra(n)
 	}
 	r.add(n)
 	return true

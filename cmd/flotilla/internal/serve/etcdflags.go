@@ -37,7 +37,8 @@ func etcdFlags() []cli.Flag {
 			"`HOST:PORT` that etcd clients dial; HOST is never taken for a keyspace's name (default: --etcd-listen, with the node's host in place of 0.0.0.0)"),
 		requestBytesFlag(),
 		txnOpsFlag(),
-		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "at most `N` connections of etcd clients"),
+		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections),
+			"at most `N` connections of etcd clients, and a quarter more for keyspaces that have few"),
 		cmdline.Text("etcd-max-calls", strconv.Itoa(d.Calls), "at most `N` concurrent requests and streams over all keyspaces"),
 		cmdline.Text(
 			"etcd-max-bytes",

@@ -16,6 +16,9 @@ const (
 	// it makes a node of them. It is one and a half nodes, so that half a node is left over for the
 	// next node. An insertion into a full node therefore does not split off a tiny one.
 	maxPending = nodeBytes * 3 / 2
+	// A leaf above maxSharedLeaf has only one entry, because cut ends a leaf of several at
+	// maxPending. That holds for the files of all releases, and readers rely on it.
+	maxSharedLeaf = 8 << 10
 
 	// A leaf that a merge rewrites for at most fewChanges changes may be split into leaves of
 	// smallLeafBytes; see builder.leafBytes. With still smaller leaves, the larger branches would

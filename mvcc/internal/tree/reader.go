@@ -108,7 +108,9 @@ func (r *Reader) find(key []byte, how caching) []byte {
 	return nil
 }
 
-// descendToLeaf returns the leaf in which key belongs, or nil if the tree is empty or a read fails.
+// descendToLeaf returns the leaf in which key belongs. It returns nil if the tree is empty, a read
+// fails, or that leaf is large and lacks the key.
+//
 // It begins at the branch of the last lookup if that covers key, and otherwise at the root.
 func (r *Reader) descendToLeaf(key []byte, how caching, buffer *window) node {
 	n := r.parent
@@ -116,8 +118,11 @@ func (r *Reader) descendToLeaf(key []byte, how caching, buffer *window) node {
 		n = r.node(r.Stored.root, nil)
 	}
 	for n != nil && n.level() > 0 {
-		i, _ := n.search(key)
+		i, found := n.search(key)
 		r.parent = n
+		if !found && n.hasLargeLeafAt(i) {
+			return nil
+		}
 		childIsLeaf := n.level() == 1
 		if childIsLeaf && how == cacheIfAdmitted {
 			n = r.admittedLeaf(n.child(i), key)
@@ -146,6 +151,10 @@ func (n node) covers(key []byte) bool {
 	return n != nil && bytes.Compare(key, n.key(n.count()-1)) <= 0 && bytes.Compare(key, n.key(0)) >= 0
 }
 
+// hasLargeLeafAt reports whether child i of the branch n is a large leaf. Its only key is n.key(i),
+// so a reader that wants other keys need not read it.
+func (n node) hasLargeLeafAt(i int) bool { return n.level() == 1 && n.child(i).size > maxSharedLeaf }
+
 // Scan yields the entries with from <= key < to in order, until yield returns false. The Map must
 // not change meanwhile.
 //
@@ -171,7 +180,7 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	// Merge the two sorted streams. Before each stored entry, emit the changes up to its key. A
 	// change with the same key replaces it.
 	change, hasChange := layers.next()
-	more := r.walk(r.node(r.Stored.root, nil), from, buffer, func(key, value []byte) bool {
+	more := r.walk(r.node(r.Stored.root, nil), from, to, buffer, func(key, value []byte) bool {
 		for hasChange {
 			c := bytes.Compare(change.Key, key)
 			if c > 0 {
@@ -193,9 +202,10 @@ func (r *Reader) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	}
 }
 
-// walk yields the entries of the subtree n, beginning at the key from. It returns false if yield
-// has stopped it or a read has failed.
-func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
+// walk yields the entries of the subtree n, beginning at the key from. It reads no node that begins
+// at or after the key to, but may yield such keys from its last leaf. It returns false if yield has
+// stopped it or a read has failed.
+func (r *Reader) walk(n node, from, to []byte, buffer *window, yield visit) bool {
 	if n == nil {
 		return r.Err == nil
 	}
@@ -212,8 +222,11 @@ func (r *Reader) walk(n node, from []byte, buffer *window, yield visit) bool {
 		}
 		return true
 	}
-	for ; i < count; i++ {
-		if !r.walk(r.child(n, i, buffer), from, buffer, yield) {
+	if n.hasLargeLeafAt(i) && bytes.Compare(n.key(i), from) < 0 {
+		i++
+	}
+	for ; i < count && bytes.Compare(n.key(i), to) < 0; i++ {
+		if !r.walk(r.child(n, i, buffer), from, to, buffer, yield) {
 			return false
 		}
 		from = nil // the later children are walked from their start

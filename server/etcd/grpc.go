@@ -52,8 +52,6 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.ReadBufferSize(readBuffer),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(connWindow),
-		// The limit of each keyspace is applied by recvFrom.
-		grpc.MaxRecvMsgSize(limits.largestRequest()+messageOverhead),
 		grpc.MaxHeaderListSize(maxHeaderBytes),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		// Allow one stream more than the server's own limits do. A call beyond those limits then
@@ -168,16 +166,12 @@ type messageReader interface {
 	Read(n int) (mem.BufferSlice, error)
 }
 
-func (t *grpcTransport) recv(limit int, admit admitFunc) (message []byte, err error) {
+var errNoMessageReader = status.Error(codes.Internal, "flotilla: built with an unsupported version of gRPC")
+
+func (t *grpcTransport) recv(limit int, admit admitFunc) ([]byte, error) {
 	r, ok := grpc.ServerTransportStreamFromContext(t.stream.Context()).(messageReader)
 	if !ok {
-		// This version of gRPC does not let us read the size first, so admit the message after
-		// reading it.
-		err = t.stream.RecvMsg(&message)
-		if err != nil {
-			return nil, err
-		}
-		return message, admit(len(message), requestCopies*int64(len(message)))
+		return nil, errNoMessageReader
 	}
 	return t.recvFrom(r, limit, admit)
 }
@@ -315,7 +309,5 @@ func (passThrough) Name() string { return "proto" }
 
 func (passThrough) Marshal(v any) (mem.BufferSlice, error) { return v.(mem.BufferSlice), nil }
 
-func (passThrough) Unmarshal(data mem.BufferSlice, v any) error {
-	*v.(*[]byte) = data.Materialize()
-	return nil
-}
+// Unmarshal is never called, because requests are read through a messageReader.
+func (passThrough) Unmarshal(mem.BufferSlice, any) error { return errors.ErrUnsupported }

@@ -41,19 +41,6 @@ func (s *Stream) Tick() {
 	}
 }
 
-// PrepareResumption is called before the client is made to resume its watches on another stream. A
-// client resumes after the last revision that it has heard of, and for a quiet watch that may be
-// compacted. Such a watch gets a progress notification, even if it has asked for none, because it
-// would otherwise be canceled.
-func (s *Stream) PrepareResumption(now Position) {
-	for _, id := range slices.Sorted(maps.Keys(s.watches)) {
-		w := s.watches[id]
-		if w.lastEvent < now.Compacted && w.isCurrent() && id != NoID {
-			s.pushProgress(id, s.hub.revision)
-		}
-	}
-}
-
 // isCurrent reports whether w stands exactly at the hub's revision, so that a progress notification
 // may name that revision. The hub's revision is the last one that it has published. w must be live
 // (in hub.live, so that the hub feeds it), must have had no event after that revision, and must not

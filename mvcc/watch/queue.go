@@ -144,7 +144,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 	// The periodic Stream.Tick sends progress notifications to idle watches. hadEvent tells it that
 	// this watch has had an event.
 	r.Revision, w.hadEvent = e.Revision, true
-	w.lastEvent = e.Revision
+	w.lastHeard, w.mayRepeat = e.Revision, false
 	r.bytes += e.size()
 	q.addLastEventTo(r)
 }

@@ -135,7 +135,8 @@ func (s *Stream) Create(r Request, now Position) {
 	if r.Start == 0 {
 		w.next = s.current(now) + 1
 	}
-	w.lastEvent = w.next - 1
+	w.lastHeard = w.next - 1
+	w.mayRepeat = r.Start == 0 && w.lastHeard > 1 // Revision 1 is the empty keyspace.
 
 	s.watches[w.id] = w
 	s.peakWatches = max(s.peakWatches, len(s.watches))

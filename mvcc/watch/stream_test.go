@@ -61,10 +61,44 @@ func TestOnlyAWatchThatCouldNotResumeIsToldOfProgress(t *testing.T) {
 	h.Publish(put(7, 1))
 	s.Take()
 
+	s.RuleOutRepeats(put(5, 1))
 	s.PrepareResumption(Position{Revision: 7, Compacted: 5})
 	expect(t, s)
 	s.PrepareResumption(Position{Revision: 7, Compacted: 7})
 	expect(t, s, "1@7")
+}
+
+func TestAWatchThatWouldRepeatAnEarlierEventIsToldOfProgress(t *testing.T) {
+	h := NewHub(4)
+	s := h.Open(1<<20, func() {})
+	now := Position{Revision: 5}
+	for _, r := range []Request{
+		{Key: key},
+		{Key: []byte("a"), End: []byte{0}},
+		{Key: []byte("a"), End: key},
+		{Key: key, Options: Options{NoPut: true}},
+		{Key: key, Start: 6},
+	} {
+		s.Create(r, now)
+	}
+	s.Take()
+	if got := s.PossibleRepeats(); !slices.Equal(got, []int64{5}) {
+		t.Errorf("the revisions %v might be repeated, want 5", got)
+	}
+
+	s.RuleOutRepeats(Batch{From: 5, Through: 4}) // The replica lacks the revision.
+	s.RuleOutRepeats(put(5, 1))
+	if s.PrepareResumption(now) {
+		t.Error("the stream is ready before the hub has the revision")
+	}
+	expect(t, s)
+	h.Publish(put(5, 1))
+	for range 2 {
+		if !s.PrepareResumption(now) {
+			t.Error("the stream is not ready")
+		}
+	}
+	expect(t, s, "0@5", "1@5")
 }
 
 func TestIDsAndRefusals(t *testing.T) {

@@ -76,9 +76,13 @@ type watch struct {
 	// response among all responses of the stream, counted from 1, or 0 if there is none. While that
 	// response still waits in the stream's queue, further events are added to it.
 	lastResponse int64
-	// lastEvent is the revision of the watch's last queued event, or else the one at which it
-	// began. A client that has heard of no later revision resumes the watch there.
-	lastEvent int64
+	// lastHeard is the revision of the watch's last queued event, or of a later notification by
+	// PrepareResumption, or else the one at which it began. A client that has heard of no later
+	// revision resumes the watch there.
+	lastHeard int64
+	// mayRepeat is set while a resumed watch might get events of the revision lastHeard, which is
+	// from before it began (resumption.go).
+	mayRepeat bool
 	// hadEvent is set if the watch has had an event since the last Stream.Tick. It then needs no
 	// progress notification.
 	hadEvent bool

@@ -420,6 +420,9 @@ func (c *call) serveLongLived(m *method) error {
 			return err
 		}
 	case <-closing:
+		if m.kind == watchKind && c.loginError == nil {
+			c.awaitWatchEnd(done)
+		}
 		cancel(rpctypes.ErrGRPCStopped)
 	case <-ctx.Done():
 	}

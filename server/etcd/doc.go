@@ -149,6 +149,7 @@
 //
 //	kv.go             Put, Range, DeleteRange, Txn, Compact, RangeStream
 //	watch.go          Watch
+//	resumption.go     ending a watch stream so that its client can resume it
 //	lease.go          granting, renewing and revoking leases
 //	auth.go           users and roles
 //	login.go          Authenticate; checking passwords and tokens

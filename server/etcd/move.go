@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,9 +20,10 @@ import (
 // connection for months. So although the files of a kube-apiserver were renewed in time, the node
 // would warn of the old certificate, and then cut off the writes under way.
 //
-// A move has two steps. The client is sent away, which means that it begins its further calls on a
-// new connection. Once the calls under way have ended, the node closes the old connection, and the
-// client resumes its watches and keep-alives on the new one. Package certlife says when.
+// A move has three steps. The client is sent away, which means that it begins its further calls on
+// a new connection. After idleTime its watch streams end (resumption.go). Once the calls under way
+// have ended too, the node closes the old connection. The client resumes its watches and
+// keep-alives on the new one. Package certlife says when.
 
 // idleTime is how long a connection that was sent away must have had no call before it is closed.
 // By then its last response has been sent, and the client has heard that it is to leave.
@@ -53,6 +55,8 @@ func (c *conn) move() {
 	}
 
 	c.goAway.send()
+	// The watch streams begin to end after this pause, and have the first round below for that.
+	_ = syncutil.Sleep(c.ctx, idleTime)
 	for {
 		ended := c.callsEnded.Load()
 		if syncutil.Sleep(c.ctx, idleTime) != nil {
@@ -90,15 +94,15 @@ func (c *call) serveUntilMove(m *method) error {
 	c.server.running.Go(func() {
 		select {
 		case <-c.conn.sentAway:
-			// A watch that has only just begun gets its first responses meanwhile.
-			_ = syncutil.Sleep(ctx, idleTime)
+			// The stream ends by itself before, unless its client does not read.
+			_ = syncutil.Sleep(ctx, 2*idleTime)
 			end()
 		case <-ctx.Done():
 		}
 	})
 
 	err := c.serve(m)
-	if ctx.Err() != nil && status.Code(err) == codes.Canceled {
+	if errors.Is(err, errMoved) || (ctx.Err() != nil && status.Code(err) == codes.Canceled) {
 		return nil
 	}
 	return err

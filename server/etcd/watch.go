@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -367,6 +368,7 @@ func (w *watchCall) run() error {
 	progress := time.NewTicker(interval + rand.N(interval/10+1))
 	defer progress.Stop()
 	sentAway := w.conn.sentAway
+	var moved <-chan time.Time
 
 	for {
 		select {
@@ -385,9 +387,13 @@ func (w *watchCall) run() error {
 			// Tick queues progress notifications for the idle watches that have asked for them.
 			w.change(w.stream.Tick)
 		case <-sentAway:
-			sentAway = nil
-			position := w.feed.Position(w.ctx)
-			w.change(func() { w.stream.PrepareResumption(position) })
+			// Meanwhile the client hears that it is to leave, and a watch that has only just begun
+			// gets its first responses.
+			sentAway, moved = nil, time.After(idleTime)
+		case <-moved:
+			return w.endForResumption(errMoved, w.feed.Position)
+		case <-w.server.closing:
+			return w.endForResumption(rpctypes.ErrGRPCStopped, w.localPosition)
 		case <-w.ctx.Done():
 			return w.ctx.Err()
 		}

@@ -106,6 +106,24 @@ func (f *Feed) LocalPosition() watch.Position {
 	return positionOf(m.Summary())
 }
 
+// RuleOutRepeats reads the revisions after which the quiet watches of s began, and passes them to
+// watch.Stream.RuleOutRepeats. A revision that is too large, or is not read before ctx ends, rules
+// out nothing.
+func (f *Feed) RuleOutRepeats(ctx context.Context, s *watch.Stream) {
+	var revisions []int64
+	f.Do(func(*watch.Hub) { revisions = s.PossibleRepeats() })
+	for _, revision := range revisions {
+		err := f.withBatch(ctx, historyRequest{from: revision}, !hasBacklog, f.readShared, func(batch history) {
+			if !batch.large() {
+				f.Do(func(*watch.Hub) { s.RuleOutRepeats(batch.Batch) })
+			}
+		})
+		if err != nil {
+			return
+		}
+	}
+}
+
 // queryPosition reads the position of the keyspace g linearizably.
 func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
 	summary, err := dryrun.Summary(ctx, g)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"syscall"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -58,10 +59,19 @@ func createFile(path string, format uint64) error {
 	if err := os.Link(tmp, path); err != nil {
 		// If path exists by now, a concurrent call has created it, and that file will do.
 		if _, statErr := os.Lstat(path); statErr != nil {
-			return err
+			return explainLinkError(dir, err)
 		}
 	}
 	return fileutil.SyncDir(dir)
+}
+
+// explainLinkError names the cause if err says that the file system of dir has no hard links.
+func explainLinkError(dir string, err error) error {
+	if errors.Is(err, syscall.EPERM) || errors.Is(err, errors.ErrUnsupported) {
+		cause := fmt.Errorf("%w: a data directory needs a file system with hard links", errors.Unwrap(err))
+		return &fs.PathError{Op: "link in", Path: dir, Err: cause}
+	}
+	return err
 }
 
 // removeTempFiles removes the temporary files of interrupted createFile calls. The caller holds the

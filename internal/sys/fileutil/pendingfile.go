@@ -1,6 +1,7 @@
 package fileutil
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -74,22 +75,20 @@ func (f *PendingFile) Commit() error {
 	return nil
 }
 
-// publish gives the file its final name. Without replace it makes a hard link, which fails if the
-// name exists. A rename would overwrite a file that was created meanwhile.
+// publish gives the file its final name. Without replace it first checks that the name is still
+// free. A hard link would do both in one step, but exFAT and mounted buckets have none.
 func (f *PendingFile) publish() error {
 	if !f.ours() {
 		return fmt.Errorf("another process is saving to the same file, and has replaced %s", f.tmp())
 	}
-	if f.replace {
-		if err := os.Rename(f.tmp(), f.path); err != nil {
-			return err
+	if !f.replace {
+		if _, err := os.Lstat(f.path); !errors.Is(err, fs.ErrNotExist) {
+			return cmp.Or(err, fs.ErrExist)
 		}
-		return SyncDir(filepath.Dir(f.path))
 	}
-	if err := os.Link(f.tmp(), f.path); err != nil {
+	if err := os.Rename(f.tmp(), f.path); err != nil {
 		return err
 	}
-	_ = os.Remove(f.tmp()) // if this fails, the next CreatePending removes it
 	return SyncDir(filepath.Dir(f.path))
 }
 

@@ -147,7 +147,7 @@ func TestTheClusterChecksEverythingBeforehand(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		home := fmt.Sprintf("trust: [{home: true, pem: %q}]", pemOf(etcdtest.NewAuthority(t, "a")))
 		for field, want := range map[string]string{
-			"quota: 8g":                   "not a size",
+			"quota: 8g":                   "the unit is unknown",
 			"settings: {replicaton: 1}":   "did you mean replication?",
 			"settings: {replication: 5}":  "needs 5 nodes",
 			"settings: {compaction: 1e3}": `compaction "1e3"`,

@@ -155,6 +155,9 @@ func defaultSettings() map[string]string {
 
 // ParseQuota reads a size like 8GiB, 8Gi or 8G.
 func ParseQuota(text string) (int64, error) {
+	if err := textutil.CheckSizeUnit(text); err != nil {
+		return 0, fmt.Errorf("%.40q: %w", text, err)
+	}
 	quota, ok := textutil.ParseSize(text)
 	if !ok || quota < MinQuota || quota > MaxQuota {
 		return 0, fmt.Errorf("%.40q is not a size from %s to %s (like 8GiB)",

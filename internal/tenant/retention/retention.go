@@ -98,6 +98,9 @@ func Parse(value string) (Policy, error) {
 	if n, err := strconv.ParseInt(WithoutUnit(value), 10, 64); err == nil && n >= 1 && n <= maxRevisions {
 		return Policy{Revisions: n}, nil
 	}
+	if err := textutil.CheckDurationUnit(WithoutUnit(value)); err != nil {
+		return Policy{}, fmt.Errorf("compaction %.40q: %w, or revisions", value, err)
+	}
 	age, ok := textutil.ParseDuration(value)
 	if !ok || age < time.Second || age > maxAge || age%time.Second != 0 {
 		return Policy{}, fmt.Errorf("compaction %.40q: a duration in whole seconds up to %dd, such as 1h; "+

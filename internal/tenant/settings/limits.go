@@ -84,8 +84,11 @@ func (l *Limit) Format(amount int64) string {
 	return strconv.FormatInt(amount, 10)
 }
 
-// Range describes the valid amounts for a message.
-func (l *Limit) Range() string {
+// Explain says why Amount refuses value. It names the known units, or else the valid amounts.
+func (l *Limit) Explain(value string) string {
+	if err := textutil.CheckSizeUnit(strings.TrimSuffix(value, l.suffix)); err != nil && l.isSize {
+		return fmt.Sprintf("%v, as in %s", err, l.Format(1<<20))
+	}
 	text := fmt.Sprintf("from %s to %s", l.Format(l.least), l.Format(l.most))
 	if l.canBeOff {
 		text += ", or " + wordOff
@@ -119,9 +122,9 @@ func (l *Limit) set(name string, g *catalog.Group, value string) error {
 	case value == unsetLimit(g):
 		*stored = 0
 	case !ok && ScopeOf(g) == Cluster:
-		return badRequest("%s %.40q: %s", name, value, l.Range())
+		return badRequest("%s %.40q: %s", name, value, l.Explain(value))
 	case !ok:
-		return badRequest("%s %.40q: %s, or %s", name, value, l.Range(), wordDefault)
+		return badRequest("%s %.40q: %s, or %s", name, value, l.Explain(value), wordDefault)
 	case amount == Unlimited:
 		*stored = catalog.Never
 	default:

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
 
@@ -159,6 +160,9 @@ func showPeriod(after time.Duration) string {
 func parsePeriod(name, value string) (seconds uint64, _ error) {
 	if value == wordOff {
 		return 0, nil
+	}
+	if err := textutil.CheckDurationUnit(value); err != nil {
+		return 0, badRequest("%s %.40q: %v", name, value, err)
 	}
 	after, err := time.ParseDuration(value)
 	if err != nil || after < minReplaceAfter || after > maxReplaceAfter || after%time.Second != 0 {

@@ -103,6 +103,18 @@ func TestValuesOfSettings(t *testing.T) {
 	}
 }
 
+func TestAnUnknownUnitIsNamedAsTheCause(t *testing.T) {
+	for name, value := range map[string]string{
+		"write-rate": "1MiB/sec", "max-request-bytes": "100K", "compaction": "7 Days", "replace-after": "1H",
+	} {
+		v := fiveNodes()
+		err := Anywhere.Find(name).Set(v, &v.Groups[0], value)
+		if err == nil || !strings.Contains(err.Error(), "the unit is unknown") {
+			t.Errorf("%s %q: %v", name, value, err)
+		}
+	}
+}
+
 func TestLongestSettingsFitAReply(t *testing.T) {
 	v := fiveNodes()
 	v.Groups[0].Wishes = catalog.Wishes{

@@ -2,6 +2,7 @@ package textutil
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math/big"
 	"regexp"
@@ -136,6 +137,34 @@ func FormatDuration(d time.Duration) string {
 		}
 	}
 	return d.String()
+}
+
+// numberAndUnit matches a text that begins with a number, and captures the unit after it.
+var numberAndUnit = regexp.MustCompile(`^\+?[\d.]+(?:[eE][-+]?\d+)?\pZ*(\pL.*)?$`)
+
+// unitOf returns what follows the number with which text begins, or "".
+func unitOf(text string) string {
+	if m := numberAndUnit.FindStringSubmatch(strings.TrimSpace(text)); m != nil {
+		return m[1]
+	}
+	return ""
+}
+
+// CheckSizeUnit returns an error if text is a number with a unit that ParseSize does not know. A
+// message that gave only the allowed range would puzzle somebody whose size is within it.
+func CheckSizeUnit(text string) error {
+	if _, ok := ParseSize("0" + unitOf(text)); !ok {
+		return errors.New("the unit is unknown: use KB, MB, GB, KiB, MiB or GiB")
+	}
+	return nil
+}
+
+// CheckDurationUnit is like CheckSizeUnit, for ParseDuration.
+func CheckDurationUnit(text string) error {
+	if _, ok := ParseDuration("0" + unitOf(text)); !ok {
+		return errors.New("the unit is unknown: use ms, s, m, h, d, w or y")
+	}
+	return nil
 }
 
 // ParseBool reads true, yes, on, 1 and their opposites, in any case.

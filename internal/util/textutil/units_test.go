@@ -104,3 +104,22 @@ func TestDuration(t *testing.T) {
 func TestBool(t *testing.T) {
 	check(t, ParseBool, map[string]bool{"True": true, "yes": true, "ON": true, "no": false, "0": false}, "", "maybe")
 }
+
+func TestOnlyAnUnknownUnitIsBlamed(t *testing.T) {
+	for text, unknown := range map[string]bool{
+		"100K": true, "1MiB/sec": true, "1MBps": true, "8 Mb": true,
+		"100": false, "1e9": false, "1E": false, "1.5 GiB": false, "999EiB": false, "1,5 GiB": false, "big": false,
+	} {
+		if err := CheckSizeUnit(text); (err != nil) != unknown {
+			t.Errorf("size %q: %v", text, err)
+		}
+	}
+	for text, unknown := range map[string]bool{
+		"7 Days": true, "1Y": true, "3 months": true,
+		"7 days": false, "1h30m": false, "999y": false, "5": false, "soon": false, "": false,
+	} {
+		if err := CheckDurationUnit(text); (err != nil) != unknown {
+			t.Errorf("duration %q: %v", text, err)
+		}
+	}
+}

@@ -307,7 +307,9 @@ func (s *Settings) Number(name string, lo, hi uint64) uint64 {
 func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.Find(name)
 	v, ok := textutil.ParseDuration(x.Value)
-	if !ok || v < lo || v > hi {
+	if err := textutil.CheckDurationUnit(x.Value); err != nil {
+		s.Invalid(x, "%q: %v", x.Value, err)
+	} else if !ok || v < lo || v > hi {
 		s.Invalid(x, "%q is not a duration from %s to %s",
 			x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
 	}

@@ -2,6 +2,7 @@ package cmdline
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 )
@@ -21,5 +22,14 @@ func TestARefusedDurationNamesOnlyAcceptedOnes(t *testing.T) {
 		if err := refusal(value); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+func TestAnUnknownUnitIsNamedAsTheCause(t *testing.T) {
+	s := Settings{All: []Setting{{Name: "keep", Value: "7 Days"}, {Name: "rate", Value: "1MiB/sec"}}}
+	s.Duration("keep", time.Hour, 1000*time.Hour)
+	s.Bytes("rate", 1<<10, 1<<30)
+	if text := s.Err().Error(); strings.Count(text, "the unit is unknown") != 2 || strings.Contains(text, "from") {
+		t.Error(text)
 	}
 }

@@ -12,7 +12,12 @@ import (
 // Bytes returns a size like 64MiB, 256KiB/s or 4096 within [lo, hi].
 func (s *Settings) Bytes(name string, lo, hi int64) int64 {
 	x := s.Find(name)
-	v, ok := textutil.ParseSize(strings.TrimSuffix(x.Value, "/s"))
+	size := strings.TrimSuffix(x.Value, "/s")
+	if err := textutil.CheckSizeUnit(size); err != nil {
+		s.Invalid(x, "%q: %v", x.Value, err)
+		return lo
+	}
+	v, ok := textutil.ParseSize(size)
 	if !ok || v < lo || v > hi {
 		s.Invalid(x, "%q is not a size from %s to %s (like %s)",
 			x.Value, textutil.FormatSize(lo), textutil.FormatSize(hi), sizeExamples(lo, hi))

@@ -41,7 +41,9 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	}
 	x := s.Find("memory")
 	bytes, ok := textutil.ParseSize(x.Value)
-	if !ok || bytes < minMemory {
+	if err := textutil.CheckSizeUnit(x.Value); err != nil {
+		s.Invalid(x, "%q: %v", x.Value, err)
+	} else if !ok || bytes < minMemory {
 		s.Invalid(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)",
 			x.Value, textutil.FormatSize(minMemory))
 	}

@@ -119,7 +119,7 @@ func (p *reconciliation) chooseLimit(c *claim, s *settings.Setting, operator, as
 	amount, isValid := s.Limit.Amount(asked)
 	switch allowed := p.allowedBy(s, operator); {
 	case !isValid:
-		return operator, refuse(reasonInvalid, "%s %.40q: %s", s.Name, asked, s.Limit.Range())
+		return operator, refuse(reasonInvalid, "%s %.40q: %s", s.Name, asked, s.Limit.Explain(asked))
 	case p.state.Level < s.Level():
 		return operator, refuse(reasonNotAllowed, "%s needs an upgrade that the operator has yet to finalize", s.Name)
 	case amount > allowed:

@@ -88,6 +88,18 @@ func (o *options) parse(args []string) error {
 		faults = append(faults, errors.New("--endpoints and --tls-dir are required"))
 	}
 
+	// Read as absent, a blank value of these flags would lift a restriction or drop a check.
+	isBlank := map[string]bool{
+		"watch-namespaces": len(o.Namespaces) == 0,
+		"etcd-endpoints":   len(o.EtcdEndpoints) == 0,
+		"limits":           strings.TrimSpace(o.LimitsFile) == "",
+	}
+	f.Visit(func(given *flag.Flag) {
+		if isBlank[given.Name] {
+			faults = append(faults, fmt.Errorf("--%s is blank: give a value, or leave it out", given.Name))
+		}
+	})
+
 	if o.Validity < tenancy.MinValidity {
 		faults = append(faults, fmt.Errorf("--validity %v: want %v or more", o.Validity, tenancy.MinValidity))
 	}

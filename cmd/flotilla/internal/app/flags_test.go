@@ -66,7 +66,7 @@ func (p probe) checkList(name, a, b string, read func(*cmdline.Settings) []strin
 		if got := read(p.settings(way...)); !slices.Equal(got, []string{a, b}) {
 			p.Errorf("%s, given as %q, is %q", flag, way, got)
 		}
-		p.Setenv(cmdline.EnvName(name), "")
+		os.Unsetenv(cmdline.EnvName(name))
 	}
 }
 
@@ -157,11 +157,22 @@ func TestFingerprintIsNoSerial(t *testing.T) {
 	}
 }
 
-func TestRestoreUnderAnEmptyNameReplacesNothing(t *testing.T) {
-	var out strings.Builder
-	args := []string{"flotilla", "keyspace", "restore", "prod", "--as", "", "--yes"}
-	code := run(args, &shell.Shell{Out: &out, Err: &out})
-	if code != exit.Usage || !strings.Contains(out.String(), "the name is empty") {
-		t.Errorf("exit %d: %s", code, &out)
+// Each of these would do more, or protect less, without its blank value.
+func TestABlankValueDropsNoCondition(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, line := range []string{
+		"kv put a 1 --expect-revision", "kv del a --expect-revision",
+		"keyspace restore prod --yes --as", "keyspace restore prod --yes --revision",
+		"keyspace restore prod --yes --from", "keyspace copy a b --revision", "keyspace compact a --revision",
+		"keyspace import a file --prefix", "backup purge a --tenant", "backup configure --encrypt-to",
+		"etcd get a --rev", "etcd watch a --rev", "etcd put a 1 --lease", "etcd del a --keyspace",
+		"cert client --keyspace", "cert client --role", "config print --audit-log", "config print --etcd-cert",
+		"config print --http-token-file", "member can-stop 1 --zone", "backup verify",
+	} {
+		var out strings.Builder
+		code := run(append(strings.Fields("flotilla "+line), ""), &shell.Shell{Out: &out, Err: &out})
+		if code != exit.Usage || !strings.Contains(out.String(), " is blank") {
+			t.Errorf("%s '': exit %d: %s", line, code, &out)
+		}
 	}
 }

@@ -1,13 +1,11 @@
 package cmdline
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/urfave/cli/v2"
 
@@ -85,14 +83,9 @@ func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
 	parts := []string{e.Value}
 	if isList(f) && e.Items != nil {
 		parts = e.Items
-		e.Compound = false
-	}
-	if isPath(f) {
-		for _, part := range parts {
-			if err := checkPath(part, e.Compound); err != nil {
-				return Setting{}, malformedFileError("configuration file %s: %s: %q %w", at, e.Key, part, err)
-			}
-		}
+	} else if e.Compound && isPath(f) && !exists(e.Value) {
+		return Setting{}, malformedFileError("configuration file %s: %s: %q comes from a mapping: "+
+			"give a path, or a list of paths", at, e.Key, e.Value)
 	}
 
 	if dir := misreadDataDir(e); dir != "" {
@@ -142,27 +135,6 @@ func unknownKeyHint(entries []yamlflags.Entry, known []string) string {
 	}
 	return "keys are the flags of the command, without dashes before them"
 }
-
-// checkPath refuses a path that is probably a mistake, unless it exists. Any text is a valid path,
-// so no later check would catch it. compound says that the value was a YAML mapping.
-func checkPath(path string, compound bool) error {
-	switch {
-	case exists(path):
-		return nil
-	case compound:
-		return errors.New("comes from a mapping: give a path, or a list of paths")
-	case strings.IndexAny(path, "~$") == 0 || strings.Contains(path, "${"):
-		return errors.New("is not expanded as in a shell: write the path out")
-	case strings.IndexAny(path, "“”„‘’") == 0:
-		return errors.New("is in typographic quotes: use straight ones")
-	case strings.ContainsFunc(path, invisible) || strings.TrimSpace(path) != path:
-		return errors.New("has a line break, an invisible character or a leading or trailing space")
-	}
-	return nil
-}
-
-// invisible reports whether r is a control or format character, such as a zero-width space.
-func invisible(r rune) bool { return unicode.In(r, unicode.Cc, unicode.Cf) }
 
 // misreadDataDir looks for a data directory that version 0.1 has created by misreading e, and
 // returns its name, or "".

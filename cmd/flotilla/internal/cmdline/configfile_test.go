@@ -20,10 +20,13 @@ func resolveLine(t *testing.T, file string, args ...string) (got *Settings, err 
 	app := &cli.App{Name: "flotilla", Writer: io.Discard, ErrWriter: io.Discard, Commands: []*cli.Command{{
 		Name: "probe",
 		Flags: []cli.Flag{
-			Text("label", "", "a `LABEL`"),
+			Text("label", "none", "a `LABEL`"),
 			Text("data", "", "a `DIR`"),
 			Text("listen", "", "a `HOST:PORT`"),
 			Text("join", "", "some `h:p[,h:p]`"),
+			Text("audit-log", "", "a `DIR`"),
+			Text("from", "", "some `DIR[,DIR]`"),
+			Text("to", "", "a `PLACE`"),
 			Toggle("debug", "a toggle"),
 			ConfigFlag(),
 		},
@@ -89,7 +92,7 @@ func TestAListInPlainTextIsNamedAsTheCause(t *testing.T) {
 		fromFile, _ := resolveLine(t, "listen: '"+list+"'")
 		t.Setenv("FLOTILLA_LISTEN", list)
 		fromEnv, _ := resolveLine(t, "")
-		t.Setenv("FLOTILLA_LISTEN", "")
+		os.Unsetenv("FLOTILLA_LISTEN")
 
 		for _, s := range []*Settings{fromFlag, fromFile, fromEnv} {
 			s.Address("listen")

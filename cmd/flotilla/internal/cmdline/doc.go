@@ -29,6 +29,9 @@
 // is also FLOTILLA_COUNT, and the key count in the file. A toggle that gives up data or overrides a
 // safety check belongs in the list dangerous, which the environment cannot turn on.
 //
+// Action has also refused a blank value of any flag that has no default, unless the flag is in the
+// list mayBeBlank. Add it there only if going without it drops no condition and no protection.
+//
 // A placeholder with a comma, like ID[,ID] or FILE[,FILE], makes the flag a list. Read it with
 // Items, or with Paths if it names files. Any other flag takes one value, and the file may give it
 // neither a mapping nor a list of several.
@@ -44,6 +47,7 @@
 //	etcdwords.go    what takes the place of etcd's flags, and of etcdctl's flags and commands
 //	layout.go       the groups in which commands and flags are shown
 //	settings.go     declares flags, resolves them, and reads plain values
+//	check.go        refuses blank values and mistaken paths, whatever their origin
 //	values.go       reads sizes and addresses
 //	lists.go        repeated flags, lists, and lists of paths
 //	environment.go  the names of variables, the dangerous toggles, and warnings of stray variables

@@ -116,7 +116,7 @@ type RunError struct {
 // Unwrap returns the command's error.
 func (e *RunError) Unwrap() error { return e.error }
 
-// resolve checks the number of arguments, and finds the value of each flag of the command.
+// resolve checks the arguments, and finds and checks the value of each flag of the command.
 func resolve(c *cli.Context) (*Settings, error) {
 	s := &Settings{
 		Command: strings.TrimPrefix(c.Command.HelpName, "flotilla "),
@@ -147,8 +147,13 @@ func resolve(c *cli.Context) (*Settings, error) {
 
 	for _, f := range c.Command.Flags {
 		if f.Names()[0] != "help" {
-			s.All = append(s.All, valueOf(c, f, given, file))
+			x := valueOf(c, f, given, file)
+			s.check(f, x)
+			s.All = append(s.All, x)
 		}
+	}
+	if err := s.Err(); err != nil {
+		return nil, err
 	}
 	return s, nil
 }
@@ -191,7 +196,8 @@ func valueOf(c *cli.Context, f cli.Flag, given typedFlags, file configFile) Sett
 }
 
 // checkArgs counts args against a usage like "KEY VALUE". A word in brackets is optional, and a
-// last word that ends in "..." may be repeated.
+// last word that ends in "..." may be repeated. An optional argument must not be blank, because a
+// command without it often acts on everything.
 func checkArgs(command, usage string, args []string) error {
 	words := strings.Fields(usage)
 	call := strings.TrimSpace("flotilla " + command + " " + usage)
@@ -201,6 +207,11 @@ func checkArgs(command, usage string, args []string) error {
 		return Usagef("usage: %s", call)("%s is missing", strings.TrimSuffix(words[len(args)], "..."))
 	case len(args) > len(words) && !strings.HasSuffix(strings.TrimSuffix(usage, "]"), "..."):
 		return Usagef("usage: %s", call)("unexpected argument %q", args[len(words)])
+	}
+	for i, arg := range args {
+		if word := words[min(i, len(words)-1)]; strings.HasPrefix(word, "[") && strings.TrimSpace(arg) == "" {
+			return Usagef("usage: %s", call)("%s is blank: give a value, or leave it out", strings.Trim(word, "[.]"))
+		}
 	}
 	return nil
 }

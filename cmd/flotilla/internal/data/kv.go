@@ -70,11 +70,6 @@ func KVCommand(sh *shell.Shell) *cli.Command {
 // readExpectedRevision returns the value of --expect-revision, and whether the write is
 // conditional.
 func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
-	// A blank value often comes from an unset variable in a script. The script's author wanted a
-	// conditional write, so warn that this write is unconditional.
-	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" {
-		s.Warn("--expect-revision is blank, so the write has no condition")
-	}
 	return client.Revision(s.Number("expect-revision", 0, math.MaxInt64)), s.Text("expect-revision") != ""
 }
 

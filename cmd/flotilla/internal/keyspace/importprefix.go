@@ -14,21 +14,15 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// readImportPrefix returns the value of --prefix, or "" if the flag is not given. It records two
-// mistakes as errors in s. One is a value that is inherited from the environment, and so was not
-// chosen for this import. The other is an empty value, as from a script's unset variable, which
-// would import the keys of every tenant.
+// readImportPrefix returns the value of --prefix, or "" if the flag is not given. It refuses a
+// value that is inherited from the environment, and so was not chosen for this import.
 func readImportPrefix(s *cmdline.Settings) string {
-	switch x := s.Find("prefix"); {
-	case !s.Given("prefix"):
-	case s.Inherited(x):
+	x := s.Find("prefix")
+	if s.Inherited(x) {
 		s.Invalid(x, "--prefix leaves keys out, so it is taken only from the command line")
-	case x.Value == "":
-		s.Invalid(x, "it is empty; leave it out to import all keys")
-	default:
-		return x.Value
+		return ""
 	}
-	return ""
+	return x.Value
 }
 
 // importPrefix imports the keys with one prefix into the keyspace name. They come from the snapshot

@@ -47,11 +47,6 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 	q := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}
 	before := "the current revision"
 	if s.Given("revision") {
-		// A script may pass --revision "$REV" with the variable unset. That must not mean the
-		// default, which discards all history.
-		if strings.TrimSpace(s.Text("revision")) == "" {
-			s.Refuse("--revision is empty: give a number, or leave it out for the current revision")
-		}
 		q.Revision = int64(s.Number("revision", 1, math.MaxInt64))
 		before = fmt.Sprint("revision ", q.Revision)
 	}

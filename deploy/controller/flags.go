@@ -109,6 +109,7 @@ func (o *options) parse(args []string) error {
 			o.Compaction,
 		))
 	}
+	faults = append(faults, retention.CheckUnit(o.Compaction))
 
 	_, _, err := net.SplitHostPort(o.Address)
 	if o.Address != "" && (err != nil || strings.Contains(o.Address, "/")) {

@@ -84,12 +84,13 @@ func (p *Plan) Warnings() []string { return slices.Concat(p.Costs, p.Rights, p.N
 // Spelling returns the value that a command should send for the setting name. written is the value
 // as the user gave it. A user may write `true` for `on`, or `2d` for `48h`, in a command as in a
 // file. Spelling returns the cluster's own spelling if Review has learned it, and otherwise
-// translates the value itself.
-func (p *Plan) Spelling(keyspace, name, written string) string {
+// translates the value itself. It refuses a compaction without a unit, unless Review has found that
+// this changes nothing.
+func (p *Plan) Spelling(keyspace, name, written string) (string, error) {
 	if value, accepted := p.accepted[fieldRef{keyspace, name}]; accepted {
-		return value
+		return value, nil
 	}
-	return settingForNodes(name, written)
+	return settingForNodes(name, written), checkUnit(name, written)
 }
 
 // acceptedSettings returns the value that each setting of the planner's file will have, in the

@@ -1,6 +1,7 @@
 package declared_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,7 +28,7 @@ func wantWarning(t *testing.T, what string, got []string, want string) {
 
 func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
-		c.apply(`{cluster: {settings: {compaction: 1h}}, keyspaces: [name: a, {name: own, settings: {compaction: 5000, audit-writes: on}}]}`)
+		c.apply(`{cluster: {settings: {compaction: 1h}}, keyspaces: [name: a, {name: own, settings: {compaction: 5000 revisions, audit-writes: on}}]}`)
 		for entry, want := range map[string]string{
 			"name: a, settings: {replication: 1}":           "falls from 3 to 1",
 			"name: a, settings: {replication: 2}":           "one node loses the quorum",
@@ -37,7 +38,6 @@ func TestACommandGetsTheWarningsOfAFile(t *testing.T) {
 			"name: a, settings: {compaction: 24 revisions}": "only 24 earlier revisions",
 			"name: own, settings: {compaction: 7d}":         "from 5000 revisions to 7d",
 			"name: own, settings: {compaction: default}":    "only the last 1h",
-			"name: own, settings: {compaction: 8760}":       "'8760h' or '8760 revisions'",
 			"name: own, settings: {compaction: 8760revs}":   "",
 			"name: own, settings: {audit-writes: false}":    "no longer records",
 			"name: a, settings: {max-txn-ops: 2}":           "locks and elections fail",
@@ -81,19 +81,34 @@ func TestASettingThatIsNotCopiedMustBeMendedBeforeASwitch(t *testing.T) {
 	})
 }
 
-func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
+func TestABareNumberNeverChangesTheCompaction(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		const bare = "keyspaces: [{name: default, settings: {compaction: 24}}]"
-		wantWarning(t, "a command", c.review(bare).Notices, "'24h' or '24 revisions'")
-		wantWarning(t, "a file", c.plan(bare).Notices, "'24h' or '24 revisions'")
-		wantWarning(
-			t,
-			"a new keyspace",
-			c.plan("keyspaces: [{name: new, settings: {compaction: 1}}]").Notices,
-			"'1h' or '1 revision'",
-		)
+		for _, text := range []string{
+			bare, "keyspaces: [{name: new, settings: {compaction: 24}}]", "cluster: {settings: {compaction: 24}}",
+		} {
+			f, err := declared.Parse("f", text, "")
+			check(t, err)
+			_, err = declared.Prepare(t.Context(), c.client, f)
+			if !errors.Is(err, declared.ErrInvalid) || !strings.Contains(err.Error(), "'24h' or '24 revisions'") {
+				t.Errorf("%s: %v", text, err)
+			}
+			// A standby copies the value as its source shows it.
+			p, err := declared.PrepareWhatFits(t.Context(), c.client, f)
+			if err != nil || !slices.ContainsFunc(p.Changes, func(c declared.Change) bool { return c.To == "24" }) {
+				t.Errorf("%s is not copied: %v", text, err)
+			}
+		}
+		for what, p := range map[string]*declared.Plan{"a review": c.review(bare), "no review": {}} {
+			if _, err := p.Spelling("default", "compaction", "24"); err == nil {
+				t.Errorf("after %s, a command may send a bare number", what)
+			}
+		}
+
 		c.apply("{cluster: {settings: {compaction: 1 revision}}, keyspaces: [{name: default, settings: {compaction: 24 revisions}}]}")
 		c.wantNoChange(bare)
+		_, err := c.review(bare).Spelling("default", "compaction", "24")
+		check(t, err)
 		got := c.plan("keyspaces: [{name: default, settings: {compaction: 1h}}]").Changes[0].ForPeople()
 		if !strings.HasSuffix(got, "24 revisions -> 1h") {
 			t.Errorf("people read %q", got)
@@ -103,7 +118,7 @@ func TestASmallNumberOfRevisionsKeepsItsMeaning(t *testing.T) {
 		c.apply("{cluster: {settings: {compaction: off}}, keyspaces: [{name: default, settings: {compaction: off}}]}")
 		c.apply(dump)
 		c.wantNoChange(bare)
-		if got := new(declared.Plan).Spelling("a", "compaction", " 24 revisions"); got != "24" {
+		if got, _ := new(declared.Plan).Spelling("a", "compaction", " 24 revisions"); got != "24" {
 			t.Errorf("%q is sent, which version 0.4 cannot read", got)
 		}
 	})

@@ -6,9 +6,10 @@ import (
 	"maps"
 	"slices"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/retention"
 	"flotilla/internal/util/textutil"
 )
 
@@ -21,7 +22,7 @@ import (
 // entries would go out of date. Applying such an entry later could trust a revoked CA, lock out the
 // clients of the current CA, or put an empty keyspace in the place of a lost one.
 func (s *State) File() File {
-	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
+	f := File{Cluster: Cluster{Settings: withUnits(s.Settings)}, Keyspaces: []Keyspace{}}
 	if f.Cluster.Settings["maintenance"] == "none" {
 		delete(f.Cluster.Settings, "maintenance")
 	}
@@ -44,6 +45,7 @@ func (s *State) File() File {
 			continue
 		}
 		k := a.Declare(name)
+		k.Settings = withUnits(k.Settings)
 		for i, ca := range a.Trust {
 			k.Trust[i].Home = a.home[i] && trustedElsewhere[certauth.IDOf(ca)]
 		}
@@ -59,6 +61,15 @@ func (s *State) File() File {
 		}
 	}
 	return f
+}
+
+// withUnits returns a copy of settings in which a number of revisions has its unit.
+func withUnits(settings map[string]string) map[string]string {
+	settings = maps.Clone(settings)
+	if value, found := settings["compaction"]; found {
+		settings["compaction"] = retention.WithUnit(value)
+	}
+	return settings
 }
 
 // Declare returns the entry of a file for one keyspace. The entry sets Home for none of its CAs.

@@ -271,6 +271,14 @@ func settingForNodes(name, value string) string {
 	return value
 }
 
+// checkUnit refuses a value that is too easily misread to change a setting.
+func checkUnit(name, value string) error {
+	if name == "compaction" {
+		return retention.CheckUnit(value)
+	}
+	return nil
+}
+
 // trust returns the CAs of k without duplicates. If a CA is listed several times, it has Home set
 // if any of those entries has.
 func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {

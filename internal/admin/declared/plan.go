@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
@@ -314,8 +313,10 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 		for _, cost := range t.Costs {
 			warnings.add(keyspace, cost)
 		}
-		if t.Name == "compaction" {
-			p.notices.add(keyspace, retention.Ambiguity(strings.TrimSpace(written[t.Name])))
+		// The change stays in the plan, because PrepareWhatFits ignores mistakes. Its values are
+		// those of another cluster, which shows revisions without a unit.
+		if err := checkUnit(t.Name, written[t.Name]); err != nil {
+			p.refuse(fieldRef{keyspace, t.Name}, "%v", err)
 		}
 	}
 }

@@ -2,10 +2,10 @@
 // keeps. Package server/keyspaces carries it out.
 //
 // An operator writes the setting as a duration such as "1h", as a number of revisions such as
-// "100", or as "off" to keep everything. Parse turns such a value into a Policy. The setting can be
-// made for one keyspace, for the whole cluster, or by a node's flag, and the first of these that is
-// set applies (Of). The catalog stores the settings of keyspaces and of the cluster in a
-// catalog.Wishes (Store, Stored).
+// "100 revisions", or as "off" to keep everything. Parse turns such a value into a Policy. The
+// setting can be made for one keyspace, for the whole cluster, or by a node's flag, and the first
+// of these that is set applies (Of). The catalog stores the settings of keyspaces and of the
+// cluster in a catalog.Wishes (Store, Stored).
 package retention
 
 import (
@@ -125,16 +125,15 @@ func WithUnit(value string) string {
 	return value + " revisions"
 }
 
-// Ambiguity returns a warning if value is a number without a unit that could be meant as hours, and
-// otherwise "". The setting takes such a number as revisions, while etcd's flag and the nodes' flag
-// take it as hours. The warning shows how to write either meaning.
-func Ambiguity(value string) string {
-	n, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || n < 1 || n > int64(maxAge/time.Hour) {
-		return ""
+// CheckUnit returns an error if value is a number without a unit. Parse takes that as revisions,
+// while etcd's flag and the nodes' flag take it as hours, so nobody may change the setting with it.
+// The nodes cannot check this themselves, because revisions reach them as a bare number.
+func CheckUnit(value string) error {
+	n, err := strconv.ParseInt(strings.TrimSpace(value), 10, 64)
+	if err != nil || n < 1 {
+		return nil
 	}
-	return fmt.Sprintf("compaction %d has no unit, so it counts revisions, where etcd's flag counts hours: write '%[1]dh' or '%s'",
-		n, WithUnit(strconv.FormatInt(n, 10)))
+	return fmt.Errorf("compaction %d has no unit: write '%[1]dh' or '%s'", n, WithUnit(strconv.FormatInt(n, 10)))
 }
 
 // IsOff reports whether p keeps all history.

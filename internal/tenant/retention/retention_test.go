@@ -55,13 +55,14 @@ func TestANumberWithoutAUnitGetsBothSpellings(t *testing.T) {
 		"1":          "'1h' or '1 revision'",
 		"+720":       "'720h' or '720 revisions'",
 		"8760":       "'8760h' or '8760 revisions'",
-		"100000":     "", // no duration is that long
+		" 100000":    "'100000h' or '100000 revisions'",
 		"1 revision": "",
 		"1h":         "",
 		"0":          "",
 	} {
-		if got := Ambiguity(value); !strings.HasSuffix(got, want) || (got == "") != (want == "") {
-			t.Errorf("%s: got %q, want %q", value, got, want)
+		err := CheckUnit(value)
+		if (err == nil) != (want == "") || (err != nil && !strings.HasSuffix(err.Error(), want)) {
+			t.Errorf("%s: got %v, want %q", value, err, want)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
@@ -75,7 +76,10 @@ func (c Connection) ChangeSetting(sh *shell.Shell, keyspace, name, value string,
 	plan := c.Review(declared.Review, f)
 	l := LossOf(plan, fmt.Sprintf("Set %s to %s?", name, value), yes)
 	// The user may write "true" for "on", or "2d" for "48h". Send the spelling that nodes accept.
-	value = plan.Spelling(keyspace, name, value)
+	value, err = plan.Spelling(keyspace, name, value)
+	if err != nil {
+		return &cmdline.UsageError{Err: err, Hint: "etcd's flag counts hours, so a number alone is easily misread"}
+	}
 	return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
 		if keyspace == "" {
 			return c.Set(ctx, name, value)

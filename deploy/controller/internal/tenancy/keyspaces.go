@@ -487,13 +487,6 @@ func (p *reconciliation) apply(ctx context.Context, plan *declared.Plan) error {
 	if warnings := plan.Warnings(); len(warnings) > 0 {
 		log.FromContext(ctx).Info("changing keyspaces", "warnings", warnings)
 	}
-	if p.resource != nil {
-		// Warn if the retention is a number without a unit that can be misread.
-		sentence := retention.Ambiguity(string(p.resource.Spec.Settings[settingCompaction]))
-		if sentence != "" {
-			p.event(corev1.EventTypeWarning, "NoUnit", "%s", sentence)
-		}
-	}
 
 	// Use only half of the reconcile's time. If a keyspace has no quorum, the other half is left
 	// for writing the Secrets, which need none.

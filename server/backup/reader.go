@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -18,7 +17,6 @@ import (
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
-	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -35,8 +33,6 @@ const (
 	rereadDelay = 200 * time.Millisecond
 	// maxPackListings bounds how often the packs are listed again while they keep vanishing.
 	maxPackListings = 16
-	// maxIdentityBytes is the largest allowed size of a file of private keys.
-	maxIdentityBytes = 1 << 20
 )
 
 // Source says which backup to read.
@@ -112,15 +108,9 @@ type readerOptions = inner.Field[saved.ReaderOptions]
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 	r := &Reader{tempDir: s.TempDir, url: s.URL, tails: &packTails{dir: s.TempDir}}
 	for _, file := range s.IdentityFiles {
-		text, err := textutil.ReadFile(file, maxIdentityBytes)
+		identities, err := readIdentities(file)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", bucket.ErrLocation, err)
-		}
-		identities, err := age.ParseIdentities(strings.NewReader(trimLines(text)))
-		if err != nil {
-			// The parser's error is dropped, because it may quote the key.
-			return nil, fmt.Errorf("%w: %s has no private key of age, which begins with AGE-SECRET-KEY",
-				bucket.ErrLocation, file)
 		}
 		r.identities = append(r.identities, identities...)
 	}
@@ -136,15 +126,6 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 	// Retry only from here on, so that a wrong address or key is refused immediately.
 	r.bucket = retryingBucket{r.bucket}
 	return r, nil
-}
-
-// trimLines removes the spaces and quotes around each line.
-func trimLines(text string) string {
-	var lines []string
-	for line := range strings.Lines(text) {
-		lines = append(lines, strings.Trim(strings.TrimSpace(line), `"'`))
-	}
-	return strings.Join(lines, "\n")
 }
 
 func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {

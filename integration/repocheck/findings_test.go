@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"

@@ -62,7 +62,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	api, err := OpenKube(server.Listener.Addr().String(), dir)
 	w.must(err)
 	// a handshake for each request would take most of the tests' time
-	api.transport.DisableKeepAlives = false
+	api.client.HTTPClient.Transport.(*http.Transport).DisableKeepAlives = false
 	w.Release = &Release{
 		Name:     "f",
 		Domain:   "test",

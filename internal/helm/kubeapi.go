@@ -1,7 +1,6 @@
 package helm
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -17,6 +16,9 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"time"
+
+	"github.com/hashicorp/go-retryablehttp"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/pemfile"
@@ -27,6 +29,14 @@ const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 // maxResponseBytes bounds a response. It is more than the largest object that Kubernetes stores.
 const maxResponseBytes = 4 << 20
+
+// A request is repeated up to maxRetries times if the API server is busy, fails or cannot be
+// reached, because Helm runs some jobs only once. The pause is what Retry-After asks for, or else
+// doubles from minRetryWait to maxRetryWait. Every request of KubeClient is safe to repeat.
+const (
+	maxRetries                 = 30
+	minRetryWait, maxRetryWait = 100 * time.Millisecond, 2 * time.Second
+)
 
 // ErrNotFound says that there is no such object, or no such kind.
 var ErrNotFound = errors.New("not found")
@@ -54,7 +64,7 @@ type KubeClient struct {
 	// Namespace is the namespace of the service account, in which all requests are made.
 	Namespace string
 	addr, dir string
-	transport *http.Transport
+	client    *retryablehttp.Client
 }
 
 // InPod returns a client with the service account of the pod that this process runs in.
@@ -85,12 +95,23 @@ func OpenKube(addr, dir string) (*KubeClient, error) {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, "ca.crt"), err)
 	}
 
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, DisableKeepAlives: true}
+	client := &retryablehttp.Client{
+		HTTPClient: &http.Client{
+			Transport:     &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, DisableKeepAlives: true},
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		},
+		RetryMax:     maxRetries,
+		RetryWaitMin: minRetryWait,
+		RetryWaitMax: maxRetryWait,
+		CheckRetry:   retryablehttp.DefaultRetryPolicy,
+		Backoff:      retryablehttp.DefaultBackoff,
+		ErrorHandler: retryablehttp.PassthroughErrorHandler, // keep the server's reason
+	}
 	return &KubeClient{
 		Namespace: strings.TrimSpace(string(namespace)),
 		addr:      addr,
 		dir:       dir,
-		transport: transport,
+		client:    client,
 	}, nil
 }
 
@@ -210,7 +231,7 @@ func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string,
 
 	url := "https://" + c.addr +
 		path.Join(root, kind.APIVersion, "namespaces", c.Namespace, strings.ToLower(kind.Name)+"s", name)
-	request, err := http.NewRequestWithContext(ctx, how.method, url, bytes.NewReader(body))
+	request, err := retryablehttp.NewRequestWithContext(ctx, how.method, url, body)
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +242,7 @@ func (c *KubeClient) call(ctx context.Context, how verb, kind Kind, name string,
 		request.Header.Set("Content-Type", how.contentType)
 	}
 
-	response, err := c.transport.RoundTrip(request)
+	response, err := c.client.Do(request)
 	if err != nil {
 		return nil, err
 	}

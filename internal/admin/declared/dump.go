@@ -87,7 +87,9 @@ func (a Actual) Declare(name string) Keyspace {
 
 // WriteYAML writes f as Parse reads it.
 func (f File) WriteYAML(w io.Writer) error {
-	e := yaml.NewEncoder(w)
-	e.SetIndent(2)
-	return errors.Join(e.Encode(f), e.Close())
+	d, err := yaml.NewDumper(w, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Dump(f), d.Close())
 }

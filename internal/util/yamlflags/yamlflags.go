@@ -1,30 +1,19 @@
 // Package yamlflags reads a YAML or JSON mapping as the values of flags. Each key names a flag, and
 // its value is flattened to the text that the command line would have. A list becomes "a,b", and a
 // mapping "k=a,l=b".
-//
-// Parse works in these steps:
-//  1. The YAML library parses the text. It knows only YAML 1.1, so normalize first rewrites the
-//     version directive of YAML 1.2, and the escapes of JSON.
-//  2. If that fails, sanitize and respell rewrite other input that the library wrongly refuses, and
-//     it tries again.
-//  3. If that fails too, the first error is returned, to which explain has added a likely cause.
-//  4. Otherwise a reader turns each key into an Entry.
 package yamlflags
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // MaxBytes limits the size of a file. It also limits the total size of its values once aliases are
@@ -68,93 +57,37 @@ func Parse(name, text string) ([]Entry, error) {
 // Documents returns the root node of each YAML document in text. It is for callers whose files are
 // not plain mappings of flags. name is the name of the file, with which errors begin.
 func Documents(name, text string) ([]*yaml.Node, error) {
-	documents, err := parse(name, text)
-	if err == nil || errors.Is(err, errTooComplex) {
-		return documents, err
-	}
-	// The YAML library refuses some input that should be accepted: control characters in comments,
-	// and a few forms of YAML 1.2. Try again with those rewritten by sanitize and respell. Report
-	// the first error if that does not help, or if sanitize has changed a value.
-	documents, retryErr := parse(name, respell(strings.Map(sanitize, text)))
-	if retryErr == nil && !slices.ContainsFunc(documents, changesValues) {
-		return documents, nil
-	}
-	return nil, err
-}
-
-// changesValues reports whether sanitize has replaced a character in a key or a value of the tree
-// n. A replacement in a comment does not count.
-func changesValues(n *yaml.Node) bool {
-	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, changesValues)
-}
-
-// sanitize replaces a control character with utf8.RuneError, because the parser refuses such
-// characters even in a comment. strings.Map replaces bytes that are not UTF-8 in the same way.
-func sanitize(r rune) rune {
-	if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n", r) {
-		return utf8.RuneError
-	}
-	return r
-}
-
-// quotedOrList matches the parts of a text that respell looks into. It has three alternatives:
-//   - a value in double or single quotes, with the character that introduces it, such as "[" or
-//     ": ";
-//   - a list in brackets that has no quotes in it;
-//   - a mapping in braces that has no quotes in it.
-//
-// A value in single quotes is matched only so that its content is left alone.
-var quotedOrList = regexp.MustCompile(`(?:[\[,{]|[:-]\s)\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')|\[[^\[\]"'#]*\]|\{[^{}"'#]*\}`)
-
-var (
-	// barePort matches an unquoted address without a host, such as :7400, inside brackets.
-	barePort    = regexp.MustCompile(`([\[,]\s*|:\s+)(:\d+)`)
-	dashAndTab  = regexp.MustCompile(`(?m)^( *-) *\t[ \t]*`)
-	documentEnd = regexp.MustCompile(`(?m)^\.\.\.(\s)`)
-)
-
-// respell rewrites the forms of YAML 1.2 that the parser refuses: \/ in double quotes, [:7400], a
-// tab after a dash, and a document that follows "..." without "---".
-func respell(text string) string {
-	text = dashAndTab.ReplaceAllString(text, "$1 ")
-	text = documentEnd.ReplaceAllString(text, "---$1")
-	// The first pair matches an escaped backslash and leaves it unchanged. Without that pair, the
-	// end of \\/ would be mistaken for an escaped slash.
-	slashes := strings.NewReplacer(`\\`, `\\`, `\/`, `/`)
-	return quotedOrList.ReplaceAllStringFunc(text, func(s string) string {
-		// The last character tells which alternative of quotedOrList has matched.
-		switch s[len(s)-1] {
-		case '"':
-			return slashes.Replace(s)
-		case ']', '}':
-			return barePort.ReplaceAllString(s, `$1"$2"`)
-		}
-		return s
-	})
-}
-
-// parse checks that text is not too complex, decodes it, and explains a syntax error.
-func parse(name, text string) ([]*yaml.Node, error) {
 	if err := checkComplexity(text); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	documents, err := decode(text)
-	if err != nil {
+	// A file in a code page of Windows is fine while only its comments go beyond ASCII.
+	text = strings.ToValidUTF8(text, string(utf8.RuneError))
+	var documents []yaml.Node
+	if err := yaml.Load([]byte(normalize(text)), &documents, yaml.WithAllDocuments()); err != nil {
 		return nil, explain(name, text, err)
 	}
-	return documents, nil
+
+	var roots []*yaml.Node
+	for _, document := range documents {
+		if n := findGarbled(&document); n != nil {
+			return nil, fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, n.Line)
+		}
+		roots = append(roots, document.Content[0])
+	}
+	return roots, nil
 }
 
-func decode(text string) (documents []*yaml.Node, _ error) {
-	for d := yaml.NewDecoder(strings.NewReader(normalize(text))); ; {
-		var doc yaml.Node
-		if err := d.Decode(&doc); err == io.EOF {
-			return documents, nil
-		} else if err != nil {
-			return nil, err
-		}
-		documents = append(documents, doc.Content[0])
+// findGarbled returns the first key or value below n that has lost a character, or nil.
+func findGarbled(n *yaml.Node) *yaml.Node {
+	if strings.ContainsRune(n.Value, utf8.RuneError) {
+		return n
 	}
+	for _, child := range n.Content {
+		if found := findGarbled(child); found != nil {
+			return found
+		}
+	}
+	return nil
 }
 
 var (
@@ -165,7 +98,7 @@ var (
 // normalize rewrites what the parser does not know. In YAML, it replaces the directive "%YAML 1.2".
 // In JSON, it quotes each string anew, which removes the escape \/ and surrogate pairs.
 func normalize(text string) string {
-	if !json.Valid([]byte(text)) || !utf8.ValidString(text) {
+	if !json.Valid([]byte(text)) {
 		return versionDirective.ReplaceAllString(text, "%YAML 1.1")
 	}
 	return jsonString.ReplaceAllStringFunc(text, func(quoted string) string {
@@ -184,51 +117,36 @@ var commonMistakes = []struct {
 	{regexp.MustCompile(`^\s*//`), "begins with //, but comments begin with #"},
 	{regexp.MustCompile(`^[^#]*\x{a0}`), "has a no-break space: type a plain one"},
 	{regexp.MustCompile(`^ *\t`), "is indented with a tab, where YAML wants spaces"},
-	{regexp.MustCompile(`^[^#"']*(\]:\d|[\[,] *:\d)`), "has an address that needs quotes"},
+	{regexp.MustCompile(`^[^#"']*\]:\d`), "has an address that needs quotes"},
 	{regexp.MustCompile(`^[^#]*"[^"]*\\`), "has a backslash in double quotes: use single ones"},
 }
 
-// explain adds a likely cause to the syntax error err. It reports the first line that has one of
-// the commonMistakes. If there is none, and the parser has named only the beginning of a broken
-// block, explain searches for the line that breaks it.
+// explain words the syntax error err. If a line that the parser names has one of the
+// commonMistakes, it gives that as the cause. The parser may notice a mistake one line late.
 func explain(name, text string, err error) error {
+	e, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok {
+		return fmt.Errorf("%s: %w", name, err)
+	} else if e.Mark.Line == 0 {
+		return fmt.Errorf("%s: %s", name, e.Message)
+	}
 	number := 0
 	for line := range strings.SplitSeq(text, "\n") {
 		number++
-		if line == "" {
+		if number != e.Mark.Line && number != e.Mark.Line-1 && number != e.ContextMark.Line {
 			continue
-		} else if !utf8.ValidString(line) {
-			return fmt.Errorf("%s:%d: not UTF-8: save the file as UTF-8", name, number)
 		}
 		for _, mistake := range commonMistakes {
 			if mistake.line.MatchString(line) {
-				return fmt.Errorf("%s: line %d %s (%w)", name, number, mistake.cause, err)
+				return fmt.Errorf("%s: line %d %s (%s)", name, number, mistake.cause, e.Message)
 			}
 		}
 	}
-
-	m := brokenBlock.FindString(err.Error())
-	switch {
-	case m == "":
-		return fmt.Errorf("%s: %w", name, err)
-	case len(text) > MaxBytes: // the search for the line would take too long
-		return fmt.Errorf("%s: %w: check the indentation in the block that begins there", name, err)
+	if start := e.ContextMark.Line; start != 0 && start != e.Mark.Line {
+		return fmt.Errorf("%s: line %d: %s, %s that begins in line %d",
+			name, e.Mark.Line, e.Message, e.ContextMsg, start)
 	}
-	return fmt.Errorf("%s: line %d does not fit the lines above it: check its indentation and quotes (yaml: %s)",
-		name, failingLine(text, err), m)
-}
-
-// brokenBlock matches the errors for which the parser names the beginning of a list or mapping, and
-// not the line that breaks it.
-var brokenBlock = regexp.MustCompile(`did not find expected (key|'-' indicator)$`)
-
-// failingLine returns the smallest n for which the first n lines of text fail with err.
-func failingLine(text string, err error) int {
-	lines := strings.SplitAfter(text, "\n")
-	return sort.Search(len(lines), func(n int) bool {
-		_, got := decode(strings.Join(lines[:n], ""))
-		return got != nil && got.Error() == err.Error()
-	})
+	return fmt.Errorf("%s: line %d: %s", name, e.Mark.Line, e.Message)
 }
 
 // reader turns documents into entries.

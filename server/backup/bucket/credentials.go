@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"gopkg.in/ini.v1"
 
 	"flotilla/internal/util/textutil"
 )
@@ -29,19 +31,18 @@ const (
 	idName, secretName, tokenName = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 )
 
-// assignment matches a line that sets one of the three variables of a key, in any of these forms:
-//
-//	aws_access_key_id = VALUE
-//	export AWS_ACCESS_KEY_ID='VALUE'
-//	set "AWS_ACCESS_KEY_ID=VALUE"
-//	$env:AWS_ACCESS_KEY_ID="VALUE"
-//
-// Its first group is the variable's name, and its second the value, without straight or curly
-// quotes. If the value has no quotes, a comment may follow it after a space.
-var assignment = regexp.MustCompile(
-	`(?i)^(?:export\s+|set\s+"?|\$env:)?(` + idName + `|` + secretName + `|` + tokenName + `)` +
-		`[\s\pZ]*=[\s\pZ]*["'“”‘’]?([^\s\pZ"'“”‘’#;][^\s\pZ"'“”‘’]*)`,
-)
+// iniOptions read a file like ~/.aws/credentials. A secret may have any character, so a comment
+// begins only after a space, and not within double quotes.
+var iniOptions = ini.LoadOptions{
+	InsensitiveKeys:           true,
+	IgnoreContinuation:        true,
+	SkipUnrecognizableLines:   true,
+	SpaceBeforeInlineComment:  true,
+	UnescapeValueDoubleQuotes: true,
+}
+
+// strayPunctuation matches a value that seems to include a quote, a comment or a shell's semicolon.
+var strayPunctuation = regexp.MustCompile(`^['“”‘’#;]|\s[#;]|;$`)
 
 // credentialsOf returns the S3 credentials that source names. source is the constant Metadata for
 // the machine's metadata service, or the path of a file, or "" for the environment variables.
@@ -89,54 +90,67 @@ func (f *keyFile) RetrieveWithCredContext(*credentials.CredContext) (credentials
 	return f.Retrieve()
 }
 
-// readKey reads the key from a file that has the form of ~/.aws/credentials, or consists of a
-// shell's variable assignments. If the file has several [profiles], it takes "default". Its errors
-// never include the file's content, which is secret.
+// readKey reads the key from a file that has the form of ~/.aws/credentials. Its errors never
+// include the file's content, which is secret.
 //
-// The S3 library's own parser for the first form is not used, because it would run any program that
-// the file names.
+// The S3 library's own reader of such files is not used, because it would run any program that the
+// file names.
 func readKey(path string) (credentials.Value, error) {
 	text, err := textutil.ReadFile(path, maxCredentials)
 	if err != nil {
-		return credentials.Value{}, fmt.Errorf("read the credentials: %w", err)
+		return credentials.Value{}, fmt.Errorf("read the credentials in %s: %w", path, err)
 	}
-
-	profiles := map[string]map[string]string{}
-	profile := "default"
-	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		if heading, ok := strings.CutPrefix(line, "["); ok {
-			profile, _, _ = strings.Cut(heading, "]")
-			profile = strings.TrimPrefix(strings.TrimSpace(profile), "profile ")
-		} else if m := assignment.FindStringSubmatch(line); m != nil {
-			if profiles[profile] == nil {
-				profiles[profile] = map[string]string{}
-			}
-			profiles[profile][strings.ToUpper(m[1])] = m[2]
-		}
+	file, err := ini.LoadSources(iniOptions, []byte(text))
+	if err != nil { // The parser's error quotes the line.
+		return credentials.Value{}, fmt.Errorf("%s has a quote or a [profile] that is not closed or is empty", path)
 	}
-
-	// Take the profile "default", or the only profile whatever its name.
-	chosen := profiles["default"]
-	for _, only := range profiles {
-		if len(profiles) == 1 {
-			chosen = only
-		}
-	}
-	if chosen == nil && len(profiles) > 1 {
+	profile, found := chooseProfile(file)
+	if !found {
 		return credentials.Value{}, fmt.Errorf("%s has several profiles, and none is called default", path)
 	}
 
-	for _, name := range []string{idName, secretName} {
-		if chosen[name] == "" {
-			err = cmp.Or(err, fmt.Errorf("%s has no line that sets %s", path, strings.ToLower(name)))
+	value := func(variable string) string {
+		name := strings.ToLower(variable)
+		v := profile[name]
+		if v == "" && variable != tokenName {
+			err = cmp.Or(err, fmt.Errorf("%s has no line `%s = ...` in its default profile", path, name))
+		} else if strayPunctuation.MatchString(v) && !strings.Contains(text, `"`+v+`"`) {
+			err = cmp.Or(err, fmt.Errorf("%s: it is unclear where %s ends: put it in straight double quotes",
+				path, name))
 		}
+		return v
 	}
-
-	return credentials.Value{
-		AccessKeyID:     chosen[idName],
-		SecretAccessKey: chosen[secretName],
-		SessionToken:    chosen[tokenName],
+	key := credentials.Value{
+		AccessKeyID:     value(idName),
+		SecretAccessKey: value(secretName),
+		SessionToken:    value(tokenName),
 		SignerType:      credentials.SignatureV4,
-	}, err
+	}
+	return key, err
+}
+
+// chooseProfile returns the values of the profile "default", or of the only profile whatever its
+// name. Lines above the first heading belong to "default".
+func chooseProfile(file *ini.File) (values map[string]string, found bool) {
+	profiles := map[string]map[string]string{}
+	for _, section := range file.Sections() {
+		name := strings.TrimPrefix(strings.TrimSpace(section.Name()), "profile ")
+		if name == ini.DefaultSection { // The library makes this section for every file.
+			if len(section.Keys()) == 0 {
+				continue
+			}
+			name = "default"
+		}
+		values = section.KeysHash()
+		if earlier, twice := profiles[name]; twice {
+			maps.Copy(earlier, values)
+			values = earlier
+		}
+		profiles[name] = values
+	}
+	if len(profiles) > 1 {
+		values, found = profiles["default"]
+		return values, found
+	}
+	return values, true
 }

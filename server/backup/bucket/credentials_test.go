@@ -61,16 +61,13 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 		inUTF16(binary.LittleEndian, windows),
 		inUTF16(binary.BigEndian, plain),
 		each("%s=%s"),
-		each(`export %s="%s"`),
-		each("\texport\t%s='%s';"),
-		each("%s = “%s”"),
+		each("%s: %s"),
+		each(`%s="%s";`),
+		each("\t%s='%s'"),
 		each("%s\u00a0=\u00a0%s\u00a0"),
-		each("set %s=%s"),
-		each(`SET "%s=%s"`),
-		each(`$Env:%s="%s"`),
 		each("%s = %s # rotated in May"),
 		each("%s = %s ; rotated"),
-		plain + "# aws_access_key_id = OLD\n;aws_secret_access_key = old\naws_session_token = # none\nregion = r\n",
+		plain + "# aws_access_key_id = OLD\n;aws_secret_access_key = old\naws_session_token =\nregion = r\n",
 		"[backup]\n" + plain,
 		"[a]\n" + other + "[ default ] # ours\n" + plain + "[b]\n" + other,
 		"[profile a]\n" + other + "[profile default]\n" + plain,
@@ -80,6 +77,18 @@ func TestCredentialsAsPeopleSaveThem(t *testing.T) {
 	wantKey(t, "with a token", save(t, file, plain+"aws_session_token=T=="), "T==")
 }
 
+func TestASecretIsReadWhole(t *testing.T) {
+	for written, want := range map[string]string{
+		`a b`: "a b", `a'b"c`: `a'b"c`, `a#b;c`: "a#b;c", `a\`: `a\`, `%(aws_access_key_id)s`: "%(aws_access_key_id)s",
+		`"a b"`: "a b", `'a b'`: "a b", `"a #b"`: "a #b", `"a;"`: "a;", `"#a" # new`: "#a",
+	} {
+		key, err := readKey(save(t, filepath.Join(t.TempDir(), "key"), plain+"aws_secret_access_key = "+written+"\n"))
+		if key.SecretAccessKey != want || err != nil {
+			t.Errorf("%s is read as %s: %v", written, key.SecretAccessKey, err)
+		}
+	}
+}
+
 func TestErrorsDoNotQuoteCredentials(t *testing.T) {
 	for _, c := range [][2]string{
 		{"", "aws_access_key_id"},
@@ -87,6 +96,13 @@ func TestErrorsDoNotQuoteCredentials(t *testing.T) {
 		{"Access key ID,Secret access key\r\nID," + secret, "aws_access_key_id"},
 		{"aws_access_key_id=ID\naws_secret_access_key=\n" + secret, "aws_secret_access_key"},
 		{"[default]\naws_access_key_id=ID\n[a]\n" + plain, "aws_secret_access_key"},
+		{"[default]\nregion = r\n[a]\n" + plain, "aws_access_key_id"},
+		{"[default]\n[a]\n" + plain, "aws_access_key_id"},
+		{"export AWS_ACCESS_KEY_ID=ID\nexport AWS_SECRET_ACCESS_KEY=" + secret, "aws_access_key_id = ..."},
+		{plain + "aws_secret_access_key = " + secret + ";", "double quotes"},
+		{plain + "aws_secret_access_key = '" + secret + " #1'", "double quotes"},
+		{plain + "aws_secret_access_key = “" + secret + "”", "double quotes"},
+		{plain + `aws_secret_access_key = "` + secret + "\n", "not closed"},
 		{"[a]\n" + plain + "[" + secret + "]\n" + plain, "several profiles"},
 		{inUTF16(binary.LittleEndian, plain)[2:], "UTF-8"},
 		{strings.Repeat(plain, 2000), "more than"},

@@ -51,6 +51,8 @@ func CheckToken(token string) error {
 		return fmt.Errorf("the token has %d bytes, 1 to %d wanted", len(token), maxTokenBytes)
 	case strings.Contains(token, "\n"):
 		return errors.New("the file has several lines, but must hold the token alone")
+	case strings.Contains(token, "\uFFFD"):
+		return errors.New("the token has U+FFFD, which stands for a damaged character")
 	}
 	for at, r := range token {
 		if unicode.In(r, unicode.Cc, unicode.Cf) && r != '\t' {

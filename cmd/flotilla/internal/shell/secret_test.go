@@ -17,7 +17,7 @@ func TestTokenFiles(t *testing.T) {
 		{"\ufeffab\n", ""},
 		{"\xff\xfea\x00b\x00\r\x00\n\x00", ""},
 		{"\xfe\xff\x00a\x00b", ""},
-		{"\xfe\xff\x00a\x00", "half a character"},
+		{"\xfe\xff\x00a\x00", "U+FFFD"},
 		{"a\x00b\x00", "UTF-16 without"},
 		{"# note\rab\r", "several lines"},
 		{"ab\u200b", "U+200B"},

@@ -1,6 +1,7 @@
 package runtimeutil
 
 import (
+	"errors"
 	"io/fs"
 	"math"
 	"os"
@@ -18,6 +19,31 @@ const assumedMemory = 4 << 30
 // machine.
 func Memory() (bytes int64, origin string) {
 	return memory(os.DirFS("/"), physicalMemory(), debug.SetMemoryLimit(-1))
+}
+
+// MemoryReader returns a function that reads Memory again, since a pod can be resized while it
+// runs. Go's memory limit counts as it is now, so that the caller may go on to set its own. ok is
+// false if a limit could not be read, as when the process has no file descriptor left.
+func MemoryReader() func() (bytes int64, origin string, ok bool) {
+	goLimit := debug.SetMemoryLimit(-1)
+	return func() (int64, string, bool) {
+		root := &checkedFS{FS: os.DirFS("/")}
+		bytes, origin := memory(root, physicalMemory(), goLimit)
+		return bytes, origin, !root.failed
+	}
+}
+
+// checkedFS notes whether a file that exists could not be read.
+type checkedFS struct {
+	fs.FS
+	failed bool
+}
+
+// ReadFile implements fs.ReadFileFS.
+func (c *checkedFS) ReadFile(name string) ([]byte, error) {
+	content, err := fs.ReadFile(c.FS, name)
+	c.failed = c.failed || (err != nil && !errors.Is(err, fs.ErrNotExist))
+	return content, err
 }
 
 func memory(root fs.FS, physical, goLimit int64) (bytes int64, origin string) {

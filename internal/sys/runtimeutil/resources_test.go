@@ -1,6 +1,7 @@
 package runtimeutil
 
 import (
+	"io/fs"
 	"math"
 	"testing"
 	"testing/fstest"
@@ -37,6 +38,19 @@ func TestMemoryIsTheLowestLimit(t *testing.T) {
 		}
 		if got, origin := memory(root, 2*gib, c.goLimit); got != c.want {
 			t.Errorf("%s: %d from %s, want %d", name, got, origin, c.want)
+		}
+	}
+}
+
+func TestAnUnreadableLimitIsNotTakenForNone(t *testing.T) {
+	for mode, wantFailed := range map[fs.FileMode]bool{0: false, fs.ModeDir: true} {
+		root := &checkedFS{FS: fstest.MapFS{
+			"proc/self/cgroup":         {Data: []byte("0::/a\n")},
+			"sys/fs/cgroup/memory.max": {Data: []byte("1073741824\n"), Mode: mode},
+		}}
+		memory(root, 0, math.MaxInt64)
+		if root.failed != wantFailed {
+			t.Errorf("mode %v: failed is %t", mode, root.failed)
 		}
 	}
 }

@@ -50,7 +50,7 @@ const (
 // Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts
 // and reservations, are safe for concurrent use.
 type Budget struct {
-	limit int64
+	limit atomic.Int64 // changes only under mu
 	// inDemand says that more than 1/reservePart of the budget is in use. It is the opposite of
 	// Account.Uncontended. It is atomic because every request reads it, and it changes only
 	// under mu.
@@ -64,10 +64,14 @@ type Budget struct {
 }
 
 // New returns a budget of limit bytes.
-func New(limit int64) *Budget { return &Budget{limit: limit} }
+func New(limit int64) *Budget {
+	b := new(Budget)
+	b.limit.Store(limit)
+	return b
+}
 
 // Limit returns the size of the budget.
-func (b *Budget) Limit() int64 { return b.limit }
+func (b *Budget) Limit() int64 { return b.limit.Load() }
 
 // Used returns the sum of all reservations, without their extra memory.
 func (b *Budget) Used() int64 {
@@ -77,7 +81,7 @@ func (b *Budget) Used() int64 {
 }
 
 // limitWithoutReserve returns the size of the budget without the reserve.
-func (b *Budget) limitWithoutReserve() int64 { return b.limit - b.limit/reservePart }
+func (b *Budget) limitWithoutReserve() int64 { return b.Limit() - b.Limit()/reservePart }
 
 // smallAccountLimit returns the size up to which an account counts as small, and may use the
 // reserve. That is normally 1/smallAccountPart of the reserve. On a node with little memory, this
@@ -86,7 +90,7 @@ func (b *Budget) limitWithoutReserve() int64 { return b.limit - b.limit/reserveP
 //
 // b.parts(n) is n/32 of the budget.
 func (b *Budget) smallAccountLimit() int64 {
-	return max(b.limit/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
+	return max(b.Limit()/reservePart/smallAccountPart, min(Small, b.parts(1)/4))
 }
 
 // Account is the memory that one keyspace holds. It need not be closed.
@@ -155,7 +159,7 @@ func (r *Reservation) fits(n int64) bool {
 		return a.fitsLongLived(p, n) && a.withinShareFor(p, n)
 	case p == Call && a.usedFor[Call]+n <= b.smallAccountLimit():
 		// An account's first few calls may use the very last bytes.
-		return b.used+n <= b.limit
+		return b.used+n <= b.Limit()
 	case own <= b.smallAccountLimit():
 		// A small account may use the reserve.
 		return b.used+n <= b.parts(nonCallParts)
@@ -220,7 +224,7 @@ func (r *Reservation) addWithExtra(n, extra int64) {
 	b := r.account.budget
 	b.extra += extra
 	b.used += n - extra
-	if inDemand := b.used > b.limit/reservePart; inDemand != b.inDemand.Load() {
+	if inDemand := b.used > b.Limit()/reservePart; inDemand != b.inDemand.Load() {
 		b.inDemand.Store(inDemand)
 	}
 	if r.purpose.isLongLived() {

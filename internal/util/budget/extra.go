@@ -20,8 +20,8 @@ const (
 // lock.
 func (r *Reservation) takeExtra(n int64) bool {
 	a, b := r.account, r.account.budget
-	isSmall := a.used-a.requestBytes()+n <= min(b.limit/smallHolderPart, maxSmallHolder)
-	if !r.purpose.isLongLived() || !isSmall || b.extra+n > b.limit/extraPart {
+	isSmall := a.used-a.requestBytes()+n <= min(b.Limit()/smallHolderPart, maxSmallHolder)
+	if !r.purpose.isLongLived() || !isSmall || b.extra+n > b.Limit()/extraPart {
 		return false
 	}
 	r.addWithExtra(n, n)

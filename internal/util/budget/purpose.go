@@ -71,7 +71,7 @@ const (
 func (p Purpose) isLongLived() bool { return p >= Waiting }
 
 // parts returns n/allParts of the budget, in bytes.
-func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
+func (b *Budget) parts(n int64) int64 { return b.Limit() / allParts * n }
 
 // requestBytes returns what a holds for requests under way. The caller holds the lock.
 func (a *Account) requestBytes() int64 { return a.usedFor[Work] + a.usedFor[Call] }

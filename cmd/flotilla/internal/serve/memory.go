@@ -24,12 +24,18 @@ const (
 	// is for the program's code, for the kernel's buffers, and for what is allocated while the
 	// collector catches up.
 	heapPercent = 80
+	// memoryPollInterval is how often a node looks whether its memory has changed.
+	memoryPollInterval = 10 * time.Second
 )
 
 // nodeMemory is the memory that a node may use, and where that figure comes from.
 type nodeMemory struct {
 	bytes  int64
 	origin string
+	// reread is nil if the memory is fixed by --memory.
+	reread func() (bytes int64, origin string, ok bool)
+	// ownsHeapLimit says that Go's memory limit was set by limitHeap, and not by GOMEMLIMIT.
+	ownsHeapLimit bool
 }
 
 // readMemory reads the setting --memory. With "auto" it detects how much memory the process
@@ -37,6 +43,7 @@ type nodeMemory struct {
 func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	if s.Text("memory") == "auto" {
 		m.bytes, m.origin = runtimeutil.Memory()
+		m.reread = runtimeutil.MemoryReader()
 		return m
 	}
 	x := s.Find("memory")
@@ -52,19 +59,40 @@ func readMemory(s *cmdline.Settings) (m nodeMemory) {
 
 // limitHeap sets Go's memory limit to heapPercent of m, unless GOMEMLIMIT has set a limit already.
 // restore puts the previous limit back.
-func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
+func (m *nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
+	// A negative argument only reads the limit. MaxInt64 means that none is set.
+	before := debug.SetMemoryLimit(-1)
+	m.ownsHeapLimit = before == math.MaxInt64
+	m.apply(log)
+	return func() { debug.SetMemoryLimit(before) }
+}
+
+// follow reads the memory again, and reports whether it has changed, as when Kubernetes resizes a
+// pod in place. Go's memory limit then changes with it.
+func (m *nodeMemory) follow(log *slog.Logger) (changed bool) {
+	if m.reread == nil {
+		return false
+	}
+	bytes, origin, ok := m.reread()
+	if !ok || bytes == m.bytes {
+		return false
+	}
+	m.bytes, m.origin = bytes, origin
+	m.apply(log)
+	return true
+}
+
+// apply logs m, and sets Go's memory limit if that is ours to set.
+func (m *nodeMemory) apply(log *slog.Logger) {
 	roundedToMiB := m.bytes >> 20 << 20
 	log.Info("memory", "limit", textutil.FormatBinarySize(roundedToMiB), "from", m.origin)
 	if m.bytes < minMemory {
 		log.Warn("this is too little memory for the largest requests of a keyspace",
 			"least", textutil.FormatSize(minMemory))
 	}
-	// A negative argument only reads the limit. MaxInt64 means that none is set.
-	before := debug.SetMemoryLimit(-1)
-	if before == math.MaxInt64 {
+	if m.ownsHeapLimit {
 		debug.SetMemoryLimit(m.bytes / 100 * heapPercent)
 	}
-	return func() { debug.SetMemoryLimit(before) }
 }
 
 // manageHeap polls the heap's statistics every heapPollInterval. The process counts as idle

@@ -1,6 +1,8 @@
 package serve
 
 import (
+	"log/slog"
+	"math"
 	"runtime/debug"
 	"runtime/metrics"
 	"slices"
@@ -32,6 +34,28 @@ func TestMemoryIsReturnedAfterWork(t *testing.T) {
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: returned at polls %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestTheHeapLimitFollowsAResizedPod(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
+	const gb = 1e9
+	log := slog.New(slog.DiscardHandler)
+	m := nodeMemory{bytes: 10 * gb}
+	m.limitHeap(log)
+	for _, c := range []struct {
+		read, wantLimit       int64
+		readable, wantChanged bool
+	}{
+		{10 * gb, 8 * gb, true, false},
+		{5 * gb, 4 * gb, true, true},
+		{50 * gb, 4 * gb, false, false},
+		{20 * gb, 16 * gb, true, true},
+	} {
+		m.reread = func() (int64, string, bool) { return c.read, "the cgroup's limit", c.readable }
+		if changed, limit := m.follow(log), debug.SetMemoryLimit(-1); changed != c.wantChanged || limit != c.wantLimit {
+			t.Errorf("%+v: changed is %t, and the limit %d", c, changed, limit)
 		}
 	}
 }

@@ -35,6 +35,7 @@ func Command(sh *shell.Shell) *cli.Command {
 // run carries out "flotilla serve". It sets up the process, starts the node, and then handles these
 // events until the node stops:
 //   - When the certificates' files change, it reloads them.
+//   - When its memory has changed, it adapts the node's budget.
 //   - When the node is ready, it prints the "ready" line, for which scripts wait.
 //   - When the node fails, it returns the error. But if the node's data is no longer usable
 //     (flotilla.ErrSuperseded), it starts the node again, which then sets that data aside and
@@ -112,8 +113,13 @@ type servedNode struct {
 func (n *servedNode) handleEvents(ctx context.Context) error {
 	ready := n.node.Host.Ready()
 	var retry <-chan time.Time
+	memoryPolls := time.Tick(memoryPollInterval)
 	for {
 		select {
+		case <-memoryPolls:
+			if memory := &n.options.memory; memory.follow(n.log) {
+				n.node.Keyspaces.SetMemory(memory.bytes)
+			}
 		case <-n.renewed:
 			retry = reloadCertificates(n.node)
 		case <-retry:

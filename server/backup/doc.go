@@ -92,6 +92,7 @@
 //
 // Reading:
 //
+//	identityfile.go    reading the private keys that open an encrypted backup
 //	reader.go          Reader: finding a cluster and the pieces of a keyspace
 //	account.go         the one view of records, catalog and listing that every reader uses
 //	list.go            List

@@ -45,6 +45,7 @@
 //	calls.go          the services that nodes call at each other
 //	machine.go        a replica as the engine sees it
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
+//	resize.go         following a change of the node's memory
 //	writerate.go      the credit of a keyspace's write rate, and the reports on it
 //	waits.go          how long requests wait for peers and the disk, which a share does not count
 //	memorymeter.go    taking memory for one query or batch; where a query waits for it

@@ -75,14 +75,12 @@ func readBackupSettings(s *cmdline.Settings) catalog.Backup {
 		return int64(s.Duration(name, least, backup.MaxKeep).Seconds())
 	}
 	b := catalog.Backup{
+		To:           s.Text("to"),
 		Endpoint:     s.Text("s3-endpoint"),
 		Region:       s.Text("s3-region"),
 		Credentials:  s.Text("credentials"),
 		KeepSeconds:  seconds("keep", backup.MinKeep),
 		EverySeconds: seconds("every", backup.MinEvery),
-	}
-	if s.Given("to") {
-		b.To = shell.ReadRequired(s, "to")
 	}
 	for _, key := range s.Items(s.Find("encrypt-to")) {
 		b.Recipients = append(b.Recipients, key)
@@ -113,9 +111,7 @@ func (c *settingsChange) keepPlaceAndKeys(isGiven func(flag string) bool) {
 	if !c.goesTo(c.was.To, c.next.Endpoint) {
 		return
 	}
-	if !isGiven("s3-endpoint") {
-		c.next.Endpoint = c.was.Endpoint
-	}
+	c.next.Endpoint = cmp.Or(c.next.Endpoint, c.was.Endpoint)
 	if !c.goesTo(c.was.To, c.was.Endpoint) {
 		return
 	}

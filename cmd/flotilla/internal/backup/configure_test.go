@@ -25,8 +25,8 @@ func TestAnOmittedFlagKeepsItsValue(t *testing.T) {
 		},
 		"no credentials": {blank: []string{"credentials"}, change: func(b *catalog.Backup) { b.Credentials = "" }},
 		"another server": {
-			blank:  []string{"s3-endpoint"},
-			change: func(b *catalog.Backup) { b.Endpoint, b.Region, b.Credentials = "", "", "" },
+			given:  catalog.Backup{Endpoint: "https://new.test"},
+			change: func(b *catalog.Backup) { b.Endpoint, b.Region, b.Credentials = "https://new.test", "", "" },
 		},
 		"another place": {
 			given:  catalog.Backup{To: "/new"},

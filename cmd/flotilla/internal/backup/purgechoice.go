@@ -61,12 +61,6 @@ func readPurgeChoice(s *cmdline.Settings) purgeChoice {
 		}
 		choice.tenant = id
 	}
-	// Catch --tenant "$ID" with ID unset, which would otherwise purge the last tenant.
-	for _, flag := range []string{"tenant", "group"} {
-		if x := s.Find(flag); x.Origin == cmdline.FromFlag && x.Value == "" {
-			s.Invalid(x, "the id is empty; for the name's last tenant, leave the flag out")
-		}
-	}
 	if choice.tenant != 0 && choice.group != 0 {
 		s.Refuse("give --tenant or --group, not both")
 	}

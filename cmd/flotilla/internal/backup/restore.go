@@ -156,11 +156,6 @@ func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		s.Refuse("--as: %w", err)
 	}
 
-	// Catch --as "$NEW" with NEW unset, which would otherwise replace the keyspace.
-	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" {
-		s.Invalid(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
-	}
-
 	moment, source := readMoment(s), readSource(s)
 	x.group, x.named = wire.GroupID(s.Number("group", 1, wire.MaxNumber)), source
 	if x.group != 0 && x.options.Replace {

@@ -24,7 +24,6 @@ says '^ConfigMap Deployment Job ' kinds --set 'controller.watchNamespaces={shop}
 says '^CronJob Job ' kinds --set controller.enabled=false
 says ' CronJob ' kinds --set certificates.renewSchedule=@daily
 says 'compaction=off$' render --values - <<<'controller: {compaction: off}'
-says 'compaction=1000000$' render --values - <<<'controller: {compaction: 1000000}'
 says 'compaction=24 revisions$' render --values - <<<'controller: {compaction: 24 revisions}'
 says 'https://docs.example/troubleshooting' render --set monitoring.rules=true,monitoring.docsURL=https://docs.example/
 

@@ -58,6 +58,11 @@ func restoredFrom(t *testing.T, old *testCluster, file string, n int, addrs ...s
 	}
 	must(t, c.Restore(bounded(t), file))
 	c.startAll(t)
+	var members []int
+	for _, node := range c.nodes {
+		members = append(members, node.ID)
+	}
+	c.awaitSettled(t, min(n, 3), members...)
 	return c
 }
 
@@ -101,7 +106,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 
 	old.Kill()
 
-	// the same list: only the archive tells the two apart
+	// The addresses are the same, so only the id tells the two clusters apart.
 	now := restoredFrom(t, old, s.File, 3, old.Endpoints()...)
 	fresh := now.stores(t)
 	testenv.NoError(t, before.Verify(t.Context(), fresh[0]))

@@ -190,16 +190,14 @@ func (d *disasters) restoreTenants() {
 	}
 }
 
-// checkLife restores the moments of a life: one tenant by itself, and the other out of an archive
-// of that time.
+// checkLife restores the tenants at each moment of a life.
 func (d *disasters) checkLife(life int, id string) {
 	d.offline("backup", "verify", "--from", d.bucket, "--life", id)
 	for _, moment := range momentsOf(life) {
-		at, archive := d.times[moment], d.Path(moment+".snap")
-		d.admin("keyspace", "restore", "a", "--from", d.bucket, "--life", id, "--at", at, "--as", "a-"+moment)
-		d.offline("backup", "assemble", archive, "--from", d.bucket, "--life", id, "--at", at)
-		d.admin("keyspace", "restore", "b", "--from", archive, "--as", "b-"+moment)
+		at := d.times[moment]
+		d.offline("cluster", "restore", "--dry-run", "--from", d.bucket, "--life", id, "--at", at)
 		for _, tenant := range disasterTenants {
+			d.admin("keyspace", "restore", tenant, "--from", d.bucket, "--life", id, "--at", at, "--as", tenant+"-"+moment)
 			d.wantKeys(tenant+"-"+moment, tenant+"-"+moment)
 		}
 	}

@@ -250,9 +250,10 @@ lost_disk_and_restore() {
 	on node1 flotilla snapshot save /root/backup.snap "${client[@]}" >/dev/null
 	on node1 cat /root/backup.snap >backup.snap
 	for n in 1 2 3; do on node$n sh -c "$wipe"; done
-	for n in 1 2 3; do
-		on node$n flotilla snapshot restore backup.snap --node-id $n --data /var/lib/flotilla --tls-dir /etc/flotilla/tls \
-			--initial-cluster 1=node1:7400,2=node2:7400,3=node3:7400 >/dev/null
+	on node1 flotilla cluster restore --from backup.snap --config $config --advertise node1:7400 >/dev/null
+	on node1 systemctl start --no-block flotilla
+	for n in 2 3; do
+		on node$n sh -c "sed -i '/^advertise/d' $config && printf 'join: node1:7400\nadvertise: node$n:7400\n' >>$config"
 		on node$n systemctl start --no-block flotilla
 	done
 	for n in 1 2 3; do eventually on node$n flotilla health --config $config; done
@@ -383,7 +384,7 @@ compose_backup() {
 	compose up -d
 	eventually "${flotilla[@]}" "${to_s3[@]}" https://s3.test:9000
 	rewinds from-s3 "${flotilla[@]}"
-	"${flotilla[@]}" backup assemble cluster.snap --from s3://backups/flotilla --s3-endpoint https://s3.test:9000
+	"${flotilla[@]}" cluster restore --dry-run --from s3://backups/flotilla --s3-endpoint https://s3.test:9000
 	recipe 4
 	docker rm --force --volumes "$run-s3" >/dev/null
 }

@@ -120,7 +120,6 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.RecoverGroups, recoverGroups, lostGroupsText),
 	command(ops.DiscardLost, discardLost, lostStateText),
 	command(ops.RaiseRevision, raiseRevision, lostSuccessorText),
-	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
 	command(ops.SetIssuers, setIssuers, issuersText),
 )...)

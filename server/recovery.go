@@ -15,9 +15,8 @@ import (
 // nodes that are lost permanently. The operator's command first recovers group 0, and then the data
 // groups. For each step there is a request that only makes a plan, and one that carries it out:
 //
-//	group 0              planRecovery       recoverCatalog
-//	several data groups  planGroups         recoverGroups
-//	one data group       planGroupRecovery  recoverGroup
+//	group 0      planRecovery  recoverCatalog
+//	data groups  planGroups    recoverGroups, or recoverGroup for one that is replaced by an empty one
 //
 // Package recovery does the work. In all functions, t is the request that is being served, and
 // t.host() is the node that serves it.
@@ -156,22 +155,22 @@ func raiseRevision(ctx context.Context, t *task, lost ops.LostSuccessor) (ops.Ra
 	return recovery.RaiseRevision(ctx, t.host().Group(id), lost.Revision)
 }
 
-func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
+// recoverGroup replaces a group that has no replica left by an empty one, provided that the
+// operator has accepted that.
+func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
 	if err := t.catchUp(ctx); err != nil {
 		return ops.GroupRecovery{}, err
 	}
-	return t.groupRecovery(ops.BackupPlace{}).PlanOne(ctx, q.Group)
-}
-
-// recoverGroup recovers one group from a surviving replica. If there is none, it replaces the group
-// by an empty one, provided that the operator has accepted that.
-func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
-	plan, err := planGroupRecovery(ctx, t, q)
+	plan, err := t.groupRecovery(ops.BackupPlace{}).PlanOne(ctx, q.Group)
 	switch {
 	case err != nil, plan.Done:
 		// Planning has failed, or there is nothing left to recover.
 	case plan.From == ops.FromSurvivor:
-		return t.groupRecovery(ops.BackupPlace{}).RecoverOne(ctx, q.Group)
+		err = &wire.Error{
+			Code:   wire.CodeConflict,
+			Group:  q.Group,
+			Detail: fmt.Sprintf("node %d has a replica: run `flotilla cluster recover` to go on from that", plan.Source),
+		}
 	case q.AcceptEmpty:
 		err = recovery.KeepReplaced(ctx, t.host(), q.Group)
 		if err == nil {

@@ -153,10 +153,8 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		return err
 	}
 
-	return r.eventually(ctx, judgeRefill, "a cluster can be assembled", func(ctx context.Context) error {
-		path := filepath.Join(r.dir, workDir, "assembled.snap")
-		defer os.Remove(path)
-		_, err := r.cluster.Run(ctx, "backup", "assemble", path, "--from", r.bucketPath())
+	return r.eventually(ctx, judgeRefill, "a cluster can be restored", func(ctx context.Context) error {
+		_, err := r.cluster.Run(ctx, "cluster", "restore", "--dry-run", "--from", r.bucketPath())
 		if err != nil {
 			r.logf("%v", err)
 			testbed.Sleep(ctx, restoreBackoff)

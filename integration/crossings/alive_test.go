@@ -31,19 +31,6 @@ var mistakes = []mistake{
 		request := disaster.Request{Gone: gone, WithoutBackup: w.bucketAway, Timeout: commandTimeout}
 		return func(ctx context.Context, c *client.Client) error { return errOf(w.callRecover(ctx, c, request)) }
 	}},
-	{"group recover", func(w *crossing, _ flotilla.NodeID) command {
-		kv := w.kvGroup()
-		if !w.hasQuorum(kv) && !w.hasQuorumCutOff(kv) {
-			return nil
-		}
-		return func(ctx context.Context, c *client.Client) error {
-			plans, err := disaster.PlanRemoved(ctx, c, []flotilla.GroupID{kv})
-			if err != nil {
-				return err
-			}
-			return disaster.RecoverRemoved(ctx, c, plans, commandTimeout)
-		}
-	}},
 	// A node that all others reach learns of its removal, and stops.
 	{"member remove --unsafe-force", func(w *crossing, at flotilla.NodeID) command {
 		if len(w.in(cutOff)) == 0 {

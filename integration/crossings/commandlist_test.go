@@ -22,7 +22,7 @@ var sendsOperations = []string{
 	"member drain", "member replace-address", "member token", "member add", "member remove",
 	"cluster get", "cluster set", "cluster dump", "cluster upgrade", "cluster confirm",
 	"backup configure", "backup settle", "backup show", "backup stop", "debug bundle",
-	"group transfer", "group snapshot", "group create", "group delete", "group recover",
+	"group transfer", "group snapshot", "group create", "group delete",
 }
 
 // stepOfCommand names the step for each other command that changes a cluster or its backup, unless
@@ -45,7 +45,7 @@ var commandsNotDrawn = map[string][]string{
 	},
 	"it lists the backup as each reader does, and the damages compare that list": {"backup list", "backup lives"},
 	"it reads files, and touches neither a running cluster nor a backup": {
-		"offline verify", "offline dump", "offline save", "snapshot inspect", "snapshot restore",
+		"offline verify", "offline dump", "offline save", "snapshot inspect",
 		"cert init", "cert node", "cert client", "cert token", "cert inspect",
 	},
 	"it prints a text of the program": {

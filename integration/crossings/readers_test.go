@@ -89,7 +89,6 @@ var (
 	verifyAll       = &reader{"backup verify", 40, false, false, verification((*backup.Reader).Verify)}
 	verifyLatest    = &reader{"backup verify --latest", 40, false, false, verification((*backup.Reader).VerifyLatest)}
 	restoreKeyspace = &reader{"keyspace restore", 25, false, false, fromBackup(readKeyspaceRestore)}
-	assemble        = &reader{"backup assemble", 30, false, true, fromBackup(readAssembled)}
 	restoreAll      = &reader{"cluster restore", 35, false, true, readClusterRestore}
 	planRestoreAll  = &reader{"cluster restore --dry-run", 25, false, true, readClusterPlan}
 	// These two are the part of a recovery that runs on the operator's machine.
@@ -98,7 +97,7 @@ var (
 
 	allReaders = []*reader{
 		saveSnapshot, exportKeyspace, verifyAll, verifyLatest, restoreKeyspace,
-		assemble, restoreAll, planRestoreAll, restoreCopies, planCopies,
+		restoreAll, planRestoreAll, restoreCopies, planCopies,
 	}
 )
 
@@ -218,14 +217,6 @@ func readKeyspaceRestore(ctx context.Context, r *backup.Reader, q *query, got *r
 	}
 	got.keyspaces[q.keyspace] = k
 	return nil
-}
-
-func readAssembled(ctx context.Context, r *backup.Reader, q *query, got *reading) error {
-	path := filepath.Join(q.dir, "assembled")
-	if _, err := r.Assemble(ctx, path, archive.Replace, "test", nil); err != nil {
-		return err
-	}
-	return got.addArchive(path)
 }
 
 // runClusterRestore runs `cluster restore`, which accepts no loss, and returns the new directory.

@@ -39,6 +39,7 @@ var recoverySteps = []crossingStep{
 		ops.Recover.Op,
 		ops.PlanGroups.Op,
 		ops.RecoverGroups.Op,
+		ops.RecoverGroup.Op,
 		ops.ReviewBackup.Op,
 		ops.SettleBackup.Op,
 		ops.RestoreGroup.Op,
@@ -53,9 +54,6 @@ var recoverySteps = []crossingStep{
 		}
 		return 3
 	}, (*crossing).recoverCluster},
-	{"group recover", rows(ops.PlanGroupRecovery.Op, ops.RecoverGroup.Op), onCluster(40, func(w *crossing) bool {
-		return !w.partitioned() && !w.bucketAway && !w.hasQuorum(w.kvGroup())
-	}), (*crossing).recoverKV},
 	{"cluster restore --from the backup", nil, when(2, func(w *crossing) bool {
 		return w.backupRuns() &&
 			slices.ContainsFunc(w.catalogs, func(c seenCatalog) bool { return c.savedIn == w.life })
@@ -264,22 +262,6 @@ func (w *crossing) listen(said *announcement, result disaster.Result, kv flotill
 	if result.Finalizes {
 		w.ask(nil, levelProperty)
 	}
-}
-
-// recoverKV takes the way of version 0.4 for the group of kv.
-func (w *crossing) recoverKV(*tenant) {
-	left, kv := w.survivors(), w.kvGroup()
-	w.ask(nil, "maintenance")
-	for _, id := range w.in(down) {
-		w.must(w.operator().ForceRemoveNode(w.ctx(), id))
-		w.nodes[id] = removed
-	}
-	w.awaitCatalog()
-	request := ops.LostGroup{Group: kv, AcceptEmpty: true}
-	w.must(errOf(ops.PlanGroupRecovery.Call(w.ctx(), w.operator(), request)))
-	w.must(w.giveAt(w.operator, lengthy, call(ops.RecoverGroup, request)))
-	w.awaitCatalog()
-	w.accountKV(left.applied[kv])
 }
 
 // restoreCluster loses all nodes, and makes a new cluster from the backup or from the directories

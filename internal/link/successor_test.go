@@ -571,7 +571,11 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 			})
 			site.ok(nil, err)
 			defer readers[site].Close()
-			site.ok(readers[site].Assemble(ctx, filepath.Join(t.TempDir(), "all"), archive.Fresh, "test", nil))
+			all, err := readers[site].Saved(ctx, time.Time{})
+			site.ok(all, err)
+			if len(all.Faults) > 0 {
+				t.Errorf("a restore of the cluster has the faults %q", all.Faults)
+			}
 			site.ok(nil, readers[site].Verify(ctx, "", nil, func(v backup.Verdict) { site.ok(nil, v.Err) }))
 		}
 

@@ -5,6 +5,7 @@ package recovery_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -207,8 +208,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		_, err = recovery.Run(ctx, at, ops.LostNodes{Nodes: nodes{leader, other}})
 		check(t, err)
 
-		_, err = groupsAt(at).RecoverOne(ctx, 1)
-		check(t, err)
+		check(t, recoverInPlace(ctx, groupsAt(at), 1))
 		successor, err := at.Admin().ForceReplaceGroup(ctx, 2)
 		check(t, err)
 		lists, _ := filepath.Glob(filepath.Join(c.Dir(left), "aside", "*", "passed-over"))
@@ -273,8 +273,7 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 			t.Fatalf("the plan is %+v, %v", plan, err)
 		}
 
-		_, err = groupsAt(at).RecoverOne(ctx, 1)
-		check(t, err)
+		check(t, recoverInPlace(ctx, groupsAt(at), 1))
 		// a restart ends the forced election, so the ordinary rules must do from here on
 		for _, id := range plan.Survivors {
 			c.Kill(id)
@@ -298,4 +297,13 @@ func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
 
 func groupsAt(h *flotilla.Host) recovery.Groups {
 	return recovery.Groups{At: h, FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})}
+}
+
+// recoverInPlace recovers one group from its survivors, whatever the backup has.
+func recoverInPlace(ctx context.Context, gs recovery.Groups, id flotilla.GroupID) error {
+	reply, err := gs.Recover(ctx, ops.LostGroups{Groups: []flotilla.GroupID{id}, WithoutBackup: true})
+	if err == nil && !reply.Groups[0].Done {
+		err = fmt.Errorf("group %d is not back: %s", id, reply.Groups[0].Problem)
+	}
+	return err
 }

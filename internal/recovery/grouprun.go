@@ -45,26 +45,8 @@ func (gs Groups) Recover(ctx context.Context, q ops.LostGroups) (ops.GroupPlans,
 	return reply, err
 }
 
-// RecoverOne carries out the plan of PlanOne, if that plan recovers the group from a surviving
-// replica.
-func (gs Groups) RecoverOne(ctx context.Context, id wire.GroupID) (ops.GroupRecovery, error) {
-	plans, _, err := gs.recover(ctx, ops.LostGroups{Groups: []wire.GroupID{id}, WithoutBackup: true})
-	if err != nil {
-		return ops.GroupRecovery{}, tagWithGroup(id, err)
-	}
-	p := plans[0]
-	if p.err == nil && !p.Done {
-		p.err = &wire.Error{
-			Code:   wire.CodeUnknownOutcome,
-			Detail: "the recovery has begun, and goes on when you repeat the command",
-		}
-	}
-	return p.GroupRecovery, tagWithGroup(id, p.err)
-}
-
-// recover does the work of Recover and RecoverOne. It plans, protects the backup, has the nodes
-// set aside what it passes over, and then runs rounds until each group is done or has failed, or
-// the time is up.
+// recover does the work of Recover. It plans, protects the backup, has the nodes set aside what it
+// passes over, and then runs rounds until each group is done or has failed, or the time is up.
 func (gs Groups) recover(ctx context.Context, q ops.LostGroups) ([]*groupPlan, ops.GroupPlans, error) {
 	// union sorts the groups and drops duplicates. q.Gone lists nodes that a mere preview treats as
 	// removed. A real recovery must not pretend that, so the list is cleared, and q.Disks too.

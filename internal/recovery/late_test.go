@@ -69,7 +69,7 @@ func TestLateOrderElectsNobody(t *testing.T) {
 			})
 			groups := groupsAt(at.Host)
 			groups.At = at
-			_, err := groups.RecoverOne(ctx, 1)
+			err := recoverInPlace(ctx, groups, 1)
 			check(t, err)
 
 			a, b := c.Join(), c.Join()

@@ -17,7 +17,6 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/snapshotstream/archive"
 )
 
 // readers are the ways to read the latest state of the backup. Each fails if it finds a loss.
@@ -37,8 +36,11 @@ var readers = map[string]func(ctx context.Context, r *Reader, g wire.GroupID) er
 		copies := []ops.BackupCopy{{Name: "a", Group: g}}
 		return r.RestoreCopies(ctx, copies, func(int, *State, int64) error { return nil })[0]
 	},
-	"assemble": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
-		_, err := r.Assemble(ctx, filepath.Join(r.tempDir, "all"), archive.Replace, "", nil)
+	"cluster restore": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
+		got, err := readCluster(ctx, r, time.Time{})
+		if errors.Is(err, errPartialRestore) {
+			return fmt.Errorf("%w: %q", ErrNoMoment, got.faults)
+		}
 		return err
 	},
 	"dry run": func(ctx context.Context, r *Reader, _ wire.GroupID) error {
@@ -148,7 +150,7 @@ func TestVerifyFindsLostSnapshots(t *testing.T) {
 		c.killAll()
 		for _, file := range []string{c.files("groups/1/*")[0], slices.Max(newest)} {
 			check(t, os.Rename(file, file+".away"))
-			c.expectLoss(g, true, "verify", "assemble", "dry run")
+			c.expectLoss(g, true, "verify", "cluster restore", "dry run")
 			check(t, os.Rename(file+".away", file))
 			c.expectLoss(g, false)
 		}

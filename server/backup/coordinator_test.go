@@ -222,8 +222,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 			}
 		}
 
-		_, err = groupsAt(left.host).RecoverOne(ctx, 1)
-		check(t, err)
+		check(t, recoverInPlace(ctx, groupsAt(left.host), 1))
 		c.wait(4 * shipInterval)
 		lives := c.lives(2)
 		c.source.Life = lives[0].ID
@@ -322,4 +321,13 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 
 func groupsAt(h *flotilla.Host) recovery.Groups {
 	return recovery.Groups{At: h, FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})}
+}
+
+// recoverInPlace recovers one group from its survivors, whatever the backup has.
+func recoverInPlace(ctx context.Context, gs recovery.Groups, id flotilla.GroupID) error {
+	reply, err := gs.Recover(ctx, ops.LostGroups{Groups: []flotilla.GroupID{id}, WithoutBackup: true})
+	if err == nil && !reply.Groups[0].Done {
+		err = fmt.Errorf("group %d is not back: %s", id, reply.Groups[0].Problem)
+	}
+	return err
 }

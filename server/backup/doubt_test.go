@@ -18,7 +18,6 @@ import (
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/snapshotstream/archive"
 )
 
 // timedWrite is a put that is acknowledged some seconds after the beginning, while its leader's
@@ -388,7 +387,7 @@ func TestSuccessorThatIsDatedInTheFutureHidesNothing(t *testing.T) {
 	})
 }
 
-func TestAssembleNamesWhatAWrongClockPutsInDoubt(t *testing.T) {
+func TestClusterRestoreNamesWhatAWrongClockPutsInDoubt(t *testing.T) {
 	forge(t, func(t *testing.T, f *forged) {
 		f.ship(true, []timedWrite{{10, 0}, {20, 3600}, {30, 0}})
 		catalogs, err := f.reader().newestSnapshots(t.Context())
@@ -400,11 +399,9 @@ func TestAssembleNamesWhatAWrongClockPutsInDoubt(t *testing.T) {
 		}
 
 		f.wait(3 * time.Hour)
-		made, err := f.reader().AssembleAt(
-			t.Context(), f.time(35), filepath.Join(f.dir, "all.snap"), archive.Fresh, "test", nil,
-		)
-		said := strings.Join(made.Lacking, "\n")
-		if !errors.Is(err, ErrPartial) || made.Keyspaces != 1 || !strings.Contains(said, "--revision 4") ||
+		made, err := readCluster(t.Context(), f.reader(), f.time(35))
+		said := strings.Join(made.faults, "\n")
+		if !errors.Is(err, errPartialRestore) || len(made.sums) != 1 || !strings.Contains(said, "--revision 4") ||
 			!strings.Contains(said, "the list of keyspaces may be") {
 			t.Errorf("%+v, %v", made, err)
 		}

@@ -19,7 +19,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
-	"flotilla/snapshotstream/archive"
 )
 
 // refusingPacks is a bucket that stores everything but packs.
@@ -124,7 +123,7 @@ func TestNewKeyIsEnough(t *testing.T) {
 	})
 }
 
-func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
+func TestClusterRestoreHasKeyspacesThatItsCatalogLacks(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.create("a")
 		c.configure(catalog.Backup{})
@@ -137,8 +136,8 @@ func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
 				check(t, os.Remove(file))
 			}
 		}
-		made, err := c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
-		if err != nil || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "keyspace late") {
+		made, err := readCluster(t.Context(), c.reader(), time.Time{})
+		if _, has := made.sums["late"]; err != nil || !has {
 			t.Errorf("%+v, %v", made, err)
 		}
 	})
@@ -160,10 +159,8 @@ func TestKeyspaceWithoutABaseSpoilsNoEarlierMoment(t *testing.T) {
 			}
 		}
 
-		made, err := c.reader().AssembleAt(
-			t.Context(), moment, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil,
-		)
-		if err != nil || !slices.Contains(made.Lacking, "keyspace late is left out: it has no base snapshot") {
+		made, err := readCluster(t.Context(), c.reader(), moment)
+		if err != nil || !slices.Contains(made.notes, "keyspace late is left out: it has no base snapshot") {
 			t.Errorf("%+v, %v", made, err)
 		}
 	})

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -24,7 +23,6 @@ import (
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/s3test"
-	"flotilla/snapshotstream/archive"
 )
 
 // backUpToS3 starts a node with a keyspace that has a base and a change in its folder.
@@ -108,8 +106,8 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 				check(t, err)
 				return state.Close()
 			},
-			"assembling": func() error {
-				_, err := c.reader().Assemble(ctx, filepath.Join(t.TempDir(), "all"), archive.Fresh, "", nil)
+			"restoring all keyspaces": func() error {
+				_, err := readCluster(ctx, c.reader(), time.Time{})
 				return err
 			},
 			"a failover": func() error {

@@ -223,7 +223,7 @@ func adviseOnLacking(list []ops.Lacking, isEncrypted bool) string {
 		advice += " and --identity"
 	}
 	if list[0].Keyspace == "" && !list[0].Moved {
-		advice += ", and a separate cluster that you restore from that file with --without-backup"
+		advice += ", at a new node that becomes a separate cluster"
 	}
 	if len(list) > 1 {
 		return advice + "; `flotilla backup settle --dry-run` prints the commands for all, " +

@@ -18,7 +18,6 @@ import (
 	"flotilla/mvcc/state"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/snapshotstream/archive"
 )
 
 func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
@@ -163,8 +162,8 @@ func TestBackupOfAFailoverByVersion04(t *testing.T) {
 		}
 	}
 
-	_, err = c.reader().Assemble(t.Context(), filepath.Join(t.TempDir(), "all.snap"), archive.Fresh, "test", nil)
+	_, err = readCluster(t.Context(), c.reader(), time.Time{})
 	if _, faults := c.verify(); err != nil || faults != nil {
-		t.Errorf("assemble: %v; verify: %v", err, faults)
+		t.Errorf("cluster restore: %v; verify: %v", err, faults)
 	}
 }

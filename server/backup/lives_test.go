@@ -20,7 +20,6 @@ import (
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/snapshotstream/archive"
 )
 
 // replaceDisks gives the stopped nodes the directories below image, or empty ones without it.
@@ -200,9 +199,9 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			if _, faults := c.verify(); !errors.Is(faults, ErrMixed) {
 				t.Errorf("%s: verify finds %v", name, faults)
 			}
-			_, err = c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Replace, "test", nil)
-			if !errors.Is(err, ErrMixed) {
-				t.Errorf("%s: assemble says %v", name, err)
+			_, err = readCluster(t.Context(), c.reader(), time.Time{})
+			if !strings.Contains(fmt.Sprint(err), ErrMixed.Error()) {
+				t.Errorf("%s: a restore of the cluster says %v", name, err)
 			}
 			c.expect("a", Moment{Time: past[2].time}, past[2])
 			check(t, to.bucket.Delete(t.Context(), []string{e.Key(to.lifeID)}))

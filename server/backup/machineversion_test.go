@@ -3,14 +3,12 @@ package backup
 import (
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/snapshotstream/archive"
 )
 
 func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
@@ -39,7 +37,7 @@ func TestSnapshotRaisesTheMachineVersionOfAnOlderCatalog(t *testing.T) {
 		if got := all.Catalog.Machine(); got.Required != 2 {
 			t.Errorf("the restored catalog has %+v", got)
 		}
-		_, err = c.reader().Assemble(ctx, filepath.Join(c.dir, "all.snap"), archive.Fresh, "test", nil)
+		_, err = readCluster(ctx, c.reader(), time.Time{})
 		check(t, err)
 	})
 }

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"filippo.io/age"
 
@@ -17,7 +17,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
-	"flotilla/snapshotstream/archive"
 )
 
 // threeRuns leaves the keyspace "a" as a base and three objects of changes, and returns the state
@@ -110,9 +109,9 @@ func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 	})
 }
 
-// The archive has the last state of each keyspace, and names the one of which the backup has
+// The restore has the last state of each keyspace, and names the one of which the backup has
 // nothing.
-func TestAssemble(t *testing.T) {
+func TestClusterRestoreNamesAKeyspaceWithoutObjects(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")
 		c.create("lost")
@@ -122,32 +121,16 @@ func TestAssemble(t *testing.T) {
 		c.sort()
 		c.killAll()
 		check(t, os.RemoveAll(c.files("keyspaces/lost")[0]))
-		path := filepath.Join(c.dir, "archive")
-		// The inventory shows that the keyspace has had a base. Without it, nothing does.
-		if _, err := c.reader().Assemble(t.Context(), path, archive.Fresh, "test", nil); !errors.Is(err, ErrPartial) {
-			t.Errorf("with the inventory: %v", err)
-		}
-		check(t, os.RemoveAll(c.files("inventory")[0]))
-		made, err := c.reader().Assemble(t.Context(), path, archive.Replace, "test", nil)
-		check(t, err)
-		if made.Keyspaces != 1 || len(made.Lacking) != 1 || !strings.Contains(made.Lacking[0], "lost") {
-			t.Errorf("%+v", made)
-		}
-
-		f, err := os.Open(path)
-		check(t, err)
-		defer f.Close()
-		saved, err := archive.NewReader(f)
-		for check(t, err); ; {
-			group, err := saved.Next()
-			check(t, err)
-			if group.Group == g {
-				body, err := io.ReadAll(group)
-				check(t, err)
-				if sha256.Sum256(body) != want.sum {
-					t.Error("the archive has another state")
-				}
-				return
+		for _, withInventory := range []bool{true, false} {
+			if !withInventory {
+				check(t, os.RemoveAll(c.files("inventory")[0]))
+			}
+			made, err := readCluster(t.Context(), c.reader(), time.Time{})
+			if !errors.Is(err, errPartialRestore) || !strings.Contains(err.Error(), "lost") {
+				t.Errorf("with the inventory: %t: %v", withInventory, err)
+			}
+			if len(made.sums) != 1 || made.sums["a"] != want.sum {
+				t.Errorf("with the inventory: %t: the restore has other states: %v", withInventory, made.sums)
 			}
 		}
 	})

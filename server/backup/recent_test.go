@@ -115,7 +115,7 @@ func TestMomentsOnBothSidesOfTheLastBase(t *testing.T) {
 			if len(p.keyspaces) != 2 || !p.fromInventory {
 				t.Fatalf("the plan has the remarks %v; from the inventory: %t", p.remarks, p.fromInventory)
 			}
-			s, err := (&assembly{plan: p}).stateOf(t.Context(), a)
+			s, _, err := p.furthestState(t.Context(), a)
 			check(t, err)
 			if s.Revision != want.revision {
 				t.Errorf("the cluster is restored with revision %d, want %d", s.Revision, want.revision)
@@ -151,7 +151,7 @@ func TestRestoresOfAnEarlierMomentAskAsMuchAfterAYearAsAfterAMonth(t *testing.T)
 			c.expect("a", Moment{Revision: want.revision}, want)
 			p, err := thorough(c.reader()).planCluster(t.Context(), want.time, nil)
 			check(t, err)
-			s, err := (&assembly{plan: p}).stateOf(t.Context(), g)
+			s, _, err := p.furthestState(t.Context(), g)
 			check(t, err)
 			defer s.Close()
 			if s.Revision != want.revision || len(p.remarks) > 0 {

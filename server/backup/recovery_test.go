@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -20,11 +19,9 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/snapshotstream/archive"
 )
 
 // lostCluster is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have
@@ -149,45 +146,28 @@ func (x *lostCluster) sortThrough(b *faultyBucket) error {
 	return err
 }
 
-// assemble expects an archive in which each keyspace has the state after the change with
-// that number.
-func (x *lostCluster) assemble(r *Reader, at time.Time, wantErr error, want map[string]int) (Assembled, *catalog.View) {
+// expectCluster expects a restore of the whole cluster in which each keyspace has the state after
+// the change with that number.
+func (x *lostCluster) expectCluster(r *Reader, at time.Time, wantErr error, want map[string]int) clusterReading {
 	x.t.Helper()
-	path := x.source.URL + ".snap"
-	made, err := r.AssembleAt(x.t.Context(), at, path, archive.Replace, "test", nil)
+	made, err := readCluster(x.t.Context(), r, at)
 	if !errors.Is(err, wantErr) {
-		x.t.Fatalf("assemble says %v, want %v", err, wantErr)
-	}
-
-	stored, err := os.ReadFile(path)
-	check(x.t, err)
-	saved, err := archive.NewReader(bytes.NewReader(stored))
-	check(x.t, err)
-	if got := saved.Manifest().Saved; !at.IsZero() && got.Unix() != at.Unix() {
-		x.t.Errorf("the archive of %v counts as saved at %v", at, got)
+		x.t.Fatalf("the restore says %v, want %v", err, wantErr)
 	}
 
 	got := map[string]int{}
-	for group, err := saved.Next(); err != io.EOF; group, err = saved.Next() {
-		check(x.t, err)
-		body, err := io.ReadAll(group)
-		check(x.t, err)
-		if g, _ := saved.Catalog().FindGroup(group.Group); g.Name != "" {
-			got[g.Name] = slices.IndexFunc(x.past[g.Name], func(m recordedState) bool {
-				return m.sum == sha256.Sum256(body)
-			})
-		}
+	for name, sum := range made.sums {
+		got[name] = slices.IndexFunc(x.past[name], func(m recordedState) bool { return m.sum == sum })
 	}
 	if !maps.Equal(got, want) {
-		x.t.Errorf("the archive has the states %v, want %v: %+v", got, want, made)
+		x.t.Errorf("the restore has the states %v, want %v: %q", got, want, made.faults)
 	}
-	return made, saved.Catalog()
+	return made
 }
 
-func (x *lostCluster) assembleWhole(r *Reader) Assembled {
+func (x *lostCluster) expectWholeCluster(r *Reader) clusterReading {
 	x.t.Helper()
-	made, _ := x.assemble(r, time.Time{}, nil, map[string]int{"a": 2, "b": 2})
-	return made
+	return x.expectCluster(r, time.Time{}, nil, map[string]int{"a": 2, "b": 2})
 }
 
 func (x *lostCluster) expectMentions(what any, parts ...string) {
@@ -208,7 +188,7 @@ func (x *lostCluster) olderBaseIsUsedInstead() {
 	base := x.pieces("a", records.KindBase)[1]
 	x.flip(base)
 	x.expect("a", Moment{}, x.past["a"][2])
-	x.expectMentions(x.assembleWhole(x.reader()).Avoided, base.object.Key)
+	x.expectMentions(x.expectWholeCluster(x.reader()).notes, base.object.Key)
 	x.expectMentions(x.latestFaults(x.reader()), base.object.Key, "can be restored without it")
 }
 
@@ -235,8 +215,8 @@ func (x *lostCluster) damagedEndIsNamed() {
 	}
 	x.expect("a", Moment{Revision: before.revision}, before)
 	x.expect("a", Moment{Time: before.time}, before)
-	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"a": 1, "b": 2})
-	x.expectMentions(made.Lacking, "keyspace a ends early")
+	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"a": 1, "b": 2})
+	x.expectMentions(made.faults, "keyspace a ends early")
 }
 
 // Without the watermarks, only the pack itself shows that the last writes are lost.
@@ -244,17 +224,18 @@ func (x *lostCluster) packWithoutAnIndexIsALoss() {
 	key := x.pieces("a", records.KindChanges)[2].object.Key
 	check(x.t, os.Truncate(filepath.Join(x.source.URL, key), 10))
 	x.remove(x.files("whole")...)
-	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"a": 1, "b": 2})
-	x.expectMentions(made.Lacking, "may lack writes", key)
-	x.assemble(x.reader(), x.past["gone"][0].time, nil, map[string]int{"a": 0, "b": 0, "gone": 0})
+	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"a": 1, "b": 2})
+	x.expectMentions(made.faults, "may lack writes", key)
+	x.expectCluster(x.reader(), x.past["gone"][0].time, nil, map[string]int{"a": 0, "b": 0, "gone": 0})
 }
 
 func (x *lostCluster) lostTenantsStopNoOther() {
 	a, err := x.reader().readAccount(x.t.Context(), aboutGroups)
 	check(x.t, err)
 	x.flip(slices.Concat(x.pieces("a", records.KindBase), a.storedSnapshots(1), []piece{lastPiece(a.catalogs)})...)
-	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"b": 2})
-	x.expectMentions(made.Lacking, "keyspace a is left out", "group 1 is left out", "a later catalog cannot be used")
+	made := x.expectCluster(x.reader(), time.Time{}, errPartialRestore, map[string]int{"b": 2})
+	x.expectMentions(made.faults, fmt.Sprintf("group %d is left out", x.groups["a"]),
+		"group 1 is left out", "a later catalog cannot be used")
 	if policy, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
 		x.t.Errorf("an older catalog opens the keyspace again: %+v, %v", policy, err)
 	}
@@ -280,9 +261,9 @@ func (x *lostCluster) flakyConnectionIsNotDamage() {
 	}
 	for _, respond := range []func(string, int, []byte) io.Reader{down, broken, garbled} {
 		check(x.t, x.latestFaults(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true})))
-		made := x.assembleWhole(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true}))
-		if len(made.Avoided) > 0 {
-			x.t.Error(made.Avoided)
+		made := x.expectWholeCluster(x.readerThrough(&faultyBucket{respond: respond, breaksListings: true}))
+		if len(made.notes) > 0 {
+			x.t.Error(made.notes)
 		}
 	}
 }
@@ -296,7 +277,7 @@ func (x *lostCluster) badSectorIsNoDamage() {
 		}
 		return bytes.NewReader(body)
 	}})
-	x.expectMentions(x.assembleWhole(r).Avoided, base)
+	x.expectMentions(x.expectWholeCluster(r).notes, base)
 	if err := x.latestFaults(r); err == nil || IsUnsound(err) {
 		x.t.Errorf("verify says %v", err)
 	}
@@ -306,7 +287,7 @@ func (x *lostCluster) packsAreFetchedOnce() {
 	b := &faultyBucket{}
 	r := x.readerThrough(b)
 	r.freeSpace = func(string) (int64, error) { return 1 << 40, nil }
-	x.assembleWhole(r)
+	x.expectWholeCluster(r)
 	for key, n := range b.gets {
 		if n > 2 && strings.Contains(key, "/packs/") { // its index, and then all of it
 			x.t.Errorf("%d requests for %s", n, key)
@@ -326,21 +307,12 @@ func (x *lostCluster) verifyReportsMissingObjects() {
 }
 
 func (x *lostCluster) tooLittleSpaceIsRefused() {
-	r, out, free := x.reader(), x.t.TempDir(), int64(scratchReserve+100)
-	r.freeSpace = func(dir string) (int64, error) {
-		if dir == out {
-			return 1, nil
-		}
-		return free, nil
-	}
+	r, free := x.reader(), int64(scratchReserve+100)
+	r.freeSpace = func(string) (int64, error) { return free, nil }
 	_, err := r.Restore(x.t.Context(), "a", Moment{})
 	x.expectMentions(err, "keyspace a needs 49 MiB")
 	free += 1 << 16
-	x.assembleWhole(r)
-	_, err = r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil)
-	if !fileutil.IsDiskFull(err) {
-		x.t.Errorf("without room for the archive: %v", err)
-	}
+	x.expectWholeCluster(r)
 
 	files := map[string]bool{}
 	r.freeSpace = func(dir string) (int64, error) {
@@ -363,7 +335,7 @@ func (x *lostCluster) tooLittleSpaceIsRefused() {
 func (x *lostCluster) earlierMomentKeepsRevocations() {
 	r := x.reader()
 	for i := 1; i < 3; i++ {
-		_, v := x.assemble(r, x.past["a"][i].time, nil, map[string]int{"a": i, "b": i - 1, "gone": i - 1})
+		v := x.expectCluster(r, x.past["a"][i].time, nil, map[string]int{"a": i, "b": i - 1, "gone": i - 1}).catalog
 		if v.IsOpen(x.groups["a"]) || !v.IsOpen(x.groups["gone"]) || len(v.Revocations()) != 1 {
 			x.t.Errorf("the groups are %+v", v.Groups)
 		}
@@ -376,7 +348,7 @@ func (x *lostCluster) earlierMomentKeepsRevocations() {
 		}
 	}
 
-	_, err := r.AssembleAt(x.t.Context(), time.Unix(1, 0), x.source.URL+".early", archive.Fresh, "test", nil)
+	_, err := r.Saved(x.t.Context(), time.Unix(1, 0))
 	if !errors.Is(err, ErrNoMoment) {
 		x.t.Errorf("before the backup began: %v", err)
 	}
@@ -401,12 +373,12 @@ func (x *lostCluster) purgeLeavesTheOthers() {
 	}
 	_, faults := x.verify()
 	check(x.t, faults)
-	x.assembleWhole(x.reader())
+	x.expectWholeCluster(x.reader())
 }
 
 func (x *lostCluster) sortingKeepsPacksUntilReadBack() {
 	x.expectMentions(x.sortThrough(&faultyBucket{truncates: true}), " back: ")
-	x.assembleWhole(x.reader())
+	x.expectWholeCluster(x.reader())
 }
 
 func (x *lostCluster) sortingPassesABadSector() {
@@ -468,9 +440,9 @@ func (x *lostCluster) lossShowsWithoutAnAudit() {
 	}
 	lose(bases[1])
 	lose(x.pieces("a", records.KindChanges)[1])
-	x.assemble(r, time.Time{}, ErrPartial, map[string]int{"a": 0, "b": 2})
+	x.expectCluster(r, time.Time{}, errPartialRestore, map[string]int{"a": 0, "b": 2})
 	lose(bases[0])
-	x.assemble(r, time.Time{}, ErrPartial, map[string]int{"b": 2})
+	x.expectCluster(r, time.Time{}, errPartialRestore, map[string]int{"b": 2})
 }
 
 func (x *lostCluster) printedTimesLeadToTheirRevisions() {

@@ -16,7 +16,6 @@ import (
 
 	"flotilla/mvcc/state"
 	"flotilla/server/backup/bucket"
-	"flotilla/snapshotstream/archive"
 )
 
 // releasedState is what a keyspace has answered at Time, or at its end if that is zero. Keys maps
@@ -51,9 +50,9 @@ func TestBackupsOfReleasesRestoreExactly(t *testing.T) {
 				}
 				check(t, s.Close())
 			}
-			_, err = c.reader().Assemble(t.Context(), filepath.Join(t.TempDir(), "all"), archive.Fresh, "test", nil)
+			_, err = readCluster(t.Context(), c.reader(), time.Time{})
 			if _, faults := c.verify(); err != nil || faults != nil {
-				t.Errorf("assemble: %v; verify: %v", err, faults)
+				t.Errorf("cluster restore: %v; verify: %v", err, faults)
 			}
 		})
 	}

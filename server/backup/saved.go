@@ -21,8 +21,8 @@ import (
 const spoolReserve = 4
 
 // Saved returns the cluster as the backup has it at a time, group by group. The zero time stands
-// for the latest state. Unlike AssembleAt, it writes no archive. It is for flotilla's own restore,
-// which compares each group with other sources. Closing the result closes r.
+// for the latest state. It is for flotilla's own restore, which compares each group with other
+// sources. Closing the result closes r.
 //
 // The backup stores a group's data in pieces. A keyspace is restored from a chain, which is a base
 // state and the pieces of changes after it. Any other group is restored from a snapshot. Saved
@@ -231,24 +231,13 @@ func (p *plan) findTerm(ctx context.Context, id wire.GroupID, end wire.Index) wi
 
 // replayKeyspace replays the chain of the keyspace id, which g describes.
 func (p *plan) replayKeyspace(ctx context.Context, g *saved.Group, id wire.GroupID) (saved.State, error) {
-	// An assembly otherwise writes an archive. Here it only collects the problems of the replay in
-	// a.truncated.
-	a := &assembly{plan: p}
-	s, err := a.stateOf(ctx, id)
-	// The keyspace has proved unrecoverable, and the plan's last remark has the reason.
-	if errors.Is(err, errLeftOut) {
-		err = fmt.Errorf("%w: %w", saved.ErrUnusable, errors.Unwrap(p.remarks[len(p.remarks)-1].fault))
-	}
+	s, fault, err := p.furthestState(ctx, id)
 	if err != nil {
 		return saved.State{}, err
 	}
 
 	state := s.saved()
-	state.Committed = g.Committed
-	// The state is usable, but it ends early or its time is uncertain.
-	if len(a.truncated) > 0 {
-		state.Fault = a.truncated[0].Error()
-	}
+	state.Committed, state.Fault = g.Committed, fault
 	return state, nil
 }
 

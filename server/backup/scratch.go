@@ -8,11 +8,8 @@ import (
 	"io"
 	"os"
 	"slices"
-	"syscall"
 
-	"flotilla/internal/link/linkwire"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup/internal/records"
 )
@@ -53,19 +50,12 @@ func wrapScratchError(err error) error {
 	return err
 }
 
-// footprint is the disk space that a restore needs. scratch is what the largest keyspace takes
-// while it is replayed, and archive what all keyspaces take in an archive.
-type footprint struct{ scratch, archive int64 }
-
 // checkSpace fails early if a restore would run out of disk space. A restore rebuilds each keyspace
 // from a chain, which is a base (a full copy) and the commands after it. The chain is stored as a
 // series of pieces. The restore replays it up to m, the time or revision to restore, in a temporary
-// directory that is called the scratch space. A restore of a whole cluster then writes all
-// keyspaces to an archive in archiveDir, if that is given.
-//
-// So each chain must fit into the scratch space, and all chains together into archiveDir.
-// checkSpace returns the scratch space that they need.
-func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
+// directory that is called the scratch space. The keyspaces use that one after another, so each
+// chain must fit into it. checkSpace returns the scratch space that they need.
+func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment) (int64, error) {
 	// Create and remove a directory, to check that the scratch space can be written.
 	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
@@ -78,52 +68,27 @@ func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archi
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
 
-	var stored int64
-	for _, c := range chains {
-		stored += storedBytes(c.piecesUpTo(m))
-	}
-
-	archiveFree, err := r.free(archiveDir)
-	// archiveTight says that the archive may not fit, so that all chains must be measured. An error
-	// is ignored here, because creating the archive reports a wrong directory.
-	archiveTight := archiveDir != "" && err == nil && archiveFree < ampleSpace(stored)
 	// One object in the bucket may hold pieces of many keyspaces. Cache those objects until this
 	// function returns, so that measuring downloads each only once.
 	defer r.beginSpool(chains, 0)()
 
-	var all footprint
+	var largest int64
 	for _, c := range chains {
-		pieces := c.piecesUpTo(m)
-		need := footprint{scratch: scratchReserve + usualRatio*storedBytes(pieces)}
-		if archiveTight || free < ampleSpace(storedBytes(pieces)) {
+		stored := storedBytes(c.piecesUpTo(m))
+		need := scratchReserve + usualRatio*stored
+		if free < ampleSpace(stored) {
 			need, err = r.measure(ctx, c, m)
 			if err != nil {
 				return 0, err
 			}
 		}
-		if need.scratch > free {
+		if need > free {
 			return 0, fmt.Errorf("%w: keyspace %s needs %d MiB in %s, which has %d MiB free",
-				ErrScratch, c.base.Name, need.scratch>>20+1, r.scratchDir(), free>>20)
+				ErrScratch, c.base.Name, need>>20+1, r.scratchDir(), free>>20)
 		}
-		// The keyspaces use the scratch space one after another, but all end up in the archive.
-		all.scratch = max(all.scratch, need.scratch)
-		all.archive += need.archive
+		largest = max(largest, need)
 	}
-
-	// On one volume, the archive and the scratch space compete, so each needs room for both.
-	if archiveTight && sameVolume(archiveDir, r.scratchDir()) {
-		all.archive += all.scratch
-		all.scratch = all.archive
-	}
-	if archiveTight && all.archive > archiveFree {
-		return 0, &fileutil.LowSpaceError{Dir: archiveDir, Free: archiveFree, Need: all.archive}
-	}
-	return all.scratch, nil
-}
-
-func sameVolume(a, b string) bool {
-	var x, y syscall.Stat_t
-	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
+	return largest, nil
 }
 
 // ampleSpace returns the disk space that is assumed to be enough for a keyspace which takes stored
@@ -149,11 +114,11 @@ func storedBytes(pieces []piece) (n int64) {
 	return n
 }
 
-// measure computes the footprint of a chain by reading its base and changes without storing them.
-// If a piece is damaged or missing, it returns the footprint up to there without an error, because
-// the replay will deal with that piece.
-func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
-	size := measurement{footprint: footprint{scratch: scratchReserve}}
+// measure computes the scratch space of a chain by reading its base and changes without storing
+// them. If a piece is damaged or missing, it returns the space up to there without an error,
+// because the replay will deal with that piece.
+func (r *Reader) measure(ctx context.Context, c chain, m Moment) (int64, error) {
+	size := measurement{scratch: scratchReserve}
 	err := r.readPieces(ctx, c.piecesUpTo(m), func(e records.Extent, content io.Reader) error {
 		if e.Kind == records.KindBase {
 			return size.addBase(content)
@@ -168,19 +133,15 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 	if isPieceError(err) || isTransient(err) {
 		err = nil
 	}
-	return size.footprint, err
+	return size.scratch, err
 }
 
-// measurement adds up the footprint of a chain. baseBytes is what the base takes in an archive.
-type measurement struct {
-	footprint
-	baseBytes int64
-}
+// measurement adds up the scratch space of a chain.
+type measurement struct{ scratch int64 }
 
 // addRecord counts one record with the given data.
 func (m *measurement) addRecord(data []byte) {
 	m.scratch += int64(len(data)) + recordBytes
-	m.archive += int64(len(data))
 }
 
 // addBase counts the leases and the records of a base.
@@ -197,19 +158,11 @@ func (m *measurement) addBase(content io.Reader) error {
 	if err == nil {
 		err = saved.Each(addLease, addKey)
 	}
-	m.baseBytes = m.archive
 	return err
 }
 
 // addChange counts one command. It never fails.
 func (m *measurement) addChange(c records.Change) error {
 	m.addRecord(c.Data)
-	// A compaction may discard all changes so far, so assume that the archive shrinks to the size
-	// of the base. The command is either a client's compaction, or one that the keyspace has
-	// replayed from a source that it follows.
-	clientCompacts := len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact
-	if clientCompacts || linkwire.Compacts(c.Data) {
-		m.archive = m.baseBytes
-	}
 	return nil
 }

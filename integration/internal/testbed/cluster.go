@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -168,17 +167,18 @@ func (c *Cluster) ClientArgs(peers []string, timeout time.Duration, args ...stri
 	})
 }
 
-// Restore runs `flotilla snapshot restore` with flags for every founder. They then start from the
-// restored directories.
-func (c *Cluster) Restore(ctx context.Context, archive string, flags ...string) error {
-	for _, n := range c.founders() {
-		n.SetOrigin(Restored)
-		args := []string{"snapshot", "restore", archive, "--initial-cluster", c.initialCluster("")}
-		if _, err := c.Run(ctx, slices.Concat(args, n.identityArgs(), flags)...); err != nil {
-			return fmt.Errorf("restore node %d: %w", n.ID, err)
-		}
+// Restore runs `flotilla cluster restore` for the first founder. That node then starts from the
+// restored directory, and the other founders join it.
+func (c *Cluster) Restore(ctx context.Context, archive string) error {
+	founders := c.founders()
+	for _, n := range founders {
+		n.SetOrigin(Join)
 	}
-	return nil
+	first := founders[0]
+	first.SetOrigin(Restored)
+	args := []string{"cluster", "restore", "--from", archive, "--advertise", first.advertised()}
+	_, err := c.Run(ctx, slices.Concat(args, first.identityArgs())...)
+	return err
 }
 
 // Retire kills the node as Node.Kill does, releases its disk, and drops it from Members. The other

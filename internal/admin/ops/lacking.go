@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -112,7 +113,8 @@ func (k Lacking) Command() textutil.Command {
 	if k.Moved {
 		command = textutil.Command{"flotilla", "backup", "list"}
 	} else if k.Keyspace == "" {
-		command = textutil.Command{"flotilla", "backup", "assemble", "life-" + k.shortLife() + ".snap"}
+		command = textutil.Command{"flotilla", "cluster", "restore"}
+		k.Place = cmp.Or(k.Place, "PLACE") // that command asks no node where the backup is
 	}
 	if k.Place != "" {
 		command = append(command, "--from", k.Place)

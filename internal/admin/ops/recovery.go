@@ -106,33 +106,19 @@ type Recovery struct {
 	LostDisks []wire.NodeID `json:"lost_disks,omitzero" record:",optional"`
 }
 
-// PlanGroupRecovery and RecoverGroup are for one data group, after the nodes with a majority of its
-// voters have been removed from the cluster. Their reply, GroupRecovery, describes both groups of
-// package kv and keyspaces, and PlanGroups and RecoverGroups use it too. The two commands work at
-// any upgrade level, but a keyspace is recovered in place only once no node is too old for that.
-var (
-	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
-		Name:   "group recover --dry-run",
-		Action: "plan the recovery of a group",
-		Level:  level.Base,
-		Rights: Admins,
-		Retry:  Read,
-		Audit:  Quiet,
-		Traits: LongTimeout,
-	})
-	RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
-		Name:   "group recover",
-		Action: "recover group",
-		Level:  level.Base,
-		Rights: Admins,
-		Retry:  Once,
-		Audit:  LogChange,
-		Traits: LongTimeout,
-	})
-)
+// RecoverGroup replaces a group of package kv that has no replica left by an empty one, after its
+// voters have been removed from the cluster. It is a step of `flotilla cluster recover`.
+var RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
+	Name:   "group recover",
+	Action: "recover group",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Once,
+	Audit:  LogChange,
+	Traits: LongTimeout,
+})
 
-// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica
-// survives.
+// LostGroup names the group to replace. AcceptEmpty is the operator's consent, and must be set.
 type LostGroup struct {
 	Group       wire.GroupID
 	AcceptEmpty bool

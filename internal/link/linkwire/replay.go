@@ -223,12 +223,6 @@ func Growth(command []byte) (size int64) {
 	return size
 }
 
-// Compacts reports whether a command was made by Compact.
-func Compacts(command []byte) bool {
-	f := items(command)
-	return f.Next() && f.Number == ItemCompact
-}
-
 // MayJumpRevision reports whether a command may raise the revision by more than one. A replay
 // command may hold several of the source's revisions. The commands of the link and a recovery count
 // too, because they may skip revisions (see MayBump).

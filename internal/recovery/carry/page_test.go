@@ -22,7 +22,7 @@ output what it drops.
 | over live | 'keyspace restore' of a keyspace that exists |
 | free name | 'keyspace restore' of one that does not |
 | copy | 'keyspace copy', 'keyspace import' and 'keyspace restore --as' |
-| cluster | 'cluster restore' and 'snapshot restore' |
+| cluster | 'cluster restore' and 'flotilla.Restore' |
 
 *Kept* is as in the running cluster, and *saved* as in the state that is restored or copied. *Newest* is kept if the keyspace exists, and
 otherwise saved. *Adjusted* is explained below the table.

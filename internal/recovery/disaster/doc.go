@@ -22,7 +22,6 @@
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
 //	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)
-//	removed.go  `flotilla group recover`: only the groups of kv whose majority was removed
 //	backup.go   restoring the groups whose backup is newer than their survivors
 //	namedplace.go  having the nodes compare the place that --from names
 //	repeat.go   repeating those restores if they lose their connection

@@ -141,12 +141,12 @@ func TestAWipedNodeDoesNotStopARecovery(t *testing.T) {
 	})
 }
 
-func TestGroupRecoverRefusesWhileRemovedVotersAnswer(t *testing.T) {
+func TestRecoveryRefusesWhileRemovedVotersAnswer(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}
 		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 5})
 		admin := s.clientAt(1)
-		group, err := admin.CreateGroup(s.ctx, "", []flotilla.NodeID{3, 4, 5})
+		_, err := admin.CreateGroup(s.ctx, "", []flotilla.NodeID{3, 4, 5})
 		testenv.Must(t, err)
 		time.Sleep(2 * time.Second)
 		s.Partition(4, 5)
@@ -155,17 +155,18 @@ func TestGroupRecoverRefusesWhileRemovedVotersAnswer(t *testing.T) {
 		testenv.Must(t, admin.ForceRemoveNode(s.ctx, 4))
 		testenv.Must(t, admin.ForceRemoveNode(s.ctx, 5))
 		time.Sleep(time.Second)
-		plans, err := disaster.PlanRemoved(s.ctx, admin, []flotilla.GroupID{group})
-		testenv.Must(t, err)
 
-		s.Restart(4)
-		s.expectRefusal(disaster.RecoverRemoved(s.ctx, admin, plans, time.Minute), 4)
-		_, err = disaster.PlanRemoved(s.ctx, admin, []flotilla.GroupID{group})
+		// Node 4 comes back while the operator is asked.
+		_, err = disaster.Recover(s.ctx, admin, disaster.Request{Confirm: func(*disaster.Result) error {
+			s.Restart(4)
+			return nil
+		}})
 		s.expectRefusal(err, 4)
 		_, err = disaster.Recover(s.ctx, admin, disaster.Request{Gone: []flotilla.NodeID{5}})
 		s.expectRefusal(err, 4)
 
 		s.Kill(4)
-		testenv.Must(t, disaster.RecoverRemoved(s.ctx, admin, plans, time.Minute))
+		_, err = disaster.Recover(s.ctx, admin, disaster.Request{})
+		testenv.Must(t, err)
 	})
 }

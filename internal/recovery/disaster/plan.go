@@ -68,11 +68,9 @@ func (r *run) plan(ctx context.Context) (err error) {
 func (r *run) markGroupsUnsupported() {
 	r.Groups = nil
 	for _, g := range r.WithoutQuorum {
-		problem := "the nodes run flotilla 0.4, which recovers only group 0 by this command: upgrade them and repeat it, or use "
-		if g.Keyspace == "" {
-			problem += "`flotilla group recover`"
-		} else {
-			problem += "`flotilla keyspace restore " + g.Keyspace +
+		problem := "the nodes run flotilla 0.4, which recovers only group 0 by this command: upgrade them and repeat it"
+		if g.Keyspace != "" {
+			problem += ", or use `flotilla keyspace restore " + g.Keyspace +
 				"`, from the backup or from `flotilla keyspace export --stale`"
 		}
 		r.Groups = append(r.Groups, ops.GroupRecovery{

@@ -256,7 +256,7 @@ func (r *run) recoverGroups(ctx context.Context) {
 
 	running.Go(func() {
 		for _, g := range emptied {
-			reply, err := r.recoverGroup(ctx, g)
+			reply, err := call(ctx, r, ops.RecoverGroup, ops.LostGroup{Group: g.Group, AcceptEmpty: true})
 			g.Done, g.Successor = err == nil, reply.Successor
 			if err != nil {
 				g.Problem = err.Error()

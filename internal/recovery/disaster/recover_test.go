@@ -459,12 +459,11 @@ func TestOldNodesRecoverGroup0AndTheRestIsNamed(t *testing.T) {
 		q.Intercept = func(c *client.Client) disaster.Cluster { return oldNodes{c} }
 		r, err := disaster.Recover(s.ctx, s.Client(), q)
 		e, _ := errors.AsType[*disaster.IncompleteError](err)
-		if e == nil || !r.Done || len(e.Groups) != 2 || !strings.Contains(e.Error(), "group recover") {
+		if e == nil || !r.Done || len(e.Groups) != 2 || !strings.Contains(e.Error(), "upgrade them and repeat it") {
 			t.Fatalf("%v: %+v", err, r)
 		}
-		g, err := ops.RecoverGroup.Call(s.ctx, s.Client(), ops.LostGroup{Group: 1})
-		if err != nil || !g.Done || g.Source != 1 {
-			t.Errorf("group recover: %+v, %v", g, err)
+		if r := s.recover(disaster.Request{}); len(r.Groups) != 2 {
+			t.Errorf("the repetition has recovered %+v", r.Groups)
 		}
 	})
 }

@@ -29,8 +29,6 @@ type Target struct {
 	// the archive's manifest.
 	Saved   time.Time
 	Program string
-	// Without lists groups to leave out. The archive's catalog shows them as deleted.
-	Without []wire.GroupID
 	// Progress, if not nil, is called after each group. The groups are written in the order of
 	// their ids, from group 0 on.
 	Progress func(done, all int)
@@ -108,20 +106,11 @@ func (w *archiveWriter) addCatalog() error {
 	// EpochTerm is the term in which the epoch last rose, and only a leader of a later term raises
 	// it again. So the snapshot's term must be at least that.
 	at.Term = max(at.Term, view.EpochTerm)
-	return w.encode(wire.MetadataGroup, at, bytes.NewReader(body.Bytes()), func(snapshot io.Reader) (err error) {
-		if len(w.target.Without) > 0 {
-			snapshot, err = archive.Without(snapshot, w.target.Without)
-			if err != nil {
-				return err
-			}
-		}
-		return w.add(snapshot)
-	})
+	return w.encode(wire.MetadataGroup, at, bytes.NewReader(body.Bytes()))
 }
 
 // addGroup adds the snapshot of a data group. A snapshot begins with the length and the checksum of
 // its body, so the body must be read twice. How that is done depends on the group's State:
-//   - If it has Encoded, it is a finished snapshot already, which is copied.
 //   - If it is Repeatable, its Write is called twice.
 //   - Otherwise the output of Write is kept in a temporary file (spool).
 func (w *archiveWriter) addGroup(ctx context.Context, id wire.GroupID) (err error) {
@@ -136,20 +125,17 @@ func (w *archiveWriter) addGroup(ctx context.Context, id wire.GroupID) (err erro
 		defer state.Close() // An error only leaves temporary files behind.
 	}
 
-	switch {
-	case state.Encoded != nil:
-		return state.Encoded(w.add)
-	case state.Repeatable:
+	if state.Repeatable {
 		body := &repeatedBody{write: state.Write}
 		defer body.stop()
-		return w.encode(id, state.Position, body, w.add)
+		return w.encode(id, state.Position, body)
 	}
 	body, err := spool(ctx, filepath.Dir(w.target.Path), state.Write)
 	if err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
 	defer body.Close()
-	return w.encode(id, state.Position, body, w.add)
+	return w.encode(id, state.Position, body)
 }
 
 func (w *archiveWriter) add(snapshot io.Reader) error {
@@ -157,9 +143,8 @@ func (w *archiveWriter) add(snapshot io.Reader) error {
 	return err
 }
 
-// encode makes a snapshot of group id from body, at the log position at. It passes the snapshot to
-// use as a stream.
-func (w *archiveWriter) encode(id wire.GroupID, at Position, body io.ReadSeeker, use func(io.Reader) error) error {
+// encode adds a snapshot of group id, which it makes from body, at the log position at.
+func (w *archiveWriter) encode(id wire.GroupID, at Position, body io.ReadSeeker) error {
 	// The format does not allow an index or a term of 0. The membership does not matter, because a
 	// restore replaces it.
 	g, _ := w.cluster.Catalog.FindGroup(id)
@@ -170,7 +155,7 @@ func (w *archiveWriter) encode(id wire.GroupID, at Position, body io.ReadSeeker,
 		Membership: wire.Membership{Voters: g.Members.Voters},
 		Epoch:      snapshotstream.Epoch(w.cluster.Epoch),
 	}
-	return byteio.Pipe(func(snapshot io.Writer) error { return archive.Encode(snapshot, state, body) }, use)
+	return byteio.Pipe(func(snapshot io.Writer) error { return archive.Encode(snapshot, state, body) }, w.add)
 }
 
 // spool stores the output of write in a temporary file in dir, and returns the file, positioned at

@@ -91,10 +91,6 @@ type State struct {
 	// Repeatable is set, which promises the same bytes each time.
 	Write      func(io.Writer) error
 	Repeatable bool
-	// Encoded is set if the source already has the state as a complete snapshot, with its header.
-	// It passes that snapshot to the function use. WriteArchive then copies it, and needs neither
-	// Write nor the Position.
-	Encoded func(use func(snapshot io.Reader) error) error
 	// Close removes the state's temporary files. It may be nil.
 	Close func() error
 }

@@ -36,7 +36,7 @@ var guardFaults = []Mutant{
 	},
 	{
 		Name: "recovery-ignores-removed", Breaks: "recovers a group whose removed voters still run",
-		Killer: disasterTests + "TestGroupRecoverRefusesWhileRemovedVotersAnswer",
+		Killer: disasterTests + "TestRecoveryRefusesWhileRemovedVotersAnswer",
 		Edits: []Edit{{
 			canvassRules,
 			"return all.IsRemoved(a.Node) && slices.ContainsFunc(r.Groups,",

@@ -104,12 +104,13 @@ func TestVersionHasItsName(t *testing.T) {
 func TestCandidates(t *testing.T) {
 	for typed, want := range map[string]string{
 		"m":                      "member",
-		"pu":                     "put",
+		"pu":                     "",
+		"kv pu":                  "put",
 		"help member dr":         "drain",
 		"nonsense ":              "",
-		"get ":                   "",
-		"get -- --c":             "",
-		"get k --cons":           "--consistency",
+		"kv get ":                "",
+		"kv get -- --c":          "",
+		"kv get k --cons":        "--consistency",
 		"status -o j":            "json",
 		"status --output=j":      "--output=json",
 		"keyspace import ":       "",

@@ -55,7 +55,7 @@ func TestWordsOfEtcdAreAnsweredWithOurs(t *testing.T) {
 		"etcd get a --cacert x":           "use --tls-dir,",
 		"member list -w table":            "etcd's -w: use --output",
 		"etcd get a --print-value-only":   "use --output raw",
-		"get a --prefix":                  "flotilla etcd get --prefix",
+		"kv get a --prefix":               "flotilla etcd get --prefix",
 		"endpoint health":                 "flotilla health",
 		"etcd endpoint status":            "flotilla keyspace show",
 		"defrag":                          "files shrink by themselves",
@@ -71,6 +71,24 @@ func TestWordsOfEtcdAreAnsweredWithOurs(t *testing.T) {
 		"tenant create a":                 "did you mean flotilla keyspace?",
 		"--log-level info serve":          "flags follow the command",
 		"etcd --keyspace team-a get name": "flags follow the subcommand",
+	} {
+		if got := refusal(t, line); !strings.Contains(got, want) {
+			t.Errorf("%s: want %q in:\n%s", line, want, got)
+		}
+	}
+}
+
+func TestDeletedCommandsNameTheirReplacement(t *testing.T) {
+	for line, want := range map[string]string{
+		"put a 1":                     "flotilla etcd put; for the plain store: flotilla kv put",
+		"set a 1":                     "flotilla etcd put;",
+		"get a --prefix":              "flotilla etcd get;",
+		"del a":                       "flotilla etcd del;",
+		"scan a":                      "flotilla kv scan",
+		"snapshot restore a --data b": "flotilla cluster restore --from FILE",
+		"help snapshot restore":       "flotilla keyspace import",
+		"backup assemble a":           "flotilla cluster restore --from PLACE",
+		"group recover --dry-run":     "flotilla cluster recover",
 	} {
 		if got := refusal(t, line); !strings.Contains(got, want) {
 			t.Errorf("%s: want %q in:\n%s", line, want, got)

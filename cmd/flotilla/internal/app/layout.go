@@ -52,23 +52,14 @@ var layout = cmdline.Layout{
 		"backup": {
 			{Title: "Set up", Names: "configure show stop"},
 			{Title: "Check and clean up", Names: "list verify lives settle purge"},
-			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "assemble"},
 		},
 		"bench": {
 			{Title: "Commands", Names: "keyspaces etcd"},
 			{Title: "For the plain store of kv", Detail: cmdline.OnRequest, Names: "put get mixed"},
 		},
-		"snapshot": {
-			{Title: "Commands", Names: "save inspect"},
-			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "restore"},
-		},
 		"offline": {
 			{Title: "Commands", Names: "verify dump"},
 			{Title: "Superseded by cluster restore", Detail: cmdline.OnRequest, Names: "save"},
-		},
-		"group": {
-			{Title: "Commands", Names: "list transfer snapshot create delete"},
-			{Title: "Superseded by cluster recover", Detail: cmdline.OnRequest, Names: "recover"},
 		},
 	},
 	Flags: map[string][]cmdline.Group{

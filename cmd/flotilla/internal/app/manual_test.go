@@ -28,8 +28,6 @@ var (
 // bucket. They must at least exist.
 func TestManualNamesRealCommands(t *testing.T) {
 	root := &cli.Command{Name: "flotilla", Subcommands: newApp(&shell.Shell{Out: io.Discard, Err: io.Discard}).Commands}
-	// the short forms
-	root.Subcommands = append(root.Subcommands, root.Command("kv").Subcommands...)
 	checked := 0
 	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md"} {
 		pages, _ := filepath.Glob("../../../../" + pattern) // the pattern is valid

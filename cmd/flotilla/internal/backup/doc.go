@@ -17,7 +17,7 @@
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
-//	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go, snapshotrestore.go
+//	snapshot.go         snapshot, with snapshotsave.go and snapshotinspect.go
 //	offline.go          offline verify and dump
 //	offlinesave.go      offline save
 //	clusterrestore.go   cluster restore; see flotilla/internal/recovery/clusterrestore

@@ -17,8 +17,7 @@ import (
 )
 
 // SnapshotCommand returns "flotilla snapshot". Its subcommands save the whole cluster to one file,
-// check such a file, and restore from it. The help calls that file a snapshot, and the code calls
-// it an archive.
+// and check such a file. The help calls that file a snapshot, and the code calls it an archive.
 func SnapshotCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Usage: "save the whole cluster to a file, or check such a file",
@@ -39,24 +38,6 @@ func SnapshotCommand(sh *shell.Shell) *cli.Command {
 				Usage:     "check a snapshot FILE for damage, and list its contents",
 				Flags:     []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()},
 				Action:    onArchive(sh.Printing(snapshotInspect)),
-			}, {
-				Name: "restore", ArgsUsage: "FILE",
-				Usage: "restore one node's data directory from FILE; give each node the same FILE and --initial-cluster. After a disaster, use 'cluster restore'",
-				Flags: []cli.Flag{
-					cmdline.Text("data", "", "the data `DIR` to create; it may contain only tls/"),
-					cmdline.Text("node-id", "", "the node's `ID` in the new cluster"),
-					cmdline.Text("initial-cluster", "", "the nodes of the new cluster: `1=h:p,2=h:p,3=h:p`, the same at every node"),
-					cmdline.Text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
-					cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
-					cmdline.Text("epoch", "",
-						"start the new epochs above `N`, the same at every node (default: a million above the saved one)"),
-					cmdline.Text("bump-revision", "",
-						"raise each keyspace's revision by `N` and compact it there, so that watchers list again; the same at every node, like 1000000000"),
-					cmdline.Text("bump-time", "",
-						"raise the revisions at least as far as a restore at this `TIME` does; a time after the old cluster stopped, the same at every node"),
-					shell.OutputFlag(), cmdline.ConfigFlag(),
-				},
-				Action: onArchive(sh.Bind(snapshotRestore)),
 			},
 		},
 	}

@@ -11,7 +11,7 @@
 //	member.go        member; canstop.go has member can-stop
 //	removal.go       says what a drain or a removal costs
 //	wait.go          polls the status for --wait, and prints a node or a group
-//	group.go         group; grouprecover.go recovers the groups of kv
+//	group.go         group
 //	debug.go         debug bundle
 //	kubernetes.go    the jobs of the Helm chart, whose work is in flotilla/internal/helm
 //	kubernetesdisaster.go  its jobs that recover and restore, and the advice that leads to them

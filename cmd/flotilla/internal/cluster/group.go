@@ -59,7 +59,6 @@ func GroupCommand(sh *shell.Shell) *cli.Command {
 				Flags:     connect.Flags(cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp), shell.YesFlag()),
 				Action:    sh.Action(groupDelete),
 			},
-			groupRecoverCommand(sh),
 			{
 				Name:      "snapshot",
 				ArgsUsage: "GROUP",

@@ -139,7 +139,7 @@ func (r commandMatch) hasUnknownCommand() bool {
 	return !flagAfterHelp
 }
 
-// findCommand follows words as long as they name commands. The word "kv" may be left out.
+// findCommand follows words as long as they name commands.
 func findCommand(app *cli.App, words []string) commandMatch {
 	r := commandMatch{subcommands: app.Commands, rest: words}
 	for ; len(r.rest) > 0 && len(r.subcommands) > 0; r.rest = r.rest[1:] {
@@ -147,11 +147,6 @@ func findCommand(app *cli.App, words []string) commandMatch {
 		if word == "help" || isHelpFlag(word) {
 			r.help = true
 			continue
-		}
-		// If the first word is no command but a subcommand of kv, as in "flotilla put",
-		// insert "kv".
-		if kv := app.Command("kv"); r.cmd == nil && app.Command(word) == nil && kv.Command(word) != nil {
-			r.path, r.subcommands = []string{kv.Name}, kv.Subcommands
 		}
 		i := slices.IndexFunc(r.subcommands, func(c *cli.Command) bool { return c.HasName(word) })
 		if i < 0 {

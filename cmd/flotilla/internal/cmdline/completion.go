@@ -80,7 +80,7 @@ func candidates(app *cli.App, before []string, current string) []string {
 	awaitedFlag, prefix := match.awaitedValue(current)
 	switch {
 	case match.awaitsCommand(current):
-		return keepPrefixed(match.commandCandidates(app), current)
+		return keepPrefixed(match.commandCandidates(), current)
 	case awaitedFlag != nil:
 		return valueCandidates(awaitedFlag, prefix, current)
 	case match.awaitsFlag(current):
@@ -106,16 +106,11 @@ func (r commandMatch) awaitsFlag(current string) bool {
 }
 
 // commandCandidates returns the commands that may come next, each with its summary.
-func (r commandMatch) commandCandidates(app *cli.App) (lines []string) {
+func (r commandMatch) commandCandidates() (lines []string) {
 	if len(r.rest) > 0 {
 		return nil // An earlier word is an unknown command.
 	}
-	commands := r.subcommands
-	if r.cmd == nil {
-		// At the top level, the subcommands of kv may be typed without "kv".
-		commands = slices.Concat(commands, app.Command("kv").Subcommands)
-	}
-	for _, c := range visible(commands) {
+	for _, c := range visible(r.subcommands) {
 		lines = append(lines, c.Name+"\t"+summary(c))
 	}
 	return lines

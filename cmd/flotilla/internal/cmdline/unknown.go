@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,6 +39,19 @@ var synonyms = map[string]string{
 	"namespace": "keyspace",
 	"node":      "member",
 	"nodes":     "member",
+}
+
+// replacedCommands says what to use in place of the commands that earlier versions had.
+var replacedCommands = map[string]string{
+	"put":  "for a key of a keyspace: flotilla etcd put; for the plain store: flotilla kv put",
+	"get":  "for a key of a keyspace: flotilla etcd get; for the plain store: flotilla kv get",
+	"del":  "for a key of a keyspace: flotilla etcd del; for the plain store: flotilla kv del",
+	"scan": "for the keys of a keyspace: flotilla etcd get --prefix; for the plain store: flotilla kv scan",
+
+	"snapshot restore": "use flotilla cluster restore --from FILE; " +
+		"for a snapshot of etcd: flotilla keyspace import NAME FILE",
+	"backup assemble": "use flotilla cluster restore --from PLACE, which reads the backup itself",
+	"group recover":   "use flotilla cluster recover, which brings back all groups",
 }
 
 // nearest returns the word in known for which given is a synonym or a typo, or "" if there is none.
@@ -153,23 +167,21 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 		return v.flagBeforeCommand(commands, words)
 	}
 
-	fail := func(hint string) error {
-		return Usagef("%s", hint)("unknown command %q", strings.Join(append(path, name), " "))
+	typed := strings.Join(append(path, name), " ")
+	fail := func(hint string) error { return Usagef("%s", hint)("unknown command %q", typed) }
+	if hint := cmp.Or(replacedCommands[typed], replacedCommands[synonyms[typed]]); hint != "" {
+		return fail(hint)
 	}
 	if hint := etcdctlCommandAdvice(path, words); hint != "" {
 		return fail(hint)
 	}
 
-	// known are the names that may be suggested for a typo. They include the subcommands of kv,
-	// which may be typed without "kv". shown are the names to list if nothing is similar. They
-	// leave out the rare commands, which help shows only OnRequest.
+	// known are the names that may be suggested for a typo. shown are the names to list if nothing
+	// is similar. They leave out the rare commands, which help shows only OnRequest.
 	var known, shown []string
 	for _, group := range commandGroups(v.app, v.path(), commands) {
 		for _, c := range group.items {
 			known = append(known, c.Names()...)
-			if c.Name == "kv" {
-				known = append(known, strings.Split(joinedNames(c.Subcommands), ", ")...)
-			}
 			if group.Detail != OnRequest {
 				shown = append(shown, c.Name)
 			}

@@ -116,7 +116,7 @@ func classifyNodeError(err error) *Error {
 	case HasCause[*flotilla.UnsafeError](err):
 		return Named(Refused, "unsafe", err, "")
 	case errors.Is(err, flotilla.ErrUnfinished):
-		return Named(Refused, "unfinished", err, "run the same 'flotilla cluster restore' or 'flotilla snapshot restore' again, then start the node")
+		return Named(Refused, "unfinished", err, "run the same 'flotilla cluster restore' again, then start the node")
 	case errors.Is(err, catalog.ErrInUse), errors.Is(err, logstore.ErrInUse):
 		return Named(Unavailable, "in_use", err, "stop the process that holds it, or choose another --data")
 	case errors.Is(err, catalog.ErrNewerFormat):
@@ -245,7 +245,7 @@ func ClassifyFileError(err error) error {
 	case HasCause[*client.Error](err):
 		return err // The error is the cluster's, not the file's.
 	case HasCause[*flotilla.ConfigError](err):
-		return New(Usage, err, "see: flotilla snapshot restore --help")
+		return New(Usage, err, "")
 	case HasCause[*flotilla.NotEmptyError](err):
 		return Named(Refused, "not_empty", err, "the directory was not changed: choose another --data, or move it away")
 	case errors.Is(err, restore.ErrInUse):

@@ -66,7 +66,7 @@ type Config struct {
 	// are on that disk too. For this check it may call NewMachine a second time for a group.
 	FreeSpace func(dir string) (int64, error)
 	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are
-	// Missing.
+	// Missing, and marks the archive as partial if there is one.
 	AcceptLoss, AcceptEmpty bool
 	// CommittedOnly leaves out the entries that no directory knows to be committed. That can lose
 	// acknowledged writes, because a node stores its commit index only some time after the commit.
@@ -85,7 +85,7 @@ var (
 	ErrLoss = errors.New("acknowledged writes may be missing")
 	// ErrEmpty says that a group is Missing. If its machine is Durable, set Config.Kept first: a
 	// large keyspace or a machine with StateSize has its state only in its own files. Otherwise
-	// supply more directories, or set Config.AcceptEmpty, which saves the group empty.
+	// supply more directories, or set Config.AcceptEmpty, which goes on without the group.
 	ErrEmpty = errors.New("some groups have no usable replica")
 	// ErrMismatch says that the directories are of different clusters, or disagree on a
 	// committed entry.
@@ -106,7 +106,8 @@ const (
 	// Group.Index up to Group.Committed, or the parts that Group.Damaged refers to. It may lack
 	// later entries too.
 	Incomplete Verdict = "incomplete"
-	// Missing says that no directory has a usable replica. The group is saved with an empty state.
+	// Missing says that no directory has a usable replica. The archive shows the group as deleted.
+	// A group to which keys are routed cannot be deleted, and is saved with an empty state.
 	Missing Verdict = "missing"
 )
 
@@ -256,24 +257,38 @@ func (j *job) write(ctx context.Context) error {
 	if j.cfg.Replace {
 		to.Policy = archive.Replace
 	}
+	if j.report.has(Missing) || j.emptyKV != 0 {
+		to.Program = saved.MarkPartial(to.Program)
+	}
+
+	c := j.cluster()
+	view := *c.Catalog
+	view.Groups = slices.Clone(view.Groups)
+	c.Catalog = &view
+	var inArchive []Group
+	for i, h := range j.histories {
+		// Open supplies a group's state to the archive, and is nil for a group that is Missing.
+		if g := c.Groups[h.group]; g.Open == nil {
+			if !slices.Contains(view.Routing.Shards[:], h.group) {
+				// A restore would take an empty state for the group's content.
+				view.LeaveOut(h.group)
+				continue
+			}
+			// What an empty state looks like depends on the kind of machine, so take it from a
+			// new one.
+			g.Open = j.opener(h, g.Position)
+		}
+		inArchive = append(inArchive, j.report.Groups[i])
+	}
 	if j.cfg.Progress != nil {
 		to.Progress = func(done, _ int) {
 			// emptyKV comes last, and is not in the report.
-			if done <= len(j.report.Groups) {
-				j.cfg.Progress(j.report.Groups[done-1])
+			if done <= len(inArchive) {
+				j.cfg.Progress(inArchive[done-1])
 			}
 		}
 	}
 
-	// Open supplies a group's state to the archive, and is nil for a group that is Missing. What an
-	// empty state looks like depends on the kind of machine, so give such a group an Open that
-	// takes it from a new machine.
-	c := j.cluster()
-	for _, h := range j.histories {
-		if g := c.Groups[h.group]; g.Open == nil {
-			g.Open = j.opener(h, g.Position)
-		}
-	}
 	written, err := c.WriteArchive(ctx, to)
 	j.report.Bytes, j.report.Sum = written.Bytes, written.Sum
 	return err

@@ -1,8 +1,10 @@
 package salvage_test
 
 import (
+	"bytes"
 	"errors"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/salvage"
+	"flotilla/snapshotstream/archive"
 )
 
 var histories = map[string]struct {
@@ -110,6 +113,27 @@ func TestGroupWithoutReplica(t *testing.T) {
 		config(t, dirSpec{node: 1}, dirSpec{node: 2, meta: catalog.CreateGroup{ID: 2, Voters: []flotilla.NodeID{3}}}),
 		salvage.ErrEmpty,
 	)
+}
+
+func TestMissingGroupIsLeftOut(t *testing.T) {
+	created := catalog.CreateGroup{ID: 2, Voters: []flotilla.NodeID{3}}
+	cfg := config(t, dirSpec{node: 1, log: "1a"}, dirSpec{node: 2, meta: created})
+	cfg.AcceptLoss, cfg.AcceptEmpty = true, true
+	var written []flotilla.GroupID
+	cfg.Progress = func(g salvage.Group) { written = append(written, g.ID) }
+	report, err := salvage.Save(t.Context(), cfg)
+	check(t, err)
+	if report.Groups[2].Verdict != salvage.Missing || !slices.Equal(written, []flotilla.GroupID{0, 1}) {
+		t.Errorf("the groups %v were written, with the report %+v", written, report)
+	}
+
+	content, err := os.ReadFile(cfg.Archive)
+	check(t, err)
+	summary, err := archive.Inspect(bytes.NewReader(content))
+	check(t, err)
+	if g, _ := summary.Catalog.FindGroup(2); !g.Deleted || summary.Manifest.Program != "+partial" {
+		t.Errorf("the archive of %q has %+v", summary.Manifest.Program, g)
+	}
 }
 
 type usedCommandLog struct{ commandLog }

@@ -162,7 +162,7 @@ func rebuild(
 	}
 
 	cluster.Catalog = onlySaved(cluster.Catalog, result.Saved)
-	to := saved.Target{Path: q.File, Saved: time.Now(), Program: q.Version + saved.PartialSuffix}
+	to := saved.Target{Path: q.File, Saved: time.Now(), Program: saved.MarkPartial(q.Version)}
 	if q.Replace {
 		to.Policy = archive.Replace
 	}

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
@@ -54,6 +56,7 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		Epoch:   max(manifest.Epoch, summary.Catalog.Epoch),
 		Groups:  map[wire.GroupID]*saved.Group{},
 		Archive: true,
+		Partial: strings.HasSuffix(manifest.Program, saved.PartialSuffix),
 		Close:   func() { _ = f.Close() },
 	}
 	for _, h := range summary.Groups {
@@ -69,12 +72,14 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 			g.Term = 0
 		}
 		g.Open = func(ctx context.Context) (saved.State, error) { return a.open(ctx, h) }
+		if c.Partial && isPlaceholder(c.Catalog, h) {
+			g = &saved.Group{From: path, Fault: path + " was saved without it"}
+		}
 		c.Groups[h.Group], c.Epoch = g, max(c.Epoch, epoch.Epoch(h.Epoch))
 	}
 
-	c.Partial = strings.HasSuffix(manifest.Program, saved.PartialSuffix)
 	if c.Partial {
-		c.Notes = append(c.Notes, path+" was saved with --partial, and lacks the groups that had no leader")
+		c.Notes = append(c.Notes, path+" is partial: it lacks the groups that had no leader or no replica when it was saved")
 		// Live yields the groups in the archive's catalog. Until is not 0 for a keyspace that has
 		// only a temporary name, because it is replacing another one or has been replaced. Such
 		// keyspaces are skipped.
@@ -88,6 +93,14 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		}
 	}
 	return c, nil
+}
+
+// isPlaceholder reports whether the group h of a partial archive only stands in for one that was
+// not saved. A catalog must route the keys of kv somewhere, so the archive has an empty state for
+// such a group, at the lowest index.
+func isPlaceholder(v *catalog.View, h snapshotstream.Header) bool {
+	isEmptyKV := h.Index == 1 && h.BodyLength == uint64(len(saved.EmptyKV))
+	return isEmptyKV && slices.Contains(v.Routing.Shards[:], h.Group)
 }
 
 // open advances the reader of the second pass to the group that want describes, and returns its

@@ -50,6 +50,8 @@ type plan struct {
 // choice holds the states that the sources offer for one group.
 type choice struct {
 	group catalog.Group
+	// isRouted says that keys of kv are routed to the group.
+	isRouted bool
 	// offers has one entry for each source that knows the group. These fields of an offer
 	// matter here:
 	//   - Open opens the state. If it is nil, the offer has no usable state, and Fault says why.
@@ -77,7 +79,7 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 			continue
 		}
 		c := cmp.Or(adopted[g.ID], &choice{})
-		c.group = *g
+		c.group, c.isRouted = *g, slices.Contains(view.Routing.Shards[:], g.ID)
 		for _, source := range s.all {
 			if offer := source.Groups[g.ID]; offer != nil {
 				c.offers = append(c.offers, offer)
@@ -288,9 +290,8 @@ func isBetterOffer(a, b *saved.Group) bool {
 }
 
 // leftOut reports whether the new cluster lacks the group, because no source has a usable state. A
-// group of the key-value store (package kv), whose Kind is empty, is never left out. Keys are
-// routed to it, so it is restored empty.
-func (c *choice) leftOut() bool { return c.best() == nil && c.group.Kind != "" }
+// group to which keys are routed cannot be left out, so it is restored empty.
+func (c *choice) leftOut() bool { return c.best() == nil && !c.isRouted }
 
 // describe says from which source the group is restored, and what it lacks. listed says whether to
 // show the group to the operator. It is false for a group that is left out but that nobody will

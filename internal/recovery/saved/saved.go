@@ -24,6 +24,10 @@ import (
 // the program in the archive's manifest.
 const PartialSuffix = "+partial"
 
+// MarkPartial appends PartialSuffix to program. It cuts a long version, because the manifest has
+// room for 64 bytes.
+func MarkPartial(program string) string { return program[:min(len(program), 50)] + PartialSuffix }
+
 // ErrUnusable is wrapped by an error of Group.Open if the source turns out to have no intact state
 // of the group. Another source may have one.
 var ErrUnusable = errors.New("it cannot be used")
@@ -107,8 +111,8 @@ type Cluster struct {
 	Groups  map[wire.GroupID]*Group
 	// Epoch is the highest epoch that the source has seen.
 	Epoch epoch.Epoch
-	// Archive says that the source is an archive, and Partial that groups without a leader were
-	// left out of it.
+	// Archive says that the source is an archive, and Partial that groups without a leader or a
+	// replica were left out of it.
 	Archive, Partial bool
 	// Faults describe known losses that belong to no single group. Notes are further messages for
 	// the operator.

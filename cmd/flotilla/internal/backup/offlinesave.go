@@ -32,7 +32,7 @@ func offlineSaveCommand(sh *shell.Shell) *cli.Command {
 		Flags: []cli.Flag{
 			cmdline.Text("data", "", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
 			cmdline.Toggle("accept-loss", "save even if acknowledged writes may be missing"),
-			cmdline.Toggle("accept-empty", "save groups that have no usable replica as empty ones"),
+			cmdline.Toggle("accept-empty", "leave out keyspaces that have no usable replica, and save such groups of kv as empty ones"),
 			cmdline.Toggle("committed-only",
 				"leave out entries not known to be committed; the last acknowledged writes are usually among them"),
 			cmdline.Toggle("force", "overwrite FILE if it exists"), shell.OutputFlag(),

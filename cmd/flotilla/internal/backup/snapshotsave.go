@@ -51,10 +51,7 @@ func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 		if partial {
 			omitted, omittedNames = leaderlessGroups(c)
 			if len(omitted) > 0 {
-				// Program is the version of the saving program, and a suffix to it marks the
-				// archive as partial. The field may have 64 bytes, so the version is cut to leave
-				// room for the suffix.
-				manifest.Program = manifest.Program[:min(len(manifest.Program), 50)] + saved.PartialSuffix
+				manifest.Program = saved.MarkPartial(manifest.Program)
 			}
 		}
 

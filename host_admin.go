@@ -85,9 +85,12 @@ type (
 var ErrUnfinished = restore.ErrUnfinished
 
 // Restore creates the data directory of one node of a new cluster from an archive, atomically. Run
-// it at each node with the same Archive, Nodes, Epoch and certificate authority in cfg. The new
-// cluster has the saved contents, its own id and a higher epoch than the saved one. Then Open each
-// node without InitialCluster.
+// it at each node with the same Archive, Nodes, Epoch, BumpTime and certificate authority in cfg.
+// Then Open each node without InitialCluster.
+//
+// The new cluster has the saved contents, its own id and a higher epoch than the saved one. Its
+// keyspaces and groups of kv go on from higher revisions. For those, a cluster of several nodes
+// needs BumpTime.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
 	if err := fileutil.MakeAbs(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
 		return Restored{}, err

@@ -24,6 +24,9 @@ const (
 	OpOpen Op = 3
 	// OpClose forgets Session and its results.
 	OpClose Op = 4
+	// OpRaise takes the group's revision to at least Floor, and changes no key. A recovery uses it
+	// to skip the revisions of lost writes. It needs upgrade level 10.
+	OpRaise Op = 5
 )
 
 // Command is one command of a group's log.
@@ -43,6 +46,8 @@ type Command struct {
 	Require Precondition
 	Key     []byte
 	Value   []byte
+	// Floor is the only field of OpRaise.
+	Floor Revision
 }
 
 // AppendCommand appends the encoding of c to dst. The section "kv commands" of
@@ -60,6 +65,9 @@ func AppendCommand(dst []byte, c *Command) []byte {
 	case OpClose:
 		dst = appendHead(wire.AppendArray(dst, 3), c.Op)
 		return wire.AppendUint(dst, uint64(c.Session))
+	case OpRaise:
+		dst = appendHead(wire.AppendArray(dst, 3), c.Op)
+		return wire.AppendUint(dst, uint64(c.Floor))
 	default:
 		// OpOpen has no fields.
 		return appendHead(wire.AppendArray(dst, 2), c.Op)
@@ -111,6 +119,8 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.Session, c.Sequence, c.Acked, c.Require, c.Key = kvwire.ReadWrite(&r)
 	case c.Op == OpClose && n == 3:
 		c.Session = SessionID(r.Uint())
+	case c.Op == OpRaise && n == 3:
+		c.Floor = Revision(r.UintMax(maxFloor))
 	case c.Op == OpOpen && n == 2:
 		// There are no fields to read.
 	default:

@@ -7,7 +7,7 @@
 //
 // Revisions: each successful write raises the group's revision by one, and a key remembers the
 // revision of its last write. A precondition names the revision that a key must have, 0 for "must
-// not exist".
+// not exist". A restore or a recovery raises the group's revision above those of the lost writes.
 //
 // Sessions make it safe to send a write again. OpOpen opens one, and returns an id that is unique
 // in the group. The client gives the writes of a session rising sequence numbers. The machine keeps

@@ -22,6 +22,12 @@ const (
 	// gets a page of its own.
 	MaxPageBytes = 1 << 20
 
+	// raiseMargin is what OpRaise adds to a revision that is above its floor already. It allows for
+	// the writes that were lost.
+	raiseMargin = 1_000_000_000
+	// maxFloor bounds the floor of OpRaise, so that the revision keeps room to grow.
+	maxFloor = 1 << 62
+
 	// firstResults is the initial number of slots in the ring buffer that holds a session's
 	// results. It is small, because most clients make one write at a time.
 	firstResults = 8

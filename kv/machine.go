@@ -50,7 +50,8 @@ func (m *Machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 		}
 		before := m.revision
 		result := m.execute(&c)
-		assert.That(m.revision-before <= 1, "one command raised the revision by %d", m.revision-before)
+		assert.That(c.Op == OpRaise || m.revision-before <= 1,
+			"one command raised the revision by %d", m.revision-before)
 		from := len(buf)
 		buf = appendResult(buf, result)
 		assert.That(cap(buf) == len(batch)*resultBytes, "a result is larger than its bound")
@@ -70,6 +71,13 @@ func (m *Machine) execute(c *Command) Result {
 		}
 		m.sessions.drop(s)
 		return Result{Status: StatusOK}
+	case OpRaise:
+		if m.revision > c.Floor {
+			m.revision += raiseMargin
+		} else {
+			m.revision = c.Floor
+		}
+		return Result{Status: StatusOK, Revision: m.revision}
 	default:
 		// The command is a put or a delete. Only a session protects it from being applied twice.
 		if c.Session == NoSession {

@@ -4,11 +4,12 @@ import (
 	"context"
 	"fmt"
 
+	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/retry"
 	"flotilla/internal/recovery"
-	"flotilla/kv"
 	"flotilla/raft/wire"
+	"flotilla/server/internal/kvgroup"
 )
 
 // This file has the handlers of the requests for a recovery, which makes a cluster go on without
@@ -26,15 +27,13 @@ import (
 func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
 	return recovery.Groups{
 		At: t.host(), CompareBackup: t.backupComparer(place), PrepareBackup: t.backupPreparer(place),
-		// FirstOfKV is the first command that a recovered group of package kv gets. It must change
-		// no key, so it only opens a client session. CheckKV refuses a group with another state
-		// machine, which could not read that command.
-		FirstOfKV: kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}),
+		// CheckKV refuses a group with another state machine, which could not read FirstOfKV.
+		FirstOfKV: kvgroup.FirstCommand(t.host().View().Level()),
 		CheckKV: func(ctx context.Context, id wire.GroupID, askSource recovery.Query) error {
-			err := checkKVMachine(ctx, id, askSource)
+			err := kvgroup.Check(ctx, id, askSource)
 			if retry.Transient(err) {
 				// A node before version 0.7 answers only an ordinary read.
-				err = checkKVMachine(ctx, id, t.host().Group(id).QueryStale)
+				err = kvgroup.Check(ctx, id, t.host().Group(id).QueryStale)
 			}
 			if wire.CodeOf(err) == wire.CodeBadRequest {
 				return &wire.Error{
@@ -174,7 +173,11 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	case q.AcceptEmpty:
 		err = recovery.KeepReplaced(ctx, t.host(), q.Group)
 		if err == nil {
-			plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
+			plan.Successor, err = t.host().Admin().SucceedGroup(ctx, q.Group, steward.Succession{
+				Prepare: func(ctx context.Context, id wire.GroupID) error {
+					return kvgroup.Begin(ctx, t.host().Group(id), t.host().View().Level())
+				},
+			})
 		}
 	default:
 		err = &wire.Error{

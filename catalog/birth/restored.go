@@ -35,10 +35,8 @@ type Refounding struct {
 	OldID wire.ClusterID
 	// Epoch is the initial epoch. It must exceed every epoch of the saved cluster.
 	Epoch epoch.Epoch
-	// BumpRevision is the amount by which the restore has raised the revision of each keyspace.
-	BumpRevision int64
-	// BumpTime is 0, or a time in Unix microseconds. If it is set, each keyspace's revision was
-	// raised to at least the revision that a restore derives from the clock at that time.
+	// BumpTime is the time in Unix microseconds from which the restore has derived the revisions of
+	// keyspaces and of kv. It may be 0 if there are none.
 	BumpTime int64
 	// Standbys is the number of keyspaces that go on following another cluster after the restore.
 	// Missing lists the properties of keyspaces that the restore does not bring back.
@@ -86,15 +84,12 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 // everything in which they must agree besides the Plan:
 //   - the archive, because old nodes may still run with the same list and CA
 //   - the epoch, because nodes restored with different epochs would take each other for stale
-//   - the bumps of the revision, because replicas restored with different bumps would differ
+//   - BumpTime, because replicas restored with different revisions would differ
 //   - whether there are Standbys, because version 0.4 restores those keyspaces differently
 func (r *Refounding) ClusterID() wire.ClusterID {
 	numbers := binary.BigEndian.AppendUint64(nil, uint64(r.Epoch))
 	// The following numbers are hashed only if they are set, so that a plan without them has the
 	// same id in versions that do not know them.
-	if r.BumpRevision != 0 || r.BumpTime != 0 {
-		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpRevision))
-	}
 	if r.BumpTime != 0 {
 		numbers = binary.BigEndian.AppendUint64(numbers, uint64(r.BumpTime))
 	}

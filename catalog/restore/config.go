@@ -18,8 +18,8 @@ import (
 // margin covers eleven days at one election per second.
 const EpochMargin = 1_000_000
 
-// MaxBumpRevision is the largest allowed Config.BumpRevision. Revisions have 63 bits, so even this
-// bump can be applied thousands of times.
+// MaxBumpRevision is the most by which an operator may raise the revision of a keyspace. Revisions
+// have 63 bits, so even this bump can be applied thousands of times.
 const MaxBumpRevision = 1_000_000_000_000_000
 
 // Config describes the restore of one node of a new cluster from an archive, which is a saved copy
@@ -50,20 +50,13 @@ type Config struct {
 	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the
 	// same at each node. Default: the archive's plus EpochMargin.
 	Epoch epoch.Epoch
-	// BumpRevision, if not 0, is added to each keyspace's revision, and the keyspace is compacted
-	// at the new revision. It should exceed the number of revisions since the archive was saved, so
-	// that clients never see a revision go back. It is part of the cluster's id, so it must be the
-	// same at each node.
-	BumpRevision int64
-	// BumpTime, if not zero, may raise the revisions further than BumpRevision does.
+	// BumpTime is a time after the old cluster has stopped. The revisions of keyspaces and of kv go
+	// on from a number that is derived from it, so that none of the old cluster's is used again.
+	// Take a new time for each restore.
 	//
-	// When a single keyspace is restored, it gets a revision that is derived from the time, and
-	// that is far higher than writes would make it. If that has happened in the old cluster since
-	// the archive was saved, BumpRevision is too small. So each keyspace is raised to the revision
-	// that such a restore would choose at BumpTime.
-	//
-	// The time must not be before the old cluster stopped. It is part of the cluster's id, so it
-	// must be the same at each node.
+	// It is part of the cluster's id, so it must be the same at each node. For a cluster of one
+	// node, the default is the present time. Several nodes need it if the archive has a keyspace or
+	// a group of kv.
 	BumpTime time.Time
 	// Progress, if not nil, is called periodically with the number of bytes read so far and the
 	// archive's total.
@@ -81,8 +74,6 @@ func (c *Config) Validate() error {
 	errs.If(c.Dir == "", "no data directory is given")
 	errs.If(len(c.Nodes) == 0, "the new cluster has no members: list its nodes and addresses")
 	errs.If(c.Epoch > wire.MaxNumber, "epoch %d: up to 2^63-1", c.Epoch)
-	errs.If(c.BumpRevision < 0 || c.BumpRevision > MaxBumpRevision, "revision bump %d: from 0 to %d",
-		c.BumpRevision, int64(MaxBumpRevision))
 	errs.If(c.CADir != "" && (c.TLS != nil || c.TLSDir != ""), "with CADir, leave out TLS and TLSDir")
 	err := pki.ValidateCluster(c.Cluster)
 	errs.If(c.Cluster != "" && err != nil, "%v", err)
@@ -118,6 +109,19 @@ func (c *Config) source(cluster string) (*pki.Source, error) {
 		return nil, err
 	}
 	return pki.SelfIssued(c.CADir, cluster, c.NodeID)
+}
+
+// bumpTime returns the time from which the revisions are derived. It is zero if the nodes have none
+// in common. saved is when the archive was saved.
+func (c *Config) bumpTime(saved time.Time) (time.Time, error) {
+	switch {
+	case c.BumpTime.IsZero() && len(c.Nodes) == 1:
+		return time.Now(), nil
+	case !c.BumpTime.IsZero() && c.BumpTime.Before(saved):
+		return time.Time{}, &birth.ConfigError{Text: fmt.Sprintf(
+			"BumpTime must be after the old cluster has stopped, but that still ran at %s", saved.Format(time.RFC3339))}
+	}
+	return c.BumpTime, nil
 }
 
 // initialEpoch returns the epoch that the new cluster begins with. It must exceed last, the highest

@@ -20,20 +20,14 @@ import (
 //
 // The lost cluster may have gone on after the state was saved, so its clients may have seen later
 // revisions. If the restored keyspace used those numbers again for other changes, clients would
-// keep wrong data in their caches. So the revision jumps ahead, by the greater of two amounts:
-//   - The fixed amount cfg.BumpRevision.
-//   - If cfg.BumpTime is set, the distance to a revision that is derived from that time. That
-//     revision is also above all of history, the other revisions that are known for the
-//     keyspace's name.
+// keep wrong data in their caches. So the revision jumps to one that is derived from b.bumpTime.
+// That is also above all of history, the other revisions that are known for the keyspace's name.
 //
 // revisionBump also records the highest resulting revision in b.highestRevision.
 func (b *builder) revisionBump(revision int64, history []revisions.Seen) int64 {
-	by := b.cfg.BumpRevision
-	if !b.cfg.BumpTime.IsZero() {
-		by = max(by, revisions.Above(history, revision, b.cfg.BumpTime)-revision)
-	}
-	b.highestRevision = max(b.highestRevision, revision+by)
-	return by
+	raised := revisions.Above(history, revision, b.bumpTime)
+	b.highestRevision = max(b.highestRevision, raised)
+	return raised - revision
 }
 
 // copyKeyspace copies the saved state of a keyspace, and rewrites its head for the restored
@@ -50,20 +44,16 @@ func copyKeyspace(to io.Writer, from io.Reader, at level.Level, bumpOf func(revi
 		return err
 	}
 
-	bump := bumpOf(saved.Revision)
-	// Without a bump and without a link, the head needs no change.
-	if bump == 0 && saved.Link == "" {
+	if err != nil {
 		_, err := io.Copy(to, from)
 		return err
 	}
 
+	bump := bumpOf(saved.Revision)
 	// carry.Head edits the head by the rules for restoring a whole cluster. It calls the inner
 	// function to raise the revision, unless the keyspace goes on following its source.
 	return state.Copy(to, from, func(h *state.Head) error {
 		_, err := carry.Head(property.WholeCluster, h, nil, func(h *state.Head) error {
-			if bump == 0 {
-				return nil
-			}
 			return h.Bump(bump)
 		})
 		if err != nil || at < level.Version08 {

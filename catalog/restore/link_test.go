@@ -14,8 +14,8 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 	for was, want := range map[linkwire.State]linkwire.State{
 		linkwire.Following: linkwire.Following, linkwire.Switching: linkwire.Diverged, linkwire.Switched: linkwire.None,
 	} {
-		for bump := range int64(2) {
-			at := level.Version07 + level.Level(bump)
+		for _, at := range []level.Level{level.Version07, level.Version08} {
+			const bump = 1
 			var saved, restored bytes.Buffer
 			l := linkwire.Link{
 				Source:   linkwire.Source{Forward: true},
@@ -36,13 +36,13 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 				l, err = linkwire.Read([]byte(r.Head().Link))
 			}
 
-			revision := 2 + bump
+			revision := int64(2 + bump)
 			if want != linkwire.None { // a standby has the revisions of its source
 				revision = 2
 			}
 			if err != nil || l.State != want || l.Forward || l.Attempt != 0 || l.Unlifted != nil || hasPart ||
 				r.Head().Revision != revision {
-				t.Errorf("%v with bump %d has become %+v: %v", was, bump, l, err)
+				t.Errorf("%v at level %d has become %+v: %v", was, at, l, err)
 			}
 			// Replicas of 0.7 would drop the field, and so differ from the others.
 			if l.IsInherited() != l.Follows() || l.Inherited != (l.Follows() && at >= level.Version08) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
@@ -117,11 +118,12 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 		Old:  old,
 	}
 	b.plan.OldID = src.Manifest().ClusterID
-	// BumpRevision and BumpTime say how far each keyspace's revision is raised, so that no revision
-	// which the saved cluster may have used since is used again.
-	b.plan.BumpRevision = cfg.BumpRevision
-	if !cfg.BumpTime.IsZero() {
-		b.plan.BumpTime = cfg.BumpTime.UnixMicro()
+	b.bumpTime, err = cfg.bumpTime(src.Manifest().Saved)
+	if err != nil {
+		return Restored{}, err
+	}
+	if !b.bumpTime.IsZero() {
+		b.plan.BumpTime = b.bumpTime.UnixMicro()
 	}
 
 	b.plan.Epoch, err = cfg.initialEpoch(b.highestEpoch)
@@ -149,6 +151,8 @@ type builder struct {
 	// plan describes the new cluster, and is the same at every node. plan.Old is the saved catalog.
 	plan         birth.Refounding
 	highestEpoch epoch.Epoch // the highest epoch in the archive
+	// bumpTime is the time from which the new revisions are derived, or zero.
+	bumpTime time.Time
 	// bases says, for each group on this node, at which index and term its log begins.
 	bases []birth.Base
 	// spaceNeeded is the further disk space that the node will need at its first start.
@@ -227,13 +231,9 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 			return err
 		}
 		group, _ := view.FindGroup(g.Group)
-		if group.Kind == catalog.KeyspaceKind {
-			// noteKeyspace adds to the plan, which must be the same at every node. So call it even
-			// if the keyspace gets no replica here.
-			g.Body, err = b.noteKeyspace(&group, g.Body)
-			if err != nil {
-				return fmt.Errorf("group %d: %w", g.Group, err)
-			}
+		g.Body, err = b.prepare(&group, g.Body)
+		if err != nil {
+			return fmt.Errorf("group %d: %w", g.Group, err)
 		}
 		// Skip a group that gets no replica on this node. Origin is the group's first membership in
 		// the new cluster.
@@ -252,6 +252,26 @@ func (b *builder) writeSnapshots(dir, scratch string) error {
 		return err
 	}
 	return b.checkSpace(dir)
+}
+
+// prepare returns the state to write for the group g. It adds to the plan and may refuse the
+// restore, both of which must be the same at every node. So it is called even if the group gets no
+// replica here.
+func (b *builder) prepare(g *catalog.Group, state io.Reader) (io.Reader, error) {
+	switch {
+	case g.Kind == "":
+		return b.raiseKV(state)
+	case g.Kind != catalog.KeyspaceKind:
+		return state, nil
+	case b.bumpTime.IsZero():
+		return nil, errNoBumpTime()
+	}
+	return b.noteKeyspace(g, state)
+}
+
+func errNoBumpTime() error {
+	return &birth.ConfigError{Text: "it would give out revisions again: " +
+		"set BumpTime to a time after the old cluster has stopped, the same at every node"}
 }
 
 // writeSnapshot writes one group's snapshot, with origin as its membership. The state of a keyspace

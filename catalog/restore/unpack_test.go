@@ -90,7 +90,10 @@ func snapshotOf(t *testing.T, id wire.GroupID, at wire.Index, body []byte) io.Re
 func epochOf(id wire.GroupID) snapshotstream.Epoch { return 9 + snapshotstream.Epoch(min(id, 1)) }
 
 // save writes an archive of the old cluster, saved at epoch 8, and returns its path.
-func save(t *testing.T) string {
+func save(t *testing.T) string { return saveBodies(t, bodyOf) }
+
+// saveBodies is save with other states of the data groups.
+func saveBodies(t *testing.T, bodyOf func(wire.GroupID) []byte) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "backup")
 	f, err := archive.Create(path, archive.Manifest{

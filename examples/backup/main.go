@@ -38,7 +38,7 @@ func main() {
 	fmt.Println("after the backup:", add(ctx, old.Host))
 	must(old.Close(ctx))
 
-	// With several nodes, each runs Restore with the same file and list.
+	// With several nodes, each runs Restore with the same file, list and BumpTime.
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(err)
 	_, err = flotilla.Restore(ctx, flotilla.RestoreConfig{

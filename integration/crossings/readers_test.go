@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/recovery/saved"
+	"flotilla/kv/kvwire"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/quictransport/pki"
 	"flotilla/salvage"
@@ -336,8 +337,21 @@ func (got *reading) addGroup(id flotilla.GroupID, write func(io.Writer) error) e
 	if g, _ := got.catalog.FindGroup(id); g.Kind == catalog.KeyspaceKind {
 		return got.addKeyspace(g.Name, id, write)
 	}
+	var written bytes.Buffer
+	if err := write(&written); err != nil {
+		return err
+	}
+	kv, state, err := kvwire.ReadState(&written)
+	if err != nil {
+		return err
+	}
+	if kv != nil {
+		// Each restore takes the group's revision from the clock. The keys keep theirs.
+		kv.Revision = 0
+		state = kv.Reader()
+	}
 	digest := sha256.New()
-	err := write(digest)
+	_, err = io.Copy(digest, state)
 	got.others[id] = fmt.Sprintf("%.4x", digest.Sum(nil))
 	return err
 }

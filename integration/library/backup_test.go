@@ -64,13 +64,15 @@ func (c *testCluster) restoredFrom(path string, n int) *testCluster {
 
 func (c *testCluster) restore(path string) {
 	c.t.Helper()
+	now := time.Now()
 	for id := range c.addrs {
 		_, err := flotilla.Restore(c.t.Context(), flotilla.RestoreConfig{
-			Archive: path,
-			Dir:     filepath.Join(c.dir, fmt.Sprintf("node-%d", id)),
-			NodeID:  id,
-			Nodes:   c.addrs,
-			TLS:     c.source(id),
+			BumpTime: now,
+			Archive:  path,
+			Dir:      filepath.Join(c.dir, fmt.Sprintf("node-%d", id)),
+			NodeID:   id,
+			Nodes:    c.addrs,
+			TLS:      c.source(id),
 		})
 		check(c.t, err)
 	}

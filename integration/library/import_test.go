@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/snapshotstream"
 )
@@ -458,7 +459,8 @@ func TestSucceedGroupSparesAGroupThatHasComeBack(t *testing.T) {
 				}
 				return nil
 			}
-			_, err := h.Admin().SucceedGroup(t.Context(), old, bytes.NewReader(export), confirm)
+			how := steward.Succession{State: bytes.NewReader(export), Confirm: confirm}
+			_, err := h.Admin().SucceedGroup(t.Context(), old, how)
 			g, _ := h.View().FindGroup(old)
 			isRouted := h.View().Routing.Shards[0] == old
 			if calls != confirmations+1 || err == nil || g.Deleted || isRouted != (confirmations == 0) {

@@ -19,7 +19,7 @@ var destroyers = []string{
 	"RemoveAll", "RemoveGroup", "DropLeftovers", "removeDamagedLinks",
 	"DeleteGroup", "DeleteKeyspace", "DeleteKeyspaceAndRevoke",
 	"ForceDeleteGroup", "ForceReplaceGroup", "ForceRestoreGroup", "ForceDeleteKeyspace",
-	"ForceDeleteKeyspaceAndRevoke",
+	"ForceDeleteKeyspaceAndRevoke", "SucceedGroup",
 	"DiscardKeyspace", "DiscardLost", "DiscardAside",
 }
 

@@ -308,12 +308,11 @@ func (w *testCluster) restoreCluster(path string) (notes string) {
 	w.t.Helper()
 	w.Cluster = w.Beside(etcdtest.Options{Host: func(cfg *flotilla.Config) {
 		r, err := flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{
-			Archive:      path,
-			Dir:          cfg.Dir,
-			NodeID:       1,
-			Nodes:        cfg.InitialCluster,
-			TLS:          cfg.TLS,
-			BumpRevision: 1000,
+			Archive: path,
+			Dir:     cfg.Dir,
+			NodeID:  1,
+			Nodes:   cfg.InitialCluster,
+			TLS:     cfg.TLS,
 		})
 		w.ok(r, err)
 		notes = r.Notes

@@ -117,16 +117,19 @@ func (w *testCluster) archived() (path string) {
 	return path
 }
 
-// rebuild replaces a cluster that was killed by one from an archive, at the same etcd address.
-func (w *testCluster) rebuild(path string, bump int64) {
+// rebuild replaces a cluster that was killed by one from an archive, at the same etcd address. Its
+// revisions go on from those of bumpTime.
+func (w *testCluster) rebuild(path string, bumpTime time.Time) {
 	w.Cluster = w.Beside(etcdtest.Options{Replaces: w.Cluster, Host: func(cfg *flotilla.Config) {
 		w.ok(flotilla.Restore(w.t.Context(), flotilla.RestoreConfig{
-			Archive:      path,
-			Dir:          cfg.Dir,
-			NodeID:       1,
-			Nodes:        cfg.InitialCluster,
-			TLS:          cfg.TLS,
-			BumpRevision: bump,
+			Archive:  path,
+			Dir:      cfg.Dir,
+			NodeID:   1,
+			Nodes:    cfg.InitialCluster,
+			TLS:      cfg.TLS,
+			BumpTime: bumpTime,
+			// The epoch gives each new cluster its own id.
+			Epoch: flotilla.Epoch(time.Now().UnixMilli()),
 		}))
 		cfg.InitialCluster = nil
 	}})
@@ -202,7 +205,7 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 		}{
 			{name: "a restore of the cluster", restoreSource: func() {
 				a.Kill(1)
-				a.rebuild(path, 1e9)
+				a.rebuild(path, time.Now())
 			}},
 			{name: "a recovery in place", losesNothing: true, restoreSource: func() {
 				a.recoverInPlace()
@@ -242,14 +245,19 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 
 func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
-		path := a.archived()
-		for _, value := range []string{"1", "2", "only at b"} {
+		// The revisions go back because each restore is given the same time.
+		path, bumpTime := a.archived(), time.Now()
+		a.Kill(1)
+		a.rebuild(path, bumpTime)
+		a.put("k", "restored")
+		b.awaitValue("restored")
+		for _, value := range []string{"1", "only at b"} {
 			a.put("k", value)
 		}
 
 		b.awaitValue("only at b")
 		a.Kill(1)
-		a.rebuild(path, 0)
+		a.rebuild(path, bumpTime)
 		b.wantKept(link.Restored, "only at b")
 		for range 4 { // the source passes the revision of the copy
 			a.put("k", "later")
@@ -262,7 +270,7 @@ func TestTenantThatWentBackReplacesNoStandbyAndKeepsItsWrites(t *testing.T) {
 		a.Kill(1)
 		b.wantSwitch(link.SwitchOptions{SourceLost: true})
 		b.setProxies(refuse)
-		a.rebuild(path, 0)
+		a.rebuild(path, bumpTime)
 		a.put("k", "only at a")
 		b.setProxies(pass)
 		b.within(time.Minute, "the fence", func() bool { return b.report().Link.Fenced })
@@ -350,7 +358,7 @@ func TestRebuiltSourceIsFencedAndAStrangerIsNot(t *testing.T) {
 		b.awaitProblem(link.Unfenced)
 
 		a.Kill(1)
-		a.rebuild(path, 1e9)
+		a.rebuild(path, time.Now())
 		b.source = a.source
 		b.awaitCurrent() // the restore has raised the source's revision, but that is no write
 		b.wantWriter("copy")

@@ -13,12 +13,14 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
+	"flotilla/server/internal/kvgroup"
 )
 
 // A recovery of the cluster may have to restore many keyspaces from the backup. It names each by an
@@ -349,7 +351,13 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest}, func(_ records.Extent, content io.Reader) error {
-		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, content, confirm)
+		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, steward.Succession{
+			State: content,
+			Prepare: func(ctx context.Context, id wire.GroupID) error {
+				return kvgroup.Begin(ctx, s.host.Group(id), view.Level())
+			},
+			Confirm: confirm,
+		})
 		return context.Canceled // Skip the checksum: the import has verified its input.
 	})
 	if successor == 0 && restoreErr == nil {

@@ -52,8 +52,8 @@ type Request struct {
 	// At, if not zero, is the point in time to restore. Only a backup keeps earlier states, so the
 	// backup must then be the only source.
 	At time.Time
-	// Node describes the node to make. Node.Nodes must list only that node. Its fields Archive,
-	// BumpRevision and BumpTime are ignored, and a dry run uses only Dir.
+	// Node describes the node to make. Node.Nodes must list only that node. Its field Archive is
+	// ignored, and a dry run uses only Dir.
 	Node restore.Config
 	// DryRun returns the plan and writes nothing. It reads no keyspace from a backup, so it finds
 	// missing objects, but not damaged ones.
@@ -156,9 +156,6 @@ func Run(ctx context.Context, q Request) (Result, error) {
 		return r, nil
 	}
 
-	// Each keyspace must continue at a higher revision than any that the lost cluster has given
-	// out. Derive that revision from the current time, instead of adding a fixed amount.
-	q.Node.BumpRevision, q.Node.BumpTime = 0, time.Now()
 	restored, err := restore.RunFrom(q.Node, newStream(ctx, p, &q))
 	r = p.result()
 	// restored.Notes holds several notes in one string.

@@ -69,9 +69,9 @@ var backupFaults = []Mutant{
 		Killer: "internal/recovery/disaster TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica",
 		Edits: []Edit{{
 			"server/recovery.go",
-			`err := checkKVMachine(ctx, id, askSource)
+			`err := kvgroup.Check(ctx, id, askSource)
 			if retry.Transient(err) {`,
-			`err := checkKVMachine(ctx, id, askSource)
+			`err := kvgroup.Check(ctx, id, askSource)
 			if retry.Transient(err) || FAULT {`,
 		}},
 	},

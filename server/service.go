@@ -134,7 +134,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 // Config.ClientCerts, or Config.KeysNeedCredential on a loopback address.
 func (s *Service) Handler() http.Handler { return s.Server.Handler() }
 
-// Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla snapshot
+// Backup saves all groups of the cluster in one file, for flotilla.Restore or `flotilla cluster
 // restore`. It has every write that was acknowledged before the call. A file at path is replaced
 // once the new one is complete. Each group is fetched from its leader, so all nodes must be
 // Services, and all machines must be Snapshotters.

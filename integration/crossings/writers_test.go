@@ -212,7 +212,7 @@ func (w *crossing) judgeSecondWriter(dice *rand.Rand, check func(outcome, map[st
 }
 
 func (w *crossing) checkLatestLife(live map[string]readKeyspace) error {
-	y := way{assemble, w.newQuery(""), false}
+	y := way{restoreAll, w.newQuery(""), false}
 	y.query.source.Life = backup.LatestLife
 	got := y.run(w.ctx(), y.query)
 	if err := checkNoneIsWrong(outcome{ways: []way{y}, readings: []reading{got}}, live); err != nil {

@@ -126,9 +126,9 @@
 //	tenants.go         whose each keyspace of a name was
 //	origins.go         whose data each keyspace has
 //	purge.go           removing a deleted keyspace
-//	plan.go            what goes into an archive
+//	plan.go            what a restore of the whole cluster takes
 //	plansnapshots.go   reading the snapshots that a plan has chosen
-//	assemble.go        an archive of the whole cluster
+//	furthest.go        the furthest state of a keyspace that such a restore can get
 //	saved.go           the same groups one by one, for a restore of the whole cluster
 //
 // For keyspaces that lose their name below upgrade level 9, and so have no tenure:

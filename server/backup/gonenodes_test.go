@@ -144,7 +144,7 @@ func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 
 				c.source.Life = c.lives(2)[1].ID
 				// The new life gets the group of kv only once that has a leader again.
-				_, err := groupsAt(c.nodes[1].host).RecoverOne(t.Context(), 1)
+				err := recoverInPlace(t.Context(), groupsAt(c.nodes[1].host), 1)
 				check(t, err)
 				c.writeAndExpect(g, "recovered")
 				// The lost nodes have acknowledged what they have uploaded.

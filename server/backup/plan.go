@@ -18,8 +18,7 @@ import (
 )
 
 // plan says from which stored pieces each group is rebuilt when the whole cluster is restored to a
-// moment. The zero moment stands for the latest state. Assemble turns a plan into an archive, and
-// Saved hands out its groups one by one.
+// moment. The zero moment stands for the latest state. Saved hands out its groups one by one.
 //
 // A piece is one stored part of a group's history, and its First and Last are the times that it
 // covers. A keyspace is stored as bases (its whole state at one log index) and changes (the
@@ -51,9 +50,9 @@ type plan struct {
 	remarks        []remark
 }
 
-// remark is a sentence that tells the operator what the restore lacks (Assembled.Lacking). It is
-// about one group, or about wholeCluster. A remark with a fault marks the archive as
-// incomplete, and one without is only a warning.
+// remark is a sentence that tells the operator what the restore lacks. It is about one group, or
+// about wholeCluster. A remark with a fault marks the restore as incomplete, and one without is
+// only a warning.
 type remark struct {
 	group wire.GroupID
 	text  string
@@ -489,21 +488,4 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID) error {
 	}
 	p.addWarning(id, "group %d is left out: none of its snapshots can be used", id)
 	return nil
-}
-
-// leftOut returns the groups of the catalog that the archive omits. The catalog must route each
-// shard of the kv store to some group. So if all groups that have shards are lost, one of them is
-// not left out, and is restored empty.
-func (p *plan) leftOut() (ids []wire.GroupID) {
-	for g := range p.catalog.Live() {
-		if _, saved := p.snapshots[g.ID]; !saved && p.keyspaces[g.ID] == nil && g.ID != wire.MetadataGroup {
-			ids = append(ids, g.ID)
-		}
-	}
-	shards := p.catalog.Routing.Shards[:]
-	isRestored := func(id wire.GroupID) bool { return !slices.Contains(ids, id) }
-	if !slices.ContainsFunc(shards, isRestored) {
-		return slices.DeleteFunc(ids, func(id wire.GroupID) bool { return id == shards[0] })
-	}
-	return ids
 }

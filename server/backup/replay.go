@@ -244,7 +244,7 @@ func (a *account) mayHaveLostRevision(history *keyspaceHistory, revision int64) 
 // replayExactly replays the chain of source up to m. If the result is not certainly the state at m,
 // it closes that state and fails.
 func (r *Reader) replayExactly(ctx context.Context, source keyspaceSource, m Moment) (*State, error) {
-	if _, err := r.checkSpace(ctx, []chain{source.chain}, m, ""); err != nil {
+	if _, err := r.checkSpace(ctx, []chain{source.chain}, m); err != nil {
 		return nil, err
 	}
 

@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
-	"flotilla/snapshotstream/archive"
 )
 
 // rehearseRecovery recovers a clone of node 1 without the other nodes, and writes to the keyspace g
@@ -30,7 +30,7 @@ func (c *cluster) rehearseRecovery(g flotilla.GroupID, reachesBackup bool) {
 	c.setBucketUp(reachesBackup)
 	clone.start(1)
 	clone.recoverWithout([]flotilla.NodeID{2, 3})
-	_, err := groupsAt(clone.nodes[1].host).RecoverOne(c.t.Context(), g)
+	err := recoverInPlace(c.t.Context(), groupsAt(clone.nodes[1].host), g)
 	check(c.t, err)
 	clone.putAndShip(g, "rehearsed")
 	clone.killAll()
@@ -74,7 +74,10 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 func (c *cluster) restoreCluster(at time.Time) *cluster {
 	c.t.Helper()
 	path := filepath.Join(c.dir, "all.snap")
-	_, err := c.reader().AssembleAt(c.t.Context(), at, path, archive.Fresh, "test", nil)
+	all, err := c.reader().Saved(c.t.Context(), at)
+	check(c.t, err)
+	defer all.Close()
+	_, err = all.WriteArchive(c.t.Context(), saved.Target{Path: path, Saved: at, Program: "test"})
 	check(c.t, err)
 
 	restored := newCluster(c.t, 1)

@@ -292,7 +292,7 @@ func (x *verification) verifyRound(
 
 	// Check that the replays fit on the disk. The space that remains is for the spool, a temporary
 	// file that saves downloading a pack once for each of its keyspaces.
-	needed, err := x.checkSpace(ctx, chains, Moment{}, "")
+	needed, err := x.checkSpace(ctx, chains, Moment{})
 	if err != nil {
 		return nil, err
 	}

@@ -23,10 +23,8 @@ import (
 	"flotilla/internal/status/selection"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/util/syncutil"
-	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
-	"flotilla/snapshotstream/archive"
 
 	"github.com/urfave/cli/v2"
 )
@@ -102,13 +100,6 @@ func Command(sh *shell.Shell) *cli.Command {
 					"only the newest state of the keyspaces that exist, from their newest bases",
 				)),
 				Action: sh.Action(backupVerify),
-			},
-			{
-				Name: "assemble", ArgsUsage: "FILE",
-				Usage: "write the state of the whole cluster to a FILE; after a disaster, use 'cluster restore', which reads the backup itself",
-				Flags: sourceFlags(from, cmdline.Toggle("force", "overwrite FILE if it exists"),
-					cmdline.Text("at", "", "save the state at this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
-				Action: sh.Action(backupAssemble),
 			},
 			purgeCommand(sh, from),
 			settleCommand(sh),
@@ -591,55 +582,6 @@ func describeVerification(v backup.Verdict) string {
 		what += "; " + v.Clock
 	}
 	return "sound  " + what
-}
-
-// backupAssemble writes the state of the whole cluster from the backup into one archive file. With
-// ErrPartial, the file was written but lacks some parts. The command then prints its result, and
-// still fails.
-func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	path, policy, at := s.Args[0], archive.Fresh, readAt(s)
-	if s.On("force") {
-		policy = archive.Replace
-	}
-
-	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
-		p := sh.Progress()
-		if !at.IsZero() {
-			awaitShipping(c, "", at)
-		}
-
-		listing, endListing := ShowListing(c.BaseCtx, sh)
-		assembled, err := r.AssembleAt(listing, at, path, policy, sh.Version.Version, func(done, all int) {
-			p.Waiting(fmt.Sprintf("%d of %d groups", done, all))
-		})
-		endListing()
-		p.End()
-		if err != nil && !errors.Is(err, backup.ErrPartial) {
-			return exit.ClassifyFileError(err)
-		}
-
-		// Name the unusable objects that were worked around, and the parts that the file lacks.
-		sh.PrintNotes(slices.Concat(assembled.Avoided, assembled.Lacking))
-		next := textutil.Command{"flotilla", "cluster", "restore", "--from", path}
-		// Without this flag, the restore would find the backup and prefer its later state to
-		// the file's.
-		if !at.IsZero() {
-			next = append(next, "--without-backup")
-		}
-		message := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext, at one new node: %s",
-			path, assembled.Keyspaces, assembled.Newest.Format(TimeLayout), next)
-
-		shown := sh.ShowDone(c.Mode, message, assembled)
-		if err == nil {
-			return shown
-		}
-
-		return exit.New(
-			exit.Classify(classifyBackupError(err)).Code,
-			err,
-			path+" can be restored, and has all but what is named above",
-		)
-	})
 }
 
 // LagUnknown reports whether k claims that its backup is up to date, but has no leader to confirm

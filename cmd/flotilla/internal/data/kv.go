@@ -149,8 +149,8 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 }
 
 // mentionKeyspaces adds a hint about keyspaces to err, if err says that the key was not found.
-// "flotilla get" is short for "flotilla kv get", so people who want a key of a keyspace may run it
-// by mistake. verb is the subcommand that the hint suggests.
+// People who want a key of a keyspace may run "flotilla kv get" by mistake. verb is the subcommand
+// that the hint suggests.
 func mentionKeyspaces(err error, verb string, key []byte) error {
 	if e, ok := errors.AsType[*client.Error](err); ok && errors.Is(e, client.ErrNotFound) {
 		e.Hint = fmt.Sprintf("kv shares no keys with keyspaces; for a key of a keyspace: flotilla etcd %s %s; "+

@@ -105,6 +105,7 @@
 //	host_aside.go            setting data aside: all before an empty start, or what is stray
 //	host_wiped.go            joining again, while it runs, after a lost disk
 //	host_lostdisk.go         nodes that wait on an empty directory, and giving the old one up
+//	host_solevoter.go        holding a group's only voter until group 0 accepts its directory
 //	host_readiness.go        when the node is ready
 //	host_upgrade.go          the upgrade level: what peers report of theirs, and its log lines
 //

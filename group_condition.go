@@ -33,10 +33,10 @@ type Progressor = multiraft.Progressor
 // Host.Follow. It reports the group within a heartbeat of a change, unless the replica is asleep.
 //
 // A replica that is new in its group counts as replaying until it has applied the change that
-// added it.
+// added it. So does one that is Held.
 func (g *Group) Condition() Condition {
 	c := g.host.engine.Condition(g.id)
-	if c.HasState() && g.isJoining() {
+	if c.HasState() && (g.isJoining() || g.Held()) {
 		return multiraft.Replaying
 	}
 	return c
@@ -67,7 +67,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	c := g.Condition()
 	if !c.HasState() {
 		// A replica that is in service and not new lacks a state only because it is replaying its
-		// log after a start.
+		// log after a start, or is held.
 		if g.inService() && !g.isJoining() {
 			return g.Query(ctx, request)
 		}

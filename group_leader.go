@@ -52,6 +52,8 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 		return g.leaderElsewhere(ctx)
 	case s.Leader == wire.NoNode:
 		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
+	case g.Held():
+		return wire.NoNode, g.host.heldError(g.id)
 	default:
 		return s.Leader, nil
 	}

@@ -56,6 +56,9 @@ func (g *Group) admitProposal(ctx context.Context, data []byte) error {
 	if err := g.awaitFounding(ctx); err != nil {
 		return err
 	}
+	if err := g.refuseIfHeld(ctx); err != nil {
+		return err
+	}
 	return g.checkCommandVersion(data)
 }
 
@@ -121,7 +124,8 @@ func (p *Proposal) Result() (Result, error) {
 
 // ProposeAsync is like Propose, but returns without waiting for the outcome. It copies data before
 // it returns. ctx applies to the whole proposal. If too many bytes of commands are waiting already,
-// the proposal fails with CodeOverloaded. The call itself blocks only during Config.FoundingWait.
+// the proposal fails with CodeOverloaded. The call itself blocks only during Config.FoundingWait,
+// and briefly while the group is Held.
 //
 // Commands are applied in the order of the calls, at any node, also across elections and
 // hand-overs. Below upgrade level 6 that is certain only at a leader that stays. Any command may

@@ -188,6 +188,8 @@ type Host struct {
 	// missingVotes are the groups that are a voter short because this node's replica is lost or
 	// being rebuilt. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
+	// accepted is set once group 0 has accepted this data directory since the start. Use isAccepted.
+	accepted atomic.Bool
 	// gaveUpOnLeader says that the node has stopped waiting for a leader of group 0 after its
 	// start. See Provisional.
 	gaveUpOnLeader atomic.Bool
@@ -305,6 +307,7 @@ func (h *Host) registerAndServe() {
 	defer started()
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
 	h.startLeaderlessFallback(starting, serve)
+	h.tasks.Go(h.awaitAcceptance)
 	// checkAddress warns if the node does not listen at its registered address. Run it once the
 	// catalog has caught up, or after a while if it does not.
 	checkAddress := sync.OnceFunc(h.checkAddress)

@@ -29,6 +29,9 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 		return in.host.calls.Serve(ctx, from, request)
 	}
 	id := multiraft.ForwardedTo(request)
+	if in.host.isHeldForward(request) {
+		return nil, in.host.heldError(id)
+	}
 	// If the request is for a keyspace, which is a group with a name, charge its memory to that
 	// keyspace's budget.
 	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.catalogGroup(id).Name != "" {
@@ -43,6 +46,9 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 // StartForward is the asynchronous form of HandleForward. The function that it returns cancels the
 // request.
 func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, error)) (leave func(error)) {
+	if in.host.isHeldForward(request) {
+		return nil // HandleForward refuses it
+	}
 	id := multiraft.ForwardedTo(request)
 	return in.Engine.StartForward(from, request, func(reply []byte, err error) {
 		const isWrite = true // the engine starts nothing else

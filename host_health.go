@@ -42,9 +42,9 @@ type Health struct {
 	// replica is rebuilt from it, and during the backoff after a transfer that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election
-	// timeouts.
+	// timeouts. While the node is Frozen, it also has those that are held (Group.Held).
 	Leaderless []GroupID
-	// Isolated is set while the node reaches the leader of no group at all.
+	// Isolated is set while the node reaches the leader of no group at all, except of held ones.
 	Isolated bool
 	// Frozen is set while the node has known no leader of group 0 for five election timeouts. Other
 	// groups keep working, but no administrative change can be made through this node, and no
@@ -98,7 +98,7 @@ func (h *Host) Health() Health {
 	health.Diverged = h.checker.Diverged()
 	health.Spared = h.checker.KeptInService()
 	health.Disputed = h.checker.Disputed()
-	health.Isolated = !h.catalogSync.ReachesLeader()
+	health.Isolated = !h.catalogSync.ReachesLeader() || h.isUnacceptedAndCutOff()
 	health.Frozen = h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
 	health.ReachedByOthers = h.steward.ReachedByOthers()
@@ -119,9 +119,13 @@ func (h *Host) Health() Health {
 	// replica that sleeps has a leader, so only those that are awake are visited.
 	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()
+	if health.Frozen {
+		health.Leaderless = h.heldGroups()
+	}
 	for _, s := range h.engine.Awake() {
 		g, _ := view.FindGroup(s.ID)
-		if g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {
+		isOverdue := s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit
+		if g.Hosted(h.identity.NodeID) && isOverdue && !slices.Contains(health.Leaderless, g.ID) {
 			health.Leaderless = append(health.Leaderless, g.ID)
 		}
 	}

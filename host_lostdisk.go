@@ -99,9 +99,3 @@ func (h *Host) storeGivenUp(directories []wire.Directory) error {
 	h.log.Warn("a recovery has given up data directories, which are refused for good", "directories", directories)
 	return nil
 }
-
-// isGivenUp reports whether the cluster has stopped waiting for a directory after replace-after.
-func (h *Host) isGivenUp(d wire.Directory) bool {
-	n, _ := h.catalog.View().Topology.Find(d.Node)
-	return n.HasGivenUp(d.Generation)
-}

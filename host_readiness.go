@@ -91,7 +91,7 @@ func (r *readyGate) update(missing, behind []GroupID, noLeader bool) {
 	}
 
 	r.reminded = time.Now()
-	if !r.ready && h.Serving() {
+	if !r.ready && h.Serving() && !h.isUnacceptedAndCutOff() {
 		r.ready = true
 		close(h.ready)
 	}

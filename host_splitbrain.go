@@ -59,8 +59,7 @@ func (h *Host) beginMembershipCheck() {
 }
 
 // finishMembershipCheck waits until each member has accepted or refused this node, but no longer
-// than an election timeout. If most of them refuse its data directory, it also waits for the
-// verdict on that, because a group whose only voter is here needs no peer to acknowledge writes.
+// than an election timeout.
 func (h *Host) finishMembershipCheck() {
 	silent := h.awaitedAnswers.Wait(h.ctx, h.cfg.ElectionTimeout)
 	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
@@ -68,7 +67,6 @@ func (h *Host) finishMembershipCheck() {
 			"peers", silent)
 	}
 	h.checkRemovalReports()
-	h.revertHandler.SettleRefusals(h.ctx)
 	h.presence.Confirm()
 }
 

@@ -92,9 +92,7 @@ func (t *Transport) givenUpError(id wire.NodeID, generation wire.Generation) *Cl
 }
 
 func (t *Transport) givenUpErrorLocked(id wire.NodeID, generation wire.Generation) *CloseError {
-	directory := wire.Directory{Node: id, Generation: generation}
-	byCatalog := t.cfg.IsGivenUp != nil && t.cfg.IsGivenUp(directory)
-	if !byCatalog && !slices.Contains(t.givenUp, directory) {
+	if !slices.Contains(t.givenUp, wire.Directory{Node: id, Generation: generation}) {
 		return nil
 	}
 	return &CloseError{

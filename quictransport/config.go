@@ -77,9 +77,6 @@ type Config struct {
 	// peer whose catalog is newer can be accepted in spite of Generations. It must not block. If
 	// nil, Generations alone decides.
 	Registration func(wire.NodeID) wire.Registration
-	// IsGivenUp reports whether the catalog has given up a peer's data directory. That is then
-	// refused like those of Transport.GiveUp. It must not block. May be nil.
-	IsGivenUp func(wire.Directory) bool
 	// Revoked returns an error if the certificate of a peer or a joiner is revoked. Such a node is
 	// refused, and loses its connection within Limits.Beacon. It must not block. May be nil.
 	Revoked func(*x509.Certificate) error

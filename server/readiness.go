@@ -42,6 +42,9 @@ func healthOf(
 	if leaders.Err != nil && !h.Isolated {
 		leaders.Note, leaders.Err = leaders.Err.Error(), nil
 	}
+	if leaders.Err == nil && h.Isolated && h.Frozen {
+		leaders.Err = errors.New("the groups that this node leads wait for group 0 to accept its data directory")
+	}
 	if len(h.Awaited) > 0 {
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
 	}

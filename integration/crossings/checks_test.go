@@ -136,7 +136,7 @@ func (w *crossing) checkService(id flotilla.NodeID) (mayPass error) {
 		}
 
 		says, state := takesWrites(&st, k.name)
-		due := isUp && w.hasQuorum(k.group) && !view.IsSuspended(k.group) && !k.follows && k.fence == unfenced
+		due := isUp && w.takesClients(k.group) && !view.IsSuspended(k.group) && !k.follows && k.fence == unfenced
 		err := w.put(id, k)
 		if k.follows || k.fence == fenced {
 			w.checkRefuses(id, k, err)
@@ -179,6 +179,13 @@ func takesWrites(st *client.Status, name string) (bool, string) {
 		refuses := f.Code == findings.KeyspaceSuspended.Code || f.Code == findings.KeyspaceFenced.Code
 		return refuses && names(f, name)
 	}), state
+}
+
+// takesClients reports whether a group has a quorum, and is not held. An only voter may be held
+// after a start, for as long as group 0 has no quorum.
+func (w *crossing) takesClients(group flotilla.GroupID) bool {
+	holds := func(id flotilla.NodeID) bool { return w.cluster.Node(id).Host.Group(group).Held() }
+	return w.hasQuorum(group) && (w.administrable() || !slices.ContainsFunc(w.in(up), holds))
 }
 
 func (w *crossing) nextKey() string {

@@ -166,7 +166,7 @@ func (w *crossing) checkEmbedder() {
 // checkDiskGroup proposes a command at any node, and reads the state at any. It returns an error
 // that may pass.
 func (w *crossing) checkDiskGroup(id flotilla.GroupID) error {
-	if !w.hasQuorum(id) {
+	if !w.takesClients(id) {
 		return nil
 	}
 	g := w.diskGroups[id]

@@ -294,7 +294,7 @@ func (w *crossing) admits(o *occupant, v visitor) bool {
 // or clients. Handshakes are dear, so checkClients judges the other steps.
 func (w *crossing) checkWhoReads() {
 	for _, k := range w.tenants {
-		if w.toVisit[k.name] && k.occupant != nil && !k.suspended && w.hasQuorum(k.group) {
+		if w.toVisit[k.name] && k.occupant != nil && !k.suspended && w.takesClients(k.group) {
 			w.checkVisitors(k.name, w.visitors(k.name), !k.follows && k.fence == unfenced)
 		}
 	}

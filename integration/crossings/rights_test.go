@@ -181,7 +181,7 @@ func (w *crossing) checkClients() {
 	)
 	judged := func(k *tenant) bool {
 		return !k.forgotten &&
-			(!k.exists() || w.hasQuorum(k.group) && (k.labelled > 0 && k.fence == unfenced || k.suspended))
+			(!k.exists() || w.takesClients(k.group) && (k.labelled > 0 && k.fence == unfenced || k.suspended))
 	}
 	clients := filtered(w.clients, func(c *modelClient) bool {
 		return c.keyspace != "" && judged(w.tenant(c.keyspace))

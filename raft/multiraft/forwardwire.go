@@ -203,6 +203,13 @@ func IsForwardedWrite(request []byte) bool {
 	return req.op == opPropose || req.op == opOutcome
 }
 
+// IsForwardedToMachine reports whether an encoded forwarded request is a command or a query. It is
+// exported for flotilla's own packages.
+func IsForwardedToMachine(request []byte) bool {
+	req, _ := readForwardRequest(request)
+	return req.op == opPropose || req.op.isQuery()
+}
+
 // appendForwardReply appends [index, term, value].
 func appendForwardReply(dst []byte, res Result) []byte {
 	dst = wire.AppendArray(dst, 3)

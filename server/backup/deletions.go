@@ -158,7 +158,7 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 func (s *Shipper) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
-	_, err := s.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	_, err := s.host.Group(id).Unheld().Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
 	return err == nil
 }
 

@@ -116,7 +116,7 @@ func (s *Shipper) hasKeyOfRevision(ctx context.Context, g flotilla.GroupID, revi
 
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
-	encoded, err := s.host.Group(g).Query(ctx, linkwire.Inspect(query))
+	encoded, err := s.host.Group(g).Unheld().Query(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return false, err
 	}

@@ -210,7 +210,7 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e records.Extent) bool {
 		if !export.written {
 			return false
 		}
-	} else if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
+	} else if _, err := g.Unheld().Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
 		return false
 	}
 	soon, cancel := context.WithTimeout(ctx, time.Second)

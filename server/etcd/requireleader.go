@@ -57,7 +57,7 @@ func (l *leaderCheck) leave() {
 
 // checkLeader fails if this node finds no leader of k in the time that an election may take.
 func (s *Server) checkLeader(ctx context.Context, k *keyspace) error {
-	if r, here := s.host.Replica(k.id); here && r.Err == nil && r.Leader != wire.NoNode {
+	if r, here := s.host.Replica(k.id); here && r.Err == nil && r.Leader != wire.NoNode && !k.group.Held() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.leaderWait())

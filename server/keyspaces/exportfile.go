@@ -291,7 +291,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 		return nil, err
 	}
 
-	group := n.Host().Group(id)
+	group := n.Host().Group(id).Unheld()
 	// A command that renews an empty list of leases serves as an entry without effect.
 	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if flotilla.CodeOf(err) == wire.CodeNoLeader {

@@ -113,10 +113,10 @@ func (l *leases) start() {
 	renewService.Serve(l.node.host, l.serveRenew)
 	l.node.runPeriodically(expireInterval, l.loadAll)
 	watcher := &leaderWatcher{
-		leases:  l,
-		follow:  sync.OnceValue(l.node.host.Follow),
-		imports: map[flotilla.GroupID]bool{},
-		seen:    l.node.host.View(),
+		leases: l,
+		follow: sync.OnceValue(l.node.host.Follow),
+		polled: map[flotilla.GroupID]bool{},
+		seen:   l.node.host.View(),
 	}
 	l.node.runPeriodically(expireInterval, func() {
 		watcher.updateLeaders()
@@ -131,9 +131,9 @@ type leaderWatcher struct {
 	// follow returns a subscription whose method Take gives the groups whose replica has changed.
 	// It subscribes at its first call, so a node without keyspaces never subscribes.
 	follow func() *multiraft.Feed
-	// imports has the groups that are still being imported. They are polled, because the
-	// subscription does not report the end of an import.
-	imports map[flotilla.GroupID]bool
+	// polled has the groups that are still being imported, or are held. The subscription does not
+	// report the end of either.
+	polled map[flotilla.GroupID]bool
 	// seen is the view of the catalog at the last call of updateLeaders.
 	seen *catalog.View
 }
@@ -142,12 +142,12 @@ type leaderWatcher struct {
 func (w *leaderWatcher) updateLeaders() {
 	l := w.leases
 	w.seen = l.followSuspensions(w.seen)
-	changed := slices.Concat(w.follow().Take(), slices.Collect(maps.Keys(w.imports)), l.justSwitched())
+	changed := slices.Concat(w.follow().Take(), slices.Collect(maps.Keys(w.polled)), l.justSwitched())
 	for _, g := range changed {
-		if l.importing(g) {
-			w.imports[g] = true
+		if l.importing(g) || l.node.host.Group(g).Held() {
+			w.polled[g] = true
 		} else {
-			delete(w.imports, g)
+			delete(w.polled, g)
 		}
 		l.updateLeader(g)
 	}
@@ -324,10 +324,10 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 }
 
 // renewableLocked reports whether clients can renew the leases of g. Leases expire only then.
-// Clients cannot renew while the keyspace follows a source, is being imported, is suspended, or
-// is sealed and not resumed.
+// Clients cannot renew while the keyspace follows a source, is being imported, is suspended, is
+// sealed and not resumed, or is held after the start of its only voter.
 func (l *leases) renewableLocked(g flotilla.GroupID) bool {
-	isStopped := l.sealed[g] && !l.node.isResumed(g)
+	isStopped := (l.sealed[g] && !l.node.isResumed(g)) || l.node.host.Group(g).Held()
 	return !l.following[g] && !isStopped && !l.importing(g) && !l.node.host.View().IsSuspended(g)
 }
 

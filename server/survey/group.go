@@ -117,6 +117,10 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Leader = wire.NoNode
 		g.State = protocol.GroupLeaderless
 	}
+	// An only voter that is held says that clients find no leader. It still leads for exports.
+	if len(g.Voters) == 1 && groupIn(m.reports[g.Leader], g.ID).State == protocol.GroupLeaderless {
+		g.State = protocol.GroupLeaderless
+	}
 }
 
 // stateOf returns the state of a group in which a majority of the voters work.

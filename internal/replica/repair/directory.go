@@ -59,7 +59,7 @@ type Rejoiner interface {
 //     process (HandleEvent).
 //   - Most peers refuse this process, because they have another data directory on record for this
 //     node (watchRefusals).
-//   - A peer says that the cluster has given this directory up (HandleEvent).
+//   - A peer says that a recovery has given this directory up (HandleEvent).
 //
 // watchStarts waits for that mark. It then takes the node out of the cluster, and either has it
 // rejoin or stops it with an error.
@@ -115,23 +115,18 @@ func (d *Directory) HandleEvent(e quictransport.Event) {
 // peers that accept this process are no quorum of group 0. Nodes that return to their earlier
 // directories together do accept each other.
 func (d *Directory) watchRefusals(ctx context.Context) {
-	for d.Starts.Err() == nil && ticks.Sleep(ctx, d.ElectionTimeout) == nil {
-		d.SettleRefusals(ctx)
-	}
-}
-
-// SettleRefusals returns at once unless most peers refuse this directory. It then waits until they
-// accept it, or until that has lasted long enough to mark the directory as reverted.
-func (d *Directory) SettleRefusals(ctx context.Context) {
-	for waited := 0; d.isRefused(); waited++ {
-		if waited == refusedElections {
-			d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
-			return
-		}
+	// refused counts the election timeouts in a row in which most peers have refused this
+	// directory.
+	for refused := 0; refused <= refusedElections; {
 		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
 			return
 		}
+		refused++
+		if !d.isRefused() {
+			refused = 0
+		}
 	}
+	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
 }
 
 func (d *Directory) isRefused() bool {

@@ -33,8 +33,8 @@ var lies = []Mutant{
 		Name: "refusals-imagined", Breaks: "a node that has restarted takes its directory for a replaced one",
 		Edits: []Edit{{
 			"internal/replica/repair/directory.go",
-			"\t\td.SettleRefusals(ctx)\n",
-			"\t\td.SettleRefusals(ctx)\n\t\tif d.View().Incarnation > 1 && FAULT {\n" +
+			"\t\trefused++\n",
+			"\t\trefused++\n\t\tif d.View().Incarnation > 1 && FAULT {\n" +
 				"\t\t\td.Starts.Revert(\"most peers know this node by another directory\")\n\t\t}\n",
 		}},
 	},

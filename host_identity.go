@@ -211,7 +211,7 @@ func (h *Host) whyForeign() string {
 // are passed on, because the engine does not run yet and only queues them.
 func (in inbound) HandleMessages(from NodeID, msgs []wire.Message) {
 	if h := in.host; !h.bootstrapping.Load() && !(h.hasStartedReplicas() && h.membershipInDoubt()) {
-		in.Engine.HandleMessages(from, msgs)
+		in.Engine.HandleMessages(from, h.withoutHeldReads(msgs))
 	}
 }
 

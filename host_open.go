@@ -273,7 +273,6 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		ResetKey:          resetKey,
 		Events:            h.transportEvent,
 		Registration:      h.registration,
-		IsGivenUp:         h.isGivenUp,
 		Revoked:           h.checkPeerCertificate,
 		Names:             &h.addrCache.Book,
 		Profile:           h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -37,6 +38,14 @@ func (s *View) WithoutFragile() *View {
 	return s.Only(others)
 }
 
+// MayServeOnOldMachines reports whether a group with these voters may go on, without any operator's
+// word, on machines that ReplaceNodeLate has replaced. That needs all the voters of a fragile
+// group, since one of two commits nothing. It is exported for flotilla's own packages.
+func MayServeOnOldMachines(voters []wire.NodeID, isReplaced func(wire.NodeID) bool) bool {
+	isKept := func(n wire.NodeID) bool { return !isReplaced(n) }
+	return len(voters) > 0 && len(voters) <= maxFragileVoters && !slices.ContainsFunc(voters, isKept)
+}
+
 // ReplaceNodeLate is ReplaceNode for a node that has waited for replace-after. It is not refused
 // for the sake of a fragile group (IsFragile), which then has no quorum until it is recovered.
 type ReplaceNodeLate struct{ AdmitNode }
@@ -46,19 +55,13 @@ func (c ReplaceNodeLate) Append(dst []byte) []byte { return appendChange(dst, ki
 
 func (c ReplaceNodeLate) apply(s *pendingView, term wire.Term) Result {
 	result := c.applyIfQuorumsHold(s, s.WithoutFragile(), term)
-	if result.Outcome == Done {
+	// Nothing reads GivenUp. But a log of level 9 must give the catalog that version 0.9 has made
+	// of it.
+	if result.Outcome == Done && s.Level() == level.Version09 {
 		n, _ := s.Topology.Find(c.ID)
-		list := append(strings.Fields(n.GivenUp), givenUpText(c.Old))
+		list := append(strings.Fields(n.GivenUp), strconv.FormatUint(uint64(c.Old), 16))
 		n.GivenUp = strings.Join(list[max(len(list)-maxGivenUp, 0):], " ")
 		s.Topology.put(n)
 	}
 	return result
 }
-
-// HasGivenUp reports whether ReplaceNodeLate has replaced that directory of n. Such a directory may
-// be the only voter of a group, so it must stop at the word of one peer.
-func (n Node) HasGivenUp(directory wire.Generation) bool {
-	return slices.Contains(strings.Fields(n.GivenUp), givenUpText(directory))
-}
-
-func givenUpText(directory wire.Generation) string { return strconv.FormatUint(uint64(directory), 16) }

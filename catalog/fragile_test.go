@@ -14,7 +14,7 @@ func TestLateReplacementIsStoredAsItsOwnKind(t *testing.T) {
 	}
 }
 
-func TestLateReplacementNotesTheDirectoriesThatItGivesUp(t *testing.T) {
+func TestLateReplacementAtLevel9GivesTheCatalogOfThatRelease(t *testing.T) {
 	c, path := atLevel(t, level.Version09)
 	version := MarkVersion("0.9")
 	first := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: version}
@@ -22,7 +22,7 @@ func TestLateReplacementNotesTheDirectoriesThatItGivesUp(t *testing.T) {
 	wantOutcomes(t, apply(t, c, 1, first, ReplaceNodeLate{second}, ReplaceNodeLate{second}), Done, Done, Unchanged)
 	third := AdmitNode{ID: 9, Generation: 7, Old: 6, Addr: "a:9", Version: version}
 	wantOutcomes(t, apply(t, c, 1, ReplaceNodeLate{third}), Done)
-	if n, _ := c.View().Topology.Find(9); !n.HasGivenUp(5) || !n.HasGivenUp(6) || n.HasGivenUp(7) {
+	if n, _ := c.View().Topology.Find(9); n.GivenUp != "5 6" {
 		t.Errorf("the node is %+v", n)
 	}
 	wantRoundTrips(t, c, path)

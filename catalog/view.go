@@ -86,8 +86,7 @@ type Node struct {
 	TopLevel Level `record:"-"`
 	// Zone is a name that nodes share if they may fail together. It may be empty.
 	Zone string `max:"name" record:",optional"`
-	// GivenUp lists the directories that ReplaceNodeLate has replaced; see HasGivenUp. It is a
-	// text, so that a Node stays comparable.
+	// GivenUp is unused. At level 9 it lists the directories that ReplaceNodeLate has replaced.
 	GivenUp string `max:"text" record:",optional"`
 }
 

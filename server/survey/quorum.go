@@ -157,7 +157,7 @@ func (m *merger) leaderlessAdvice() phrase.Step {
 	case removed:
 		return m.adviceAfterRemovals()
 	case lost:
-		return m.recoveryStep(findings.RecoverLostReplicas)
+		return m.lostReplicasStep()
 	case slices.ContainsFunc(m.view.Groups, m.isStalled):
 		return m.recoveryStep(findings.StartOrRecoverStalled)
 	}
@@ -192,11 +192,18 @@ func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
-			m.addFinding(findings.CatalogWithoutMajority,
-				phrase.Words("group 0 has no majority, so the cluster cannot be changed"),
-				m.recoveryStep(findings.StartOrRecover))
+			text := "group 0 has no majority, so the cluster cannot be changed"
+			if slices.ContainsFunc(m.view.Groups, isHeld) {
+				text += ", and a group's only voter serves no client after its start"
+			}
+			m.addFinding(findings.CatalogWithoutMajority, phrase.Words(text), m.recoveryStep(findings.StartOrRecover))
 		}
 	}
+}
+
+// isHeld reports whether g's only voter leads, but waits for group 0 before it serves clients.
+func isHeld(g protocol.GroupStatus) bool {
+	return g.State == protocol.GroupLeaderless && g.Leader != wire.NoNode
 }
 
 // checkRemovals adds a finding for the data groups of which a majority of the voters was removed.

@@ -3,6 +3,7 @@ package survey
 import (
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peek"
@@ -45,6 +46,29 @@ func (m *merger) waiting() (ids []wire.NodeID) {
 func (m *merger) lostVoters(g *protocol.GroupStatus) []wire.NodeID {
 	entry, _ := m.catalog.FindGroup(g.ID)
 	return entry.Lost
+}
+
+// lostReplicasStep returns the step for the groups whose voters have rejoined without their
+// replicas. It names the nodes whose old machines the operator has to declare off.
+func (m *merger) lostReplicasStep() phrase.Step {
+	var replaced []wire.NodeID
+	for i := range m.view.Groups {
+		g := &m.view.Groups[i]
+		isLost := func(id wire.NodeID) bool { return slices.Contains(m.lostVoters(g), id) }
+		if g.State == protocol.GroupLeaderless && catalog.MayServeOnOldMachines(g.Voters, isLost) {
+			replaced = append(replaced, g.Voters...)
+		}
+	}
+	if len(replaced) == 0 || len(m.waiting()) > 0 {
+		return m.recoveryStep(findings.RecoverLostReplicas)
+	}
+
+	slices.Sort(replaced)
+	ids := ops.NodeList(slices.Compact(replaced))
+	if len(ids) > maxFlagBytes {
+		ids = "IDS"
+	}
+	return findings.RecoverReplacedStep(ids, "`flotilla cluster recover --lost-disk "+ids+"`")
 }
 
 // waitingStep returns the step that stands for every recovery while nodes wait. Its target is the

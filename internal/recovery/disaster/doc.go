@@ -19,6 +19,7 @@
 //	request.go  the request, the result and the errors
 //	plan.go     the plan
 //	guard.go    refusing to give up a node that answers the command (ADR 0058)
+//	oldmachines.go  refusing to recover a group whose replaced voter may still run (ADR 0065)
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
 //	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)

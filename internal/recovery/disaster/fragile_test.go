@@ -63,8 +63,12 @@ func (s *site) awaitOnlySmallWaits(node flotilla.NodeID) {
 				return fmt.Errorf("%+v", g)
 			}
 		}
+		command := "`flotilla cluster recover`"
+		if g, _ := host.View().FindGroup(s.groupOf("small")); len(g.Members.Voters) == 1 {
+			command = fmt.Sprintf("is off, and only then run `flotilla cluster recover --lost-disk %d`", g.Lost[0])
+		}
 		if !slices.ContainsFunc(st.Findings, func(f protocol.Finding) bool {
-			return f.Code == findings.GroupLeaderless.Code && strings.HasSuffix(f.Next, "`flotilla cluster recover`")
+			return f.Code == findings.GroupLeaderless.Code && strings.HasSuffix(f.Next, command)
 		}) {
 			return fmt.Errorf("%+v", st.Findings)
 		}
@@ -73,10 +77,10 @@ func (s *site) awaitOnlySmallWaits(node flotilla.NodeID) {
 	s.expectNoWriteToSmall(node)
 }
 
-// expectNoWriteToSmall tries for five seconds to write at the node.
+// expectNoWriteToSmall tries for 15 seconds to write at the node.
 func (s *site) expectNoWriteToSmall(node flotilla.NodeID) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(s.ctx, 15*time.Second)
 	defer cancel()
 	kv := pb.NewKVClient(s.Dial(node, "small"))
 	for ctx.Err() == nil {
@@ -115,6 +119,13 @@ func TestFragileKeyspaceHoldsANodeUpOnlyForReplaceAfter(t *testing.T) {
 				saved := disaster.NewBackup(s.Client(), disaster.BackupOptions{})
 				defer saved.Close()
 				q.Backup = saved
+
+				_, err := disaster.Recover(s.ctx, s.Client(), q)
+				if err == nil || !strings.Contains(err.Error(), fmt.Sprint("add --lost-disk ", lost)) {
+					t.Fatalf("while the old machine may run, the recovery ends with: %v", err)
+				}
+				s.expectNoWriteToSmall(other)
+				q.LostDisks = nodeIDs{lost}
 			}
 			s.recover(q)
 			s.expectKey(lost, "small", "kept")
@@ -130,8 +141,8 @@ func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 		s.unmount(lost)
 		s.awaitOnlySmallWaits(lost)
 
-		// The directory is the keyspace's only voter, so it needs no peer to commit. The word of
-		// one must stop it.
+		// The directory is the keyspace's only voter, so it needs no peer to commit. One refusal
+		// is too few to stop the node.
 		s.Kill(other)
 		s.mount(lost)
 		s.expectNoWriteToSmall(lost)
@@ -151,7 +162,13 @@ func TestDirectoryOfAFragileKeyspaceIsSetAsideIfItReturnsLate(t *testing.T) {
 }
 
 // The directory was replaced in the ordinary way, so the peers only know the node by another one.
-func TestImageOfAnOnlyVoterServesNothingWhileMostPeersRefuseIt(t *testing.T) {
+func TestImageOfAnOnlyVoterServesNothing(t *testing.T) {
+	for down := range 3 {
+		t.Run(fmt.Sprint(down, " peers are down"), func(t *testing.T) { testImageOfAnOnlyVoter(t, down) })
+	}
+}
+
+func testImageOfAnOnlyVoter(t *testing.T, down int) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		voter, other := s.withFragileKeyspace(1)
 		s.takeImage(voter)
@@ -165,6 +182,9 @@ func TestImageOfAnOnlyVoterServesNothingWhileMostPeersRefuseIt(t *testing.T) {
 		s.swapDirectories([]flotilla.NodeID{voter}, os.RemoveAll)
 		s.awaitWhole(other)
 
+		for _, id := range (nodeIDs{other, other%3 + 1})[:down] {
+			s.Kill(id)
+		}
 		s.mount(voter)
 		s.expectNoWriteToSmall(voter)
 	})

@@ -127,13 +127,16 @@ func (r *run) planGroups(ctx context.Context) error {
 
 	r.Groups = groups
 	r.Finalizes = r.Finalizes || r.mustRaiseLevel
+	if err := r.requireOldMachinesOff(ctx); err != nil {
+		return err
+	}
 	if err := r.checkBackup(ctx); err != nil {
 		return err
 	}
 
 	for i := range r.Groups {
 		g := &r.Groups[i]
-		if g.From == ops.FromEmpty && !r.request.AcceptEmpty {
+		if g.From == ops.FromEmpty && g.Problem == "" && !r.request.AcceptEmpty {
 			g.Problem = "no replica is left of this group of kv: --accept-empty replaces it by an empty one"
 		}
 	}

@@ -37,7 +37,8 @@ type Request struct {
 	// its reach.
 	Gone []wire.NodeID
 	// LostDisks lists the nodes that wait on an empty data directory, or on an older copy, and
-	// whose registered one is lost. They stay members, and join. One that runs is left alone.
+	// whose registered one is lost. They stay members, and join. One that runs is left alone, and
+	// naming it says that the machine which it has replaced is off.
 	LostDisks []wire.NodeID
 	// DryRun only makes the plan, and changes nothing.
 	DryRun bool

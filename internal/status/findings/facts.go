@@ -91,6 +91,18 @@ func RecoverCommand(gone string) string {
 	return "`flotilla cluster recover --gone " + gone + "`"
 }
 
+// RecoverReplaced names the step for groups whose only voter has got a new machine. Its target is
+// the list of those nodes.
+const RecoverReplaced = "recover_replaced"
+
+// RecoverReplacedStep returns that step for the nodes ids. command is as for RecoveryStep.
+func RecoverReplacedStep(ids, command string) phrase.Step {
+	step := phrase.Next(RecoverReplaced, "the old machine of each node in --lost-disk may only be cut off, "+
+		"and still acknowledge writes: make sure that it is off, and only then run "+command)
+	step.Target = ids
+	return step
+}
+
 // MendPaths names the step that is advised in place of a recovery, if the missing nodes are known
 // to run.
 const MendPaths = "mend_paths"

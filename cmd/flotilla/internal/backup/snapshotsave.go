@@ -125,7 +125,8 @@ func leaderlessGroups(c connect.Connection) (ids []wire.GroupID, names string) {
 
 	var list []string
 	for _, g := range st.Groups {
-		if g.State != protocol.GroupLeaderless {
+		// An only voter that is held serves no client, but leads, and can be saved.
+		if g.State != protocol.GroupLeaderless || g.Leader != wire.NoNode {
 			continue
 		}
 		ids = append(ids, g.ID)

@@ -56,7 +56,11 @@ func readConfirmation(s *cmdline.Settings) time.Time {
 func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	confirmedAt := readConfirmation(s)
 	source := backup.ReadOwnSource(s)
-	q := disaster.Request{AcceptEmpty: s.On("accept-empty"), WithoutBackup: s.On("without-backup")}
+	q := disaster.Request{
+		LostDisks:     readLostNodes(s, "lost-disk"),
+		AcceptEmpty:   s.On("accept-empty"),
+		WithoutBackup: s.On("without-backup"),
+	}
 	run := func(ctx context.Context, work helm.Recovery) error {
 		dialling, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -173,6 +177,9 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 		switch {
 		case isRecovery:
 			emit.SetNext(f, step)
+		case f.Facts.Step == findings.RecoverReplaced:
+			ids := f.Facts.Target
+			emit.SetNext(f, findings.RecoverReplacedStep(ids, release.RecoverLostDiskCommand(ids)))
 		case f.Facts.Step == findings.StartOnLastServed.Name:
 			// The volumes that a recovery would give up may have the newest writes.
 		case hasReleasedRecoveryStep(f):

@@ -45,3 +45,14 @@ func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 		}
 	}
 }
+
+func TestInAPodTheChartsStepNamesTheReplacedNodes(t *testing.T) {
+	step := findings.RecoverReplacedStep("1,2", "`flotilla cluster recover --lost-disk 1,2`")
+	found := []protocol.Finding{emit.Finding(findings.GroupLeaderless, phrase.Words("no leader"), step)}
+	renewRecoverySteps(found)
+	adviseChart("db/main", found)
+	next := found[0].Next
+	if !strings.Contains(next, "that it is off") || !strings.Contains(next, `disaster='recover --lost-disk=1\,2'`) {
+		t.Errorf("the advice is: %s", next)
+	}
+}

@@ -41,11 +41,14 @@ func recoverySourceFlags() []cli.Flag {
 	}, backup.OwnSourceFlags()...)
 }
 
+func lostDiskFlag() cli.Flag {
+	return cmdline.Text("lost-disk", "",
+		"the nodes whose disk is lost and whose old machine is off, `ID[,ID]`; they keep their ids")
+}
+
 func recoverCommand(sh *shell.Shell) *cli.Command {
 	gone := cmdline.Text("gone", "", "the permanently lost nodes, `ID[,ID]`; they can never return")
-	lostDisk := cmdline.Text("lost-disk", "",
-		"the nodes that wait on an empty data directory because their disk is lost, `ID[,ID]`; they keep their ids")
-	flags := recoveryFlags(append([]cli.Flag{gone, lostDisk}, recoverySourceFlags()...)...)
+	flags := recoveryFlags(append([]cli.Flag{gone, lostDiskFlag()}, recoverySourceFlags()...)...)
 	return &cli.Command{
 		Name:   "recover",
 		Usage:  "recover from a lost quorum; brings back every keyspace and group without the permanently lost nodes",

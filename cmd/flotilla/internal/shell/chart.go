@@ -24,6 +24,12 @@ func (r Release) Upgrade() string {
 // RecoverCommand returns the command that shows the plan of a recovery, in backquotes.
 func (r Release) RecoverCommand() string { return "`" + r.Upgrade() + " --set disaster=recover`" }
 
+// RecoverLostDiskCommand is RecoverCommand with --lost-disk for ids, a list with commas. Helm would
+// end the value at a plain comma.
+func (r Release) RecoverLostDiskCommand(ids string) string {
+	return "`" + r.Upgrade() + " --set disaster='recover --lost-disk=" + strings.ReplaceAll(ids, ",", `\,`) + "'`"
+}
+
 // DisasterAdvice returns a sentence that tells the operator what to do after the loss of most or
 // all volumes.
 func (r Release) DisasterAdvice() string {

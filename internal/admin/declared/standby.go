@@ -122,26 +122,32 @@ func (p *Plan) removeStandby(d *ops.Description) {
 	}
 }
 
+const drillAdvice = "In a drill, take `standby` out of the file. " +
+	"At the real standby, run `flotilla apply` once with --not-a-drill"
+
 // declareStandby plans to store the declaration, comparison.Declared. If the source cannot be read
 // (comparison.Failure), it refuses a change of the source's addresses or credentials. The patterns
-// of keyspaces may change even then. NotADrill allows a declaration that adopts links, because a
-// restored standby needs it to fence a lost source that returns. A declaration that fences at once
-// always needs it.
+// of keyspaces may change even then, and links may be adopted, because a restored standby must
+// fence a lost source that returns.
+//
+// A restored standby may be a drill that was given the site's usual file. So a declaration that
+// lets it fence the source, at once or at a later switch, needs NotADrill.
 func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops.Description) {
 	was := d.Standby
 	p.Standby = &comparison
 	keepsSource := slices.Equal(comparison.Declared.Of, was.Of) && comparison.Declared.Credentials == was.Credentials
+	isRestoredStandby := d.StandbyMissing || len(comparison.Adopts) > 0
 	switch {
-	case len(comparison.Fences) > 0 && !check.file.NotADrill && !comparison.Declared.Equal(was):
-		check.refuse(standbyField, "standby: this cluster has taken over, so the declaration would fence %s at the source. "+
-			"In a drill, take `standby` out of the file. At the real standby, run `flotilla apply` with --not-a-drill",
-			survey.Names("keyspace", comparison.Fences))
-	case comparison.Failure == "" || keepsSource:
-	case len(comparison.Adopts) == 0:
+	case comparison.Failure != "" && !keepsSource && len(comparison.Adopts) == 0:
 		check.refuse(standbyField, "standby: %s", comparison.Failure)
-	case !check.file.NotADrill:
-		check.refuse(standbyField, "standby: the source does not answer, and this cluster was restored. In a drill, take `standby` "+
-			"out of the file. At the real standby, run `flotilla apply` with --not-a-drill, so that a failover fences the source when it returns")
+	case check.file.NotADrill || comparison.Declared.Equal(was):
+	case len(comparison.Fences) > 0:
+		check.refuse(standbyField,
+			"standby: this cluster has taken over, so the declaration would fence %s at the source. %s",
+			survey.Names("keyspace", comparison.Fences), drillAdvice)
+	case isRestoredStandby:
+		check.refuse(standbyField,
+			"standby: this cluster was restored, and with the declaration a switch fences the real source. %s", drillAdvice)
 	}
 	if comparison.Declared.Equal(was) {
 		return
@@ -163,9 +169,6 @@ func (p *Plan) declareStandby(check *checker, comparison ops.StandbyPlan, d *ops
 			survey.Names("keyspace", comparison.Update)+
 				": the copy takes the access that the source has now, even where that lets more clients in",
 		)
-	}
-	if d.StandbyMissing || len(comparison.Adopts) > 0 {
-		p.Rights = append(p.Rights, "cluster: it was restored, and with the declaration a keyspace that takes over here fences the real source: leave it out in a drill")
 	}
 	p.setStandby(change, comparison.Declared)
 }

@@ -106,7 +106,7 @@ type StandbyPlan struct {
 	// what clients would notice after a failover.
 	Problems, Warnings []string
 	// Adopts lists the keyspaces that came with a restore of the cluster, and that the declaration
-	// lets fence their originals again.
+	// lets fence their originals again. It includes those of which that cannot be told yet.
 	Adopts []string `record:",optional"`
 	// Fences lists the keyspaces that have taken over already, and that the declaration makes fence
 	// their originals at once: it adopts their links, or gives them other addresses.

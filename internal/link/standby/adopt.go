@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
@@ -19,8 +20,8 @@ import (
 )
 
 // A link that came with a restored cluster never fences its source, because the restore may be a
-// drill. But a drill has no declaration. A cluster that has one is the real standby, so its loop
-// adopts those links, and they fence again (ADR 0073).
+// drill. But a drill gets no declaration without --not-a-drill. A cluster that has one is the real
+// standby, so its loop adopts those links, and they fence again (ADR 0073).
 
 // adoptable returns the names of the keyspaces here whose inherited links the declaration d adopts,
 // sorted. Those are the links with its addresses, and those of the keyspaces in linked, which the
@@ -68,6 +69,21 @@ func (c *comparison) newFences() []string {
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// withLaterAdoptions adds to adopts the keyspaces that d may adopt later, with no further command:
+// those whose inherited link is busy with a copy, and in a restored cluster without a declaration,
+// those that do not answer.
+func withLaterAdoptions(adopts []string, d catalog.Standby, here map[string]*side, view *catalog.View) []string {
+	awaitsDeclaration := birth.IsRestored(view) && view.Standby().IsZero()
+	for name, k := range here {
+		isBusy := k.link.IsInherited() && k.link.Follows() && linkwire.ShareAMember(k.link.Endpoints, d.Of)
+		if d.Covers(name) && (isBusy || awaitsDeclaration && !k.Known) {
+			adopts = append(adopts, name)
+		}
+	}
+	slices.Sort(adopts)
+	return slices.Compact(adopts)
 }
 
 // switchedAmong returns those of the named keyspaces that have taken over from their originals.

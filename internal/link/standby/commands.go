@@ -230,6 +230,7 @@ func (k *Keeper) plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	}
 
 	p = c.plan(changed)
+	p.Adopts = withLaterAdoptions(p.Adopts, d, c.keyspacesHere, k.host.View())
 	p.Warnings = append(p.Warnings, policy.plan.Unmet...)
 	if policy.refusal != nil {
 		p.Warnings = append(

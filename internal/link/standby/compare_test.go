@@ -217,6 +217,27 @@ func TestAPlanNamesAFenceAtOtherAddresses(t *testing.T) {
 	}
 }
 
+// The loop adopts these links once it can, so the plan must ask for --not-a-drill now.
+func TestAPlanNamesLaterAdoptions(t *testing.T) {
+	copying := linkwire.Link{State: linkwire.Copying, Inherited: true}
+	copying.Endpoints = []string{"https://production:2379/keyspace/prod"}
+	founded, restored := &catalog.View{}, &catalog.View{Routing: catalog.Routing{Version: 2_000_000}}
+	for name, c := range map[string]struct {
+		tenant ops.Tenant
+		view   *catalog.View
+		want   []string
+	}{
+		"busy with a copy":          {ops.Tenant{Known: true, Link: copying.Append(nil)}, restored, []string{"prod"}},
+		"no answer":                 {ops.Tenant{}, restored, []string{"prod"}},
+		"no answer, never restored": {ops.Tenant{}, founded, nil},
+	} {
+		here := sidesOf(siteWithProd(9, c.tenant))
+		if got := withLaterAdoptions(nil, declarationOf("production"), here, c.view); !slices.Equal(got, c.want) {
+			t.Errorf("%s: the plan adopts %q", name, got)
+		}
+	}
+}
+
 // A copy that has diverged keeps its addresses, whatever is declared. The declared source is a
 // clone of production's disks.
 func TestADivergedLinkToAnUndeclaredAddressIsNotAdopted(t *testing.T) {

@@ -522,10 +522,11 @@ func TestARestoredStandbyWaitsForItsDeclaration(t *testing.T) {
 
 		restored.wantValue(a.certificate(ofKeyspace("default")), "default", "")
 
-		if p := restored.apply("%s", file); !strings.Contains(fmt.Sprint(p.Rights), "drill") {
-			t.Errorf("the warnings are %q", p.Rights)
-		}
+		restored.isNoDrill = true
+		restored.apply("%s", file)
 		restored.awaitCopies("default", "later")
+		restored.isNoDrill = false
+		restored.apply("%s", file) // the flag is needed once
 		restored.awaitGreen()
 		a.stop()
 		restored.switchOver(ops.SwitchRequest{SourceLost: true}, "default")
@@ -539,37 +540,27 @@ func TestARestoredStandbyWaitsForItsDeclaration(t *testing.T) {
 	})
 }
 
-// A drill is given the site's usual file. Only a second restore takes that back.
-func TestADrillThatIsRestoredAgainFencesNothing(t *testing.T) {
-	for name, isRestoredAgain := range map[string]bool{"restored again": true, "standby: none": false} {
-		t.Run(name, func(t *testing.T) {
-			twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
-				file := a.declaration("")
-				b.apply("%s", file)
-				b.awaitCopies("default")
-				snapshot := b.saved()
-				drill := b.restoredFrom(snapshot)
-				drill.apply("%s", file)
-				drill.awaitGreen()
-				if isRestoredAgain {
-					drill = drill.restoredFrom(snapshot)
-				} else {
-					drill.apply("standby: none")
-				}
+// A drill is given the site's usual file, also after `standby: none` has ended its missing
+// declaration.
+func TestADrillWithTheUsualFileFencesNothing(t *testing.T) {
+	twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
+		file := a.declaration("")
+		b.apply("%s", file)
+		b.awaitCopies("default")
+		drill := b.restored()
+		for range 2 {
+			if _, err := drill.prepare("%s", file); !strings.Contains(fmt.Sprint(err), "--not-a-drill") {
+				t.Fatalf("what may be a drill gives %v", err)
+			}
+			drill.apply("standby: none")
+		}
 
-				a.stop()
-				drill.switchOver(ops.SwitchRequest{SourceLost: true}, "default")
-				a.restart()
-				time.Sleep(30 * time.Second) // a link that fences has reached the source by now
-				err := a.put(a.certificate(pki.AllRights()), "default", "real")
-				if isRestoredAgain {
-					a.ok(nil, err)
-				} else if !strings.Contains(fmt.Sprint(err), "corrupt") {
-					t.Errorf("the source is not fenced, so the known gap is closed: %v", err)
-				}
-			})
-		})
-	}
+		a.stop()
+		drill.switchOver(ops.SwitchRequest{SourceLost: true}, "default")
+		a.restart()
+		time.Sleep(30 * time.Second) // a link that fences has reached the source by now
+		a.ok(nil, a.put(a.certificate(pki.AllRights()), "default", "real"))
+	})
 }
 
 // The disaster that has the standby restored may have taken its source too.

@@ -45,7 +45,8 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("filename", "", "YAML or JSON files like the output of 'cluster dump', or directories of them, `FILE[,FILE]`; - is standard input"),
 			cmdline.Toggle("dry-run", "check the file and show the difference, but change nothing"),
 			cmdline.Toggle("allow-empty", "create a keyspace even if an earlier one of its name had data that can be restored"),
-			cmdline.Toggle("not-a-drill", "declare a restored standby without its source, or a source that the declaration would fence at once"),
+			cmdline.Toggle("not-a-drill",
+				"let a restored standby fence its source again, or declare a source that would be fenced at once"),
 			shell.YesFlag()),
 		Action: sh.Action(apply),
 	}

@@ -206,24 +206,30 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 	return "", false
 }
 
-// Findings returns the findings about the links of the keyspaces that this node leads. All are
-// warnings, because a source is no part of the cluster, and must not block a rolling restart.
+// Findings returns the findings about the links of the keyspaces that this node leads. They are
+// warnings, because a source is no part of the cluster. But if neither a copy nor its source takes
+// writes, each side counts on the other, and only this one can tell. That is a fault.
 func (a Admin) Findings() []protocol.Finding {
-	var led []advice.Keyspace
-	for _, k := range a.ledLinks() {
-		l, _ := a.Keyspaces.LocalLink(k.Group)
-		led = append(led, advice.Keyspace{Name: k.Name, Link: k.Link, SourceDeleted: SourceDeleted(l)})
-	}
-	if len(led) == 0 {
+	m := a.Manager()
+	if m == nil {
 		return nil
 	}
+	var led []advice.Keyspace
+	unserved := map[string]bool{}
+	for _, r := range m.Reports() {
+		led = append(led, advice.Keyspace{Name: r.Name, Link: measuredStatus(r), SourceDeleted: SourceDeleted(r.Link)})
+		unserved[r.Name] = r.Unserved
+	}
 	host := a.Keyspaces.Host()
-	return findingsOf(host.NodeID(), led, host.View().Standby())
+	return findingsOf(host.NodeID(), led, unserved, host.View().Standby())
 }
 
 // findingsOf returns one finding for each kind of problem that the links in led have, and for each
-// next step. declared is zero unless the cluster is a standby.
-func findingsOf(self flotilla.NodeID, led []advice.Keyspace, declared catalog.Standby) (list []protocol.Finding) {
+// next step. unserved has Report.Unserved by name. declared is zero unless the cluster is a
+// standby.
+func findingsOf(
+	self flotilla.NodeID, led []advice.Keyspace, unserved map[string]bool, declared catalog.Standby,
+) (list []protocol.Finding) {
 	for _, p := range problemKinds {
 		var affected []advice.Keyspace
 		texts := map[string]string{}
@@ -240,7 +246,11 @@ func findingsOf(self flotilla.NodeID, led []advice.Keyspace, declared catalog.St
 				continue
 			}
 			text := p.describe(self, share.Names, texts[share.Names[0]])
-			list = append(list, emit.OnNode(self, p.Kind, text, share.Next))
+			down := slices.DeleteFunc(slices.Clone(share.Names), func(name string) bool { return !unserved[name] })
+			if len(down) > 0 && p.MayBeFault {
+				text = phrase.Of("%s; neither side takes the writes of %s", text, phrase.Keyspaces(down))
+			}
+			list = append(list, emit.OnNode(self, p.FaultIf(len(down) > 0), text, share.Next))
 		}
 	}
 	return list

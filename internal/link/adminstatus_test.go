@@ -28,7 +28,8 @@ func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
 func TestProblemsAreReportedByName(t *testing.T) {
 	codes := func(r Report) string {
 		var list []string
-		for _, f := range findingsOf(1, []advice.Keyspace{{Name: "prod", Link: measuredStatus(r)}}, catalog.Standby{}) {
+		led := []advice.Keyspace{{Name: "prod", Link: measuredStatus(r)}}
+		for _, f := range findingsOf(1, led, nil, catalog.Standby{}) {
 			list = append(list, f.Code)
 		}
 		return strings.Join(list, " ")
@@ -71,7 +72,8 @@ func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
 
 func TestTheRevisionsOfOneKeyspaceAreNotGivenForOthers(t *testing.T) {
 	written := measuredStatus(report(linkwire.Switched, 0, Written))
-	list := findingsOf(1, []advice.Keyspace{{Name: "a", Link: written}, {Name: "b", Link: written}}, catalog.Standby{})
+	both := []advice.Keyspace{{Name: "a", Link: written}, {Name: "b", Link: written}}
+	list := findingsOf(1, both, nil, catalog.Standby{})
 	if len(list) != 1 ||
 		!strings.HasSuffix(list[0].Text, "`flotilla keyspace show NAME` names what is lacking in keyspace b") {
 		t.Errorf("findings: %v", list)
@@ -88,7 +90,7 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 	for _, k := range led {
 		subjects = append(subjects, advice.Keyspace{Name: k.Name, Link: k.Link})
 	}
-	if list := findingsOf(1, subjects, catalog.Standby{}); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
+	if list := findingsOf(1, subjects, nil, catalog.Standby{}); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
 		t.Errorf("findings: %v", list)
 	}
 

@@ -74,6 +74,7 @@ func (r *runner) watchSource(ctx context.Context) {
 //   - If the standby follows the source normally, step runs the checks that are due.
 //   - If the source is known to have been restored or replaced (checkSourceUnchanged fails), and
 //     the standby still wants its data, step looks for the source's successor.
+//   - If the copy has diverged, step only looks for a fence, which a broken switch may have left.
 func (w *sourceWatch) step(ctx context.Context) {
 	switch l, s := w.link(), w.verified.Load(); {
 	case l.State == linkwire.Switched:
@@ -96,6 +97,11 @@ func (w *sourceWatch) step(ctx context.Context) {
 	case w.checkSourceUnchanged() != nil && (l.State == linkwire.Following || w.wantsCopy(l)):
 		w.seekSuccessor(ctx)
 		w.replacementExamined.Store(!w.succeeded)
+	case l.State == linkwire.Diverged && time.Since(w.standingChecked) >= mirrorInterval:
+		w.standingChecked = time.Now()
+		if standing, err := w.source.Standing(ctx); err == nil {
+			w.sourceTakesNoWrites.Store(whyFenced(standing, l, w.link()) != "")
+		}
 	}
 }
 
@@ -113,7 +119,12 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 		}
 		// Record the source's tenant id in the link, if an older version has left it out.
 		_ = w.learnTenant(ctx, standing) // after a failure, the next check tries again
-		w.recordMoved(checkingStanding, whyNoWrites(standing, before, w.link()), w.standingChecked)
+		reason := whyFenced(standing, before, w.link())
+		w.sourceTakesNoWrites.Store(reason != "")
+		if standing.Retired {
+			reason = retiredSource
+		}
+		w.recordMoved(checkingStanding, reason, w.standingChecked)
 		w.standingChecked = now
 		if standing.Retired {
 			w.seekSuccessor(ctx)
@@ -128,17 +139,14 @@ func (w *sourceWatch) checkCurrent(ctx context.Context, s *session) {
 	}
 }
 
-// whyNoWrites returns why a source takes no writes, or "" if it does.
+// whyFenced describes an alarm that keeps the source from taking writes, or returns "".
 //
 // s.Fences has the member id of each alarm CORRUPT. When a keyspace attempts to take over, it
 // raises the alarm with the attempt's id in place of a member id. The alarms of this link's own
 // attempts do not count: the current one (Attempt), and aborted ones whose alarm is still raised
 // (Unlifted). An attempt may have begun or ended while the source was asked, so before and after
 // are the link at both times.
-func whyNoWrites(s source.Standing, before, after linkwire.Link) string {
-	if s.Retired {
-		return retiredSource
-	}
+func whyFenced(s source.Standing, before, after linkwire.Link) string {
 	own := slices.Concat(before.Unlifted, after.Unlifted, []uint64{before.Attempt, after.Attempt})
 	for _, member := range s.Fences {
 		if member == 0 || !slices.Contains(own, member) {

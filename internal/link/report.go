@@ -49,6 +49,9 @@ type Report struct {
 	// source, or members of the source that no URL leads to. They would matter only after a failure
 	// or a change of leader, so the link may work well despite them.
 	Warnings []Problem `record:",optional"`
+	// Unserved says that neither the copy nor its source takes writes, and that no switch of this
+	// link is about to end that. Only the leader's own findings need it.
+	Unserved bool `record:"-"`
 }
 
 // reportService routes a request for a report to the runner at the copy's leader.
@@ -119,6 +122,7 @@ func (r *runner) report() Report {
 	if report.Link.Follows() {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
 		report.Contact = r.lag.sinceContact(now)
+		report.Unserved = report.Link.State != linkwire.Switching && r.sourceTakesNoWrites.Load()
 	} else {
 		// The keyspace has switched. Final is the last revision that it took from the source.
 		report.SourceRevision = report.Link.Final

@@ -72,6 +72,9 @@ type runner struct {
 	// replacementExamined says that the runner has looked at what has replaced the source, and
 	// that the link does not heal by itself (problemsToReport).
 	replacementExamined atomic.Bool
+	// sourceTakesNoWrites says that the source was last seen with a fence that is not this link's,
+	// or as a follower of this keyspace.
+	sourceTakesNoWrites atomic.Bool
 	// writers finds the clients that still write to the source directly.
 	writers  writerLog
 	overdue  atomic.Int64 // the last revision for which a forwarded write has timed out waiting

@@ -120,10 +120,12 @@ func (w *sourceWatch) seekSuccessor(ctx context.Context) {
 		// Another keyspace answers in the source's place, or the source says that it has been
 		// replaced (Retired).
 		answers := w.askAllUnpinned(ctx)
-		if slices.ContainsFunc(answers, w.followsThisKeyspace) && w.link().State == linkwire.Switched {
+		isFollower := slices.ContainsFunc(answers, w.followsThisKeyspace)
+		if isFollower && w.link().State == linkwire.Switched {
 			w.endLink(ctx)
 			return
 		}
+		w.sourceTakesNoWrites.Store(isFollower)
 		found = soleSuccessor(answers, w.source.Tenant(), w.source.ClusterID())
 	case err == nil && leaderStateOf(w.link()).Restored != "" && w.link().Follows():
 		// The source answers with its old ids, but its history has contradicted the copy. It may

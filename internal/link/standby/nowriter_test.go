@@ -41,6 +41,19 @@ func (s *site) wantHealthyWith(want ...string) {
 	}
 }
 
+// wantFault checks that the verdict is degraded, because of one finding with this code.
+func (s *site) wantFault(code string) {
+	s.t.Helper()
+	status, err := s.admin.Survey(s.ctx())
+	s.ok(status, err)
+	isFault := func(f protocol.Finding) bool {
+		return f.Code == code && f.Level == protocol.LevelFault && strings.Contains(f.Text, "neither side")
+	}
+	if status.Verdict != protocol.Degraded || !slices.ContainsFunc(status.Findings, isFault) {
+		s.t.Errorf("the verdict is %s with %+v, want the fault %s", status.Verdict, status.Findings, code)
+	}
+}
+
 // wantWriteRefused checks that a put fails for the given reason.
 func (s *site) wantWriteRefused(reason string) {
 	s.t.Helper()
@@ -53,9 +66,8 @@ func (s *site) wantWriteRefused(reason string) {
 // outlastAlertDelay waits as long as a finding must stay before the alert FlotillaFinding fires.
 func outlastAlertDelay() { time.Sleep(5 * time.Minute) }
 
-// This follows the advice of "No site takes writes, but the verdict is healthy" in the known gaps.
 // In each case b takes over from a, and is then restored.
-func TestAWriteShowsThatNoSiteServesAfterARestore(t *testing.T) {
+func TestACopyWhoseSourceTakesNoWritesIsAFault(t *testing.T) {
 	const (
 		fenced    = "corrupt cluster"
 		following = "follows a source"
@@ -73,13 +85,13 @@ func TestAWriteShowsThatNoSiteServesAfterARestore(t *testing.T) {
 			outlastAlertDelay()
 
 			a.wantHealthyWith("keyspace_fenced")
-			b.wantHealthyWith()
+			b.wantFault("source_moved")
 			a.wantWriteRefused(fenced)
 			b.wantWriteRefused(following)
 		})
 	})
 
-	// Nothing is fenced here, so only the writes show the fault.
+	// Nothing is fenced here, but each side follows the other.
 	t.Run("to before the failover, after the way back", func(t *testing.T) {
 		twoSites(t, 1, 1, func(t *testing.T, a, b *site) {
 			b.ok(nil, b.followByHand(a))
@@ -93,8 +105,8 @@ func TestAWriteShowsThatNoSiteServesAfterARestore(t *testing.T) {
 			b = b.restoredFrom(snapshot)
 			outlastAlertDelay()
 
-			a.wantHealthyWith()
-			b.wantHealthyWith()
+			a.wantHealthyWith() // its source follows the keyspace that it has replaced
+			b.wantFault("source_replaced")
 			a.wantWriteRefused(following)
 			b.wantWriteRefused(following)
 		})

@@ -72,6 +72,10 @@ type Config struct {
 	// be the same at each of them. Bootstrap instead starts a new cluster of this node alone. The
 	// first start from Dir needs one of the two, or Join. If a later start lists the same nodes
 	// with other addresses, the cluster adopts those addresses (docs/reference/recovery.md).
+	//
+	// Both may stay set. A member notes that it is one in the file member-ID of TLSDir or CADir,
+	// and with an empty Dir it then founds no second cluster. If the node cannot write there, if
+	// that directory is lost together with Dir, or with TLS, use Join after the first start.
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
 	// FoundingWait is how long a node that bootstraps a cluster alone holds requests back.

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/replica/aside"
 	"flotilla/internal/replica/hashcheck"
 	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/replica/owner"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -32,6 +33,7 @@ import (
 //
 // A directory without data, such as a wiped disk or that of a first join, gets no folder. A node
 // that keeps its directory sets aside only what its catalog cannot account for (sweepUnusedFiles).
+// Folders of another directory it refuses (checkOwners).
 
 // inUseWait is how long these steps wait for an earlier process to release the catalog.
 const inUseWait = time.Second
@@ -116,6 +118,9 @@ func (h *Host) startEmpty(ctx context.Context) error {
 	if err := h.checkSettingsOfFirstStart(ctx); err != nil {
 		return fmt.Errorf("%w; nothing was moved", err)
 	}
+	if err := h.refuseLoneSecondFounding(); err != nil {
+		return fmt.Errorf("%w; nothing was moved", err)
+	}
 	if err := h.giveUpDirectory(aside.Requested); err != nil {
 		return err
 	}
@@ -126,9 +131,9 @@ func (h *Host) startEmpty(ctx context.Context) error {
 // volumes. The catalog of a removed node whose machine gets a new id does not count: it may have
 // missed the removal, but it knows no data directory for that id.
 func belongsToPeer(view *catalog.View, self NodeID) bool {
-	owner, _ := view.Topology.Find(view.Identity.NodeID)
+	peer, _ := view.Topology.Find(view.Identity.NodeID)
 	named, _ := view.Topology.Find(self)
-	return view.Born && view.Identity.NodeID != self && owner.State != catalog.NodeRemoved && named.Generation != 0
+	return view.Born && view.Identity.NodeID != self && peer.State != catalog.NodeRemoved && named.Generation != 0
 }
 
 // noteStartEmpty stores the label of Config.StartEmpty, so that it never acts here again.
@@ -274,23 +279,11 @@ func (h *Host) logIsInTheWay(g wire.GroupState) bool {
 // partWithState returns the path of a directory that may have a group's state, or "".
 func (h *Host) partWithState() string {
 	for _, part := range h.cfg.stateParts() {
-		if path := filepath.Join(h.cfg.Dir, part); mayHoldFiles(path) {
+		if path := filepath.Join(h.cfg.Dir, part); owner.MayHoldFiles(path) {
 			return path
 		}
 	}
 	return ""
-}
-
-// mayHoldFiles is false only if dir is known to have no file below it, apart from those that were
-// set aside there.
-func mayHoldFiles(dir string) bool {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return !errors.Is(err, fs.ErrNotExist)
-	}
-	return slices.ContainsFunc(entries, func(e os.DirEntry) bool {
-		return !aside.StaysOnVolume(e.Name()) && (!e.IsDir() || mayHoldFiles(filepath.Join(dir, e.Name())))
-	})
 }
 
 // checkNoStates refuses to found a cluster in a directory that still has the states of earlier
@@ -376,4 +369,79 @@ func (h *Host) storedGroup(id GroupID) *catalog.Group {
 		g.Kind = catalog.KeyspaceKind
 	}
 	return g
+}
+
+// A node must not start on a folder of another data directory, such as a wrong volume. It would
+// take the files there for its own, and could pass them on to its peers.
+
+// ownedFolders returns the paths of the folders that name their owner.
+func (h *Host) ownedFolders() (paths []string) {
+	for _, part := range slices.Concat([]string{"log"}, h.cfg.stateParts()) {
+		paths = append(paths, filepath.Join(h.cfg.Dir, part))
+	}
+	return paths
+}
+
+func (h *Host) isKeyspaceDir(folder string) bool { return filepath.Base(folder) == KeyspaceDir }
+
+// checkOwners is a step of Open, before any of the folders is opened.
+//
+// A folder without a mark is taken at the first start after a release without marks. At any later
+// one it must be empty, since it may come from a cluster that still runs such a release. That does
+// not hold for the keyspaces, whose folder may be made or mounted while the node runs. Each of
+// their files names its cluster.
+func (h *Host) checkOwners(context.Context) error {
+	view := h.catalog.View()
+	if !view.Born {
+		return nil // a first start uses no files: it sets them aside, or refuses
+	}
+	const advice = "if that is a wrong volume, mount this node's own or an empty one in its place; " +
+		"otherwise start it with --join and --start-empty ID:LABEL, which sets its files aside and joins again"
+
+	allWereMarked := owner.HasProof(h.cfg.Dir, h.identity, uint64(view.Incarnation))
+	for _, folder := range h.ownedFolders() {
+		isMarked, err := owner.Check(folder, h.identity)
+		switch {
+		case errors.As(err, new(*owner.ForeignError)):
+			return &UnsafeError{What: err.Error(), Next: advice}
+		case err != nil:
+			return err
+		case allWereMarked && !isMarked && !h.isKeyspaceDir(folder) && owner.MayHoldFiles(folder):
+			return &UnsafeError{What: folder + " has files, but does not name this node as its owner", Next: advice}
+		}
+	}
+	return nil
+}
+
+// unmarkEmptyFolders removes the marks of an earlier data directory before a new one is born. A
+// crash after the birth would otherwise leave the node with folders that it refuses.
+func (h *Host) unmarkEmptyFolders(context.Context) error {
+	if h.catalog.View().Born || h.partWithState() != "" || slices.ContainsFunc(h.store.Groups(), h.logIsInTheWay) {
+		return nil // this is a restart, or the birth will be refused
+	}
+	for _, folder := range h.ownedFolders() {
+		if err := owner.Unmark(folder); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// markFolders names the owner in each folder. A failure is only logged, because a node must start
+// on a full disk. The proof is then out of date, so the next start takes the folders as they are.
+func (h *Host) markFolders(context.Context) error {
+	var err error
+	for _, folder := range h.ownedFolders() {
+		// If the keyspaces are missing at a restart, their place is left free for their volume.
+		if _, missing := os.Stat(folder); missing == nil || h.firstStart {
+			err = errors.Join(err, owner.Mark(folder, h.identity))
+		}
+	}
+	if err == nil {
+		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation))
+	}
+	if err != nil {
+		h.log.Warn("the folders of the data directory cannot be marked as this node's", "error", err)
+	}
+	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/replica/owner"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
@@ -57,7 +58,13 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil // not a first start, or an error that the next steps report
 	}
-	return h.checkSettingsOfFirstStart(ctx)
+	if err := h.checkSettingsOfFirstStart(ctx); err != nil {
+		return err
+	}
+	if owner.MayHoldFiles(h.logPath()) {
+		return nil // the catalog is lost, and the next steps have better advice for that
+	}
+	return h.refuseLoneSecondFounding()
 }
 
 // checkSettingsOfFirstStart checks that the Config, the certificate and the socket would do for a
@@ -248,6 +255,7 @@ func (h *Host) awaitInitialMembers() {
 	case err != nil:
 		h.abandonDirectory(err)
 	default:
+		h.noteMembership()
 		h.bootstrapping.Store(false)
 		close(h.decided)
 	}
@@ -255,14 +263,15 @@ func (h *Host) awaitInitialMembers() {
 
 // meetInitialMembers waits until every listed node has connected and its generation is saved on
 // this disk, until one of them has refused this node's data directory, or until ctx ends. A node
-// that has bootstrapped alone listens for an earlier cluster instead.
+// that has bootstrapped alone listens for an earlier cluster instead. For one that has been a
+// member with another directory, only a refusal ends the wait.
 func (h *Host) meetInitialMembers(ctx context.Context) (refused bool) {
 	poll := time.NewTicker(h.cfg.Heartbeat / 4)
 	remind := time.NewTicker(bootstrapReminder)
 	defer poll.Stop()
 	defer remind.Stop()
 
-	for len(h.neverConnected()) > 0 || h.listensForEarlierCluster() || h.starts.Save() != nil {
+	for len(h.neverConnected()) > 0 || h.listensForEarlierCluster() || h.wasMemberElsewhere() || h.starts.Save() != nil {
 		select {
 		case <-poll.C:
 		case <-remind.C:

@@ -75,6 +75,7 @@ func steps() []step {
 		},
 		{name: "machine version", open: func(h *Host, _ ctx) error { return h.checkMachineVersion() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
+		{name: "owner of the folders", open: (*Host).checkOwners},
 		{name: "socket", open: (*Host).openSocket},
 		{name: "set aside what has no catalog", open: (*Host).setAsideWithoutCatalog},
 		{
@@ -84,10 +85,12 @@ func steps() []step {
 		},
 		{name: "snapshots", open: (*Host).openSnapshots},
 		{name: "discard an unused first start", open: (*Host).undoBootstrap},
+		{name: "unmark the folders", open: (*Host).unmarkEmptyFolders},
 		// At a first start, found a new cluster or join an existing one.
 		{name: "birth", open: (*Host).bootstrapOrJoin},
 		{name: "versions of the kinds", open: (*Host).findKindVersions},
 		{name: "incarnation", open: (*Host).nextIncarnation},
+		{name: "mark the folders", open: (*Host).markFolders},
 		{
 			name:  "record of starts",
 			open:  (*Host).openStarts,
@@ -404,6 +407,7 @@ func (h *Host) addStoredGroups(ctx context.Context) error {
 func (h *Host) startUp(context.Context) error {
 	h.bootstrapping.Store(h.neverParticipated())
 	if !h.bootstrapping.Load() {
+		h.noteMembership()
 		close(h.decided)
 	}
 	h.loadEtcdPeers()

@@ -1,10 +1,13 @@
 package flotilla
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"time"
+
+	"flotilla/internal/replica/owner"
 )
 
 // This file keeps a node from serving while it is undecided.
@@ -16,7 +19,8 @@ import (
 //
 // A node with a list of founders decides when it has met them all (meetInitialMembers). A node that
 // has bootstrapped alone has nobody to ask. It decides when no node has dialled it as a peer for
-// Config.FoundingWait, since only a member of an earlier cluster would.
+// Config.FoundingWait, since only a member of an earlier cluster would. Neither founds a cluster if
+// it knows that it has been a member of one (wasMemberElsewhere).
 
 // The members of a cluster notice a dead node within an election timeout, and dial it within
 // redialDelay more. The default of Config.FoundingWait is the sum, but at most maxFoundingWait.
@@ -73,9 +77,12 @@ func (h *Host) listensForEarlierCluster() bool {
 	return time.Since(h.engineStartedAt) < h.cfg.FoundingWait || h.whyNotFounded() != ""
 }
 
-// whyNotFounded says who keeps a node that has bootstrapped alone from founding its cluster. It
-// returns "" if nobody does.
+// whyNotFounded says what keeps an undecided node from founding its cluster, apart from founders
+// that it has yet to meet. It returns "" if nothing does.
 func (h *Host) whyNotFounded() string {
+	if h.isUndecided() && !h.lostDisk.Load() && h.wasMemberElsewhere() {
+		return h.secondFounding().Error()
+	}
 	dial := h.lastPeerDial.Load()
 	if dial == nil || time.Since(dial.at) >= h.cfg.FoundingWait || !h.alone() || !h.isUndecided() {
 		return ""
@@ -124,4 +131,54 @@ func (g *Group) undecidedError(ctx context.Context) error {
 		Detail: "this node has yet to learn whether its cluster is a new one",
 		Cause:  context.Cause(ctx),
 	}
+}
+
+// A member must not found a second cluster when it starts without its data directory (ADR 0066).
+// Its credentials often outlast the volume, so it notes beside them that it is a member. With
+// another directory it may then join, but it stays undecided until it has.
+//
+// Credentials that are read-only, rebuilt or given as Config.TLS have no such note. The second
+// cluster is then found only when it meets the first (host_refounded.go).
+
+// membership returns the node's note, and whether it has a place for one.
+func (h *Host) membership() (_ owner.Membership, hasPlace bool) {
+	return owner.MembershipIn(cmp.Or(h.cfg.CADir, h.tlsDir()), h.cfg.NodeID), h.cfg.TLS == nil
+}
+
+// noteMembership writes the note. It is called before the node takes part in its cluster.
+func (h *Host) noteMembership() {
+	note, hasPlace := h.membership()
+	if !hasPlace {
+		return
+	}
+	// Only settings that could found a cluster need the note.
+	if err := note.Store(h.identity); err != nil && (h.cfg.Bootstrap || len(h.cfg.InitialCluster) > 0) {
+		h.log.Info("this node cannot note beside its certificate that it is a member", "error", err,
+			"next", "give it --join in place of its initial cluster, so that it founds no second one without its volume")
+	}
+}
+
+// wasMemberElsewhere reports whether the node has been a member with another data directory.
+func (h *Host) wasMemberElsewhere() bool {
+	note, hasPlace := h.membership()
+	return hasPlace && note.IsOfAnother(h.identity)
+}
+
+// secondFounding is the refusal of a node for which wasMemberElsewhere holds.
+func (h *Host) secondFounding() error {
+	note, _ := h.membership()
+	return &UnsafeError{
+		What: fmt.Sprintf("node %d has been a member of a cluster, and would found a second, empty one", h.cfg.NodeID),
+		Next: fmt.Sprintf("mount its volume at %s, or correct that path; if its disk is lost, let it reach the other "+
+			"members with --join, or restore the cluster; to found a new cluster on purpose, remove %s", h.cfg.Dir, note),
+	}
+}
+
+// refuseLoneSecondFounding refuses a first start that could only wait for ever, because the node
+// must not found a cluster, and knows no other node that could admit it.
+func (h *Host) refuseLoneSecondFounding() error {
+	if len(h.cfg.Join) == 0 && len(h.cfg.InitialCluster) <= 1 && h.wasMemberElsewhere() {
+		return h.secondFounding()
+	}
+	return nil
 }

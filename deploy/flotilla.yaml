@@ -15,7 +15,7 @@ tls-dir: /etc/flotilla/tls
 # The first start needs one of these three.
 #initial-cluster: 1=10.0.0.1:7400,2=10.0.0.2:7400,3=10.0.0.3:7400
 #join: 10.0.0.2:7400,10.0.0.3:7400
-# Remove bootstrap after the first start. After a lost disk it founds a second, empty cluster, which runs until a member dials it.
+# Remove bootstrap after the first start. If the node loses its data together with tls-dir, it founds a second, empty cluster.
 #bootstrap: true
 
 # By default every local user can read the status, metrics and the dashboard, at 127.0.0.1:7480. Keys need a credential.

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -17,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/recovery/lostcatalog"
+	"flotilla/internal/replica/owner"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
@@ -70,8 +70,8 @@ func (j *job) readCatalog(ctx context.Context, d *directory) error {
 
 // hasData reports whether d has anything besides a catalog.
 func (d *directory) hasData() bool {
-	files, _ := os.ReadDir(filepath.Join(d.path, flotilla.KeyspaceDir))
-	return len(files) > 0 || len(d.snapshots) > 0 || (d.log != nil && len(d.log.Groups()) > 0)
+	hasFiles := owner.MayHoldFiles(filepath.Join(d.path, flotilla.KeyspaceDir))
+	return hasFiles || len(d.snapshots) > 0 || (d.log != nil && len(d.log.Groups()) > 0)
 }
 
 // disks returns the generations of the data directories that d has heard of, with its own.

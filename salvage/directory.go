@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/internal/replica/aside"
 	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/replica/owner"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -127,7 +128,38 @@ func (j *job) dropDiverged(d *directory) error {
 }
 
 // openFiles opens the log of d, and lists its snapshots.
-func (j *job) openFiles(d *directory) (err error) {
+func (j *job) openFiles(d *directory) error {
+	if !j.leavesOutForeign(d, "log") {
+		if err := j.openLog(d); err != nil {
+			return err
+		}
+	}
+	if j.leavesOutForeign(d, "snap") {
+		return nil
+	}
+	files, err := snapshotstream.ListDir(d.path)
+	for _, f := range files {
+		d.snapshots[f.Group] = append(d.snapshots[f.Group], snapshot{f, d})
+	}
+	return err
+}
+
+// leavesOutForeign reports whether a folder of d belongs to another data directory, and notes that.
+// Its files would pass for those of the groups that have the same ids here.
+func (j *job) leavesOutForeign(d *directory, folder string) bool {
+	if d.view == nil {
+		return false
+	}
+	// The folder's reader meets any other error again.
+	_, err := owner.Check(filepath.Join(d.path, folder), d.self)
+	foreign, isForeign := errors.AsType[*owner.ForeignError](err)
+	if isForeign {
+		j.addNote("%v, and is not used", foreign)
+	}
+	return isForeign
+}
+
+func (j *job) openLog(d *directory) (err error) {
 	d.log, err = logstore.OpenReader(filepath.Join(d.path, "log"), func(c logstore.Corrupted) {
 		// Note only damage that has destroyed data and concerns no particular group. Damage to one
 		// group is reported later, with that group.
@@ -137,12 +169,7 @@ func (j *job) openFiles(d *directory) (err error) {
 	})
 	if errors.Is(err, fs.ErrNotExist) {
 		j.addNote("%s has no log", d.path)
-	} else if err != nil {
-		return err
-	}
-	files, err := snapshotstream.ListDir(d.path)
-	for _, f := range files {
-		d.snapshots[f.Group] = append(d.snapshots[f.Group], snapshot{f, d})
+		return nil
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"flotilla/internal/replica/aside"
+	"flotilla/internal/replica/owner"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 )
@@ -27,6 +28,8 @@ const (
 	// catalogName is the catalog's file. Moving it into place is the last step, which completes the
 	// restore.
 	catalogName = "catalog.db"
+	// keyspacesName is the folder of the keyspaces' files, which the node fills at its first start.
+	keyspacesName = "keyspaces"
 	// lostFound is the folder that a newly formatted volume contains. Such a volume counts
 	// as empty.
 	lostFound = "lost+found"
@@ -38,9 +41,9 @@ var (
 	restoredFolders = []string{"snap", "recv", "log"}
 	// nodeFolders are all folders of a node. They may exist in the target directory, if they are
 	// empty.
-	nodeFolders = append([]string{"keyspaces"}, restoredFolders...)
+	nodeFolders = append([]string{keyspacesName}, restoredFolders...)
 	// allowedEntries may exist in the target directory, whatever they contain.
-	allowedEntries = []string{"tls", lostFound, aside.Dir, aside.LabelFile}
+	allowedEntries = []string{"tls", lostFound, aside.Dir, aside.LabelFile, owner.ProofFile}
 )
 
 var (
@@ -146,13 +149,14 @@ func CheckEmpty(path string) error {
 }
 
 // isEmptyNodeFolder reports whether name is listed in nodeFolders, and is empty except perhaps for
-// lost+found and files that were set aside.
+// lost+found, files that were set aside, and the mark of an earlier owner.
 func isEmptyNodeFolder(path, name string) bool {
 	if !slices.Contains(nodeFolders, name) {
 		return false
 	}
 	entries, err := os.ReadDir(filepath.Join(path, name))
-	return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !aside.StaysOnVolume(e.Name()) })
+	isData := func(e os.DirEntry) bool { return !aside.StaysOnVolume(e.Name()) && !owner.IsMark(e.Name()) }
+	return err == nil && !slices.ContainsFunc(entries, isData)
 }
 
 // clearFolder durably removes the content of path, which is one of restoredFolders. It removes the
@@ -199,6 +203,9 @@ func (d *directory) clear() error {
 		if err := clearFolder(filepath.Join(d.path, name)); err != nil {
 			return err
 		}
+	}
+	if err := owner.Unmark(filepath.Join(d.path, keyspacesName)); err != nil {
+		return err
 	}
 	if err := fileutil.SyncDir(d.path); err != nil {
 		return err

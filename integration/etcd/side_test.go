@@ -80,7 +80,7 @@ func (s *side) moveTo(t *testing.T, m *rig.Member) {
 
 // hasReplica reports whether the client's node of flotilla has a keyspace's file.
 func (s *side) hasReplica(t *testing.T) bool {
-	files, err := filepath.Glob(filepath.Join(s.node.Data, "keyspaces", "*"))
+	files, err := filepath.Glob(filepath.Join(s.node.Data, "keyspaces", "*.tree*"))
 	must(t, err)
 	return len(files) > 0
 }

@@ -1,8 +1,10 @@
 package testbed
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 )
 
 // Place is a network in which a node runs, such as a namespace.
@@ -33,9 +35,13 @@ type Disk interface {
 }
 
 // Wipe deletes the data of a node that is down. From then on the node starts with --join, as
-// docs/reference/recovery.md demands.
+// docs/reference/recovery.md demands. It also forgets that it was a member, so that a test may give
+// it the origin Found.
 func (n *Node) Wipe() error {
 	n.SetOrigin(Join)
+	if err := os.RemoveAll(filepath.Join(n.TLSDir, fmt.Sprint("member-", n.ID))); err != nil {
+		return err
+	}
 	if n.config.Disk != nil {
 		return n.config.Disk.Wipe()
 	}

@@ -22,6 +22,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/starts"
+	"flotilla/internal/replica/owner"
 	"flotilla/mvcc"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -76,6 +77,7 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 		// The catalog is intact. Use it to add the keyspaces' names to the findings, and use its
 		// cluster id to recognize files of another cluster.
 		cluster, report = view.Identity.ClusterID, withKeyspaceNames(view, report)
+		verifyOwners(dir, view, report)
 	}
 
 	if err := verifyStarts(filepath.Join(dir, starts.FileName), report); err != nil {
@@ -103,6 +105,20 @@ func Verify(dir string, wait time.Duration, report func(Finding)) error {
 			Message:  f.String(),
 		})
 	})
+}
+
+// verifyOwners reports the folders that belong to another data directory. One that cannot be read
+// fails the check of its files.
+func verifyOwners(dir string, view *catalog.View, report func(Finding)) {
+	folders := []struct{ name, part string }{
+		{"log", "log"}, {flotilla.KeyspaceDir, "keyspaces"}, {"snap", "snapshots"}, {"recv", "snapshots"},
+	}
+	for _, folder := range folders {
+		_, err := owner.Check(filepath.Join(dir, folder.name), view.Identity)
+		if view.Born && errors.As(err, new(*owner.ForeignError)) {
+			report(Finding{Part: folder.part, Message: err.Error()})
+		}
+	}
 }
 
 // verifyStarts checks the file that records the node's starts. A missing file is fine, because

@@ -59,7 +59,10 @@ type accident struct {
 }
 
 func accidents() []accident {
-	return slices.Concat(nodeAccidents, diskAccidents, oldCatalogAccidents, backupAccidents, operatorAccidents, siteAccidents)
+	return slices.Concat(
+		nodeAccidents, diskAccidents, volumeAccidents, oldCatalogAccidents,
+		backupAccidents, operatorAccidents, siteAccidents,
+	)
 }
 
 // Half of the seeds open with one of the sequences that lead to a last copy, which single steps

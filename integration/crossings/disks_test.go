@@ -27,6 +27,8 @@ type disk struct {
 	joins bool
 	// startEmpty is the label of the node's --start-empty, which stays in its settings.
 	startEmpty string
+	// tlsDir has the node's certificate. If it is "", the node gets a new one at each start.
+	tlsDir string
 }
 
 // addFlags edits the configuration of a node that starts.
@@ -36,6 +38,9 @@ func (a *accidentSite) addFlags(c *flotilla.Config) {
 		return // the cluster is being founded
 	}
 	c.StartEmpty = d.startEmpty
+	if d.tlsDir != "" {
+		c.TLS, c.TLSDir = nil, d.tlsDir
+	}
 	if d.joins && len(c.InitialCluster) > 1 {
 		for _, id := range without(slices.Sorted(maps.Keys(c.InitialCluster)), c.NodeID) {
 			c.Join = append(c.Join, c.InitialCluster[id])

@@ -93,6 +93,7 @@
 // The accidents:
 //   - accidents_test.go: the test, the course of a step, and nodes that stop, start and refuse
 //   - disks_test.go: what happens to disks
+//   - volumes_test.go: a volume of another cluster, and founders without their volumes
 //   - operator_test.go: the operator's own commands
 //   - outages_test.go: a backup that fails and moves, and clocks that step
 //   - peersite_test.go: the second site, and its links

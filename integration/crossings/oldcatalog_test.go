@@ -26,7 +26,7 @@ func (a *accidentSite) revertRootDisks(ids ...flotilla.NodeID) {
 	maps.DeleteFunc(inFiles, func(key string, _ *owedKey) bool { return served[key] == nil })
 	a.stop(ids...)
 	if slices.ContainsFunc(ids, a.hasImageOfAnotherFounding) {
-		// That is no earlier state of this root disk, and a known gap beside its keyspace files.
+		// That is no earlier state of this root disk, and the node would refuse its keyspace files.
 		a.note("(as whole disks)")
 		a.revert(ids...)
 		return

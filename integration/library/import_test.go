@@ -21,6 +21,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/steward"
+	"flotilla/internal/replica/owner"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/snapshotstream"
 )
@@ -191,7 +192,7 @@ func files(t *testing.T, c *testCluster, node flotilla.NodeID) (names []string) 
 	dir := filepath.Join(c.dir, fmt.Sprintf("node-%d", node))
 	for _, sub := range []string{"snap", "recv"} {
 		check(t, filepath.WalkDir(filepath.Join(dir, sub), func(path string, d os.DirEntry, err error) error {
-			if rel, _ := filepath.Rel(dir, path); err == nil && rel != sub {
+			if rel, _ := filepath.Rel(dir, path); err == nil && rel != sub && !owner.IsMark(d.Name()) {
 				names = append(names, rel)
 			}
 			if errors.Is(err, os.ErrNotExist) {

@@ -15,7 +15,6 @@ import (
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
-	"flotilla/snapshotstream/archive"
 )
 
 // foreignSnapshots returns the folder snap of another cluster, whose default keyspace has only the
@@ -56,10 +55,10 @@ func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 		reader, err := backup.Open(s.ctx, from(place).Source)
 		testenv.Must(t, err)
 		defer reader.Close()
-		path := filepath.Join(t.TempDir(), "archive")
-		made, err := reader.AssembleAt(s.ctx, inGap, path, archive.Fresh, "test", nil)
-		if !errors.Is(err, backup.ErrPartial) {
-			t.Fatalf("a restore that lacks %q ends with %v, and should be partial", made.Lacking, err)
+		all, err := reader.Saved(s.ctx, inGap)
+		testenv.Must(t, err)
+		if id, _ := all.Catalog.Keyspace("default"); all.Groups[id].Fault == "" {
+			t.Fatalf("the restore has only the notes %q, and should report a loss", all.Notes)
 		}
 	})
 }

@@ -80,7 +80,7 @@ var (
 	// NoEtcdPort means that the cluster has keyspaces, but no node serves etcd's API.
 	NoEtcdPort   = warning("no_etcd_port")
 	KeyspaceFull = warning("keyspace_full", "FlotillaKeyspaceFull")
-	LinkDiverged = warning("link_diverged", "FlotillaLinkDiverged")
+	LinkDiverged = faultOrWarning("link_diverged", "FlotillaLinkDiverged")
 	// SourceDisarmed means that a source's fence was lifted. The fence is the alarm that stops the
 	// source's writes after a keyspace has taken over from it.
 	SourceDisarmed      = warning("source_disarmed", "FlotillaSourceDisarmed")
@@ -156,8 +156,8 @@ var (
 	SourceUnreachable = warning("source_unreachable")
 	SourceCredentials = warning("source_credentials")
 	SourceRestored    = warning("source_restored")
-	SourceMoved       = warning("source_moved")
-	SourceReplaced    = warning("source_replaced")
+	SourceMoved       = faultOrWarning("source_moved")
+	SourceReplaced    = faultOrWarning("source_replaced")
 	SourceUnfenced    = warning("source_unfenced")
 	StandbyIncomplete = warning("standby_incomplete", "FlotillaStandbyUnmet")
 	// StandbyConflict is a fault if neither site takes a keyspace's writes. It stands here because

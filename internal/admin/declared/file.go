@@ -64,7 +64,7 @@ type File struct {
 	// origin says whether the File is a real file, or was built by a single command such as
 	// `flotilla keyspace set`.
 	origin origin
-	// NotADrill lets a restored standby be declared while its source does not answer, and allows a
+	// NotADrill lets a restored standby be declared again, and allows a
 	// declaration that fences a source at once. No file can say that, because a drill may be given
 	// the same file.
 	NotADrill bool `json:"-" yaml:"-"`

@@ -45,9 +45,9 @@ A keyspace that [follows a source](follow.md) keeps the source's revisions, and 
   and the link **fences nothing**: a planned switch is refused, and 'keyspace switch --source-lost' leaves the source writable.
   A keyspace that was switching counts as diverged, and one that had switched loses its link.
 - To rehearse a failover in a drill, cut the restored cluster off from the source, and switch with '--source-lost --ignore-writers'.
-  **Apply no file that has 'standby' there.**
-- At the real standby, apply the declaration again. That adopts the inherited links, so that they fence again.
-  It also works after a failover of the restored cluster, until 'keyspace finish'. Then, and while the source is lost, add '--not-a-drill'. A lost source needs the addresses that the links have.
+  'apply' refuses a file that has 'standby' there.
+- At the real standby, apply the declaration again, with '--not-a-drill'. That adopts the inherited links, so that they fence again.
+  It also works after a failover of the restored cluster, until 'keyspace finish'. A lost source needs the addresses that the links have.
   Without a declaration, run 'keyspace set-aside' and then 'keyspace follow'.
 
 A source that a switch has fenced stays fenced when it is restored, even to an earlier moment. If the keyspace was deleted or no replica

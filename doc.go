@@ -118,8 +118,8 @@
 // The host's administration and reports:
 //
 //	host_admin.go            Admin; Restore, which makes a new cluster from a backup
-//	host_steward.go          what the steward, which carries out placement, may do to this node
-//	host_load.go             the work and the sizes of the replicas here, for rebalancing
+//	host_steward.go          what the steward, which carries out placement, may do to this node,
+//	                         and the load that it measures
 //	host_repair.go           reporting damage; what the scrub and the repairer may do to this node
 //	host_status.go           Status and Stats
 //	host_health.go           what is wrong with the node

@@ -30,6 +30,9 @@ type Verdict struct {
 	// replayed state. Live says that the hash of the running keyspace matched too.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
+	// End is the last log index of a keyspace's span. If the running keyspace has not reached it
+	// after the verification, another cluster has written to the backup.
+	End wire.Index `json:"-"`
 	// Clock describes the part of the span whose times cannot be trusted, because a node's clock
 	// was wrong. It is empty if the times are in order.
 	Clock string `json:"clock,omitzero"`

@@ -25,7 +25,7 @@ func (r *Reader) verifyHistory(
 		return []Verdict{{Span: Span{Name: history.pieces[0].Name, Group: history.pieces[0].Group}, Err: err}}
 	}
 	for i, c := range chains {
-		v := Verdict{Span: spans[i]}
+		v := Verdict{Span: spans[i], End: c.end.To}
 		v.Err = r.verifyChain(ctx, history, c, live, &v)
 		// afterGap is the first piece beyond a gap at the end of the chain. If it is a base, the
 		// backup has only been interrupted. If it has changes, objects were lost, because changes

@@ -38,6 +38,8 @@ const (
 	maxGap = 30 * time.Second
 	// maxLag is how far the backup of a keyspace with a quorum may be behind.
 	maxLag = 10 * time.Second
+	// heartbeatLapse is how much longer the backup waits after a crash of all nodes.
+	heartbeatLapse = 25 * time.Second
 	// maxRepair is how long the recovery may take, and then the replacement of the dead voters.
 	maxRepair = 3 * time.Minute
 )
@@ -205,6 +207,13 @@ func (o *outage) chooseGone() {
 // bucket has the write of that turn.
 func (o *outage) awaitService(tenants []*watchingWitness) {
 	o.t.Helper()
+	o.awaitTurns(tenants)
+	o.awaitShipped(tenants)
+}
+
+// awaitTurns is awaitService without regard to the backup.
+func (o *outage) awaitTurns(tenants []*watchingWitness) {
+	o.t.Helper()
 	o.await("the tenants serve", maxGap, func(ctx context.Context) error {
 		if err := o.checkReady(); err != nil {
 			return err
@@ -220,7 +229,6 @@ func (o *outage) awaitService(tenants []*watchingWitness) {
 		}
 		return ctx.Err()
 	})
-	o.awaitShipped(tenants)
 }
 
 // checkReady returns nil if every survivor asks for traffic.
@@ -255,6 +263,11 @@ func (o *outage) restart(nodes ...flotilla.NodeID) {
 	}
 	for _, id := range nodes {
 		o.Restart(id)
+	}
+	if len(nodes) == len(o.survivors) {
+		// No node remembers the last heartbeat in the backup, so that must lapse.
+		o.awaitTurns(o.withQuorum)
+		time.Sleep(heartbeatLapse)
 	}
 	o.awaitService(o.withQuorum)
 }

@@ -82,6 +82,7 @@
 //   - beside_test.go: holding readers beside a step, and judging them
 //   - bucket_test.go: the steps that purge, audit and sort, and the choice of a seed's ending
 //   - damage_test.go: the ending in which objects are lost or return
+//   - clone_test.go: the ending with a clone, as a test of its own
 //   - writers_test.go: the endings with nodes that were given up, and with a clone
 //   - exact_test.go: restoring in every way, and holding the results against the verifications
 //

@@ -117,6 +117,10 @@ var crossingReads = []crossingRead{
 		last, err := ops.ShowLastSettings.Call(w.ctx(), c, ops.BackupPlace{URL: b.To, Endpoint: b.Endpoint})
 		return last.KeepSeconds, b.KeepSeconds, err
 	}},
+	{ops.ShowHeartbeat.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
+		heartbeat, err := ops.ShowHeartbeat.Call(w.ctx(), c, ops.BackupPlace{})
+		return heartbeat.Beat != "" && w.view().Backup().IsZero(), false, err
+	}},
 	{ops.ShowUpgrade.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		u, err := ops.ShowUpgrade.Call(w.ctx(), c, ops.None{})
 		return u.Level, w.view().Level(), err

@@ -108,7 +108,8 @@ func (w *crossing) isStranded(g ops.GroupRecovery) bool {
 }
 
 // endWithGivenUpNodes recovers the cluster at one node. The others reach neither that node nor the
-// operator, but they still run and reach the bucket. They must not spoil the backup.
+// operator, but they reach the bucket. The recovery must refuse while they have a quorum of group
+// 0. They run on, or start again after it, and must not spoil the backup.
 func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
 	survivor := pick(dice, w.in(up)...)
 	givenUp := writer{w.cluster, filtered(w.in(up), func(id flotilla.NodeID) bool { return id != survivor })}
@@ -121,10 +122,28 @@ func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
 		time.Sleep(shipRound)
 	}
 
+	hadLeader := slices.ContainsFunc(givenUp.nodes, func(id flotilla.NodeID) bool {
+		r, _ := w.cluster.Node(id).Host.Replica(0)
+		return r.Leader == id
+	})
 	operator, err := w.dialAt(seat{node: survivor, confined: true})
 	w.must(err)
 	defer operator.Close()
-	w.must(errOf(w.recoverAt(operator, gone)))
+	_, err = w.recoverAt(operator, gone)
+	if errors.As(err, new(*disaster.StillBeatingError)) {
+		w.note("is refused, so they stop, and start again afterwards:")
+		for _, id := range givenUp.nodes {
+			w.closeWays(id)
+			w.cluster.Kill(id)
+		}
+		_, err = w.recoverAt(operator, gone)
+		for _, id := range givenUp.nodes {
+			w.cluster.Restart(id)
+		}
+	} else if err == nil && hadLeader {
+		w.reportFault("the recovery has given up the leader of group 0, which reaches the backup")
+	}
+	w.must(err)
 	w.awaitCatalog()
 
 	w.beginEnding("both sides write:")
@@ -136,14 +155,10 @@ func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
 	w.judgeSecondWriter(dice, w.checkWhole)
 }
 
-// endWithClone starts a second cluster on copies of the disks, in a network of its own. Nothing
-// says which of the two is the right one, so the readers may refuse.
+// endWithClone starts a second cluster on copies of the disks, in a network of its own. It reaches
+// the bucket, and must leave the backup to the site.
 func (w *crossing) endWithClone(dice *rand.Rand) {
-	// A clone is noticed only when the site uploads again, which is a known gap. Without a keyspace
-	// it has nothing to upload.
-	if !slices.ContainsFunc(w.tenants, (*tenant).exists) {
-		return
-	}
+	lives := mustValue(backup.Lives(w.ctx(), w.backupSource().Location))
 	w.beginEnding("the disks are cloned")
 	ids, disks := w.in(up), w.t.TempDir()
 	synctest.Wait() // no node writes until the clock goes on
@@ -177,19 +192,18 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 	w.awaitElections()
 
 	w.beginEnding("both sides write:")
-	w.writeAtBoth(writer{clone, clone.Running()}, dice)
+	second := writer{clone, clone.Running()}
+	w.writeAtBoth(second, dice)
+	// The clone writes last, and outlasts the time for which a node waits after a crash.
+	w.writeAt(second, dice)
+	time.Sleep(time.Minute)
 	for _, id := range clone.Running() {
 		clone.Kill(id)
 	}
-	w.judgeSecondWriter(dice, func(o outcome, live map[string]readKeyspace) error {
-		var refusals error
-		for i, y := range o.ways {
-			if got := o.readings[i]; got.err != nil && !y.past && y.reader != verifyAll && y.reader != verifyLatest {
-				refusals = errors.Join(refusals, fmt.Errorf("%v refuses: %w", y, got.err))
-			}
-		}
-		return errors.Join(checkNoneIsWrong(o, live), checkVerifications(o, refusals))
-	})
+	if after := mustValue(backup.Lives(w.ctx(), w.backupSource().Location)); len(after) != len(lives) {
+		w.reportFault("the backup has gone from %d lives to %d", len(lives), len(after))
+	}
+	w.judgeSecondWriter(dice, w.checkWhole)
 }
 
 // judgeSecondWriter runs when the second writer has stopped. The site writes once more, and gets

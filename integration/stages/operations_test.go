@@ -163,7 +163,8 @@ func (s *scene) retention() outcome {
 	time.Sleep(2 * keep)
 	switch at := s.stageNow(); {
 	case at == stage.Deleting:
-		return s.endsWithOutage()
+		// All nodes have crashed, so they first wait for their old heartbeat to lapse.
+		return s.endsWithOutageAfter(25 * time.Second)
 	case at == stage.Deleted:
 		_, found := s.readBackup(s.savedAs(), s.group)
 		if !found {
@@ -216,9 +217,14 @@ func (s *scene) left() outcome {
 // endsWithOutage checks that the subject's deletion waits for the backup, and for nothing else.
 func (s *scene) endsWithOutage() outcome {
 	s.t.Helper()
+	return s.endsWithOutageAfter(0)
+}
+
+func (s *scene) endsWithOutageAfter(delay time.Duration) outcome {
+	s.t.Helper()
 	s.expectUnchanged()
 	s.endOutage()
-	time.Sleep(2 * shipping)
+	time.Sleep(delay + 2*shipping)
 	if s.left() != gone {
 		return "waits although the backup is back"
 	}

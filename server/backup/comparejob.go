@@ -91,7 +91,7 @@ func (s *Shipper) listAndCompare(
 		// Mark the gone nodes before the listing. Whatever they upload is then either compared, or
 		// known to be late. A bucket that takes no marker can still be compared, and the rounds of
 		// shipping report the failure.
-		_, _ = s.markGone(ctx, t)
+		_, _ = s.markGone(ctx, t.withCheck(s.checkHeartbeat))
 		err = s.listLives(ctx, t, c, lives, groups)
 		if err == nil {
 			copies, err = s.findCopies(ctx, c, groups)

@@ -128,11 +128,15 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	defer t.close()
 	// Skip the probe if the retention only gets shorter. That is the remedy for a full bucket, and
 	// a full bucket would fail the probe.
-	if onlyShortens(was, b) {
+	if onlyShortens(was, b) && !s.isExcluded(t) {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 
-	if err := s.takePlace(ctx, t, was); err != nil {
+	err = s.takePlace(ctx, t, was)
+	if err == nil {
+		err = s.claimFolder(ctx, t)
+	}
+	if err != nil {
 		return &wire.Error{
 			Code:   wire.CodeConflict,
 			Detail: fmt.Sprintf("the backup settings were not changed: %v", err),
@@ -206,8 +210,7 @@ func checkLimits(b catalog.Backup) error {
 }
 
 // takePlace checks that the nodes can use the bucket of t, and completes t's settings with what
-// only the bucket can tell. was holds the settings before the change. Last of all, it stores the
-// objects by which a restore finds the backup.
+// only the bucket can tell. was holds the settings before the change.
 func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -236,6 +239,5 @@ func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) 
 	if beginsSeries && s.host.View().Level() >= level.Version09 && s.isSameFolder(ctx, t, was) {
 		t.settings.Continues = was.Series
 	}
-	_, err := s.register(ctx, t)
-	return err
+	return nil
 }

@@ -159,6 +159,9 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			each(stay, func(a flotilla.NodeID) {
 				each(gone, func(b flotilla.NodeID) { c.net.Cut(c.addrs[a], c.addrs[b]) })
 			})
+			for _, id := range gone {
+				c.nodes[id].ignoreHeartbeat() // Or else the others would stay out until the recovery.
+			}
 			c.wait(3 * shipInterval)
 			unknown := c.apply(c.create("b"), put("k", "v", 0))
 			c.wait(2 * shipInterval)

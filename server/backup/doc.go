@@ -62,6 +62,9 @@
 //	reconcile.go       checking it against a recovered catalog
 //	gonenodes.go       shutting the nodes that a recovery has given up out of it
 //	shutout.go         how such a node stops itself
+//	heartbeat.go       showing in the bucket that the cluster runs
+//	heartbeatwatch.go  staying out of a folder in which another cluster does
+//	heartbeatwait.go   waiting for that heartbeat, in a recovery or a change of the settings
 //	compare.go         comparing it with the survivors of a lost quorum
 //	comparejob.go      what a node keeps between the comparisons of a recovery
 //	listingjob.go      letting a listing outlast a request

@@ -108,6 +108,16 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	return detector, b
 }
 
+// forgetListing makes the node list t's folder again before it ships, if that is the present one.
+func (s *Shipper) forgetListing(t *target) {
+	detector, _ := s.lockForkDetector()
+	defer detector.mu.Unlock()
+	if detector.location == backupLocationOf(t.settings) {
+		detector.listedAt = time.Time{}
+		clear(detector.unverified)
+	}
+}
+
 func (s *Shipper) logEndsOfOtherGroups() map[flotilla.GroupID]flotilla.Index {
 	ends := map[flotilla.GroupID]flotilla.Index{}
 	for g := range s.host.View().Live() {
@@ -300,6 +310,10 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 	// A node that was given up must not begin a life, which would pass for the latest.
 	if shutOut := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); errors.Is(shutOut, errShutOut) {
 		return shutOut
+	}
+	// Nor must a clone, to which its running original's uploads look like a fork.
+	if refusal := s.checkHeartbeat(ctx, t); refusal != nil {
+		return errors.Join(err, refusal)
 	}
 
 	next := records.NewLifeID()

@@ -33,7 +33,11 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 		delete(c.nodes, id)
 		c.net.Cut(c.addrs[1], c.addrs[id])
 	}
-	c.wait(3 * shipInterval)
+	// Only the markers are to stop the lost nodes.
+	for _, s := range lost.nodes {
+		s.ignoreHeartbeat()
+	}
+	c.wait(heartbeatLapse + shipInterval)
 
 	_, err := recovery.Run(c.t.Context(), c.nodes[1].host, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
 	check(c.t, err)
@@ -238,6 +242,9 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 
 		c.startAll()
 		c.writeAndExpect(g, "before the clone starts")
+		// An original of version 0.9 has no heartbeat.
+		c.nodes[1].ignoreHeartbeat()
+		check(t, os.RemoveAll(filepath.Join(c.source.URL, "heartbeats")))
 		clone.startAll()
 		// The original is to write within handOverTime, which is no excuse after a revert.
 		for waited := time.Duration(0); len(c.files("groups/0")) < 2 && waited < time.Minute; waited += time.Second {

@@ -20,6 +20,7 @@ func init() {
 	ops.Register(ops.ShowBackupPlaces, handleShowBackupPlaces)
 	ops.Register(ops.ShowLeftLives, handleShowLeftLives)
 	ops.Register(ops.ShowLastSettings, handleShowLastSettings)
+	ops.Register(ops.ShowHeartbeat, handleShowHeartbeat)
 }
 
 // handleReview reports what the backup has that the cluster lacks.

@@ -58,6 +58,8 @@ type cluster struct {
 	wallClock func(flotilla.NodeID) func() time.Time
 	// probe is that of the node that was started last.
 	probe *testprobe.Node
+	// lastBeats has the last tokens that the killed nodes have known.
+	lastBeats []string
 }
 
 // newCluster returns one whose nodes are not started yet.
@@ -153,6 +155,9 @@ func (c *cluster) start(id flotilla.NodeID) {
 	s, kill, err := startNode(testprobe.With(c.t.Context(), c.probe), cfg)
 	check(c.t, err)
 	c.nodes[id], c.kills[id] = s, kill
+	for _, token := range c.lastBeats {
+		s.heartbeats.remember(token)
+	}
 }
 
 func (c *cluster) startAll() {
@@ -167,7 +172,19 @@ func (c *cluster) startAll() {
 	}
 }
 
+// kill is crash, except that the nodes which start later know the last beats. So they need not wait
+// for the heartbeat to lapse.
 func (c *cluster) kill(id flotilla.NodeID) {
+	s := c.nodes[id]
+	c.crash(id)
+	s.heartbeats.mu.Lock()
+	defer s.heartbeats.mu.Unlock()
+	if n := len(s.heartbeats.own); n > 0 {
+		c.lastBeats = append(c.lastBeats, s.heartbeats.own[max(n-2, 0):]...)
+	}
+}
+
+func (c *cluster) crash(id flotilla.NodeID) {
 	delete(c.nodes, id)
 	check(c.t, c.kills[id]())
 }
@@ -176,6 +193,16 @@ func (c *cluster) killAll() {
 	for id := range c.nodes {
 		c.kill(id)
 	}
+}
+
+// ignoreHeartbeat makes the node behave as one of version 0.9, which neither sends nor reads it.
+func (s *Shipper) ignoreHeartbeat() {
+	t, _ := s.open(s.host.View().Backup())
+	defer t.close()
+	s.heartbeats.watch(t.heartbeatName()).turn <- struct{}{}
+	s.heartbeats.update(t.heartbeatName(), func(seen *sighting) {
+		*seen = sighting{since: time.Now(), lookedAt: time.Now().Add(24 * time.Hour)}
+	})
 }
 
 // retry tries the running nodes until try succeeds.

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -126,9 +127,13 @@ func (s *Shipper) settleAt(ctx context.Context, named ops.BackupPlace, lives []s
 	}
 	defer t.close()
 
+	// The lives of another running cluster are not this one's to settle.
+	if len(lives) > 0 && errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
+		return nil
+	}
 	for _, life := range lives {
 		id, _ := records.ParseID(life)
-		err := t.bucket.Put(ctx, records.SettledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		err := t.withCheck(s.checkHeartbeat).bucket.Put(ctx, records.SettledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		// A copy of the backup may be read-only, and the cluster does not warn about it.
 		if err != nil && !elsewhere {
 			return &wire.Error{

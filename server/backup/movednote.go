@@ -46,6 +46,10 @@ func (s *Shipper) leaveNote(ctx context.Context, t *target, next catalog.Backup)
 	if err := t.checkNotShutOut(ctx, s.host.View(), s.host.NodeID()); err != nil {
 		return err
 	}
+	// A clone that moves its backup away must not tell its original's folder so.
+	if err := s.awaitFolder(ctx, t); err != nil {
+		return err
+	}
 	life, _ := records.ParseID(next.Life)
 	note := records.MovedNote{
 		Left:     t.settings.Series,

@@ -261,7 +261,7 @@ func (s *Shipper) prepareRecoveryAt(
 
 	// beginLife may fail at the bucket after it has changed the catalog. That must not hold up the
 	// recovery, so only check whether the catalog has the new life.
-	err = s.beginLife(ctx, *t, records.NextLifeID(t.lifeID))
+	err = s.beginLife(ctx, *t.withCheck(s.awaitFolder), records.NextLifeID(t.lifeID))
 	if backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}

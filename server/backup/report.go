@@ -270,6 +270,9 @@ type workErrors struct {
 
 // record stores the result of the latest attempt at a kind of work. A nil err ends its failure.
 func (t *workErrors) record(work string, err error) {
+	if errors.Is(err, errHeartbeatPending) {
+		return // The work has not been tried.
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch was := t.of[work]; {

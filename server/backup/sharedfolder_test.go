@@ -35,6 +35,7 @@ func (c *cluster) rehearseRecovery(g flotilla.GroupID, reachesBackup bool) {
 	clone.putAndShip(g, "rehearsed")
 	clone.killAll()
 	c.setBucketUp(true)
+	c.lastBeats = append(c.lastBeats, clone.lastBeats...)
 	c.startAll()
 }
 
@@ -47,7 +48,7 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 			t.Errorf("after a clone without the backup, the findings are %v", codes)
 		}
 
-		// This is the known gap: the clone shuts the real nodes out.
+		// This is the known gap: the real nodes are down, so the clone shuts them out.
 		c.rehearseRecovery(g, true)
 		unshipped := c.putAndShip(g, "shut out")
 		c.wait(2 * shipInterval)

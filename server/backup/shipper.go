@@ -106,6 +106,7 @@ type Shipper struct {
 	//   - forkDetector notices if the folder has a later history than this cluster's disks.
 	//   - shutOut stops this node if a recovery has given it up, and gone concerns other such
 	//     nodes.
+	//   - heartbeats keeps this node out of a folder in which another cluster shows that it runs.
 	//   - audits has the results of checking what the bucket really holds.
 	//   - finalFlushes has the last commands of deleted keyspaces.
 	//   - leftBehind tracks the cluster's earlier histories in the bucket.
@@ -117,6 +118,7 @@ type Shipper struct {
 	forkDetector forkDetector
 	shutOut      shutOutCheck
 	gone         goneNodes
+	heartbeats   heartbeats
 	audits       audits
 	finalFlushes finalFlushes
 	leftBehind   leftBehind
@@ -184,6 +186,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
 	s.seriesAtStart = s.syncSeries()
 	s.loadPositions()
+	s.loadExclusion()
 	s.correctReplacedEarlier()
 	// Merging an empty state makes the fork detector record its start time. That must happen before
 	// the node takes commands.
@@ -203,9 +206,12 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	probeService.Serve(s.host, s.serveProbe)
 	leadersService.Serve(s.host, s.serveLeaders)
 	lackingService.Serve(s.host, s.serveLacking)
+	tellBeatService.Serve(s.host, s.serveTellBeat)
+	askBeatService.Serve(s.host, s.serveAskBeat)
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)
+	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runHeartbeat) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchLacking) })
@@ -413,6 +419,13 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 			return false
 		}
 		s.target = t
+	}
+
+	// Each upload checks the heartbeat too. This spares the work, and puts off the listing of the
+	// folder until its last writer has stopped.
+	if s.heartbeats.lastSighting(s.target).refusal() != nil {
+		s.waiting = true
+		return false
 	}
 
 	// Shut the lost nodes out first. A failure must not hold up checkHistory, without which the

@@ -172,14 +172,17 @@ func TestFirstBackupGetsMoreTime(t *testing.T) {
 }
 
 // Neither idling nor a restart of all nodes ships a keyspace again.
-func TestIdleBackupMakesNoRequest(t *testing.T) {
+func TestIdleBackupOnlyBeats(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.apply(c.create("a"), put("k", "1", 0))
 		c.configure(catalog.Backup{KeepSeconds: 120})
 		c.wait(2 * time.Minute)
 		before := c.requests()
 		c.wait(3 * time.Minute)
-		if c.requests() != before || len(c.files("packs/*")) != 0 {
+		// Each beat takes a read before it, the write, and a read after it. The markers of
+		// recoveries are listed once a minute.
+		const ofHeartbeat = int64(3*(3*time.Minute/heartbeatInterval)) + 3
+		if c.requests()-before > ofHeartbeat || len(c.files("packs/*")) != 0 {
 			t.Errorf("%d requests while idle, and the packs %v", c.requests()-before, c.files("packs/*"))
 		}
 		stored := func() []string { return append(c.files("packs/*"), c.files("keyspaces/a/*/*")...) }

@@ -51,9 +51,14 @@ func (s *Shipper) openChecked(b catalog.Backup) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain := *t
-	t.bucket = checkedBucket{plain.bucket, func(ctx context.Context) error { return s.checkMayWrite(ctx, &plain) }}
-	return t, nil
+	return t.withCheck(s.checkMayWrite), nil
+}
+
+// withCheck returns a copy of t that changes the bucket only while check accepts t.
+func (t *target) withCheck(check func(context.Context, *target) error) *target {
+	checked := *t
+	checked.bucket = checkedBucket{t.bucket, func(ctx context.Context) error { return check(ctx, t) }}
+	return &checked
 }
 
 // withoutCheck returns the bucket that b wraps, if b is a checkedBucket.
@@ -92,14 +97,22 @@ func (check checkedEnd) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// checkMayWrite fails if the cluster was recovered without this node, or if that cannot be ruled
+// checkMayWrite fails if this node was given up, or if another cluster may be writing to t's folder.
+func (s *Shipper) checkMayWrite(ctx context.Context, t *target) error {
+	if err := s.checkStillMember(ctx, t); err != nil {
+		return err
+	}
+	return s.checkHeartbeat(ctx, t)
+}
+
+// checkStillMember fails if the cluster was recovered without this node, or if that cannot be ruled
 // out.
 //
 // The survivors of a recovery refuse the nodes that were given up. So while all members answer,
 // there has been no recovery, and the bucket need not be asked. That holds only for the members at
 // the last listing, because nodes that were given up may since have removed the survivors. Nor
 // does it hold if the survivor is a clone of a member's disk, so the bucket is asked now and then.
-func (s *Shipper) checkMayWrite(ctx context.Context, t *target) error {
+func (s *Shipper) checkStillMember(ctx context.Context, t *target) error {
 	last := &s.shutOut
 	select {
 	case last.turn <- struct{}{}:

@@ -287,6 +287,7 @@ func TestALoneSurvivorComparesItsOwnCatalog(t *testing.T) {
 	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
 		testenv.Must(t, c.admin.SetKeyspaceSuspended(t.Context(), "shop", true))
 		c.loseOthers()
+		c.wait(25) // until the heartbeat has lapsed
 		want := []string{"repeated from the backup's later catalog: the suspension of keyspace shop"}
 		for _, dryRun := range []bool{true, false} {
 			began := time.Now()
@@ -632,7 +633,7 @@ func TestALifeThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
 		_, err := c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
 		c.wait(20)
 		testenv.Must(t, errors.Join(err, os.Rename(c.bucket+".away", c.bucket)))
-		c.wait(6)
+		c.wait(25 + 6) // The heartbeat of the lost nodes must lapse first.
 		life := c.Node(1).Host.View().Backup().Life
 		_, err = os.Stat(filepath.Join(c.bucket, life, "packs"))
 		testenv.Must(t, err)

@@ -20,6 +20,7 @@
 //	plan.go     the plan
 //	guard.go    refusing to give up a node that answers the command (ADR 0058)
 //	oldmachines.go  refusing to recover a group whose replaced voter may still run (ADR 0065)
+//	heartbeat.go  refusing to give up nodes whose heartbeat in the backup goes on (ADR 0082)
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
 //	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)

@@ -44,13 +44,19 @@ func (r *run) planGuarded(ctx context.Context) error {
 		r.note(fmt.Sprintf("stop %s: what is shut out but still runs may acknowledge writes, which are lost",
 			ops.NodePhrase(running.Nodes())))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return r.checkHeartbeat(ctx)
 }
 
 // checkStillGone asks once more before the first change. The plan and the operator's answer may
 // have taken long enough for a node to come back.
 func (r *run) checkStillGone(ctx context.Context) error {
-	return canvass.Check(ctx, r.cluster, r.givenUp().Check)
+	if err := canvass.Check(ctx, r.cluster, r.givenUp().Check); err != nil {
+		return err
+	}
+	return r.checkHeartbeat(ctx)
 }
 
 // givenUp describes whom the plan gives up.

@@ -134,7 +134,7 @@ var backupFaults = []Mutant{
 	},
 	{
 		Name: "positions-forgotten", Breaks: "a restart ships every keyspace again",
-		Killer: "server/backup TestIdleBackupMakesNoRequest",
+		Killer: "server/backup TestIdleBackupOnlyBeats",
 		Edits: []Edit{{
 			"server/backup/shipper.go",
 			`	s.loadPositions()`,

@@ -447,9 +447,10 @@ func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 			reached:       map[wire.GroupID]int64{},
 		}
 		listing, endListing := ShowListing(c.BaseCtx, sh)
+		ahead := newAheadCheck(c, name)
 		err := verify(r, listing, name, live, func(v backup.Verdict) {
 			endListing()
-			tally.report(v)
+			tally.report(ahead.judge(c.BaseCtx, v, live[v.Group].Index))
 		})
 		endListing()
 		if err != nil {

@@ -9,6 +9,7 @@
 //	lives.go            lists the lives (histories) in a backup, and finds the cluster's own
 //	settle.go           lists and settles the writes that only an earlier life has
 //	running.go          asks the cluster about the keyspaces that the backup is compared with
+//	verifyahead.go      fails a verified backup that is ahead of a running keyspace
 //	verifylag.go        says how far a verified backup is behind the running keyspaces
 //	listing.go          shows the progress of a long listing
 //	purge.go            removes a deleted keyspace from the backup

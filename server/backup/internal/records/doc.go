@@ -27,5 +27,6 @@
 //	floor.go         up to where the packs are sorted
 //	lacking.go       the writes of earlier lives that the cluster lacks
 //	movednote.go     where the backup has gone on
+//	heartbeat.go     the sign that a cluster runs
 //	codec.go         the limits and the checksum of a record
 package records

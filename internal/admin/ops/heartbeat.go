@@ -1,0 +1,39 @@
+package ops
+
+import (
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// ShowHeartbeat has a node read the heartbeat in the backup. The zero place means the cluster's
+// own. It needs no leader of group 0.
+var ShowHeartbeat = NewCommand[BackupPlace, Heartbeat](Op{
+	Name:   "backup heartbeat",
+	Action: "read the heartbeat in the backup",
+	Level:  level.Base,
+	Rights: Admins,
+	Retry:  Read,
+	Audit:  Quiet,
+	Traits: LongTimeout,
+}).inPart(partRow[BackupPlace, Heartbeat]{part: backupPart, replyWithoutPart: heartbeatWithoutBackup})
+
+// Heartbeat is the result of ShowHeartbeat. It is zero if the cluster has no backup, or if the node
+// has found that nobody sends the heartbeat any more.
+type Heartbeat struct {
+	// Beat identifies the latest beat, which Node has sent as the leader of group 0.
+	Beat string `max:"text"`
+	Node wire.NodeID
+	// IsOwn says that the sender has told the survivors of that beat.
+	IsOwn bool
+	// Error says why the backup cannot be read.
+	Error string `cut:"text"`
+}
+
+// heartbeatWithoutBackup answers ShowHeartbeat at a node where no backup runs. A backup that has
+// yet to start counts as unreadable.
+func heartbeatWithoutBackup(p Parts) Heartbeat {
+	if p.Starting {
+		return Heartbeat{Error: ErrStarting.Error()}
+	}
+	return Heartbeat{}
+}

@@ -1,0 +1,272 @@
+//go:build integration
+
+package backup
+
+import (
+	"context"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// cloneDisks returns a cluster on copies of the nodes' disks, which has a network of its own and
+// the same backup. The caller starts and kills it.
+func (c *cluster) cloneDisks(ids ...flotilla.NodeID) *cluster {
+	clone := newCluster(c.t, len(c.addrs))
+	clone.ca, clone.source = c.ca, c.source
+	synctest.Wait() // No node writes until the clock goes on.
+	for _, id := range ids {
+		check(c.t, os.CopyFS(filepath.Join(clone.dir, id.String()), os.DirFS(filepath.Join(c.dir, id.String()))))
+	}
+	return clone
+}
+
+// keepsBucket fails the test if an object other than the heartbeat comes or goes during do.
+func (c *cluster) keepsBucket(what string, do func()) {
+	c.t.Helper()
+	keys := func() (keys []string) {
+		check(c.t, fs.WalkDir(os.DirFS(c.source.URL), ".", func(key string, entry fs.DirEntry, err error) error {
+			if err == nil && !entry.IsDir() && !strings.HasPrefix(key, ".") {
+				keys = append(keys, key)
+			}
+			return err
+		}))
+		return keys
+	}
+	before := keys()
+	do()
+	if after := keys(); !slices.Equal(before, after) {
+		c.t.Errorf("%s has changed the bucket from\n%q to\n%q", what, before, after)
+	}
+}
+
+func (c *cluster) expectFindings(when string, want ...string) {
+	c.t.Helper()
+	if got := c.findings(); !slices.Equal(got, want) {
+		c.t.Errorf("%s, the findings are %v, want %v", when, got, want)
+	}
+}
+
+func (c *cluster) expectFailing() {
+	c.t.Helper()
+	if got := c.findings(); !slices.Contains(got, "backup_failing") {
+		c.t.Errorf("the findings are %v", got)
+	}
+}
+
+// stop shuts the shipper of a node down cleanly, and then ends the node.
+func (c *cluster) stop(id flotilla.NodeID) {
+	c.nodes[id].Close()
+	c.crash(id)
+}
+
+func TestCloneStaysOutOfTheBackup(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		original := c.writeAndExpect(g, "real")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		settings := catalog.Backup{To: c.source.URL}
+
+		var lab recordedState
+		c.keepsBucket("a clone", func() {
+			clone.startAll()
+			lab = clone.apply(g, put("k", "lab", 0))
+			c.wait(2 * heartbeatLapse)
+			clone.expectFailing()
+			c.expectFindings("at the original")
+			anew := catalog.Backup{To: c.source.URL, Series: 1}
+			if err := clone.nodes[1].Configure(t.Context(), anew); wire.CodeOf(err) != wire.CodeConflict {
+				t.Errorf("beside its original, configuring the clone ends with %v", err)
+			}
+		})
+		c.keepsBucket("a clone that restarts after the end of its original", func() {
+			c.crash(1)
+			c.wait(2 * heartbeatLapse)
+			clone.crash(1)
+			clone.startAll()
+			c.wait(2 * heartbeatLapse)
+			clone.expectFailing()
+		})
+		c.expect("a", Moment{}, original)
+
+		check(t, clone.nodes[1].Configure(t.Context(), settings))
+		c.wait(2 * shipInterval)
+		c.expect("a", Moment{}, lab)
+		clone.expectFindings("after the configuration")
+		clone.stop(1)
+		clone.startAll()
+		clone.writeAndExpect(g, "after a restart")
+	})
+}
+
+// The cluster that goes on must not continue the history that the other has written meanwhile.
+func TestAdmittedCloneComparesTheFolder(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		// The clone has listed the folder when it first finds the heartbeat.
+		c.stop(1)
+		clone.startAll()
+		c.wait(2 * shipInterval)
+		s := clone.nodes[1]
+		turn := s.heartbeats.watch(clone.openTarget().heartbeatName()).turn
+		turn <- struct{}{}
+		c.startAll()
+		c.wait(heartbeatLapse + shipInterval)
+		original := c.writeAndExpect(g, "real")
+		<-turn
+		c.wait(2 * heartbeatInterval)
+		lab := clone.apply(g, put("k", "lab", 0))
+
+		c.crash(1)
+		check(t, s.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		c.wait(4 * shipInterval)
+		lives := c.lives(2)
+		c.source.Life = lives[0].ID
+		c.expect("a", Moment{}, original)
+		c.source.Life = lives[1].ID
+		c.expect("a", Moment{}, lab)
+	})
+}
+
+func TestCloneThatMovesItsBackupLeavesNoNote(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.keepsBucket("a clone", func() {
+			clone.startAll()
+			clone.moveBackup()
+			clone.writeAndExpect(g, "lab")
+			c.wait(3 * heartbeatLapse)
+		})
+	})
+}
+
+func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.writeAndExpect(g, "real")
+		c.keepsBucket("a rehearsal", func() {
+			clone.start(1)
+			clone.recoverWithout([]flotilla.NodeID{2, 3})
+			// The backup is ahead of the clone, which therefore begins a life.
+			if newLife, err := clone.nodes[1].PrepareRecovery(t.Context(), g, 1); !newLife || err != nil {
+				t.Errorf("the preparation gives %v, %v", newLife, err)
+			}
+			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].host), g)
+			check(t, err)
+			clone.apply(g, put("k", "lab", 0))
+			c.wait(2 * shutOutListingLasts)
+		})
+		c.writeAndExpect(g, "after the rehearsal")
+		c.expectFindings("after the rehearsal")
+	})
+}
+
+func TestMinorityDoesNotKeepTheMajorityOut(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		cut := c.leader(g).host.NodeID()
+		c.retry(func(ctx context.Context, s *Shipper) error {
+			return s.host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
+		})
+		c.wait(heartbeatInterval)
+		minority := c.nodes[cut]
+		delete(c.nodes, cut)
+		for id := range c.nodes {
+			c.net.Cut(c.addrs[cut], c.addrs[id])
+		}
+		c.writeAndExpect(g, "without the former leader")
+		c.wait(2 * heartbeatLapse)
+		c.writeAndExpect(g, "later")
+		if why := minority.workErrors.first(workShipping); !strings.Contains(why, "does not reach") {
+			t.Errorf("the minority says %q", why)
+		}
+
+		// The minority returns, and no process is left that it has seen beat.
+		others := slices.Sorted(maps.Keys(c.nodes))
+		c.crash(others[0])
+		c.crash(others[1])
+		c.net.Heal()
+		c.nodes[cut] = minority
+		c.start(others[0])
+		c.retry(func(ctx context.Context, s *Shipper) error {
+			return s.host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
+		})
+		c.wait(heartbeatLapse + shipInterval)
+		c.writeAndExpect(g, "after the return")
+		c.expectFindings("after the return")
+	})
+}
+
+func TestRestartsDoNotDelayTheBackup(t *testing.T) {
+	for name, tc := range map[string]struct {
+		nodes int
+		end   func(*cluster, flotilla.NodeID)
+	}{
+		"one node":          {1, (*cluster).stop},
+		"three nodes":       {3, (*cluster).stop},
+		"three are crashed": {3, (*cluster).crash},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, tc.nodes, func(t *testing.T, c *cluster) {
+				g := c.createBackedUp("a")
+				for _, id := range slices.Sorted(maps.Keys(c.addrs)) {
+					tc.end(c, id)
+					c.start(id)
+					c.writeAndExpect(g, id.String())
+					for _, s := range c.nodes {
+						check(t, s.checkHeartbeat(t.Context(), c.openTarget()))
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestBackupGoesOnAfterACrashOfAllNodes(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.crash(1)
+		c.startAll()
+		state := c.apply(g, put("k", "v", 0))
+		for began := time.Now(); time.Since(began) < heartbeatLapse+time.Second; c.wait(time.Second) {
+			c.expectFindings("while the heartbeat lapses")
+		}
+		c.expect("a", Moment{}, state)
+	})
+}
+
+// The original could not beat meanwhile, so its silence proves nothing.
+func TestHeartbeatDoesNotLapseDuringAnOutage(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.keepsBucket("a clone", func() {
+			clone.start(1)
+			c.wait(heartbeatPoll / 2)
+			c.setBucketUp(false)
+			clone.apply(g, put("k", "lab", 0))
+			c.wait(2 * heartbeatLapse)
+			c.setBucketUp(true)
+			c.wait(2 * heartbeatLapse)
+		})
+		c.writeAndExpect(g, "real")
+	})
+}

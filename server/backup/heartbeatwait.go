@@ -1,0 +1,91 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// A round that the heartbeat refuses is simply repeated. An operator's command runs only once, so
+// it waits until the heartbeat has either advanced or lapsed. This file has those waits.
+
+// awaitHeartbeat looks at the heartbeat of t's folder until isEnough accepts a sighting, or until
+// the beat changes. isEnough must accept a heartbeat that stands still.
+func (s *Shipper) awaitHeartbeat(ctx context.Context, t *target, isEnough func(sighting) bool) (sighting, error) {
+	seen, err := s.lookAtHeartbeat(ctx, t)
+	for first := seen.beat; err == nil && !isEnough(seen) && seen.beat == first; {
+		if err := syncutil.Sleep(ctx, heartbeatPoll); err != nil {
+			return seen, err
+		}
+		seen, err = s.lookAtHeartbeat(ctx, t)
+	}
+	return seen, err
+}
+
+// awaitFolder is checkHeartbeat for work that is not repeated soon.
+func (s *Shipper) awaitFolder(ctx context.Context, t *target) error {
+	isDecided := func(seen sighting) bool { return !errors.Is(seen.refusal(), errHeartbeatPending) }
+	seen, err := s.awaitHeartbeat(ctx, t, isDecided)
+	if err != nil {
+		return err
+	}
+	return seen.refusal()
+}
+
+// claimFolder is the last step before `backup configure` stores the settings of t. It fails while
+// another cluster beats there. Otherwise it ends the exclusion of all nodes, and registers the
+// series. The nodes then compare the folder with their logs, as they do after a start.
+func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
+	ctx, cancel := context.WithTimeout(ctx, heartbeatLapse+probeTimeout)
+	defer cancel()
+	isFree := func(seen sighting) bool { return seen.isOwn || seen.isStill }
+	seen, err := s.awaitHeartbeat(ctx, t, isFree)
+	if err != nil {
+		return err
+	} else if !isFree(seen) {
+		return fmt.Errorf("%s has the heartbeat of another running cluster, such as a clone or the original of this one: "+
+			"choose another place, or stop that cluster", t.settings.To)
+	}
+
+	s.tellBeat(ctx, ownBeat{Token: seen.beat.Token, Admits: t.heartbeatName()})
+	_, err = s.register(ctx, t)
+	return err
+}
+
+// isExcluded reports whether the heartbeat keeps this node out of t's folder for good.
+func (s *Shipper) isExcluded(t *target) bool {
+	return s.heartbeats.lastSighting(t).exclusion == excludedByCluster
+}
+
+// handleShowHeartbeat looks at the heartbeat for a recovery. Even an own beat must lapse for that,
+// because it may only be the last that the survivors were told of before they were cut off.
+func handleShowHeartbeat(s *Shipper, ctx context.Context, named ops.BackupPlace) (none ops.Heartbeat, _ error) {
+	own := s.host.View().Backup()
+	if own.IsZero() && !named.IsNamed() {
+		return none, nil
+	}
+	// The function may outlast readPlace, so it hands its result over through a channel.
+	found := make(chan sighting, 1)
+	look := func(ctx context.Context, t *target, _ map[wire.ClusterID]foundLife) error {
+		seen, err := s.lookAtHeartbeat(ctx, t)
+		found <- seen
+		return err
+	}
+	settings, _, err := s.locate(ctx, own, named)
+	if err == nil {
+		err = s.readPlace(ctx, settings, reachTimeout, look)
+	}
+	if err != nil {
+		return ops.Heartbeat{Error: err.Error()}, nil
+	}
+
+	seen := <-found
+	if seen.isStill {
+		return none, nil
+	}
+	return ops.Heartbeat{Beat: seen.beat.Token, Node: seen.beat.Node, IsOwn: seen.isOwn}, nil
+}

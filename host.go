@@ -188,7 +188,8 @@ type Host struct {
 	// missingVotes are the groups that are a voter short because this node's replica is lost or
 	// being rebuilt. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
-	// accepted is set once group 0 has accepted this data directory since the start. Use isAccepted.
+	// accepted is set once group 0 has accepted this data directory since the start. Read it
+	// through isAccepted.
 	accepted atomic.Bool
 	// gaveUpOnLeader says that the node has stopped waiting for a leader of group 0 after its
 	// start. See Provisional.

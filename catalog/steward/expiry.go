@@ -25,7 +25,7 @@ const (
 type Clock interface {
 	// Now reads the wall clock.
 	Now() time.Time
-	// Date is Now, but makes the clock known to the other nodes. Every deadline must come from here.
+	// Date is Now, but tells the other nodes of the clock. Every deadline must come from here.
 	Date(ctx context.Context) time.Time
 	// Slowest returns the time by which something expires that is to be kept for period. It lags
 	// behind Now if a clock was slower within that period. It may ask the other nodes.

@@ -133,7 +133,6 @@ func (w *crossing) endWithGivenUpNodes(dice *rand.Rand) {
 	if errors.As(err, new(*disaster.StillBeatingError)) {
 		w.note("is refused, so they stop, and start again afterwards:")
 		for _, id := range givenUp.nodes {
-			w.closeWays(id)
 			w.cluster.Kill(id)
 		}
 		_, err = w.recoverAt(operator, gone)

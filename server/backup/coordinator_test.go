@@ -160,7 +160,7 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 				each(gone, func(b flotilla.NodeID) { c.net.Cut(c.addrs[a], c.addrs[b]) })
 			})
 			for _, id := range gone {
-				c.nodes[id].ignoreHeartbeat() // Or else the others would stay out until the recovery.
+				c.nodes[id].ignoreHeartbeat() // Or else they would stay out until the recovery.
 			}
 			c.wait(3 * shipInterval)
 			unknown := c.apply(c.create("b"), put("k", "v", 0))

@@ -137,7 +137,7 @@ func (h *heartbeatSender) markStopped() {
 	defer cancel()
 	if beat, err := h.target.getHeartbeat(ctx); err == nil && beat.Token == h.token {
 		beat.Stopped = true
-		_ = h.target.putHeartbeat(ctx, beat) // After a failure, the next process waits for the lapse.
+		_ = h.target.putHeartbeat(ctx, beat) // If it fails, the next process waits for the lapse.
 	}
 }
 

@@ -131,9 +131,10 @@ func (s *Shipper) settleAt(ctx context.Context, named ops.BackupPlace, lives []s
 	if len(lives) > 0 && errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
 		return nil
 	}
+	checked := t.withCheck(s.checkHeartbeat).bucket
 	for _, life := range lives {
 		id, _ := records.ParseID(life)
-		err := t.withCheck(s.checkHeartbeat).bucket.Put(ctx, records.SettledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
+		err := checked.Put(ctx, records.SettledKey(id), strings.NewReader(formatTime(time.Now().UnixMilli())))
 		// A copy of the backup may be read-only, and the cluster does not warn about it.
 		if err != nil && !elsewhere {
 			return &wire.Error{

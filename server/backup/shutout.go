@@ -97,7 +97,7 @@ func (check checkedEnd) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// checkMayWrite fails if this node was given up, or if another cluster may be writing to t's folder.
+// checkMayWrite fails if this node was given up, or another cluster may be writing to t's folder.
 func (s *Shipper) checkMayWrite(ctx context.Context, t *target) error {
 	if err := s.checkStillMember(ctx, t); err != nil {
 		return err

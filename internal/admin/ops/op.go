@@ -30,6 +30,7 @@
 //	recoverybackup.go  what the backup has of those groups
 //	backupplace.go     the place that a recovery compares them with
 //	lacking.go         the writes that only an earlier life of the backup has
+//	heartbeat.go       the heartbeat in the backup, for a recovery
 //	lastsettings.go    the last settings of the backup at a place
 //	missing.go         recording what a restore has not brought back
 //	revokednames.go    listing the revocations of past tenants

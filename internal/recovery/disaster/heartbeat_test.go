@@ -33,7 +33,8 @@ func TestARecoveryRefusesWhileTheLostNodesBeat(t *testing.T) {
 				c.setAdmin(c.dialConfined(1))
 				for _, dryRun := range []bool{true, false} {
 					_, err := c.recover(t.Context(), disaster.BackupOptions{}, dryRun)
-					if beating, refused := errors.AsType[*disaster.StillBeatingError](err); !refused || beating.Node == 1 {
+					beating, refused := errors.AsType[*disaster.StillBeatingError](err)
+					if !refused || beating.Node == 1 {
 						t.Fatalf("the recovery ends with %v", err)
 					}
 				}

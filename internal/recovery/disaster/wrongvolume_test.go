@@ -50,7 +50,7 @@ func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 			return errors.Join(owner.Unmark(foreign), os.CopyFS(own, os.DirFS(foreign)))
 		})
 		waitForShipping()
-		time.Sleep(25 * time.Second) // After a crash, the node waits for its old heartbeat to lapse.
+		time.Sleep(25 * time.Second) // After a crash, the old heartbeat must lapse.
 		s.Kill(1)
 
 		reader, err := backup.Open(s.ctx, from(place).Source)

@@ -42,7 +42,8 @@ func TestAnOmittedFlagKeepsItsValue(t *testing.T) {
 	}
 
 	c := settingsChange{was: was, meansUnencrypted: true}
-	if c.keepPlaceAndKeys(func(string) bool { return false }); len(c.next.Recipients) > 0 {
+	c.keepPlaceAndKeys(func(string) bool { return false })
+	if len(c.next.Recipients) > 0 {
 		t.Error("--unencrypted keeps the keys")
 	}
 }

@@ -3,7 +3,8 @@
 //
 // # Files
 //
-//	backup.go           configures, lists, verifies and assembles the continuous backup
+//	backup.go           shows, stops, lists and verifies the continuous backup
+//	configure.go        changes its settings, and keeps those that are omitted
 //	guards.go           says what a change of its settings gives up, and refuses a slip
 //	source.go           finds and opens the backup that a command reads
 //	lives.go            lists the lives (histories) in a backup, and finds the cluster's own

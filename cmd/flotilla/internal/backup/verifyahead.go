@@ -72,7 +72,7 @@ func (a *aheadCheck) judge(ctx context.Context, v backup.Verdict, hashed wire.In
 			err = a.askAgain()
 		}
 		if err != nil {
-			v.Err = fmt.Errorf("it goes beyond the state that was compared, and the cluster cannot be asked again: %w", err)
+			v.Err = fmt.Errorf("it goes beyond the compared state, and the cluster cannot be asked again: %w", err)
 			return v
 		}
 	}
@@ -104,8 +104,8 @@ func (a *aheadCheck) askAgain() error {
 type neverHadError struct{ backupAt, runningAt int64 }
 
 func (e neverHadError) Error() string {
-	return fmt.Sprintf("the backup has writes that the running keyspace never had: it reaches revision %d, and the keyspace is at %d",
-		e.backupAt, e.runningAt)
+	return fmt.Sprintf("the backup has writes that the running keyspace never had: "+
+		"it reaches revision %d, and the keyspace is at %d", e.backupAt, e.runningAt)
 }
 
 // Unwrap makes the backup count as unsound, with the advice for two writers.

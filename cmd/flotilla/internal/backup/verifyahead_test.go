@@ -27,14 +27,17 @@ func TestVerifyFailsForWritesThatTheKeyspaceNeverHad(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
 				surveys := 0
 				ahead := aheadCheck{survey: func() (protocol.Status, error) {
-					replicas := []protocol.ReplicaStatus{{Applied: 10}, {Applied: c.applied[min(surveys, len(c.applied)-1)]}}
+					atLeader := c.applied[min(surveys, len(c.applied)-1)]
+					replicas := []protocol.ReplicaStatus{{Applied: 10}, {Applied: atLeader}}
+					shop := protocol.KeyspaceStatus{Group: 3, State: c.state, Backup: &protocol.KeyspaceBackup{}}
 					surveys++
 					return protocol.Status{
 						Groups:    []protocol.GroupStatus{{ID: 3, Applied: 10, Replicas: replicas}},
-						Keyspaces: []protocol.KeyspaceStatus{{Group: 3, State: c.state, Backup: &protocol.KeyspaceBackup{}}},
+						Keyspaces: []protocol.KeyspaceStatus{shop},
 					}, nil
 				}}
-				v := ahead.judge(t.Context(), backup.Verdict{Span: backup.Span{Name: "shop", Group: 3}, End: 20, Live: true}, 10)
+				v := backup.Verdict{Span: backup.Span{Name: "shop", Group: 3}, End: 20, Live: true}
+				v = ahead.judge(t.Context(), v, 10)
 				if errors.Is(v.Err, backup.ErrDiffers) != c.fails || v.Live == c.fails {
 					t.Errorf("the verdict is %+v", v)
 				}

@@ -154,15 +154,15 @@ func (q *purgeChoice) plan(c connect.Connection, reader *backup.Reader) (plan pu
 	}
 	plan.notes = q.describeRest(slices.Concat(staying, others), existing)
 	mayBePartial := q.earlier || q.isExact()
-	mayBeAnothers := func(k backup.Namesake) bool { return k.Tenant == 0 && k.Group != all[len(all)-1].Group }
 	switch {
 	case len(chosen) == 0 && !q.isExact():
 		return plan, q.notFound(c, reader, plan.notes)
 	case len(staying) > 0 && (len(plan.groups) == 0 || !mayBePartial):
 		return plan, q.notDeleted(staying, all, existing)
-	case !mayBePartial && slices.ContainsFunc(chosen, mayBeAnothers):
-		cause := fmt.Errorf("the name %s has had the groups %v, and no catalog that can be read tells their tenants apart",
-			q.name, groupsOf(all))
+	case !mayBePartial && chosen[0].Tenant == 0:
+		// Even a single group may be an earlier tenant's, if the last tenant is purged already.
+		cause := fmt.Errorf("the backup has the groups %v under the name %s, and no catalog that can be read says whose they are",
+			groupsOf(chosen), q.name)
 		return plan, exit.New(exit.Refused, cause, "give --identity if the backup is encrypted, or choose one with --group")
 	}
 	return plan, nil

@@ -61,7 +61,7 @@ func bucketLocationOf(b catalog.Backup) bucket.Location {
 // the keys to encrypt to. The folder is named after the id in b.Life, or after the cluster's id if
 // b.Life is empty. open makes no request to the bucket.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
-	t = &target{settings: b, lifeID: s.cluster(), audits: &s.audits, comparisons: &s.comparisons}
+	t = &target{settings: b, cluster: s.cluster(), lifeID: s.cluster(), audits: &s.audits, comparisons: &s.comparisons}
 	if life, ok := records.ParseID(b.Life); ok {
 		t.lifeID = life
 	} else if b.Life != "" {

@@ -82,6 +82,10 @@ func (s *Shipper) visitFormerPlace(v records.Visit, former, next, present catalo
 		return
 	}
 
+	// A later try would write to another cluster's folder if that cluster happened to be down.
+	if errors.Is(err, errOtherCluster) {
+		err = nil
+	}
 	v.Ended = err == nil
 	if err != nil && v.FailingSince == 0 {
 		v.FailingSince = time.Now().UnixMilli()

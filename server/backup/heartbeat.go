@@ -142,7 +142,7 @@ func (h *heartbeatSender) markStopped() {
 }
 
 func (t *target) putHeartbeat(ctx context.Context, beat records.Heartbeat) error {
-	return t.bucket.Put(ctx, records.HeartbeatKey(t.lifeID), bytes.NewReader(beat.Encode()))
+	return t.bucket.Put(ctx, records.HeartbeatKey(t.cluster), bytes.NewReader(beat.Encode()))
 }
 
 // reportExclusion makes the status say why the node stays out, until its next upload. If the other

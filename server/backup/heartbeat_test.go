@@ -110,6 +110,43 @@ func TestCloneStaysOutOfTheBackup(t *testing.T) {
 	})
 }
 
+// The clone does not remember the series in the folder, so it would choose a life of its own.
+func TestCloneFromBeforeTheBackupBeginsNoLife(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.create("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.configure(catalog.Backup{})
+		clone.startAll()
+		c.wait(2 * shipInterval)
+		err := clone.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		if wire.CodeOf(err) != wire.CodeConflict {
+			t.Errorf("configuring the clone ends with %v", err)
+		}
+		c.lives(1)
+	})
+}
+
+func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		clone.startAll()
+		c.wait(2 * heartbeatLapse)
+		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		c.wait(2 * heartbeatLapse)
+
+		c.crash(1)
+		clone.crash(1)
+		clone.startAll()
+		c.wait(5 * time.Minute)
+		if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
+			t.Errorf("the original's backup says %q: %v", warning, err)
+		}
+	})
+}
+
 // The cluster that goes on must not continue the history that the other has written meanwhile.
 func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {

@@ -145,7 +145,7 @@ type heartbeatWatch struct {
 
 // heartbeatName identifies the heartbeat of t's folder among those of all places.
 func (t *target) heartbeatName() string {
-	return records.HeartbeatKey(t.lifeID) + " at " + backupLocationOf(t.settings).place
+	return records.HeartbeatKey(t.cluster) + " at " + backupLocationOf(t.settings).place
 }
 
 func (h *heartbeats) watch(name string) *heartbeatWatch {
@@ -286,7 +286,7 @@ func (s *Shipper) lookAtHeartbeat(ctx context.Context, t *target) (_ sighting, e
 // getHeartbeat returns the zero value if the folder has no heartbeat. One that the bucket has
 // archived is as good as none, since only old objects are archived.
 func (t *target) getHeartbeat(ctx context.Context) (none records.Heartbeat, _ error) {
-	body, err := t.bucket.Get(ctx, records.HeartbeatKey(t.lifeID), 0, records.MaxHeartbeatBytes)
+	body, err := t.bucket.Get(ctx, records.HeartbeatKey(t.cluster), 0, records.MaxHeartbeatBytes)
 	if errors.Is(err, bucket.ErrMissing) || errors.Is(err, storage.ErrArchived) {
 		return none, nil
 	} else if err != nil {

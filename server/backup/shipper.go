@@ -139,6 +139,7 @@ type target struct {
 	settings catalog.Backup
 	// lifeID names the folder in the bucket. The folder holds one life (history) of the cluster.
 	lifeID     wire.ClusterID
+	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
 	// audits is notified of damage, unless it is nil. forkMarked says that the folder has a marker

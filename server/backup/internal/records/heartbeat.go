@@ -20,11 +20,10 @@ type Heartbeat struct {
 	Stopped bool
 }
 
-// HeartbeatKey returns the key of the heartbeat for a life. The lives that recoveries derive from
-// each other share one (see RecoveryCounterByte). So a clone that is recovered still sees the
-// heartbeat of its original.
-func HeartbeatKey(life wire.ClusterID) string {
-	return "heartbeats/" + hex.EncodeToString(life[RecoveryCounterByte+1:])
+// HeartbeatKey returns the key of the heartbeat of a cluster. All its lives share that, so a clone
+// sees the heartbeat of its original even if it would begin another life.
+func HeartbeatKey(cluster wire.ClusterID) string {
+	return "heartbeats/" + hex.EncodeToString(cluster[:])
 }
 
 // Encode returns the object at HeartbeatKey.

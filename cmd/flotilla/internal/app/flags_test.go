@@ -158,6 +158,24 @@ func TestFingerprintIsNoSerial(t *testing.T) {
 }
 
 // Each of these would do more, or protect less, without its blank value.
+func TestAnEmptyVariableDropsNoProtection(t *testing.T) {
+	for variable, line := range map[string]string{
+		"FLOTILLA_DRY_RUN":       "cluster restore --from missing",
+		"FLOTILLA_HTTP_TLS":      "config print",
+		"FLOTILLA_CUT_OFF_AFTER": "config print",
+	} {
+		t.Run(variable, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			t.Setenv(variable, "")
+			var out strings.Builder
+			code := run(strings.Fields("flotilla "+line), &shell.Shell{Out: &out, Err: &out})
+			if code != exit.Usage || !strings.Contains(out.String(), variable+" is blank") {
+				t.Errorf("exit %d: %s", code, &out)
+			}
+		})
+	}
+}
+
 func TestABlankValueDropsNoCondition(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, line := range []string{

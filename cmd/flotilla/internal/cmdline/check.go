@@ -28,14 +28,19 @@ var mayBeBlank = []string{
 // FLOTILLA_DATA, and Kubernetes gives an empty FLOTILLA_ZONE to a pod that has no zone.
 var emptyVariableIsUnset = []string{"config", "data", "zone", "endpoints", "etcd-endpoints", "filename"}
 
+// protections lists the toggles and the flags with a default that give up a protection when they
+// fall back to it.
+var protections = []string{
+	"dry-run", "read-only", "revoke", "etcd-tls", "http-tls", "etcd-log-no-keys", "cut-off-after",
+}
+
 // check records an error if x, the setting of f, is blank or a mistaken path.
 func (s *Settings) check(f cli.Flag, x Setting) {
-	if _, isToggle := f.(*cli.BoolFlag); isToggle {
-		return
-	}
+	_, isToggle := f.(*cli.BoolFlag)
+	isOptional := !isToggle && describeFlag(f).defaultValue == ""
 	// A blank value usually comes from an unset variable in a script or a template. Read as absent,
 	// it would turn a conditional write into a plain one, or start a node without its audit log.
-	if describeFlag(f).defaultValue == "" && !slices.Contains(mayBeBlank, x.Name) {
+	if (isOptional && !slices.Contains(mayBeBlank, x.Name)) || slices.Contains(protections, x.Name) {
 		if where := blankSource(x); where != "" {
 			s.Refuse("%s is blank: give a value, or leave it out", where)
 			return

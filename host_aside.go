@@ -433,7 +433,7 @@ func (h *Host) markFolders(context.Context) error {
 	var err error
 	for _, folder := range h.ownedFolders() {
 		// If the keyspaces are missing at a restart, their place is left free for their volume.
-		if _, missing := os.Stat(folder); missing == nil || h.firstStart {
+		if _, missing := os.Stat(folder); missing == nil || h.firstStart || h.incarnation == 1 {
 			err = errors.Join(err, owner.Mark(folder, h.identity))
 		}
 	}

@@ -194,7 +194,8 @@ const bootstrapReminder = 5 * time.Second
 
 // firstStartAdvice is the advice for nodes that have bootstrapped with different lists or CAs. The
 // cluster's id is derived from both, so such nodes refuse each other.
-const firstStartAdvice = "if one was wrong and the cluster has never served, correct it and start that node with --start-empty ID:LABEL"
+const firstStartAdvice = "if one was wrong and the cluster has never served, correct it, remove the file member-ID " +
+	"beside that node's certificate, and start the node with --start-empty ID:LABEL"
 
 // whyForeign says why listed nodes refuse this newly bootstrapped one as a node of another cluster.
 // It returns "" if none does. A founder that has lost its disk meets that refusal after a rotation

@@ -32,7 +32,8 @@ const maxResponseBytes = 4 << 20
 
 // A request is repeated up to maxRetries times if the API server is busy, fails or cannot be
 // reached, because Helm runs some jobs only once. The pause is what Retry-After asks for, or else
-// doubles from minRetryWait to maxRetryWait. Every request of KubeClient is safe to repeat.
+// doubles from minRetryWait to maxRetryWait. A repeated write that has taken effect is refused as a
+// conflict, so none is applied twice.
 const (
 	maxRetries                 = 30
 	minRetryWait, maxRetryWait = 100 * time.Millisecond, 2 * time.Second

@@ -42,6 +42,13 @@ func (g *Group) LogEnd() (Index, Term, error) {
 	return log.Last, term, err
 }
 
+// LastCommand returns an index after which this node's replica has applied no command. Unlike the
+// applied index, it does not rise at an election. It is exported for flotilla's own packages.
+func (g *Group) LastCommand() Index {
+	index, _ := g.host.engine.LastCommand(g.id)
+	return index
+}
+
 // ReadLogTail calls visit with batches of all commands that this node's replica has stored beyond
 // the index after. Unlike Commands, it includes those that are not known to be committed. So it is
 // only for saving what is left of a group that has lost its quorum.

@@ -228,7 +228,11 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		at, known, _ := s.tracker.position(g.ID)
 		// The group was never saved, or an audit of the bucket has not found its snapshot.
 		missing := !known || s.audits.of(g.ID).Baseless
-		interval := s.jobs.saveInterval(g.ID, t.settings)
+		// Entries without a command, as after an election, lose nothing by waiting.
+		interval := time.Duration(t.settings.EverySeconds) * time.Second
+		if s.host.Group(g.ID).LastCommand() > at.Index {
+			interval = s.jobs.saveInterval(g.ID, t.settings)
+		}
 		if missing || (r.Applied > at.Index && at.snapshotOlderThan(interval)) {
 			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error {
 				_, err := s.saveGroup(ctx, t, g.ID)

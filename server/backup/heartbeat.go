@@ -12,7 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -64,7 +64,7 @@ func (s *Shipper) runHeartbeat() {
 			h.lookAndBeat()
 			h.recordExclusion()
 		}
-		if syncutil.Sleep(s.ctx, heartbeatPoll) != nil {
+		if ticks.Sleep(s.ctx, heartbeatPoll) != nil {
 			break
 		}
 	}

@@ -163,6 +163,34 @@ func TestATenantGetsItsNameBackWithoutAStep(t *testing.T) {
 	})
 }
 
+func TestATenantThatGetsItsNameBackRepeatsNoRevision(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx, view := t.Context(), c.Node(1).Host.View()
+		id, _ := view.Keyspace("shop")
+		provenance := view.ProvenanceOfCopy(id, "shop")
+		var data bytes.Buffer
+		must(t, c.Node(1).Keyspaces.Store().Lookup(id).WriteState(&data))
+		options := flotilla.RestoreOptions{State: true, Provenance: &provenance}
+		restore := func(name string) int64 {
+			provenance.LastBelow = c.Node(1).Host.View().NextGroupID() // as the backup would tell
+			state := bytes.NewReader(data.Bytes())
+			return mustValue(c.Node(1).Host.Admin().RestoreKeyspace(ctx, name, state, options)).Revision
+		}
+
+		saved := restore("beside")
+		kept := mustValue(c.admin.SetKeyspaceAside(ctx, "shop"))
+		if got := mustValue(c.admin.CopyKeyspace(ctx, kept, "copy", 0)).Revision; got != saved {
+			t.Errorf("a copy under another name has revision %d, want %d", got, saved)
+		}
+		copied := mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0)).Revision
+		must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+		time.Sleep(time.Minute)
+		if restored := restore("shop"); copied <= saved || restored <= saved {
+			t.Errorf("after revision %d, the copy has %d, and the restore %d", saved, copied, restored)
+		}
+	})
+}
+
 func TestANewTenantDoesNotTakeTheClientsOfAHost(t *testing.T) {
 	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
 		ctx := t.Context()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/mvcc/etcdfile"
@@ -91,7 +92,7 @@ func (n *Node) copyRestored(
 // amount by which the operator wants it raised, or 0. h.Bump adds an amount of at least 1, and
 // compacts there.
 func (plan *restorePlan) raiseRevision(h *state.Head, liveRevision int64) error {
-	if plan.Replace {
+	if plan.Replace || plan.givesNameBack {
 		// Go to a fresh revision above both the live and the saved one, or further if the operator
 		// asks for that.
 		fresh := revisions.Fresh(max(liveRevision, h.Revision), time.Now())
@@ -101,6 +102,30 @@ func (plan *restorePlan) raiseRevision(h *state.Head, liveRevision int64) error 
 		return h.Bump(plan.Bump)
 	}
 	return nil
+}
+
+// givesNameBack reports whether a new keyspace of this provenance is the name's last tenant again.
+// Its clients have then seen revisions that the new keyspace must not give out a second time.
+func (n *Node) givesNameBack(name string, p catalog.Provenance) bool {
+	v := n.host.View()
+	if id, exists := v.Keyspace(name); exists {
+		// This node may not have heard of the deletion yet.
+		return v.TenantOf(id) == p.Tenant
+	}
+	last := v.Reservation(name)
+	if last.State == catalog.NameLifted {
+		last.State = catalog.NameReserved
+	}
+	return v.ReturningTenant(last, p) != 0
+}
+
+// raisedAbove returns a producer of the same state at a fresh revision above live.
+func raisedAbove(live int64, produce producer) producer {
+	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
+		return copyState(w, r, func(h *state.Head) ([]string, error) {
+			return nil, h.Bump(revisions.Fresh(max(live, h.Revision), time.Now()) - h.Revision)
+		})
+	})
 }
 
 // renumber copies a state, with fresh short revisions above liveRevision in place of its long ones.

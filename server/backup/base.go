@@ -330,7 +330,7 @@ func catalogsDiffer(was, now *catalog.View) bool {
 			return true
 		}
 	}
-	return was.Routing.Version != now.Routing.Version
+	return was.Routing.Version != now.Routing.Version || was.Level() != now.Level()
 }
 
 // saveGroup uploads a snapshot of a group, and returns its key. That key must be chosen before the

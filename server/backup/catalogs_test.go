@@ -5,7 +5,25 @@ package backup
 import (
 	"testing"
 	"time"
+
+	"flotilla/internal/format/level"
 )
+
+func TestAFinalizationIsSaved(t *testing.T) {
+	simulateAt(t, level.Version09, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		c.top = level.Top
+		c.restartAll()
+		c.wait(3 * shipInterval)
+		c.raiseTo(level.Version10)
+		c.wait(3 * shipInterval)
+		saved, err := c.reader().NewestCatalog(t.Context())
+		check(t, err)
+		if saved.Level() != level.Version10 {
+			t.Errorf("the saved catalog has level %d", saved.Level())
+		}
+	})
+}
 
 func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {
 	for name, createsAnother := range map[string]bool{"alone": false, "saved with a new keyspace": true} {

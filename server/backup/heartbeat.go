@@ -81,6 +81,9 @@ func (h *heartbeatSender) follow(settings catalog.Backup) bool {
 	if h.target != nil && h.target.settings.Equal(settings) {
 		return true
 	}
+	if h.target != nil && !isAt(settings, h.target.settings.To, h.target.settings.Endpoint) {
+		h.markStopped()
+	}
 	h.target.close()
 	h.target, h.triedAt = nil, time.Time{}
 	if !settings.IsZero() {
@@ -124,7 +127,7 @@ func (h *heartbeatSender) beat(ctx context.Context) {
 		h.token = rand.Text()
 	}
 	h.tellBeat(ctx, ownBeat{Token: h.token})
-	beat := records.Heartbeat{Token: h.token, Node: h.host.NodeID()}
+	beat := records.Heartbeat{Token: h.token, Node: h.host.NodeID(), Life: h.target.lifeID.String()}
 	h.isStored = h.target.putHeartbeat(ctx, beat) == nil
 }
 
@@ -135,7 +138,7 @@ func (h *heartbeatSender) markStopped() {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.ctx), closeTimeout)
 	defer cancel()
-	if beat, err := h.target.getHeartbeat(ctx); err == nil && beat.Token == h.token {
+	if beat, err := getHeartbeat(ctx, h.target.bucket, h.target.cluster); err == nil && beat.Token == h.token {
 		beat.Stopped = true
 		_ = h.target.putHeartbeat(ctx, beat) // If it fails, the next process waits for the lapse.
 	}

@@ -127,6 +127,28 @@ func TestCloneFromBeforeTheBackupBeginsNoLife(t *testing.T) {
 	})
 }
 
+func TestAReaderSeesWhetherALifeHasAWriter(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		expect := func(when string, isOwn, want bool, within time.Duration) {
+			t.Helper()
+			began := time.Now()
+			got, err := c.reader().HasWriter(t.Context(), func() (bool, error) { return isOwn, nil })
+			if took := time.Since(began); got != want || err != nil || took > within {
+				t.Errorf("%s, the answer after %v is %t: %v", when, took, got, err)
+			}
+		}
+		c.createBackedUp("a")
+		expect("for another cluster", false, true, heartbeatInterval+2*heartbeatPoll)
+		expect("for the writer", true, false, 0)
+		c.stopBackup()
+		c.wait(2 * heartbeatPoll)
+		expect("after the backup has stopped", false, false, 0)
+		c.configure(catalog.Backup{})
+		c.crash(1)
+		expect("after a crash", false, false, heartbeatLapse)
+	})
+}
+
 func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		c.createBackedUp("a")

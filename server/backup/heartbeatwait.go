@@ -1,9 +1,11 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
@@ -54,6 +56,28 @@ func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
 	s.tellBeat(ctx, ownBeat{Token: seen.beat.Token, Admits: t.heartbeatName()})
 	_, err = s.register(ctx, t)
 	return err
+}
+
+// HasWriter reports whether a running cluster uploads to the life that r reads. It waits until the
+// heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
+// cluster, which does not count. It is exported for flotilla's own packages.
+func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (bool, error) {
+	for first, began := "", time.Now(); ; {
+		beat, err := getHeartbeat(ctx, withoutRetries(r.bucket), r.Cluster())
+		if err != nil || beat.Stopped || beat.Life != r.Life() {
+			return false, err
+		}
+		if own, err := isOwn(); own || err != nil {
+			return false, err
+		}
+		first = cmp.Or(first, beat.Token)
+		if beat.Token != first || time.Since(began) >= heartbeatLapse {
+			return beat.Token != first, nil
+		}
+		if err := syncutil.Sleep(ctx, heartbeatPoll); err != nil {
+			return false, err
+		}
+	}
 }
 
 // isExcluded reports whether the heartbeat keeps this node out of t's folder for good.

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 	"flotilla/server/backup/internal/storage"
@@ -260,7 +261,7 @@ func (s *Shipper) lookAtHeartbeat(ctx context.Context, t *target) (_ sighting, e
 	}
 
 	last, now := s.heartbeats.lastSighting(t), sighting{lookedAt: time.Now()}
-	now.beat, err = t.getHeartbeat(ctx)
+	now.beat, err = getHeartbeat(ctx, t.bucket, t.cluster)
 	now.since = time.Now()
 	if err != nil {
 		s.heartbeats.update(name, func(seen *sighting) { seen.lookedAt, seen.since = now.lookedAt, time.Time{} })
@@ -285,8 +286,8 @@ func (s *Shipper) lookAtHeartbeat(ctx context.Context, t *target) (_ sighting, e
 
 // getHeartbeat returns the zero value if the folder has no heartbeat. One that the bucket has
 // archived is as good as none, since only old objects are archived.
-func (t *target) getHeartbeat(ctx context.Context) (none records.Heartbeat, _ error) {
-	body, err := t.bucket.Get(ctx, records.HeartbeatKey(t.cluster), 0, records.MaxHeartbeatBytes)
+func getHeartbeat(ctx context.Context, b bucket.Bucket, cluster wire.ClusterID) (none records.Heartbeat, _ error) {
+	body, err := b.Get(ctx, records.HeartbeatKey(cluster), 0, records.MaxHeartbeatBytes)
 	if errors.Is(err, bucket.ErrMissing) || errors.Is(err, storage.ErrArchived) {
 		return none, nil
 	} else if err != nil {

@@ -60,13 +60,15 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		}
 
 		guard := func() error {
-			if !choice.force || len(plan.groups) == 0 {
-				return nil // The keyspace is deleted, which cannot be undone.
+			if len(plan.groups) == 0 || (c.Client == nil && !choice.force) {
+				return nil // The backup's own catalog shows the deletion.
 			}
-			if err := checkClusterIsLost(c.BaseCtx, s, reader, plan.groups); err != nil {
-				return exit.Classify(err)
+			if choice.force {
+				if err := checkClusterIsLost(c.BaseCtx, s, reader, plan.groups); err != nil {
+					return exit.Classify(err)
+				}
 			}
-			return nil
+			return checkNoOtherWriter(c, reader)
 		}
 		if !yes && len(plan.groups) > 0 {
 			if err := guard(); err != nil {

@@ -9,6 +9,8 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
@@ -33,6 +35,27 @@ func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup
 	refusal, refused := errors.AsType[*canvass.Refusal](err)
 	if refused && hasLeftLife(ctx, *cfg, refusal.Answered, reader) {
 		return nil
+	}
+	return err
+}
+
+// checkNoOtherWriter refuses a purge in the backup of a running cluster other than c's. A clone
+// reaches its original's backup, and what the clone has deleted may be in use there.
+func checkNoOtherWriter(c connect.Connection, reader *backup.Reader) error {
+	isOwn := func() (bool, error) {
+		if c.Client == nil {
+			return false, nil
+		}
+		heartbeat, err := ops.ShowHeartbeat.Call(c.BaseCtx, connect.PerRequest{Connection: c}, ops.BackupPlace{})
+		if errors.Is(err, client.ErrUsage) {
+			return true, nil // A node of 0.9 knows no heartbeat.
+		}
+		return heartbeat.IsOwn, err
+	}
+	hasWriter, err := reader.HasWriter(c.BaseCtx, isOwn)
+	if hasWriter {
+		cause := errors.New("a running cluster uploads to this backup, and may still have the keyspace")
+		return exit.New(exit.Refused, cause, "if that one has deleted it, purge it there, without --from and --force")
 	}
 	return err
 }

@@ -16,8 +16,10 @@ type Heartbeat struct {
 	Token string `max:"name"`
 	// Node has sent the beat.
 	Node wire.NodeID
-	// Stopped says that the node has shut down cleanly after this beat.
+	// Stopped says that the node has shut down cleanly after this beat, or the backup has left.
 	Stopped bool
+	// Life is the one to which the cluster uploads, in hexadecimal.
+	Life string `max:"name"`
 }
 
 // HeartbeatKey returns the key of the heartbeat of a cluster. All its lives share that, so a clone

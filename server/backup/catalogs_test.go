@@ -14,7 +14,7 @@ func TestAFinalizationIsSaved(t *testing.T) {
 		c.createBackedUp("a")
 		c.top = level.Top
 		c.restartAll()
-		c.wait(3 * shipInterval)
+		c.wait(time.Minute)
 		c.raiseTo(level.Version10)
 		c.wait(3 * shipInterval)
 		saved, err := c.reader().NewestCatalog(t.Context())

@@ -431,14 +431,23 @@ func (h *Host) unmarkEmptyFolders(context.Context) error {
 // on a full disk. The proof is then out of date, so the next start takes the folders as they are.
 func (h *Host) markFolders(context.Context) error {
 	var err error
+	var marked []string
 	for _, folder := range h.ownedFolders() {
 		// If the keyspaces are missing at a restart, their place is left free for their volume.
 		if _, missing := os.Stat(folder); missing == nil || h.firstStart || h.incarnation == 1 {
 			err = errors.Join(err, owner.Mark(folder, h.identity))
+			marked = append(marked, folder)
 		}
 	}
+	start := owner.NewStart()
 	if err == nil {
-		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation))
+		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation), start)
+	}
+	// A keyspace's file is checked against its log, and outlasts a revert of the other folders.
+	for _, folder := range slices.DeleteFunc(marked, h.isKeyspaceDir) {
+		if err == nil {
+			err = start.Mark(folder)
+		}
 	}
 	if err != nil {
 		h.log.Warn("the folders of the data directory cannot be marked as this node's", "error", err)

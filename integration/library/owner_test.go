@@ -58,6 +58,15 @@ func TestFolderOfAnotherDirectoryIsRefused(t *testing.T) {
 			other.countToFive()
 			return other.dirOf(1)
 		},
+		"a clone that has run": func(c *testCluster) string {
+			own, clone := c.dirOf(1), c.t.TempDir()
+			check(c.t, os.CopyFS(clone, os.DirFS(own)))
+			exchange(c.t, own, clone)
+			c.open(1)
+			c.closeAll()
+			exchange(c.t, own, clone)
+			return clone
+		},
 		"a second founding": func(c *testCluster) string {
 			again := c.another(0)
 			again.ca, again.addrs = c.ca, c.addrs

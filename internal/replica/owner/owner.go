@@ -4,7 +4,8 @@
 // not say whose they are. So each folder has a mark, which names the node, its cluster and the
 // directory's generation. The generation is random, and so also tells apart the volumes of a
 // cluster that was founded again. A node's credentials outlast a volume that is not mounted, so the
-// same name is noted beside them (member.go).
+// same name is noted beside them (member.go). A clone has that name too, so a second mark says which
+// start has used the folder last (start.go).
 //
 // A mark is an empty file whose name says it all. It cannot be damaged or half written, and a
 // folder into which another was copied has two. Older releases take it for one of the folder's
@@ -61,21 +62,29 @@ func (e *ForeignError) Error() string {
 	return fmt.Sprintf("%s belongs to another data directory (%s) than this one (%s)", e.Folder, e.Owner, e.Self)
 }
 
-// Check returns a *ForeignError if folder names another owner than self. It also reports whether
-// the folder has a mark at all.
+// Check returns a *ForeignError if folder names another owner than self, or was used by a start
+// that its data directory does not know. It also reports whether the folder names an owner at all.
 func Check(folder string, self catalog.Identity) (isMarked bool, _ error) {
 	names, err := namesIn(folder)
 	for _, name := range names {
-		if name != nameOf(self) {
+		switch {
+		case !isStart(name) && name != nameOf(self):
 			return true, &ForeignError{Folder: folder, Owner: name, Self: nameOf(self)}
+		case !isStart(name):
+			isMarked = true
 		}
 	}
-	return len(names) > 0, err
+	if hasUnknownStart(names, filepath.Dir(folder), self) {
+		return true, &ForeignError{Folder: folder, Owner: "a clone, or a later state", Self: nameOf(self)}
+	}
+	return isMarked, err
 }
 
 // Mark durably names self as the owner of folder, which it creates if necessary.
-func Mark(folder string, self catalog.Identity) error {
-	path := filepath.Join(folder, markPrefix+nameOf(self))
+func Mark(folder string, self catalog.Identity) error { return addMark(folder, nameOf(self)) }
+
+func addMark(folder, name string) error {
+	path := filepath.Join(folder, markPrefix+name)
 	if _, err := os.Lstat(path); err == nil {
 		return nil
 	}
@@ -91,7 +100,12 @@ func Mark(folder string, self catalog.Identity) error {
 
 // Unmark durably removes the marks of a folder that has no data.
 func Unmark(folder string) error {
+	return removeMarks(folder, func(string) bool { return false })
+}
+
+func removeMarks(folder string, stays func(name string) bool) error {
 	names, err := namesIn(folder)
+	names = slices.DeleteFunc(names, stays)
 	if err != nil || len(names) == 0 {
 		return err
 	}
@@ -121,12 +135,15 @@ func proofOf(self catalog.Identity, incarnation uint64) string {
 }
 
 // StoreProof records that the folders of dir have their marks at the start with this incarnation.
-func StoreProof(dir string, self catalog.Identity, incarnation uint64) error {
-	return fileutil.WriteAtomic(filepath.Join(dir, ProofFile), []byte(proofOf(self, incarnation)))
+// It also adds that start to those which dir knows.
+func StoreProof(dir string, self catalog.Identity, incarnation uint64, start Start) error {
+	known := append(knownStarts(dir, self), string(start))
+	text := proofOf(self, incarnation) + strings.Join(known[max(len(known)-maxStarts, 0):], "\n") + "\n"
+	return fileutil.WriteAtomic(filepath.Join(dir, ProofFile), []byte(text))
 }
 
 // HasProof reports whether StoreProof was last called with these arguments.
 func HasProof(dir string, self catalog.Identity, incarnation uint64) bool {
 	text, _ := os.ReadFile(filepath.Join(dir, ProofFile))
-	return string(text) == proofOf(self, incarnation)
+	return strings.HasPrefix(string(text), proofOf(self, incarnation))
 }

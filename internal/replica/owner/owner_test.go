@@ -16,9 +16,10 @@ var self = catalog.Identity{ClusterID: wire.ClusterID{0xab}, NodeID: 2, Generati
 func TestStoredNamesNeverChange(t *testing.T) {
 	const name = "node-2-of-ab000000000000000000000000000000-0000000000000017"
 	dir := t.TempDir()
-	testenv.Must(t, errors.Join(Mark(dir, self), StoreProof(dir, self, 5), MembershipIn(dir, 2).Store(self)))
+	testenv.Must(t, errors.Join(Mark(dir, self), StoreProof(dir, self, 5, "start-A"), Start("start-A").Mark(dir)))
+	testenv.Must(t, MembershipIn(dir, 2).Store(self))
 	for file, want := range map[string]string{
-		"owner-" + name: "", "marked-folders": name + " 5\n", "member-2": name + "\n",
+		"owner-" + name: "", "owner-start-A": "", "marked-folders": name + " 5\nstart-A\n", "member-2": name + "\n",
 	} {
 		if got, err := os.ReadFile(filepath.Join(dir, file)); err != nil || string(got) != want {
 			t.Errorf("%s has %q, %v; want %q", file, got, err, want)
@@ -57,5 +58,38 @@ func TestDamagedNoteStillShowsAMember(t *testing.T) {
 	testenv.Must(t, os.WriteFile(string(note), nil, 0o600))
 	if !note.IsOfAnother(self) {
 		t.Error("an empty note counts as none")
+	}
+}
+
+func TestOnlyTheStartsOfACloneAreForeign(t *testing.T) {
+	start := func(dir string) {
+		s, log := NewStart(), filepath.Join(dir, "log")
+		testenv.Must(t, errors.Join(Mark(log, self), StoreProof(dir, self, 1, s), s.Mark(log)))
+	}
+	copyOf := func(dir string) string {
+		to := t.TempDir()
+		testenv.Must(t, os.CopyFS(to, os.DirFS(dir)))
+		return to
+	}
+	original := t.TempDir()
+	start(original)
+	image, clone := copyOf(original), copyOf(original)
+	start(clone)
+	start(original)
+
+	for from, isForeign := range map[string]bool{original: false, image: false, clone: true} {
+		dir := copyOf(original)
+		log := filepath.Join(dir, "log")
+		testenv.Must(t, errors.Join(os.RemoveAll(log), os.CopyFS(log, os.DirFS(filepath.Join(from, "log")))))
+		if _, err := Check(log, self); (err != nil) != isForeign {
+			t.Errorf("a folder that is foreign (%t) gives %v", isForeign, err)
+		}
+		testenv.Must(t, os.Remove(filepath.Join(dir, ProofFile)))
+		if _, err := Check(log, self); err != nil {
+			t.Errorf("without the record of starts: %v", err)
+		}
+	}
+	if marks, _ := namesIn(filepath.Join(original, "log")); len(marks) != 2 {
+		t.Errorf("after two starts, the marks are %q", marks)
 	}
 }

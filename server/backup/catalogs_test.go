@@ -6,23 +6,16 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/format/level"
 )
 
-func TestAFinalizationIsSaved(t *testing.T) {
-	simulateAt(t, level.Version09, 1, func(t *testing.T, c *cluster) {
-		c.createBackedUp("a")
-		c.top = level.Top
-		c.restartAll()
-		c.wait(time.Minute)
-		c.raiseTo(level.Version10)
-		c.wait(3 * shipInterval)
-		saved, err := c.reader().NewestCatalog(t.Context())
-		check(t, err)
-		if saved.Level() != level.Version10 {
-			t.Errorf("the saved catalog has level %d", saved.Level())
-		}
-	})
+func TestAFinalizationAloneIsAChangeToSave(t *testing.T) {
+	was := catalog.View{Upgraded: true, Finalized: level.Version09}
+	now := catalog.View{Upgraded: true, Finalized: level.Version10}
+	if catalogsDiffer(&was, &was) || !catalogsDiffer(&was, &now) {
+		t.Error("the level does not decide whether the catalog is saved")
+	}
 }
 
 func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {

@@ -443,7 +443,7 @@ func (h *Host) markFolders(context.Context) error {
 	if err == nil {
 		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation), start)
 	}
-	// A keyspace's file is checked against its log, and outlasts a revert of the other folders.
+	// The keyspaces' files must outlast a revert of the other folders, so theirs gets no such mark.
 	for _, folder := range slices.DeleteFunc(marked, h.isKeyspaceDir) {
 		if err == nil {
 			err = start.Mark(folder)

@@ -55,10 +55,15 @@ func namesIn(folder string) (names []string, _ error) {
 }
 
 // ForeignError says that a folder belongs to another data directory than the one that it is in.
+// Owner is empty if the folder has the right name, but is from an unknown start.
 type ForeignError struct{ Folder, Owner, Self string }
 
 // Error names both directories.
 func (e *ForeignError) Error() string {
+	if e.Owner == "" {
+		return fmt.Sprintf("%s is from a start that its data directory has not had, as a clone's would be "+
+			"(if only the rest of the directory has gone back to an image, remove its file %s)", e.Folder, ProofFile)
+	}
 	return fmt.Sprintf("%s belongs to another data directory (%s) than this one (%s)", e.Folder, e.Owner, e.Self)
 }
 
@@ -75,7 +80,7 @@ func Check(folder string, self catalog.Identity) (isMarked bool, _ error) {
 		}
 	}
 	if hasUnknownStart(names, filepath.Dir(folder), self) {
-		return true, &ForeignError{Folder: folder, Owner: "a clone, or a later state", Self: nameOf(self)}
+		return true, &ForeignError{Folder: folder, Self: nameOf(self)}
 	}
 	return isMarked, err
 }

@@ -4,8 +4,8 @@
 // not say whose they are. So each folder has a mark, which names the node, its cluster and the
 // directory's generation. The generation is random, and so also tells apart the volumes of a
 // cluster that was founded again. A node's credentials outlast a volume that is not mounted, so the
-// same name is noted beside them (member.go). A clone has that name too, so a second mark says which
-// start has used the folder last (start.go).
+// same name is noted beside them (member.go). A clone has that name too, so a second mark says
+// which start has used the folder last (start.go).
 //
 // A mark is an empty file whose name says it all. It cannot be damaged or half written, and a
 // folder into which another was copied has two. Older releases take it for one of the folder's

@@ -327,7 +327,13 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 			if time.Since(began) > 0 {
 				t.Errorf("Open has waited for %v", time.Since(began))
 			}
-			add(t, c.hosts[3], own, 1)
+			// An ordinary write would also wait for group 0, which may need an election.
+			for time.Since(began) < time.Minute {
+				if _, err := c.hosts[3].Group(own).Unheld().Propose(t.Context(), []byte("1")); err == nil {
+					break
+				}
+				backOff(t.Context())
+			}
 			return time.Since(began)
 		}
 		const timeout, heartbeat = 500 * time.Millisecond, 50 * time.Millisecond

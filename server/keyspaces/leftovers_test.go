@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/asidesave"
 	"flotilla/internal/replica/kept"
+	"flotilla/internal/replica/owner"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -81,7 +82,7 @@ func TestKeyspaceServesOnceAnOldCatalogHasAppliedItsLog(t *testing.T) {
 		c.revertAllBut(func() {
 			c.Create("shop")
 			c.put("shop", "only here")
-		}, flotilla.KeyspaceDir, "log", "snap")
+		}, flotilla.KeyspaceDir, "log", "snap", owner.ProofFile)
 		time.Sleep(2 * time.Minute)
 
 		c.wantValue("shop", "only here")

@@ -128,7 +128,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	defer t.close()
 	// Skip the probe if the retention only gets shorter. That is the remedy for a full bucket, and
 	// a full bucket would fail the probe.
-	if onlyShortens(was, b) && !s.isExcluded(t) {
+	if onlyShortens(was, b) && !s.isExcluded(t.settings) {
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 

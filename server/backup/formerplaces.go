@@ -148,10 +148,17 @@ func knowsAllPlaces(view *catalog.View) bool {
 	return view.Founded() > wire.FoundingUnmarked && len(view.FormerBackups()) < catalog.MaxFormerBackups
 }
 
+// handleShowLeftLives leaves out the places from which another cluster keeps this one out. The
+// answer leads to purges, and what a clone has deleted may be in use at its original.
 func handleShowLeftLives(s *Shipper, ctx context.Context, _ ops.None) (left ops.LeftLives, _ error) {
 	view := s.host.View()
 	present := view.Backup()
+	left.KnowsAllPlaces = knowsAllPlaces(view)
 	for _, f := range view.FormerBackups() {
+		if s.isExcluded(catalog.Backup{To: f.To, Endpoint: f.Endpoint}) {
+			left.KnowsAllPlaces = false
+			continue
+		}
 		life := ops.LeftLife{
 			Place: ops.FormerPlace{Place: f.To, Endpoint: f.Endpoint},
 			Life:  cmp.Or(f.Life, s.cluster().String()),
@@ -166,7 +173,7 @@ func handleShowLeftLives(s *Shipper, ctx context.Context, _ ops.None) (left ops.
 		place := ops.FormerPlace{Place: present.To, Endpoint: present.Endpoint}
 		left.Lives = append(left.Lives, ops.LeftLife{Place: place, Life: id.String(), AtPresentPlace: true})
 	}
-	left.KnowsAllPlaces, left.HasListed = knowsAllPlaces(view), err == nil
+	left.HasListed = err == nil
 	return left, nil
 }
 
@@ -175,6 +182,8 @@ func handleShowLeftLives(s *Shipper, ctx context.Context, _ ops.None) (left ops.
 func (s *Shipper) earlierLives(ctx context.Context, present catalog.Backup) ([]wire.ClusterID, error) {
 	if present.IsZero() {
 		return nil, nil
+	} else if s.isExcluded(present) {
+		return nil, errOtherCluster
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
 	defer cancel()

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -36,8 +38,8 @@ const (
 	// heartbeatPoll is how often a node checks whether a beat is due, and how often it reads a
 	// heartbeat for which it waits.
 	heartbeatPoll = time.Second
-	// excludedFile exists while another cluster keeps this node out of the backup. It has the
-	// heartbeatName. Without it, a clone that restarts would take over from a dead original.
+	// excludedFile lists the heartbeatName of each folder from which another cluster keeps this
+	// node out. Without it, a clone that restarts would take over from a dead original.
 	excludedFile = "backup-excluded"
 )
 
@@ -62,8 +64,8 @@ func (s *Shipper) runHeartbeat() {
 	for {
 		if h.follow(s.host.View().Backup()) {
 			h.lookAndBeat()
-			h.recordExclusion()
 		}
+		h.recordExclusions()
 		if ticks.Sleep(s.ctx, heartbeatPoll) != nil {
 			break
 		}
@@ -158,41 +160,29 @@ func (h *heartbeatSender) reportExclusion(ctx context.Context, seen sighting) {
 	h.workErrors.record(workShipping, why)
 }
 
-// recordExclusion brings excludedFile up to date.
-func (h *heartbeatSender) recordExclusion() {
-	name := ""
-	if h.isExcluded(h.target) {
-		name = h.target.heartbeatName()
-	}
-	if name == h.heartbeats.inFile {
+// recordExclusions brings excludedFile up to date.
+func (h *heartbeatSender) recordExclusions() {
+	names := h.heartbeats.exclusions()
+	if slices.Equal(names, h.heartbeats.inFile) {
 		return
 	}
+	text, _ := json.Marshal(names) // Strings always encode.
 	// The host reports a failing disk, and the next call tries again.
-	if storeExclusion(filepath.Join(h.dir, excludedFile), name) == nil {
-		h.heartbeats.inFile = name
+	if fileutil.WriteAtomic(filepath.Join(h.dir, excludedFile), text) == nil {
+		h.heartbeats.inFile = names
 	}
 }
 
-// storeExclusion makes name the content of the file at path. An empty name removes the file.
-func storeExclusion(path, name string) error {
-	if name != "" {
-		return fileutil.WriteAtomic(path, []byte(name))
+// loadExclusions reads excludedFile.
+func (s *Shipper) loadExclusions() {
+	text, err := os.ReadFile(filepath.Join(s.dir, excludedFile))
+	if err == nil {
+		err = json.Unmarshal(text, &s.heartbeats.inFile)
 	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return fileutil.SyncDir(filepath.Dir(path))
-}
-
-// loadExclusion reads excludedFile.
-func (s *Shipper) loadExclusion() {
-	name, err := os.ReadFile(filepath.Join(s.dir, excludedFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return
-	} else if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.log.Warn("a file of the backup is not used", "file", excludedFile, "error", err)
-		return
 	}
-	s.heartbeats.inFile = string(name)
-	s.heartbeats.update(string(name), func(seen *sighting) { seen.exclusion = excludedByCluster })
+	for _, name := range s.heartbeats.inFile {
+		s.heartbeats.update(name, func(seen *sighting) { seen.exclusion = excludedByCluster })
+	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -165,6 +166,31 @@ func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
 		c.wait(5 * time.Minute)
 		if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
 			t.Errorf("the original's backup says %q: %v", warning, err)
+		}
+	})
+}
+
+// What a clone has deleted may be in use at its original, also while that is down.
+func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		clone.startAll()
+		c.wait(2 * heartbeatLapse)
+		c.crash(1)
+		c.wait(2 * heartbeatLapse)
+		if beat, err := handleShowHeartbeat(clone.nodes[1], t.Context(), ops.BackupPlace{}); !beat.IsExcluded {
+			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
+		}
+
+		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		c.wait(2 * heartbeatLapse)
+		clone.crash(1)
+		clone.startAll()
+		left, err := handleShowLeftLives(clone.nodes[1], t.Context(), ops.None{})
+		if len(left.Lives) > 0 || left.KnowsAllPlaces || err != nil {
+			t.Errorf("the clone has left %+v: %v", left, err)
 		}
 	})
 }

@@ -1,12 +1,13 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -62,17 +63,20 @@ func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
 // heartbeat has advanced or lapsed. isOwn says whether the present beat is that of the caller's
 // cluster, which does not count. It is exported for flotilla's own packages.
 func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (bool, error) {
-	for first, began := "", time.Now(); ; {
-		beat, err := getHeartbeat(ctx, withoutRetries(r.bucket), r.Cluster())
-		if err != nil || beat.Stopped || beat.Life != r.Life() {
+	for seen := (sighting{}); ; {
+		now := sighting{lookedAt: time.Now()}
+		var err error
+		now.beat, err = getHeartbeat(ctx, withoutRetries(r.bucket), r.Cluster())
+		now.since = time.Now()
+		seen = seen.next(now)
+		if err != nil || seen.isStill || seen.beat.Life != r.Life() {
 			return false, err
 		}
 		if own, err := isOwn(); own || err != nil {
 			return false, err
 		}
-		first = cmp.Or(first, beat.Token)
-		if beat.Token != first || time.Since(began) >= heartbeatLapse {
-			return beat.Token != first, nil
+		if seen.exclusion != notExcluded {
+			return true, nil
 		}
 		if err := syncutil.Sleep(ctx, heartbeatPoll); err != nil {
 			return false, err
@@ -80,13 +84,13 @@ func (r *Reader) HasWriter(ctx context.Context, isOwn func() (bool, error)) (boo
 	}
 }
 
-// isExcluded reports whether the heartbeat keeps this node out of t's folder for good.
-func (s *Shipper) isExcluded(t *target) bool {
-	return s.heartbeats.lastSighting(t).exclusion == excludedByCluster
+// isExcluded reports whether another cluster keeps this node out of a place for good.
+func (s *Shipper) isExcluded(place catalog.Backup) bool {
+	return slices.Contains(s.heartbeats.exclusions(), heartbeatName(s.cluster(), place))
 }
 
-// handleShowHeartbeat looks at the heartbeat for a recovery. Even an own beat must lapse for that,
-// because it may only be the last that the survivors were told of before they were cut off.
+// handleShowHeartbeat looks at the heartbeat for a recovery or a purge. It reports an own beat too,
+// because that may only be the last that the survivors were told of before they were cut off.
 func handleShowHeartbeat(s *Shipper, ctx context.Context, named ops.BackupPlace) (none ops.Heartbeat, _ error) {
 	own := s.host.View().Backup()
 	if own.IsZero() && !named.IsNamed() {
@@ -108,8 +112,9 @@ func handleShowHeartbeat(s *Shipper, ctx context.Context, named ops.BackupPlace)
 	}
 
 	seen := <-found
-	if seen.isStill {
-		return none, nil
+	reply := ops.Heartbeat{IsExcluded: seen.exclusion == excludedByCluster}
+	if !seen.isStill {
+		reply.Beat, reply.Node, reply.IsOwn = seen.beat.Token, seen.beat.Node, seen.isOwn
 	}
-	return ops.Heartbeat{Beat: seen.beat.Token, Node: seen.beat.Node, IsOwn: seen.isOwn}, nil
+	return reply, nil
 }

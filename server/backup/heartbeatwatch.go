@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -134,7 +135,7 @@ type heartbeats struct {
 	// wasTold says that a peer is about to store a beat, so that a look is due.
 	wasTold atomic.Bool
 	// inFile is the content of excludedFile. runHeartbeat owns it.
-	inFile string
+	inFile []string
 }
 
 type heartbeatWatch struct {
@@ -145,8 +146,23 @@ type heartbeatWatch struct {
 }
 
 // heartbeatName identifies the heartbeat of t's folder among those of all places.
-func (t *target) heartbeatName() string {
-	return records.HeartbeatKey(t.cluster) + " at " + backupLocationOf(t.settings).place
+func (t *target) heartbeatName() string { return heartbeatName(t.cluster, t.settings) }
+
+func heartbeatName(cluster wire.ClusterID, settings catalog.Backup) string {
+	return records.HeartbeatKey(cluster) + " at " + backupLocationOf(settings).place
+}
+
+// exclusions returns the sorted names of the heartbeats that keep this node out for good.
+func (h *heartbeats) exclusions() (names []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for name, w := range h.watches {
+		if w.seen.exclusion == excludedByCluster {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 func (h *heartbeats) watch(name string) *heartbeatWatch {

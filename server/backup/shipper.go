@@ -187,7 +187,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
 	s.seriesAtStart = s.syncSeries()
 	s.loadPositions()
-	s.loadExclusion()
+	s.loadExclusions()
 	s.correctReplacedEarlier()
 	// Merging an empty state makes the fork detector record its start time. That must happen before
 	// the node takes commands.

@@ -17,14 +17,16 @@ var ShowHeartbeat = NewCommand[BackupPlace, Heartbeat](Op{
 	Traits: LongTimeout,
 }).inPart(partRow[BackupPlace, Heartbeat]{part: backupPart, replyWithoutPart: heartbeatWithoutBackup})
 
-// Heartbeat is the result of ShowHeartbeat. It is zero if the cluster has no backup, or if the node
-// has found that nobody sends the heartbeat any more.
+// Heartbeat is the result of ShowHeartbeat. It has no Beat if the cluster has no backup, or if the
+// node has found that nobody sends the heartbeat any more.
 type Heartbeat struct {
 	// Beat identifies the latest beat, which Node has sent as the leader of group 0.
 	Beat string `max:"text"`
 	Node wire.NodeID
 	// IsOwn says that the sender has told the survivors of that beat.
 	IsOwn bool
+	// IsExcluded says that the node has seen another cluster beat there, and so stays out.
+	IsExcluded bool
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`
 }

@@ -39,25 +39,32 @@ func checkClusterIsLost(ctx context.Context, s *cmdline.Settings, reader *backup
 	return err
 }
 
-// checkNoOtherWriter refuses a purge in the backup of a running cluster other than c's. A clone
-// reaches its original's backup, and what the clone has deleted may be in use there.
+// checkNoOtherWriter refuses a purge in the backup of another cluster than c's: one that runs, or
+// that has kept c's out. A clone reaches its original's backup, and what the clone has deleted may
+// be in use there.
 func checkNoOtherWriter(c connect.Connection, reader *backup.Reader) error {
-	isOwn := func() (bool, error) {
-		if c.Client == nil {
-			return false, nil
+	var heartbeat ops.Heartbeat
+	isOwn := func() (_ bool, err error) {
+		if c.Client != nil {
+			heartbeat, err = ops.ShowHeartbeat.Call(c.BaseCtx, connect.PerRequest{Connection: c}, ops.BackupPlace{})
 		}
-		heartbeat, err := ops.ShowHeartbeat.Call(c.BaseCtx, connect.PerRequest{Connection: c}, ops.BackupPlace{})
 		if errors.Is(err, client.ErrUsage) {
 			return true, nil // A node of 0.9 knows no heartbeat.
 		}
 		return heartbeat.IsOwn, err
 	}
-	hasWriter, err := reader.HasWriter(c.BaseCtx, isOwn)
-	if hasWriter {
-		cause := errors.New("a running cluster uploads to this backup, and may still have the keyspace")
-		return exit.New(exit.Refused, cause, "if that one has deleted it, purge it there, without --from and --force")
+	if own, err := isOwn(); own || err != nil {
+		return err
 	}
-	return err
+
+	cause := errors.New("another cluster has uploaded to this backup, and may still have the keyspace")
+	if !heartbeat.IsExcluded {
+		if hasWriter, err := reader.HasWriter(c.BaseCtx, isOwn); !hasWriter {
+			return err
+		}
+		cause = errors.New("a running cluster uploads to this backup, and may still have the keyspace")
+	}
+	return exit.New(exit.Refused, cause, "if that one has deleted it, purge it there, without --from and --force")
 }
 
 // hasLeftLife reports whether the cluster of the nodes holders no longer writes to the life that

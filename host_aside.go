@@ -345,7 +345,6 @@ func (h *Host) sweeper() *passedover.Sweeper {
 // sweepUnusedFiles is a step of Open. It leaves a directory alone that is known to be an older
 // copy, because the node will set all of that aside.
 func (h *Host) sweepUnusedFiles(context.Context) error {
-	h.keyspaces.Identify(h.identity.ClusterID)
 	if h.starts.Err() != nil {
 		return nil
 	}
@@ -382,14 +381,12 @@ func (h *Host) ownedFolders() (paths []string) {
 	return paths
 }
 
-func (h *Host) isKeyspaceDir(folder string) bool { return filepath.Base(folder) == KeyspaceDir }
+func (h *Host) keyspacesPath() string { return filepath.Join(h.cfg.Dir, KeyspaceDir) }
 
 // checkOwners is a step of Open, before any of the folders is opened.
 //
 // A folder without a mark is taken at the first start after a release without marks. At any later
-// one it must be empty, since it may come from a cluster that still runs such a release. That does
-// not hold for the keyspaces, whose folder may be made or mounted while the node runs. Each of
-// their files names its cluster.
+// one it must be empty, since it may come from a cluster that still runs such a release.
 func (h *Host) checkOwners(context.Context) error {
 	view := h.catalog.View()
 	if !view.Born {
@@ -398,15 +395,17 @@ func (h *Host) checkOwners(context.Context) error {
 	const advice = "if that is a wrong volume, mount this node's own or an empty one in its place; " +
 		"otherwise start it with --join and --start-empty ID:LABEL, which sets its files aside and joins again"
 
-	allWereMarked := owner.HasProof(h.cfg.Dir, h.identity, uint64(view.Incarnation))
 	for _, folder := range h.ownedFolders() {
 		isMarked, err := owner.Check(folder, h.identity)
+		foreign, isForeign := errors.AsType[*owner.ForeignError](err)
 		switch {
-		case errors.As(err, new(*owner.ForeignError)):
+		case isForeign && foreign.IsOfUnknownStart() && folder == h.keyspacesPath():
+			// setAsideFilesOfOtherStarts decides on each file.
+		case isForeign:
 			return &UnsafeError{What: err.Error(), Next: advice}
 		case err != nil:
 			return err
-		case allWereMarked && !isMarked && !h.isKeyspaceDir(folder) && owner.MayHoldFiles(folder):
+		case !isMarked && owner.WasMarked(folder, h.identity, uint64(view.Incarnation)) && owner.MayHoldFiles(folder):
 			return &UnsafeError{What: folder + " has files, but does not name this node as its owner", Next: advice}
 		}
 	}
@@ -427,8 +426,26 @@ func (h *Host) unmarkEmptyFolders(context.Context) error {
 	return nil
 }
 
+// setAsideFilesOfOtherStarts is a step of Open. If an unknown start has used the keyspaces' folder,
+// that is a clone's, or the rest of the directory has gone back to an image. The node cannot tell
+// which, so no replica may take a file of that start as its state. The older files are this node's
+// in both cases. One that is ahead of its log is left to sweepUnusedFiles, because it shows a loss.
+func (h *Host) setAsideFilesOfOtherStarts(context.Context) error {
+	h.keyspaces.Identify(h.identity.ClusterID)
+	if _, err := owner.Check(h.keyspacesPath(), h.identity); !errors.As(err, new(*owner.ForeignError)) {
+		return nil
+	}
+	known := owner.KnownStarts(h.cfg.Dir, h.identity)
+	isOwn := func(start string) bool { return slices.Contains(known, start) }
+	ids, err := h.sweeper().FilesThatStay()
+	for _, id := range ids {
+		err = errors.Join(err, h.keyspaces.SetAsideUnlessWrittenBy(id, isOwn))
+	}
+	return err
+}
+
 // markFolders names the owner in each folder. A failure is only logged, because a node must start
-// on a full disk. The proof is then out of date, so the next start takes the folders as they are.
+// on a full disk. The proof is then out of date, so the next start takes folders without a mark.
 func (h *Host) markFolders(context.Context) error {
 	var err error
 	var marked []string
@@ -440,11 +457,11 @@ func (h *Host) markFolders(context.Context) error {
 		}
 	}
 	start := owner.NewStart()
+	h.keyspaces.SetWriter(string(start))
 	if err == nil {
-		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation), start)
+		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation), start, marked)
 	}
-	// The keyspaces' files must outlast a revert of the other folders, so theirs gets no such mark.
-	for _, folder := range slices.DeleteFunc(marked, h.isKeyspaceDir) {
+	for _, folder := range marked {
 		if err == nil {
 			err = start.Mark(folder)
 		}

@@ -209,7 +209,7 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 	if isFirstFile {
 		return m.install(next, h, s, update)
 	}
-	if err := commitWithMetadata(next, h, s); err != nil {
+	if err := m.commitWithMetadata(next, h, s); err != nil {
 		return err
 	}
 	m.stored = h
@@ -221,7 +221,8 @@ func (m *Machine) commit(base tree.Version, layer tree.Layer, h head, s sweep) (
 // commitWithMetadata makes v durable, with h and s in its header. Once a keyspace has had users or
 // roles, its Auth revision is not 0. CommitNewer then marks its file so that version 0.2
 // refuses it.
-func commitWithMetadata(v tree.Version, h head, s sweep) error {
+func (m *Machine) commitWithMetadata(v tree.Version, h head, s sweep) error {
+	h.writer = m.store.writer
 	if h.Auth.Revision != 0 {
 		return v.CommitNewer(appendMetadata(nil, h, s))
 	}
@@ -264,7 +265,7 @@ func (m *Machine) discard(f *tree.File) {
 // then publishes the view as changed by update. The commit comes first, so after a crash the path
 // has the old file or the new one, and either is complete.
 func (m *Machine) install(next tree.Version, h head, s sweep, update func(*view)) error {
-	if err := commitWithMetadata(next, h, s); err != nil {
+	if err := m.commitWithMetadata(next, h, s); err != nil {
 		return err
 	}
 	crashpoint.Here(crashpoint.RewriteCommitted)

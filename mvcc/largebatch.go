@@ -116,7 +116,7 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 func (m *Machine) commitLarge(d *draft) {
 	d.spillLayer()
 	if d.data.Err == nil {
-		d.data.Err = commitWithMetadata(d.data.Stored, d.head, d.sweep)
+		d.data.Err = m.commitWithMetadata(d.data.Stored, d.head, d.sweep)
 	}
 	m.plan.largeBatchSpace = 0
 	if d.data.Err != nil {

@@ -191,6 +191,7 @@ type head struct {
 	keys, leases int64
 	authBytes    int64          // the size of all users and roles
 	owner        *fileOwner     // nil in the header of a file from an earlier version
+	writer       string         // the start that has committed the header, or "" before 0.10
 	link         *linkwire.Link // Head.Link, decoded; nil if the keyspace follows no source
 
 	// The next three fields are running totals of the bytes of records, since the last Restore.
@@ -207,7 +208,7 @@ type head struct {
 
 // appendMetadata encodes the metadata for a file's header. That is the head h, and the progress s
 // of the sweep, which removes compacted history from the file. appendFileFields adds the head's
-// authBytes, term and owner.
+// authBytes, term, owner and writer.
 func appendMetadata(b []byte, h head, s sweep) []byte {
 	b = appendNumbers(b, h.applied, h.keys, h.leases, h.written, h.obsolete, h.reclaimed)
 	b = appendNumbers(b, s.goal, s.next.revision, s.next.sub, boolToInt(s.running))

@@ -25,19 +25,23 @@ const (
 	metadataTerm      = 13
 	metadataGroup     = 14
 	metadataCluster   = 15
+	metadataWriter    = 16
 )
 
 // appendFileFields appends the fields that state.Head lacks to the metadata in b. They are the size
-// in bytes of the users and roles, the term of the last applied entry, and the owner. Their values
-// come from h, the part of a keyspace's state that is stored in the header.
+// in bytes of the users and roles, the term of the last applied entry, the owner and the writer.
+// Their values come from h, the part of a keyspace's state that is stored in the header.
 func (h *head) appendFileFields(b []byte) []byte {
 	b = mvccwire.AppendInt(b, metadataAuthBytes, h.authBytes)
 	b = mvccwire.AppendInt(b, metadataTerm, h.term)
-	if h.owner == nil {
-		return b
+	if h.owner != nil {
+		b = mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group))
+		b = mvccwire.AppendBytes(b, metadataCluster, h.owner.cluster[:])
 	}
-	b = mvccwire.AppendInt(b, metadataGroup, int64(h.owner.group))
-	return mvccwire.AppendBytes(b, metadataCluster, h.owner.cluster[:])
+	if h.writer != "" {
+		b = mvccwire.AppendBytes(b, metadataWriter, []byte(h.writer))
+	}
+	return b
 }
 
 // readFileFields reads what appendFileFields wrote. The owner stays nil if the file is from a
@@ -46,10 +50,11 @@ func (h *head) readFileFields(b []byte) error {
 	// Decode stores each integer field in n and each field of bytes in blobs, at the index that is
 	// the field's number.
 	var n [metadataGroup + 1]int64
-	var blobs [metadataCluster + 1][]byte
+	var blobs [metadataWriter + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
 	h.authBytes = n[metadataAuthBytes]
 	h.term = n[metadataTerm]
+	h.writer = string(blobs[metadataWriter])
 	if blobs[metadataCluster] != nil {
 		h.owner = &fileOwner{group: wire.GroupID(n[metadataGroup])}
 		copy(h.owner.cluster[:], blobs[metadataCluster])
@@ -64,6 +69,9 @@ type foreignError struct {
 }
 
 func (e *foreignError) Error() string {
+	if e.found == e.want {
+		return e.path + " was written by a start that this data directory has not had, as a clone's would be"
+	}
 	if e.found.cluster != e.want.cluster && e.want.cluster != (wire.ClusterID{}) {
 		return fmt.Sprintf("%s is the file of group %d of another cluster, %s", e.path, e.found.group, e.found.cluster)
 	}
@@ -92,3 +100,8 @@ func (s *Store) Identify(cluster wire.ClusterID) {
 	defer s.createMu.Unlock()
 	s.cluster = cluster
 }
+
+// SetWriter names the present start of the node. The store writes that name into each header that
+// it commits, so that SetAsideUnlessWrittenBy can tell the files of a clone. Call it before the
+// first machine is made.
+func (s *Store) SetWriter(start string) { s.writer = start }

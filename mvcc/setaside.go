@@ -21,7 +21,7 @@ import (
 //
 //   - The file is damaged. The Store lists its group among the Leftovers, until the Store's owner
 //     calls DropLeftovers because the replacement has caught up.
-//   - The file is foreign, which means that it belongs to another cluster or group.
+//   - The file is foreign, which means that it belongs to another cluster or group, or to a clone.
 //
 // A group's file is named by the group's number and fileSuffix. These suffixes are added to
 // that name.
@@ -128,6 +128,12 @@ func (s *Store) FileIndex(g flotilla.GroupID) (index flotilla.Index) {
 // SetAsideIfForeign renames the file of g if it is another cluster's or group's, as a new machine
 // would. Call it before you conclude anything from the name of a file that has no machine.
 func (s *Store) SetAsideIfForeign(g flotilla.GroupID) error {
+	return s.SetAsideUnlessWrittenBy(g, func(string) bool { return true })
+}
+
+// SetAsideUnlessWrittenBy is SetAsideIfForeign, but also renames a file whose last writer (see
+// SetWriter) isOwn does not accept. A file of an earlier release names no writer, and stays.
+func (s *Store) SetAsideUnlessWrittenBy(g flotilla.GroupID, isOwn func(start string) bool) error {
 	if s.options.Guard.LeftClosed(g) {
 		return nil
 	}
@@ -135,7 +141,14 @@ func (s *Store) SetAsideIfForeign(g flotilla.GroupID) error {
 	defer s.createMu.Unlock()
 	return s.options.Guard.Do(g, "reading the file's header", func() error {
 		f := File{Path: s.path(g), Group: g, cluster: s.cluster}
-		foreign, isForeign := errors.AsType[*foreignError](f.inspect(func(*draft) error { return nil }))
+		err := f.inspect(func(d *draft) error {
+			if d.writer == "" || isOwn(d.writer) {
+				return nil
+			}
+			own := fileOwner{s.cluster, g}
+			return &foreignError{path: f.Path, found: own, want: own}
+		})
+		foreign, isForeign := errors.AsType[*foreignError](err)
 		if !isForeign {
 			return nil
 		}

@@ -116,6 +116,8 @@ type Store struct {
 	tickMu sync.Mutex
 	active []*Machine // the machines that Tick visits
 
+	writer string // see SetWriter
+
 	// createMu is held while a machine is created, and while files without a machine are removed.
 	// So the file of a machine that is being created is not among those.
 	createMu  sync.Mutex

@@ -58,6 +58,14 @@ func (n *Node) FileIndex(id flotilla.GroupID) flotilla.Index { return n.store.Fi
 // SetAsideIfForeign renames a keyspace's file that is another cluster's or group's.
 func (n *Node) SetAsideIfForeign(id flotilla.GroupID) error { return n.store.SetAsideIfForeign(id) }
 
+// SetWriter names the node's present start in the files that it writes. The host calls it.
+func (n *Node) SetWriter(start string) { n.store.SetWriter(start) }
+
+// SetAsideUnlessWrittenBy renames a keyspace's file that a clone has written. The host calls it.
+func (n *Node) SetAsideUnlessWrittenBy(id flotilla.GroupID, isOwn func(start string) bool) error {
+	return n.store.SetAsideUnlessWrittenBy(id, isOwn)
+}
+
 // Close closes the machine. If the replica ends only to be rebuilt, as after damage to its log,
 // Close sets its file aside instead. It also does so while the node has no host yet, because it
 // cannot consult the catalog then. dropLeftovers removes the file later.

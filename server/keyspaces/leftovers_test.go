@@ -3,6 +3,7 @@
 package keyspaces_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -87,6 +88,38 @@ func TestKeyspaceServesOnceAnOldCatalogHasAppliedItsLog(t *testing.T) {
 
 		c.wantValue("shop", "only here")
 		if items, err := c.Node(1).Host.ListAside(t.Context()); err != nil || len(items) > 0 {
+			t.Errorf("the node keeps %+v, %v", items, err)
+		}
+	})
+}
+
+// The clone's file is behind the node's log, so that nothing else shows it to be foreign.
+func TestKeyspaceFileOfACloneIsSetAside(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
+		shop, idle := c.Create("shop"), c.Create("idle")
+		putAndStop := func(keyspace string, id flotilla.GroupID, values ...string) {
+			for _, value := range values {
+				c.put(keyspace, value)
+			}
+			testenv.Must(t, c.Node(1).Keyspaces.Store().Lookup(id).Flush())
+			c.Kill(1)
+		}
+		dir, image, lab := c.Node(1).Dir, filepath.Join(t.TempDir(), "image"), filepath.Join(t.TempDir(), "lab")
+		volume := filepath.Join(dir, flotilla.KeyspaceDir)
+		putAndStop("idle", idle, "from before the clone")
+		testenv.Must(t, os.CopyFS(image, os.DirFS(dir)))
+		c.Restart(1)
+		putAndStop("shop", shop, "lab", "lab", "lab")
+		testenv.Must(t, errors.Join(os.Rename(volume, lab), os.RemoveAll(dir), os.Rename(image, dir)))
+
+		c.Restart(1)
+		putAndStop("shop", shop, "real", "real", "real")
+		testenv.Must(t, errors.Join(os.RemoveAll(volume), os.Rename(lab, volume)))
+		c.Restart(1)
+		c.wantValue("shop", "real")
+		c.wantValue("idle", "from before the clone")
+		if items, err := c.Node(1).Host.ListAside(t.Context()); err != nil || len(items) != 1 || items[0].Kind != "foreign" {
 			t.Errorf("the node keeps %+v, %v", items, err)
 		}
 	})

@@ -38,6 +38,7 @@ type Keyspaces interface {
 type Storage interface {
 	Files
 	FileReader
+	FileWriters
 	Admission
 	IncomingAdmission
 	PeerDisks
@@ -60,6 +61,14 @@ type FileReader interface {
 	FileIndex(wire.GroupID) wire.Index
 	// SetAsideIfForeign renames the file if its header names another cluster or group.
 	SetAsideIfForeign(wire.GroupID) error
+}
+
+// FileWriters tells a node's keyspace files from those of its clone, by the start that wrote them.
+type FileWriters interface {
+	// SetWriter names the present start. The node calls it before it opens a replica.
+	SetWriter(start string)
+	// SetAsideUnlessWrittenBy renames the file if isOwn does not accept the start that it names.
+	SetAsideUnlessWrittenBy(g wire.GroupID, isOwn func(start string) bool) error
 }
 
 // Admission keeps keyspaces from filling the disks.
@@ -161,6 +170,7 @@ func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	return struct {
 		Files
 		FileReader
+		FileWriters
 		Admission
 		IncomingAdmission
 		PeerDisks
@@ -171,6 +181,7 @@ func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
 	}{
 		part[Files](files, d),
 		part[FileReader](files, d),
+		part[FileWriters](files, d),
 		admission,
 		part[IncomingAdmission](files, admissionOnly{admission}),
 		part[PeerDisks](files, d),
@@ -202,6 +213,10 @@ func (defaults) AdmitReplica(int64) error                       { return nil }
 func (defaults) ShortOfRoom() map[wire.GroupID]int64            { return nil }
 func (defaults) FullNodes() []wire.NodeID                       { return nil }
 func (defaults) LogNeededAfter(wire.GroupID) (wire.Index, bool) { return 0, false }
+
+func (defaults) SetWriter(string) {}
+
+func (defaults) SetAsideUnlessWrittenBy(wire.GroupID, func(string) bool) error { return nil }
 
 func (defaults) BeforeDelete(context.Context, wire.GroupID) error { return nil }
 

@@ -101,6 +101,18 @@ func (s *Sweeper) SweepAll() (moved []wire.GroupID, _ error) {
 	return moved, s.setAside(view, strays)
 }
 
+// FilesThatStay returns the groups whose keyspace's file a replica would take as its state.
+func (s *Sweeper) FilesThatStay() (ids []wire.GroupID, _ error) {
+	files, err := s.allFiles()
+	view := s.Keeper.view()
+	for _, id := range slices.Sorted(maps.Keys(files)) {
+		if h := s.holdingOf(id, files[id]); s.judge(view, &h) == stays {
+			ids = append(ids, id)
+		}
+	}
+	return ids, err
+}
+
 // MakeWay sets aside a stray in the place of a new replica, which has no log yet. After an error
 // that replica must not be made.
 func (s *Sweeper) MakeWay(id wire.GroupID) error {

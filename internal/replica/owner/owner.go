@@ -28,8 +28,8 @@ import (
 
 const markPrefix = "owner-"
 
-// ProofFile is the file of a data directory that says that all its folders had their marks at some
-// start of the node. A release without marks may have made a folder anew at any later start.
+// ProofFile is the file of a data directory that says which folders had their marks at some start
+// of the node. A release without marks may have made a folder anew at any later start.
 const ProofFile = "marked-folders"
 
 // nameOf returns the text that identifies a data directory.
@@ -55,12 +55,15 @@ func namesIn(folder string) (names []string, _ error) {
 }
 
 // ForeignError says that a folder belongs to another data directory than the one that it is in.
-// Owner is empty if the folder has the right name, but is from an unknown start.
 type ForeignError struct{ Folder, Owner, Self string }
+
+// IsOfUnknownStart reports whether the folder has the right name. It is then a clone's, or newer
+// than the rest of its data directory.
+func (e *ForeignError) IsOfUnknownStart() bool { return e.Owner == "" }
 
 // Error names both directories.
 func (e *ForeignError) Error() string {
-	if e.Owner == "" {
+	if e.IsOfUnknownStart() {
 		return fmt.Sprintf("%s is from a start that its data directory has not had, as a clone's would be "+
 			"(if only the rest of the directory has gone back to an image, remove its file %s)", e.Folder, ProofFile)
 	}
@@ -139,16 +142,22 @@ func proofOf(self catalog.Identity, incarnation uint64) string {
 	return fmt.Sprintf("%s %d\n", nameOf(self), incarnation)
 }
 
-// StoreProof records that the folders of dir have their marks at the start with this incarnation.
-// It also adds that start to those which dir knows.
-func StoreProof(dir string, self catalog.Identity, incarnation uint64, start Start) error {
-	known := append(knownStarts(dir, self), string(start))
-	text := proofOf(self, incarnation) + strings.Join(known[max(len(known)-maxStarts, 0):], "\n") + "\n"
+// StoreProof records that the folders of dir at the paths marked have their marks at the start with
+// this incarnation. It also adds that start to those which dir knows.
+func StoreProof(dir string, self catalog.Identity, incarnation uint64, start Start, marked []string) error {
+	var lines []string
+	for _, folder := range marked {
+		lines = append(lines, filepath.Base(folder))
+	}
+	known := append(KnownStarts(dir, self), string(start))
+	lines = append(lines, known[max(len(known)-maxStarts, 0):]...)
+	text := proofOf(self, incarnation) + strings.Join(lines, "\n") + "\n"
 	return fileutil.WriteAtomic(filepath.Join(dir, ProofFile), []byte(text))
 }
 
-// HasProof reports whether StoreProof was last called with these arguments.
-func HasProof(dir string, self catalog.Identity, incarnation uint64) bool {
-	text, _ := os.ReadFile(filepath.Join(dir, ProofFile))
-	return strings.HasPrefix(string(text), proofOf(self, incarnation))
+// WasMarked reports whether the last call of StoreProof had this incarnation, and listed folder.
+func WasMarked(folder string, self catalog.Identity, incarnation uint64) bool {
+	text, _ := os.ReadFile(filepath.Join(filepath.Dir(folder), ProofFile))
+	lines, isCurrent := strings.CutPrefix(string(text), proofOf(self, incarnation))
+	return isCurrent && slices.Contains(strings.Fields(lines), filepath.Base(folder))
 }

@@ -16,10 +16,11 @@ var self = catalog.Identity{ClusterID: wire.ClusterID{0xab}, NodeID: 2, Generati
 func TestStoredNamesNeverChange(t *testing.T) {
 	const name = "node-2-of-ab000000000000000000000000000000-0000000000000017"
 	dir := t.TempDir()
-	testenv.Must(t, errors.Join(Mark(dir, self), StoreProof(dir, self, 5, "start-A"), Start("start-A").Mark(dir)))
+	proof := StoreProof(dir, self, 5, "start-A", []string{filepath.Join(dir, "log")})
+	testenv.Must(t, errors.Join(Mark(dir, self), proof, Start("start-A").Mark(dir)))
 	testenv.Must(t, MembershipIn(dir, 2).Store(self))
 	for file, want := range map[string]string{
-		"owner-" + name: "", "owner-start-A": "", "marked-folders": name + " 5\nstart-A\n", "member-2": name + "\n",
+		"owner-" + name: "", "owner-start-A": "", "marked-folders": name + " 5\nlog\nstart-A\n", "member-2": name + "\n",
 	} {
 		if got, err := os.ReadFile(filepath.Join(dir, file)); err != nil || string(got) != want {
 			t.Errorf("%s has %q, %v; want %q", file, got, err, want)
@@ -64,7 +65,7 @@ func TestDamagedNoteStillShowsAMember(t *testing.T) {
 func TestOnlyTheStartsOfACloneAreForeign(t *testing.T) {
 	start := func(dir string) {
 		s, log := NewStart(), filepath.Join(dir, "log")
-		testenv.Must(t, errors.Join(Mark(log, self), StoreProof(dir, self, 1, s), s.Mark(log)))
+		testenv.Must(t, errors.Join(Mark(log, self), StoreProof(dir, self, 1, s, nil), s.Mark(log)))
 	}
 	copyOf := func(dir string) string {
 		to := t.TempDir()

@@ -15,7 +15,8 @@ import (
 // has used it. A folder that has gone back to an image still names a known start.
 //
 // A data directory that has gone back to an image without its folders cannot tell them from a
-// clone's, and refuses them too.
+// clone's, and refuses them too. The keyspaces need no refusal, since each of their files names the
+// start that has written it.
 
 const (
 	startPrefix = "start-"
@@ -39,20 +40,20 @@ func (s Start) Mark(folder string) error {
 	return removeMarks(folder, func(name string) bool { return !isStart(name) || name == string(s) })
 }
 
-// knownStarts returns the starts that dir has recorded for self, oldest first.
-func knownStarts(dir string, self catalog.Identity) []string {
+// KnownStarts returns the starts that dir has recorded for self, oldest first.
+func KnownStarts(dir string, self catalog.Identity) []string {
 	text, _ := os.ReadFile(filepath.Join(dir, ProofFile))
 	words := strings.Fields(string(text))
 	if len(words) < 2 || words[0] != nameOf(self) {
 		return nil
 	}
-	return words[2:]
+	return slices.DeleteFunc(words[2:], func(word string) bool { return !isStart(word) })
 }
 
 // hasUnknownStart reports whether the marks of a folder name a start that dir has not had. A data
 // directory without a record of its starts, such as one that was moved back from aside, takes any.
 func hasUnknownStart(marks []string, dir string, self catalog.Identity) bool {
-	known := knownStarts(dir, self)
+	known := KnownStarts(dir, self)
 	isUnknown := func(name string) bool { return isStart(name) && !slices.Contains(known, name) }
 	return len(known) > 0 && slices.ContainsFunc(marks, isUnknown)
 }

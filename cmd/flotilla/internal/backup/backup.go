@@ -480,6 +480,8 @@ type verifyTally struct {
 	clusterHasAny bool
 	// reached has the highest revision at which a reported span of each group ends.
 	reached map[wire.GroupID]int64
+	// matched has the groups whose backup has the hash of the running keyspace.
+	matched []wire.GroupID
 }
 
 // report prints and counts one verdict.
@@ -489,6 +491,9 @@ func (t *verifyTally) report(v backup.Verdict) {
 	if v.Err != nil {
 		t.failures = append(t.failures, v.Err)
 		line.Error = v.Err.Error()
+	}
+	if v.Live {
+		t.matched = append(t.matched, v.Group)
 	}
 	t.reached[v.Group] = max(t.reached[v.Group], v.ToRevision)
 	text := describeVerification(v)

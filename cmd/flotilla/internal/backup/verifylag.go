@@ -78,7 +78,7 @@ func (t *verifyTally) checkLags(name string) {
 			t.report(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: t.reached[id]}, Err: err})
 		} else if l := lagOf(k); l.Behind == nil {
 			unknown = append(unknown, k.Name)
-		} else if l.Overdue {
+		} else if l.Overdue || t.isStuck(k) {
 			err := fmt.Errorf("%w: it ends at revision %d, %s", errOverdue, t.reached[id], l.describe())
 			if k.Backup.Error != "" {
 				err = fmt.Errorf("%w; %s", err, k.Backup.Error)
@@ -92,6 +92,12 @@ func (t *verifyTally) checkLags(name string) {
 			phrase.Keyspaces(unknown).Short,
 		)})
 	}
+}
+
+// isStuck reports whether k's uploads fail, and its backup ends before the state that was hashed.
+// Nothing then shows that the backup's last writes are k's own, and not those of a clone.
+func (t *verifyTally) isStuck(k protocol.KeyspaceStatus) bool {
+	return k.Backup.Error != "" && k.Backup.BehindSeconds > 0 && !slices.Contains(t.matched, k.Group)
 }
 
 // isDeletionOf reports whether k is a deleted keyspace that waits for the backup, and was called
@@ -115,5 +121,5 @@ func isStoredAs(k protocol.KeyspaceStatus, name string) bool {
 // overdueError returns the error with which the command ends if all that is stored is sound.
 func overdueError(first error) error {
 	return exit.Named(exit.Unhealthy, "backup_behind", first,
-		"what the backup has is sound; 'flotilla status' says why it does not go on")
+		"what the backup has replays without a fault; 'flotilla status' says why it does not go on")
 }

@@ -27,6 +27,11 @@ func TestVerifySaysHowFarTheBackupIsBehind(t *testing.T) {
 		"a little":     {backup: behind(7), says: "7s behind the running keyspace, which is at revision 22"},
 		"overdue":      {backup: behind(61), says: "FAULT  keyspace shop: the backup is overdue", fails: true},
 		"overdue JSON": {mode: "json", backup: behind(61), says: `"overdue":true,"sound":false`, fails: true},
+		"stuck": {
+			backup: &protocol.KeyspaceBackup{Revision: 2, BehindSeconds: 7, Error: "another cluster beats"},
+			says:   "another cluster beats",
+			fails:  true,
+		},
 		"a first copy": {backup: &protocol.KeyspaceBackup{BehindSeconds: 61}, says: "1m1s behind"},
 		"no report":    {says: "no leader has said how far the backup of keyspace shop is behind"},
 		"offline":      {offline: true, says: "no cluster has said how far this backup is behind"},

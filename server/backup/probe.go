@@ -134,7 +134,10 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	t, err := s.open(p.Settings)
 	if err == nil {
 		defer t.close()
-		err = cmp.Or(s.checkOutsideData(p.Settings.To), probeLocally(ctx, t, p.Key))
+		err = s.checkOutsideData(p.Settings.To)
+	}
+	if err == nil {
+		err = probeLocally(ctx, t, p.Key)
 	}
 	if err != nil {
 		return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}

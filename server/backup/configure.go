@@ -109,6 +109,9 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	}
 
 	was := s.host.View().Backup()
+	if !was.IsZero() && !isAt(b, was.To, was.Endpoint) {
+		s.learnWhosePlace(ctx, was)
+	}
 	if b.IsZero() {
 		return s.endBackup(ctx, was, b)
 	}

@@ -195,6 +195,21 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 	})
 }
 
+func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		clone.startAll()
+		c.wait(heartbeatPoll)
+		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		left, err := handleShowLeftLives(clone.nodes[1], t.Context(), ops.None{})
+		if len(left.Lives) > 0 || err != nil {
+			t.Errorf("the clone has left %+v: %v", left, err)
+		}
+	})
+}
+
 // The cluster that goes on must not continue the history that the other has written meanwhile.
 func TestAdmittedCloneComparesTheFolder(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {

@@ -39,6 +39,25 @@ func (s *Shipper) awaitFolder(ctx context.Context, t *target) error {
 	return seen.refusal()
 }
 
+// learnWhosePlace runs before the backup leaves a place. If the heartbeat there may still be that
+// of another cluster, it waits to find out. Nobody watches it afterwards, and a clone would go on
+// to take its original's backup for a former one of its own. No failure holds up the move.
+func (s *Shipper) learnWhosePlace(ctx context.Context, place catalog.Backup) {
+	t, err := s.open(place)
+	if err != nil {
+		return
+	}
+	defer t.close()
+	if !errors.Is(s.heartbeats.lastSighting(t).refusal(), errHeartbeatPending) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, heartbeatLapse+2*heartbeatPoll)
+	defer cancel()
+	if errors.Is(s.awaitFolder(ctx, t), errOtherCluster) {
+		_ = syncutil.Sleep(ctx, 2*heartbeatPoll) // The other nodes must see that too.
+	}
+}
+
 // claimFolder is the last step before `backup configure` stores the settings of t. It fails while
 // another cluster beats there. Otherwise it ends the exclusion of all nodes, and registers the
 // series. The nodes then compare the folder with their logs, as they do after a start.

@@ -426,28 +426,33 @@ func (h *Host) unmarkEmptyFolders(context.Context) error {
 	return nil
 }
 
-// setAsideFilesOfOtherStarts is a step of Open. If an unknown start has used the keyspaces' folder,
-// that is a clone's, or the rest of the directory has gone back to an image. The node cannot tell
-// which, so no replica may take a file of that start as its state. The older files are this node's
-// in both cases. One that is ahead of its log is left to sweepUnusedFiles, because it shows a loss.
-func (h *Host) setAsideFilesOfOtherStarts(context.Context) error {
-	h.keyspaces.Identify(h.identity.ClusterID)
+// setAsideFilesOfOtherStarts acts if an unknown start has used the keyspaces' folder. That is a
+// clone's, or the rest of the directory has gone back to an image. The node cannot tell which, so no
+// replica may take a file of that start as its state. The older files are this node's in both cases.
+//
+// A file that is ahead of its log is left to sweepUnusedFiles, because it may show a loss. The log
+// may pass it later, so the folder is not yet the node's own while it has such a file.
+func (h *Host) setAsideFilesOfOtherStarts() (isOwnFolder bool, _ error) {
 	if _, err := owner.Check(h.keyspacesPath(), h.identity); !errors.As(err, new(*owner.ForeignError)) {
-		return nil
+		return true, nil
 	}
 	known := owner.KnownStarts(h.cfg.Dir, h.identity)
 	isOwn := func(start string) bool { return slices.Contains(known, start) }
-	ids, err := h.sweeper().FilesThatStay()
+	ids, areAll, err := h.sweeper().FilesThatStay()
 	for _, id := range ids {
 		err = errors.Join(err, h.keyspaces.SetAsideUnlessWrittenBy(id, isOwn))
 	}
-	return err
+	return areAll, err
 }
 
-// markFolders names the owner in each folder. A failure is only logged, because a node must start
-// on a full disk. The proof is then out of date, so the next start takes folders without a mark.
+// markFolders names the owner in each folder. A failure to do so is only logged, because a node
+// must start on a full disk. The next start then takes folders without a mark.
 func (h *Host) markFolders(context.Context) error {
-	var err error
+	h.keyspaces.Identify(h.identity.ClusterID)
+	ownsKeyspaces, err := h.setAsideFilesOfOtherStarts()
+	if err != nil {
+		return err
+	}
 	var marked []string
 	for _, folder := range h.ownedFolders() {
 		// If the keyspaces are missing at a restart, their place is left free for their volume.
@@ -462,7 +467,7 @@ func (h *Host) markFolders(context.Context) error {
 		err = owner.StoreProof(h.cfg.Dir, h.identity, uint64(h.incarnation), start, marked)
 	}
 	for _, folder := range marked {
-		if err == nil {
+		if err == nil && (ownsKeyspaces || folder != h.keyspacesPath()) {
 			err = start.Mark(folder)
 		}
 	}

@@ -90,7 +90,6 @@ func steps() []step {
 		{name: "birth", open: (*Host).bootstrapOrJoin},
 		{name: "versions of the kinds", open: (*Host).findKindVersions},
 		{name: "incarnation", open: (*Host).nextIncarnation},
-		{name: "files of other starts", open: (*Host).setAsideFilesOfOtherStarts},
 		{name: "mark the folders", open: (*Host).markFolders},
 		{
 			name:  "record of starts",

@@ -86,6 +86,23 @@ func TestOldFileGetsItsOwnerAndServesNoOther(t *testing.T) {
 	}
 }
 
+func TestFileWithoutAWriterGetsOneWhenItIsOpened(t *testing.T) {
+	for _, isOpened := range []bool{false, true} {
+		r := start(t, mvcc.Options{})
+		r.apply(put(0, 10))
+		must(t, r.Flush())
+		r.store.SetWriter("start-A")
+		if isOpened {
+			r.make(1).Attach(func() func() { return func() {} })
+			r.tick(1)
+		}
+		must(t, r.store.SetAsideUnlessWrittenBy(1, func(start string) bool { return start == "start-A" }))
+		if _, err := os.Stat(r.path()); (err == nil) != isOpened {
+			t.Errorf("a file that was opened (%t) gives %v", isOpened, err)
+		}
+	}
+}
+
 func TestReadsOfTheFileAreReportedToTheEngine(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	for i := range 20 {

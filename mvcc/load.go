@@ -46,18 +46,19 @@ func (m *Machine) load() error {
 	if v == nil {
 		// Begin empty. As in etcd, the first revision is 1, and Compacted is -1 before the first
 		// compaction.
-		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
+		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own, writer: s.writer}}
 	}
 
 	// A head is the part of the state that the file's header holds, such as the revisions and the
 	// owner. m.stored is the head that is in the file.
 	//
-	// Make own the view's owner if the file names no owner, or if the file names no cluster
-	// although the store knows its cluster. The view then differs from m.stored, so the next flush
-	// writes the owner. Attach triggers that flush.
+	// Make own the view's owner if the file names no owner, or if it names no cluster or no writer
+	// although the store knows them. The view then differs from m.stored, so the next flush writes
+	// all three. Attach triggers that flush.
 	m.stored = v.head
 	knowsCluster := own.cluster != (fileOwner{}).cluster
-	if v.owner == nil || (knowsCluster && *v.owner != *own) {
+	lacksWriter := v.writer == "" && s.writer != ""
+	if v.owner == nil || (knowsCluster && *v.owner != *own) || lacksWriter {
 		v.owner, m.ownerMissing = own, true
 	}
 

@@ -48,7 +48,7 @@ type Machine struct {
 	// Set when the machine is created.
 	store        *Store
 	group        flotilla.GroupID
-	ownerMissing bool // when it was loaded, the file's header named no cluster and group
+	ownerMissing bool // when it was loaded, the file's header lacked its owner or its writer
 
 	// Read without a lock.
 	view     atomic.Pointer[view] // replaced only under mu

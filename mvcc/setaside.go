@@ -132,7 +132,7 @@ func (s *Store) SetAsideIfForeign(g flotilla.GroupID) error {
 }
 
 // SetAsideUnlessWrittenBy is SetAsideIfForeign, but also renames a file whose last writer (see
-// SetWriter) isOwn does not accept. A file of an earlier release names no writer, and stays.
+// SetWriter) isOwn does not accept. That of an earlier release is "".
 func (s *Store) SetAsideUnlessWrittenBy(g flotilla.GroupID, isOwn func(start string) bool) error {
 	if s.options.Guard.LeftClosed(g) {
 		return nil
@@ -142,7 +142,7 @@ func (s *Store) SetAsideUnlessWrittenBy(g flotilla.GroupID, isOwn func(start str
 	return s.options.Guard.Do(g, "reading the file's header", func() error {
 		f := File{Path: s.path(g), Group: g, cluster: s.cluster}
 		err := f.inspect(func(d *draft) error {
-			if d.writer == "" || isOwn(d.writer) {
+			if isOwn(d.writer) {
 				return nil
 			}
 			own := fileOwner{s.cluster, g}

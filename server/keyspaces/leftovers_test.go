@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,34 +94,68 @@ func TestKeyspaceServesOnceAnOldCatalogHasAppliedItsLog(t *testing.T) {
 	})
 }
 
+// putAndStop puts the values, writes the keyspace's file, and kills the node.
+func (c oneNode) putAndStop(keyspace string, id flotilla.GroupID, values ...string) {
+	for _, value := range values {
+		c.put(keyspace, value)
+	}
+	testenv.Must(c.t, c.Node(1).Keyspaces.Store().Lookup(id).Flush())
+	c.Kill(1)
+}
+
+// runClone starts a copy of the stopped node's directory, and calls use, which must stop it. It
+// returns a function that exchanges the keyspaces' folders of the two.
+func (c oneNode) runClone(dir string, use func()) (exchangeVolumes func()) {
+	image, other := filepath.Join(c.t.TempDir(), "image"), filepath.Join(c.t.TempDir(), "other")
+	volume := filepath.Join(dir, flotilla.KeyspaceDir)
+	testenv.Must(c.t, os.CopyFS(image, os.DirFS(dir)))
+	c.Restart(1)
+	use()
+	testenv.Must(c.t, errors.Join(os.Rename(volume, other), os.RemoveAll(dir), os.Rename(image, dir)))
+	return func() {
+		testenv.Must(c.t, errors.Join(os.Rename(volume, image), os.Rename(other, volume), os.Rename(image, other)))
+	}
+}
+
 // The clone's file is behind the node's log, so that nothing else shows it to be foreign.
 func TestKeyspaceFileOfACloneIsSetAside(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
-		shop, idle := c.Create("shop"), c.Create("idle")
-		putAndStop := func(keyspace string, id flotilla.GroupID, values ...string) {
-			for _, value := range values {
-				c.put(keyspace, value)
-			}
-			testenv.Must(t, c.Node(1).Keyspaces.Store().Lookup(id).Flush())
-			c.Kill(1)
-		}
-		dir, image, lab := c.Node(1).Dir, filepath.Join(t.TempDir(), "image"), filepath.Join(t.TempDir(), "lab")
-		volume := filepath.Join(dir, flotilla.KeyspaceDir)
-		putAndStop("idle", idle, "from before the clone")
-		testenv.Must(t, os.CopyFS(image, os.DirFS(dir)))
+		shop, idle, dir := c.Create("shop"), c.Create("idle"), c.Node(1).Dir
+		c.putAndStop("idle", idle, "from before the clone")
+		exchangeVolumes := c.runClone(dir, func() { c.putAndStop("shop", shop, "lab", "lab", "lab") })
 		c.Restart(1)
-		putAndStop("shop", shop, "lab", "lab", "lab")
-		testenv.Must(t, errors.Join(os.Rename(volume, lab), os.RemoveAll(dir), os.Rename(image, dir)))
+		c.putAndStop("shop", shop, "real", "real", "real")
 
-		c.Restart(1)
-		putAndStop("shop", shop, "real", "real", "real")
-		testenv.Must(t, errors.Join(os.RemoveAll(volume), os.Rename(lab, volume)))
+		exchangeVolumes()
 		c.Restart(1)
 		c.wantValue("shop", "real")
 		c.wantValue("idle", "from before the clone")
 		if items, err := c.Node(1).Host.ListAside(t.Context()); err != nil || len(items) != 1 || items[0].Kind != "foreign" {
 			t.Errorf("the node keeps %+v, %v", items, err)
+		}
+	})
+}
+
+// At the first wrong mount the clone's file is ahead of the log, and stays.
+func TestVolumeOfACloneStaysForeignAfterAStart(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
+		shop, dir := c.Create("shop"), c.Node(1).Dir
+		c.putAndStop("shop", shop, "first")
+		exchangeVolumes := c.runClone(dir, func() { c.putAndStop("shop", shop, slices.Repeat([]string{"lab"}, 9)...) })
+		exchangeVolumes()
+		c.Restart(1)
+		c.Kill(1)
+
+		exchangeVolumes()
+		c.Restart(1)
+		c.putAndStop("shop", shop, slices.Repeat([]string{"real"}, 9)...)
+		exchangeVolumes()
+		c.Restart(1)
+		c.wantValue("shop", "real")
+		if files, _ := filepath.Glob(fileOf(c.Node(1), shop) + ".foreign-*"); len(files) != 1 {
+			t.Errorf("the foreign files are %q", files)
 		}
 	})
 }

@@ -101,8 +101,9 @@ func (s *Sweeper) SweepAll() (moved []wire.GroupID, _ error) {
 	return moved, s.setAside(view, strays)
 }
 
-// FilesThatStay returns the groups whose keyspace's file a replica would take as its state.
-func (s *Sweeper) FilesThatStay() (ids []wire.GroupID, _ error) {
+// FilesThatStay returns the groups whose keyspace's file a replica would take as its state, and
+// reports whether no other group has a file.
+func (s *Sweeper) FilesThatStay() (ids []wire.GroupID, areAll bool, _ error) {
 	files, err := s.allFiles()
 	view := s.Keeper.view()
 	for _, id := range slices.Sorted(maps.Keys(files)) {
@@ -110,7 +111,7 @@ func (s *Sweeper) FilesThatStay() (ids []wire.GroupID, _ error) {
 			ids = append(ids, id)
 		}
 	}
-	return ids, err
+	return ids, len(ids) == len(files), err
 }
 
 // MakeWay sets aside a stray in the place of a new replica, which has no log yet. After an error

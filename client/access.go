@@ -49,9 +49,6 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 
 // TrustAuthorities makes a keyspace accept, at the etcd port, the client certificates that further
 // CAs have issued. Use pki.ParseAuthorities to read the CAs from a file.
-//
-// The call fails unless every node runs a version later than 0.2. Afterwards, nodes of version 0.2
-// or older cannot take part in the cluster.
 func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	var der []byte
 	for _, a := range authorities {
@@ -71,8 +68,7 @@ func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerpri
 	return c.changeAccess(ctx, protocol.KeyspaceDistrust, name, joined)
 }
 
-// SetKeyspaceOpen sets KeyspaceAccess.Open for a keyspace. Like TrustAuthorities, setting it to
-// true requires that every node runs a version later than 0.2.
+// SetKeyspaceOpen sets KeyspaceAccess.Open for a keyspace.
 func (c *Client) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	if open {
 		return c.changeAccess(ctx, protocol.KeyspaceOpen, name, nil)

@@ -45,8 +45,8 @@ func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 }
 
-// DrainNodeIfSafe is like DrainNode, but a node from version 0.8 on refuses it as unsafe if too few
-// other nodes are up to take the replicas.
+// DrainNodeIfSafe is like DrainNode, but is refused as unsafe if too few other nodes are up to take
+// the replicas.
 func (c *Client) DrainNodeIfSafe(ctx context.Context, id wire.NodeID) error {
 	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id, Text: protocol.DrainIfSafe})
 }

@@ -3,15 +3,12 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
@@ -90,7 +87,7 @@ func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer
 	defer silence.Stop()
 
 	// certified is the node whose certificate was shown, if it has then failed to greet the client.
-	// It may be busy, or refuse this client, and runs all the same.
+	// It may be busy or too old, or refuse this client, and runs all the same.
 	var certified atomic.Uint64
 	bc, err := run.client.dialAny(ctx, addr, func(ctx context.Context, to *net.UDPAddr) (*bareConn, error) {
 		qc, err := run.client.dialQUIC(ctx, to, run.client.tls)
@@ -100,7 +97,9 @@ func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer
 		silence.Stop() // Something runs there, so it gets the time that a busy node needs.
 		name, unnamed := pki.PeerName(qc.ConnectionState().TLS)
 		bc, err := run.client.greet(ctx, qc)
-		if err != nil && unnamed == nil && !isOutOfService(err) {
+		// A node that is stopping, or has not started, closes with CloseShutdown. One on a wiped
+		// disk does that for as long as it waits to join.
+		if err != nil && unnamed == nil && !isClosedWith(err, protocol.CloseShutdown) {
 			certified.Store(uint64(name.Node))
 		}
 		return bc, err
@@ -110,20 +109,9 @@ func (run *canvassRun) answerAt(ctx context.Context, addr string) canvass.Answer
 	}
 	defer bc.close()
 
-	kind := protocol.KindReport
-	if bc.version < protocol.VersionSurvey {
-		kind = protocol.KindStatus
-	}
 	// Ignore an error: a node that gives no report has still shown that it runs.
-	reply, _ := bc.roundTrip(ctx, kind)
+	reply, _ := bc.roundTrip(ctx, protocol.KindReport)
 	return canvass.Answer{Node: bc.node, Address: addr, ClusterID: bc.cluster, Report: reply.Status}
-}
-
-// isOutOfService reports whether a node has closed the connection because it is stopping, or has
-// not started. A node on a wiped disk does that for as long as it waits to join.
-func isOutOfService(err error) bool {
-	closed, ok := errors.AsType[*quic.ApplicationError](err)
-	return ok && closed.ErrorCode == quic.ApplicationErrorCode(protocol.CloseShutdown)
 }
 
 // result returns the answers sorted by node. Of a node that has answered at several addresses, it

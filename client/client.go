@@ -144,25 +144,25 @@ func newClient(cfg Config) (*Client, error) {
 }
 
 // withRefusal improves a timeout error. If some endpoint has refused the client because of
-// certificates or overload, it adds that refusal, which explains more than the silence of the other
-// endpoints. It returns err unchanged if err is no timeout, or already contains such a refusal or
-// any other answer of a node.
+// certificates, its version or overload, it adds that refusal, which explains more than the silence
+// of the other endpoints. It returns err unchanged if err is no timeout, or already contains such a
+// refusal or any other answer of a node.
 func (c *Client) withRefusal(err error) error {
-	if !errors.Is(err, context.DeadlineExceeded) || isAuth(err) || isOverloaded(err) || wire.CodeOf(err) != 0 {
+	if !errors.Is(err, context.DeadlineExceeded) || isLastingRefusal(err) || isOverloaded(err) || wire.CodeOf(err) != 0 {
 		return err
 	}
 	for _, addr := range c.endpoints {
-		if why := c.failureAt(addr); isAuth(why) || isOverloaded(why) {
+		if why := c.failureAt(addr); isLastingRefusal(why) || isOverloaded(why) {
 			return fmt.Errorf("%w; %s refused: %w", err, addr, why)
 		}
 	}
 	return err
 }
 
-// refusedByAll reports whether the last attempt at every endpoint failed because of certificates.
+// refusedByAll reports whether the last attempt at every endpoint met a lasting refusal.
 func (c *Client) refusedByAll() bool {
 	return !slices.ContainsFunc(c.endpoints, func(addr string) bool {
-		return !isAuth(c.failureAt(addr))
+		return !isLastingRefusal(c.failureAt(addr))
 	})
 }
 

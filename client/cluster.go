@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/status/selection"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -145,27 +146,12 @@ func (c *Client) probe(addr string) probeResult {
 	return probeResult{cluster: bc.cluster, routes: r.Routes}
 }
 
-// identify learns the cluster of a node that is older than protocol.VersionSurvey. Such a node does
-// not name its cluster in the handshake, so identify asks for its status. If the node refuses that,
-// the cluster stays unknown.
-func (bc *bareConn) identify(ctx context.Context) error {
-	if bc.version >= protocol.VersionSurvey {
-		return nil
-	}
-	r, err := bc.roundTrip(ctx, protocol.KindStatus)
-	if r.Status != nil {
-		bc.cluster = r.Status.ClusterID
-	}
-	return err
-}
-
 // roundTrip sends a request without arguments, and returns the reply. No other goroutine may be
 // reading from bc. If ctx ends first, the connection is closed.
 func (bc *bareConn) roundTrip(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	// Close the connection if ctx ends before this function returns.
 	defer context.AfterFunc(ctx, bc.close)()
-	q := &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout}
-	setSelection(ctx, q, bc.version)
+	q := &protocol.Request{Kind: kind, ID: 1, Timeout: dialTimeout, Selection: selection.Encoded(ctx)}
 	if err := bc.send(ctx, q); err != nil {
 		return protocol.Reply{}, err
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -12,14 +11,9 @@ import (
 
 // startMember starts a node of a cluster that has been through so many restores. Its values name
 // the cluster, and its scans never end.
-func (s *fakeCluster) startMember(
-	id wire.NodeID,
-	version protocol.Version,
-	cluster string,
-	restores uint64,
-) (stop func()) {
+func (s *fakeCluster) startMember(id wire.NodeID, cluster string, restores uint64) (stop func()) {
 	return s.startAs(
-		protocol.Welcome{Version: version, Node: id, ClusterID: cluster},
+		protocol.Welcome{Version: protocol.VersionMax, Node: id, ClusterID: cluster},
 		func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 			r := success(n, 2, q)
 			switch q.Kind {
@@ -53,31 +47,23 @@ func (s *fakeCluster) wantCluster(c *Client, want string) {
 }
 
 func TestOneClusterAtATime(t *testing.T) {
-	for _, version := range []protocol.Version{protocol.VersionSurvey - 1, protocol.VersionMax} {
-		withFakeCluster(
-			t,
-			fmt.Sprint("a restore is followed once the old nodes are gone, version ", version),
-			0,
-			nil,
-			func(s *fakeCluster) {
-				stop := s.startMember(1, version, "old", 0)
-				s.startMember(2, protocol.VersionMax, "restored", 1)
-				c := s.dial(1)
-				s.wantCluster(c, "old")
-				for it, err := range c.Scan(s.ctxWithTimeout(time.Minute), nil, ScanOptions{}) {
-					stop()
-					if string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
-						s.Fatalf("the scan went on in %q: %v", it.Value, err)
-					}
-				}
-				s.wantCluster(c, "restored")
-			},
-		)
-	}
+	withFakeCluster(t, "a restore is followed once the old nodes are gone", 0, nil, func(s *fakeCluster) {
+		stop := s.startMember(1, "old", 0)
+		s.startMember(2, "restored", 1)
+		c := s.dial(1)
+		s.wantCluster(c, "old")
+		for it, err := range c.Scan(s.ctxWithTimeout(time.Minute), nil, ScanOptions{}) {
+			stop()
+			if string(it.Value) != "old" && !errors.Is(err, ErrOtherCluster) {
+				s.Fatalf("the scan went on in %q: %v", it.Value, err)
+			}
+		}
+		s.wantCluster(c, "restored")
+	})
 	for name, restores := range map[string]uint64{"old": 0, "unrelated": 1} {
 		withFakeCluster(t, "no move to the "+name+" cluster", 0, nil, func(s *fakeCluster) {
-			stop := s.startMember(1, protocol.VersionMax, "own", 1)
-			s.startMember(2, protocol.VersionMax, name, restores)
+			stop := s.startMember(1, "own", 1)
+			s.startMember(2, name, restores)
 			c := s.dial(1)
 			stop()
 			it, err := c.Get(s.ctxWithTimeout(15*time.Second), []byte("k"))

@@ -18,9 +18,9 @@ var (
 	testOnce       = ops.NewCommand[ops.None, ops.None](ops.Op{Name: "test once", Retry: ops.Once})
 )
 
-// Each letter is one of five nodes: o runs 0.3, l lacks the command, k knows it, u knows it and
-// answers with an unknown outcome, b is busy at the first try, and - is dead. The client is given
-// only the first node.
+// Each letter is one of five nodes: o is too old to talk, l lacks the command, k knows it, u knows
+// it and answers with an unknown outcome, b is busy at the first try, and - is dead. The client
+// is given only the first node.
 func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 	const many = -1
 	for _, c := range []struct {
@@ -31,23 +31,20 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 		says    string
 	}{
 		{"koooo", testOnce, 1, nil, ""},
-		{"ol--k", testOnce, 1, nil, ""},
+		{"lo--k", testOnce, 1, nil, ""},
 		{"lkkkk", testOnce, 1, nil, ""},
-		{"oooob", testOnce, 2, nil, ""},
-		{"ooooo", testOnce, 0, ErrUsage, "the nodes are too old"},
-		{"lllol", testRead, 0, ErrUsage, "the nodes are too old"},
-		{"ol-oo", testOnce, 0, ErrUsage, "too old for this command: upgrade them; no answer from " + addressOf(3)},
-		{"ouuuu", testOnce, 1, ErrOutcomeUnknown, ""},
-		{"oooou", testIdempotent, many, ErrOutcomeUnknown, ""},
-		{"oooou", testRead, many, ErrUnavailable, ""},
+		{"llllb", testOnce, 2, nil, ""},
+		{"lllll", testOnce, 0, ErrUsage, "the nodes are too old"},
+		{"ll-ll", testOnce, 0, ErrUsage, "too old for this command: upgrade them; no answer from " + addressOf(3)},
+		{"luuuu", testOnce, 1, ErrOutcomeUnknown, ""},
+		{"llllu", testIdempotent, many, ErrOutcomeUnknown, ""},
+		{"llllu", testRead, many, ErrUnavailable, ""},
 	} {
 		var tries atomic.Int64
 		handler := func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 			switch role := c.nodes[n-1]; {
 			case q.Kind != protocol.KindCommand:
 				return success(n, 1, q)
-			case role == 'o':
-				t.Error("a node of version 0.3 was sent a command, and would close the connection")
 			case role == 'l':
 				return &protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}
 			case tries.Add(1) == 1 && role == 'b':
@@ -60,7 +57,7 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 		withFakeCluster(t, c.nodes+" "+c.command.Name, 0, nil, func(s *fakeCluster) {
 			for i, role := range c.nodes {
 				if role == 'o' {
-					s.start(wire.NodeID(i+1), protocol.VersionAccess, handler)
+					s.start(wire.NodeID(i+1), noCommonVersion, handler)
 				} else if role != '-' {
 					s.start(wire.NodeID(i+1), protocol.VersionMax, handler)
 				}
@@ -76,25 +73,21 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 	}
 }
 
-// A node before version 0.8 would close the connection on a request with the condition.
-func TestOnlyNodesThatKnowItGetTheTenantThatWasSeen(t *testing.T) {
+func TestAChangeCarriesTheTenantThatWasSeen(t *testing.T) {
 	seen := ops.Seen{Name: "a", Tenant: 7}
-	for version, want := range map[protocol.Version]ops.Seen{protocol.VersionSeen - 1: {}, protocol.VersionSeen: seen} {
-		withFakeCluster(t, "", 0, nil, func(s *fakeCluster) {
-			s.start(1, version, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
-				if q.Kind != protocol.KindKeyspace {
-					return success(n, 1, q)
-				}
-				if ops.Seen(q.Seen) != want {
-					s.Errorf("version %d gets %+v", version, q.Seen)
-				}
-				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
-			})
-			c := s.dial(1)
-			ops.SetSeen(c, ops.Seen{Name: "b", Tenant: 9}, seen)
-			if err := ops.ForName(c, "a").DeleteKeyspace(s.ctxWithTimeout(time.Minute), "a"); err != nil {
-				s.Error(err)
-			}
-		})
-	}
+	withFakeCluster(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		if q.Kind != protocol.KindKeyspace {
+			return success(n, 1, q)
+		}
+		if ops.Seen(q.Seen) != seen {
+			t.Errorf("the node gets %+v", q.Seen)
+		}
+		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
+	}, func(s *fakeCluster) {
+		c := s.dial(1)
+		ops.SetSeen(c, ops.Seen{Name: "b", Tenant: 9}, seen)
+		if err := ops.ForName(c, "a").DeleteKeyspace(s.ctxWithTimeout(time.Minute), "a"); err != nil {
+			s.Error(err)
+		}
+	})
 }

@@ -102,12 +102,14 @@ func (bc *bareConn) handshake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if welcome.Version < protocol.VersionMin || welcome.Version > protocol.VersionMax {
-		return fmt.Errorf("the node speaks no version of %s that this client does", protocol.ALPN)
+	if welcome.Version < protocol.VersionMin {
+		return ErrOldNode
+	}
+	if welcome.Version > protocol.VersionMax {
+		return errUnexpected
 	}
 
 	bc.frames = frames
-	bc.version = welcome.Version
 	bc.node = welcome.Node
 	bc.cluster = welcome.ClusterID
 	return stream.SetDeadline(time.Time{})

@@ -29,6 +29,8 @@ var (
 	ErrUsage = wire.NewVerdict("bad request")
 	// ErrBadFile means that the file of an import is damaged, or is no snapshot of etcd.
 	ErrBadFile = wire.NewVerdict("bad file")
+	// ErrOldNode means that a node runs, but is of a release to which this client cannot talk.
+	ErrOldNode = errors.New("the node runs a flotilla older than " + protocol.OldestRelease)
 	// ErrClosed means that the client has been closed.
 	ErrClosed = errors.New("client closed")
 )
@@ -117,6 +119,7 @@ const (
 	codeCanceled     = "canceled"
 	codeTimeout      = "timeout"
 	codeOtherCluster = "other_cluster"
+	codeOldNode      = "old_node"
 	codeOverloaded   = "overloaded"
 )
 
@@ -148,6 +151,13 @@ func noEffectError(op string, key []byte, err error) *Error {
 		e.Code = codeOtherCluster
 		e.Hint = "give only endpoints of one cluster; after a restore, stop every node of the old cluster; " +
 			"if several nodes were each restored alone, keep one, and start the others with --join and --start-empty ID:LABEL"
+	case errors.Is(err, ErrOldNode):
+		e.Code = codeOldNode
+		e.Hint = "use the command of the node's own release, or upgrade the cluster: flotilla explain docs/upgrading.md"
+		// After a timeout, other nodes may merely have been slow, so another call may succeed.
+		if !errors.Is(err, context.DeadlineExceeded) {
+			e.Class = protocol.ClassPrecondition
+		}
 	case errors.As(err, &w):
 		e.Problem = protocol.ProblemOf(w)
 		// The node does not know the outcome, but the caller need not care. noEffectError gets such
@@ -261,7 +271,13 @@ func asForbidden(err error) error {
 }
 
 // isOverloaded reports whether a node closed the connection because it is overloaded.
-func isOverloaded(err error) bool {
-	var app *quic.ApplicationError
-	return errors.As(err, &app) && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseOverload)
+func isOverloaded(err error) bool { return isClosedWith(err, protocol.CloseOverload) }
+
+// isClosedWith reports whether err says that a connection was closed with code.
+func isClosedWith(err error, code protocol.CloseCode) bool {
+	closed, ok := errors.AsType[*quic.ApplicationError](err)
+	return ok && closed.ErrorCode == quic.ApplicationErrorCode(code)
 }
+
+// isLastingRefusal reports whether a connection has failed in a way that waiting does not mend.
+func isLastingRefusal(err error) bool { return isAuth(err) || errors.Is(err, ErrOldNode) }

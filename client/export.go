@@ -22,7 +22,7 @@ import (
 //
 // Export gives up when ctx ends, after 30 seconds without data, or after ten broken snapshots. For
 // a deleted group it fails with CodeUnknownGroup. It holds one chunk in memory at a time. consume
-// may pause for up to an hour, or for ten seconds at a node before version 0.8.
+// may pause for up to an hour.
 func (c *Client) Export(ctx context.Context, g wire.GroupID, consume func(io.Reader) error) error {
 	conns := exportConns{}
 	defer conns.close()
@@ -76,9 +76,7 @@ func (c *Client) export(
 		if err == nil || final {
 			return err
 		}
-		// A node before version 0.7 also gives this code at the moment at which it loses its
-		// replica. Only a group that is deleted gets it twice.
-		if wire.CodeOf(err) == wire.CodeUnknownGroup && wire.CodeOf(previousErr) == wire.CodeUnknownGroup {
+		if wire.CodeOf(err) == wire.CodeUnknownGroup {
 			return noEffectError(op, nil, err)
 		}
 		previousErr = err

@@ -75,14 +75,14 @@ func (n *exportingNode) fetchAll(s *fakeCluster, room int64) {
 	}
 }
 
-// Each export waits a round trip for its barrier. A node of version 0.5 lets only two wait at a
-// time, and asking for more must not make that slower.
+// Each export waits a round trip for its barrier. A busy node may let only two wait at a time, and
+// asking for more must not make that slower.
 func TestSaveOverlapsTheRoundTripsOfExports(t *testing.T) {
 	const roundTrip = 200 * time.Millisecond
 	for name, c := range map[string]struct{ groups, size, admitted, roundTrips int }{
 		"many small groups": {100, 10, 32, 12},
 		"few larger groups": {24, 300 << 10, 32, 6},
-		"version 0.5":       {100, 10, 2, 60},
+		"a busy node":       {100, 10, 2, 60},
 	} {
 		var exports atomic.Int64
 		n := &exportingNode{sizes: slices.Repeat([]int{c.size}, c.groups)}

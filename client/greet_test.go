@@ -38,18 +38,24 @@ func TestAGreetingThatIsCutOffEndsWithTheCauseOfItsContext(t *testing.T) {
 	})
 }
 
-// The greeting of an old node goes on with a request for its status. The end of the context closes
-// the connection under that request, and that must not be taken for the node's doing.
-func TestAGreetingOfAnOldNodeEndsWithTheCauseOfItsContext(t *testing.T) {
-	withFakeCluster(t, "", 1, thenSilent(0), func(s *fakeCluster) {
-		s.start(2, protocol.VersionSurvey-1, thenSilent(protocol.KindStatus))
-
-		c := s.dial(1)
-		for range 20 {
-			ctx := s.ctxWithTimeout(200 * time.Millisecond)
-			if _, err := c.connect(ctx, addressOf(2)); !endedBy(ctx, err) {
-				s.Fatalf("the connection ends with: %v", err)
-			}
+// A cluster of an old release must not pass for one that is down, which invites a restore.
+func TestOldNodesAreRefusedAtOnce(t *testing.T) {
+	withFakeCluster(t, "", 0, nil, func(s *fakeCluster) {
+		s.start(1, noCommonVersion, nil)
+		s.start(2, noCommonVersion, nil)
+		began := time.Now()
+		_, err := StatusOf(s.ctxWithTimeout(time.Minute), s.config(1, 2))
+		if !errors.Is(err, ErrOldNode) || errors.Is(err, ErrUnavailable) || time.Since(began) > time.Second {
+			s.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+	withFakeCluster(t, "beside a dead one", 0, nil, func(s *fakeCluster) {
+		s.start(1, noCommonVersion, nil)
+		if _, err := StatusOf(s.ctxWithTimeout(time.Minute), s.config(1, 2)); !errors.Is(err, ErrOldNode) {
+			s.Error(err)
 		}
 	})
 }
+
+// noCommonVersion is what the welcome of an old node has.
+const noCommonVersion protocol.Version = 0

@@ -45,8 +45,8 @@ func (c *Client) makeKeyspace(ctx context.Context, op *longOp) (Imported, error)
 
 // ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
 // file has every write that was acknowledged before the call. It gives up when ctx ends, or after
-// 30 seconds without progress at the node. w may block for up to an hour, or for ten seconds at a
-// node before version 0.8. After a minute, other exports may displace this one.
+// 30 seconds without progress at the node. w may block for up to an hour. After a minute, other
+// exports may displace this one.
 //
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned
 // unchanged.

@@ -144,16 +144,13 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, idle *idleW
 	defer bc.close()
 	// Close the connection if ctx ends before this function returns.
 	defer context.AfterFunc(ctx, bc.close)()
-	if !op.operation().AllowedIn(uint16(bc.version)) {
-		return tooOld(p, 0)
-	}
 
 	// ops.Once marks an operation that must not be repeated. For such an operation the request
 	// alone makes the change, so it may take effect from here on. For an import, upload sets
 	// mayTakeEffect at the end of the file.
 	op.mayTakeEffect = op.operation().Retry == ops.Once
 	q := op.request()
-	c.setSeen(q, bc.version)
+	c.setSeen(q)
 	if err := bc.send(ctx, q); err != nil {
 		return err
 	}
@@ -169,7 +166,10 @@ func (c *Client) tryLongOp(ctx context.Context, p *peer, op *longOp, idle *idleW
 		case lacksCommand(r):
 			// The node is too old to know the command, so it has changed nothing.
 			op.mayTakeEffect = false
-			return tooOld(p, 0)
+			return &wire.Error{
+				Code:   wire.CodeBadRequest,
+				Detail: "the node at " + p.addr + " is too old for this operation: upgrade it",
+			}
 		case op.isLastReply(r):
 			return nil
 		case r.Kind == protocol.ReplyKeyspace && op.input != nil && !op.fileTouched:

@@ -225,7 +225,6 @@ type bareConn struct {
 	qc      *quic.Conn
 	stream  *meteredStream
 	frames  *protocol.FrameReader
-	version protocol.Version
 	node    wire.NodeID
 	cluster string // the id of the node's cluster; empty if unknown
 	frame   []byte // the buffer of send
@@ -332,10 +331,6 @@ func (c *Client) greet(ctx context.Context, qc *quic.Conn) (*bareConn, error) {
 		<-ctx.Done()
 		err = context.Cause(ctx)
 	}
-	// Ask the node for its cluster's id, unless the client accepts any cluster.
-	if err == nil && !c.anyCluster {
-		err = bc.identify(ctx)
-	}
 	if err != nil {
 		// If the node has closed the connection, its reason says more than err. A node's refusal of
 		// the client's certificate shows only here, because in TLS 1.3 the client finishes its
@@ -345,6 +340,9 @@ func (c *Client) greet(ctx context.Context, qc *quic.Conn) (*bareConn, error) {
 			err = cmp.Or(context.Cause(qc.Context()), err)
 		}
 		bc.close()
+		if isClosedWith(err, protocol.CloseVersion) {
+			return nil, ErrOldNode
+		}
 		return nil, err
 	}
 	return bc, nil

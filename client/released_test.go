@@ -16,8 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// wantReleased compares got with a file that the same test has written on the code of version 0.3.
-// No flag rewrites the file.
+// wantReleased compares got with a file that says what the last release sends. No flag rewrites
+// the file.
 func wantReleased(t *testing.T, path, got string) {
 	t.Helper()
 	if diff := cmp.Diff(string(must(os.ReadFile(path))), got); diff != "" {
@@ -27,24 +27,16 @@ func wantReleased(t *testing.T, path, got string) {
 
 func TestEveryOperationNumberIsSentAsReleased(t *testing.T) {
 	var got strings.Builder
-	versions := func(allowedIn func(protocol.Version) bool) (list string) {
-		for v := range protocol.Version(7) {
-			if allowedIn(v) {
-				list += fmt.Sprint(v)
-			}
-		}
-		return list
-	}
 	for n := range 256 {
 		a, k := protocol.AdminOp(n), protocol.KeyspaceOp(n)
 		q := protocol.Request{
 			Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: a, Node: 2, Group: 3, Text: "t"},
 			Keyspace: protocol.Keyspace{Op: k, Name: "a", Quota: 4}, Value: []byte("v"),
 		}
-		fmt.Fprintf(&got, "%d: admin %x in %s %q repeatable=%v local=%v",
-			n, protocol.AppendRequest(nil, &q), versions(a.AllowedIn), a.Action(), a.Repeatable(), a.Local())
+		fmt.Fprintf(&got, "%d: admin %x %q repeatable=%v local=%v",
+			n, protocol.AppendRequest(nil, &q), a.Action(), a.Repeatable(), a.Local())
 		q.Kind = protocol.KindKeyspace
-		fmt.Fprintf(&got, "; keyspace %x in %s\n", protocol.AppendRequest(nil, &q), versions(k.AllowedIn))
+		fmt.Fprintf(&got, "; keyspace %x\n", protocol.AppendRequest(nil, &q))
 	}
 	wantReleased(t, "testdata/released-numbers.txt", got.String())
 }

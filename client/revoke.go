@@ -33,8 +33,6 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 // so far for a keyspace's name.
 //
 // Revoking the certificate of this client, or of a node that is not removed, is refused as unsafe.
-// Every node must run a version after 0.2, and older versions cannot take part in the cluster
-// afterwards.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.changeRevocation(ctx, protocol.OpRevoke, r)
 }
@@ -104,9 +102,7 @@ func (c *Client) revocations(ctx context.Context, filter string) (list []catalog
 
 	// The reply is full, so it may lack some revocations of keyspaces' names.
 	names, err := c.revokedNames(ctx)
-	// ErrUsage means that the nodes are too old for that request. Their first reply was then
-	// complete.
-	if err != nil && !errors.Is(err, ErrUsage) {
+	if err != nil {
 		return nil, err
 	}
 
@@ -147,8 +143,7 @@ func (c *Client) revokedNames(ctx context.Context) (list []catalog.Revocation, _
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses
-// all its clients, and its leases do not expire. As for Revoke, every node must run a version after
-// 0.2 before a keyspace can be suspended.
+// all its clients, and its leases do not expire.
 func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	if suspended {
 		return c.changeAccess(ctx, protocol.KeyspaceSuspend, name, nil)

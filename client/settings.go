@@ -24,8 +24,7 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 // Set changes a setting of the cluster. docs/reference/settings.md has the names and values.
 //
 // Set returns ErrUsage for a wrong name or value, and ErrPrecondition for a value that the present
-// nodes cannot meet. Every node must run a version after 0.2. Once a setting has been changed,
-// nodes of 0.2 or older cannot take part in the cluster any more.
+// nodes cannot meet.
 func (c *Client) Set(ctx context.Context, name, value string) error {
 	text, err := settingText(protocol.OpSet.Action(), name, value)
 	if err == nil {

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/selection"
 	"flotilla/internal/sys/dnscache"
 )
 
@@ -50,7 +49,7 @@ func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	defer cancel()
 	for _, addr := range c.routes.Load().allAddrs {
 		p := c.peer(addr)
-		if cn := p.connected(); cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
+		if cn := p.connected(); cn != nil && cn.node == own.Node {
 			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {
 				return *whole
 			}
@@ -59,25 +58,8 @@ func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	return *own
 }
 
-// statusAt sends p a request of KindReport or KindSurvey. A node that is too old for those is asked
-// for its plain status.
+// statusAt sends p a request of KindReport or KindSurvey.
 func (c *Client) statusAt(ctx context.Context, p *peer, kind protocol.Kind) (*Status, error) {
-	cn, err := c.connection(ctx, p)
-	if err != nil {
-		return nil, err
-	}
-	if cn.version < protocol.VersionSurvey {
-		kind = protocol.KindStatus
-	}
 	r, err := c.view(ctx, p, kind)
 	return r.Status, err
-}
-
-// setSelection limits a request for status to the keyspaces that ctx selects, if the node's version
-// of the protocol can carry that. An older node is asked for everything.
-func setSelection(ctx context.Context, q *protocol.Request, v protocol.Version) {
-	q.Selection = nil
-	if v >= protocol.VersionStages {
-		q.Selection = selection.Encoded(ctx)
-	}
 }

@@ -95,8 +95,8 @@ func hasLeader(view *protocol.Reply) bool {
 }
 
 // firstView asks the endpoints until one gives a view. The timeout of an attempt doubles each time,
-// up to attemptTimeout. firstView gives up early if the certificates are refused at all endpoints,
-// or if one endpoint forbids the request.
+// up to attemptTimeout. firstView gives up early if all endpoints refuse the certificates or are
+// too old, or if one endpoint forbids the request.
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	delay := newBackoff()
 	for timeout := firstTimeout; ; timeout = min(2*timeout, attemptTimeout) {
@@ -107,7 +107,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		if err == nil {
 			return c.bestView(ctx, kind, r), nil
 		}
-		if (isAuth(err) && c.refusedByAll()) || wire.CodeOf(err) == wire.CodeForbidden {
+		if (isLastingRefusal(err) && c.refusedByAll()) || wire.CodeOf(err) == wire.CodeForbidden {
 			return r, err
 		}
 

@@ -180,10 +180,6 @@ func TestStatusNamesADetour(t *testing.T) {
 		if c.nodes[1].server.checkCarriesNoDetour(3) == nil || c.nodes[1].server.checkCarriesNoDetour(2) != nil {
 			t.Error("the third node may be removed, or an end may not")
 		}
-		old := forVersion(*c.nodes[1].server.report(), protocol.VersionFacts)
-		if !slices.ContainsFunc(old.Findings, func(f protocol.Finding) bool { return f.Code == "link_down" && f.To == 2 }) {
-			t.Errorf("a program of 0.7 is told %+v", old.Findings)
-		}
 
 		orFatal(t, c.nodes[1].host.Admin().Set(t.Context(), "detours", "off"))
 		time.Sleep(5 * time.Second)

@@ -42,8 +42,6 @@ type clientConn struct {
 	// requests.
 	requestBudget *semaphore.Weighted
 	inFlight      atomic.Int64
-	// version is the protocol version agreed on in the hellos.
-	version protocol.Version
 	// transferring is set while this connection runs an export, an import or another operation
 	// without a timeout (longRunning). Only one of them may run at a time.
 	transferring atomic.Bool
@@ -73,6 +71,15 @@ type closeReason struct {
 }
 
 func (c *closeReason) Error() string { return c.text }
+
+// errOldClient refuses a client that speaks only versions below protocol.VersionMin. Such a client
+// shows the text of CloseForbidden, and gives up at once. After any other code it would go on until
+// its timeout, take the cluster for lost, and advise a restore.
+var errOldClient = &closeReason{
+	code: protocol.CloseForbidden,
+	text: "this command or client is too old for the node: upgrade it to flotilla " + protocol.OldestRelease +
+		" or later (another certificate does not help)",
+}
 
 // ServeClientConn serves one connection of protocol.ALPN until it ends, and then closes qc. It
 // enforces the rights in the client's certificate. So a host that uses it may set
@@ -203,8 +210,12 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 		return nil, nil, badFrame(err)
 	}
 
+	if hello.Max < protocol.VersionMin {
+		return nil, nil, errOldClient
+	}
+
 	welcome := c.server.identity()
-	// Choose returns 0 if there is no common version. The client gets the welcome even then.
+	// Choose returns 0 if the client is too new. The client gets the welcome even then.
 	welcome.Version = hello.Choose()
 	frame := protocol.AppendFrame(nil, func(dst []byte) []byte {
 		return protocol.AppendWelcome(dst, welcome)
@@ -215,7 +226,6 @@ func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, erro
 	if welcome.Version == 0 {
 		return nil, nil, &closeReason{code: protocol.CloseVersion, text: "no version in common"}
 	}
-	c.version = welcome.Version
 	return stream, frames, stream.SetDeadline(time.Time{})
 }
 

@@ -22,8 +22,7 @@ import (
 // over the connections between the nodes. It leaves a survey the time to be repeated.
 const dialPatience = reportTimeout / 5
 
-// reportService returns a node's report over the connection between two nodes. Releases up to 0.6
-// lack it.
+// reportService returns a node's report over the connection between two nodes.
 var reportService = peerrpc.NewService(
 	"flotilla.report",
 	peerrpc.Record[reportRequest](&record.Codec{SkipUnknown: true}),
@@ -34,7 +33,7 @@ var reportService = peerrpc.NewService(
 type reportRequest struct {
 	// Version is the highest version of the clients' protocol that the caller can read.
 	Version protocol.Version
-	// Selection is an encoded selection.Set, or empty. Releases up to 0.8 skip it.
+	// Selection is an encoded selection.Set, or empty.
 	Selection []byte `record:",optional"`
 }
 
@@ -63,12 +62,12 @@ func (s *Server) serveReport(_ context.Context, _ wire.NodeID, q reportRequest) 
 	if refusal != nil {
 		return nil, refusal
 	}
-	return forVersion(*report, q.Version), nil
+	return report, nil
 }
 
 // fetchReports implements reporter. It dials the nodes as a client, with this node's certificate.
-// Nodes of every version answer a client, even if their epoch differs from this node's. And only a
-// new connection shows that a certificate is refused.
+// Nodes answer a client even if their epoch differs from this node's. And only a new connection
+// shows that a certificate is refused.
 //
 // But a node behind NAT or a firewall may be connected only because it has dialled this one. So a
 // node that does not answer the dial is asked over that connection.

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -23,74 +22,12 @@ import (
 )
 
 // This file prepares the statistics of keyspaces, their "figures", for three consumers: clients of
-// the protocol (forVersion, showKeyspace), the HTTP path /v1/status (chooseKeyspaces), and
-// Prometheus (keyspaceCollector). All three start from lists that other requests may share, so a
-// list is cloned before it is changed.
+// the protocol (showKeyspace), the HTTP path /v1/status (chooseKeyspaces), and Prometheus
+// (keyspaceCollector). All three start from lists that other requests may share, so a list is
+// cloned before it is changed.
 
 // labelledKeyspaces is the most keyspaces that get metrics labelled with their name in one scrape.
 const labelledKeyspaces = 100
-
-// forVersion returns a copy of st without the fields that a client of version v cannot decode. st
-// may be shared, so each slice is cloned before it is changed. The blocks go from newer versions to
-// older ones, and an old client passes through all of them.
-func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
-	if v < protocol.VersionStages {
-		st.Keyspaces = slices.Clone(st.Keyspaces)
-		for i := range st.Keyspaces {
-			k := &st.Keyspaces[i]
-			k.Stage, k.FormerName, k.Expires = "", "", time.Time{}
-			k.Usage.Refused.Queue += k.Usage.Refused.Rate
-			k.Usage.Refused.Rate = 0
-		}
-	}
-	if v < protocol.VersionSeen {
-		st.Findings = withDetoursAsBrokenPaths(st.Findings)
-	}
-	if v < protocol.VersionFacts {
-		st.Paths = nil
-		st.Findings = slices.Clone(st.Findings)
-		for i := range st.Findings {
-			st.Findings[i].Facts = findings.Facts{}
-		}
-	}
-	if v < protocol.VersionKeyspaces {
-		st.Keyspaces = nil
-		st.KeyspaceTotals = protocol.KeyspaceTotals{}
-	}
-	if v < protocol.VersionCommands {
-		st.Keyspaces = slices.Clone(st.Keyspaces)
-		for i, k := range st.Keyspaces {
-			st.Keyspaces[i].Link = nil
-			if b := k.Backup; b != nil {
-				st.Keyspaces[i].Backup = &protocol.KeyspaceBackup{
-					Revision:      b.Revision,
-					BehindSeconds: b.BehindSeconds,
-					Shipped:       b.Shipped,
-					Error:         b.Error,
-				}
-			}
-		}
-	}
-
-	if v < protocol.VersionAccess {
-		st.Nodes = slices.Clone(st.Nodes)
-		for i := range st.Nodes {
-			st.Nodes[i].Zone = ""
-		}
-		// Findings and Keyspaces have been cloned above.
-		for i := range st.Findings {
-			st.Findings[i].From = wire.NoNode
-			st.Findings[i].To = wire.NoNode
-		}
-		for i := range st.Keyspaces {
-			k := &st.Keyspaces[i]
-			k.Leases = 0
-			k.Usage = protocol.KeyspaceUsage{}
-			k.Backup = nil
-		}
-	}
-	return &st
-}
 
 // httpStatus is the answer to /v1/status. The request's parameters may shorten the lists in Status.
 // The other fields give what a client can work out only from the complete lists.

@@ -13,9 +13,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/util/phrase"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 )
@@ -135,52 +132,11 @@ func TestKeyspaceFiguresOverHTTP(t *testing.T) {
 	}
 }
 
-func TestOlderClientsGetNoKeyspaces(t *testing.T) {
-	s := withKeyspaces(t, 2)
-	for version, want := range map[protocol.Version]int64{protocol.VersionSurvey: 0, protocol.VersionKeyspaces: 2} {
-		for _, kind := range []protocol.Kind{protocol.KindReport, protocol.KindSurvey} {
-			req := task{conn: &clientConn{server: s, version: version}, kind: kind}
-			reply, err := req.execute(t.Context())
-			if err != nil || reply.Status.KeyspaceTotals.Count != want {
-				t.Errorf("version %d, kind %d: %+v, %v", version, kind, reply.Status, err)
-			} else if want > 0 && reply.Status.Keyspaces[1].Backup != nil {
-				t.Errorf("version %d, kind %d: it cannot decode a backup", version, kind)
-			}
-		}
-	}
-}
-
-func TestOnlyNewClientsGetTheNodesOfALink(t *testing.T) {
-	st := protocol.Status{Findings: []protocol.Finding{{Code: "link_down", From: 2, To: 3}}}
-	f := forVersion(st, protocol.VersionKeyspaces).Findings[0]
-	if f != (protocol.Finding{Code: "link_down"}) {
-		t.Errorf("version 0.2 cannot decode %+v", f)
-	}
-	if f := forVersion(st, protocol.VersionAccess).Findings[0]; f.From != 2 || f.To != 3 {
-		t.Errorf("got %+v", f)
-	}
-}
-
-func TestOnlyNewClientsGetPaths(t *testing.T) {
+func TestPathsAreGivenInTheirUnits(t *testing.T) {
 	measured := quictransport.PathStats{Peer: 2, RoundTrip: time.Second / 5, Loss: 0.25, AdvisedSilence: time.Minute}
-	st := protocol.Status{Paths: pathsFrom(1, []quictransport.PathStats{measured})}
-	if paths := forVersion(st, protocol.VersionCommands).Paths; paths != nil {
-		t.Errorf("version 0.5 cannot decode %+v", paths)
-	}
 	want := protocol.Path{From: 1, To: 2, RoundTripUS: 200_000, LossPPM: 250_000, AdvisedTimeoutMS: 60_000}
-	if got := forVersion(st, protocol.VersionFacts).Paths[0]; got != want {
+	if got := pathsFrom(1, []quictransport.PathStats{measured})[0]; got != want {
 		t.Errorf("got %+v, want %+v", got, want)
-	}
-}
-
-func TestOnlyNewClientsGetFacts(t *testing.T) {
-	found := emit.About(3, findings.NodeSilent, phrase.Words("silent"), phrase.Next("wait", "wait"))
-	st := protocol.Status{Findings: []protocol.Finding{found}}
-	if f := forVersion(st, protocol.VersionCommands).Findings[0]; f.Facts != (findings.Facts{}) {
-		t.Errorf("version 0.5 cannot decode %+v", f)
-	}
-	if f := forVersion(st, protocol.VersionFacts).Findings[0]; f != found {
-		t.Errorf("got %+v, want %+v", f, found)
 	}
 }
 
@@ -195,20 +151,5 @@ func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
 	e := req.withKeyspaceName(&wire.Error{Code: wire.CodeUnsafe, Detail: "too few in groups 7: wait"})
 	if e.Detail != "too few in groups 7 (team-a): wait" {
 		t.Error(e)
-	}
-}
-
-func TestOlderClientsGetRefusalsByRateAsThoseOfTheQueue(t *testing.T) {
-	refused := protocol.Refusals{Queue: 1, Rate: 2}
-	st := protocol.Status{
-		Keyspaces: []protocol.KeyspaceStatus{{Name: "a", Usage: protocol.KeyspaceUsage{Refused: refused}}},
-	}
-	for v, want := range map[protocol.Version]protocol.Refusals{
-		protocol.VersionSeen:   {Queue: 3},
-		protocol.VersionStages: refused,
-	} {
-		if got := forVersion(st, v).Keyspaces[0].Usage.Refused; got != want {
-			t.Errorf("version %d gets %+v", v, got)
-		}
 	}
 }

@@ -126,6 +126,14 @@ func TestHostileClientsAreCutOff(t *testing.T) {
 		"request instead of a hello": {false, request(protocol.Request{Kind: protocol.KindStatus, ID: 1}), nil, protocol.CloseBadFrame},
 		"no hello":                   {false, []byte{0}, nil, protocol.CloseTimeout},
 		"no stream":                  {false, nil, nil, protocol.CloseTimeout},
+		"old version": {
+			false,
+			protocol.AppendFrame(nil, func(d []byte) []byte {
+				return protocol.AppendHello(d, protocol.Hello{Min: 1, Max: protocol.VersionMin - 1})
+			}),
+			nil,
+			protocol.CloseForbidden,
+		},
 		"future version": {
 			false,
 			protocol.AppendFrame(nil, func(d []byte) []byte {

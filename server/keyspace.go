@@ -94,22 +94,15 @@ func changeKeyspaceSetting(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspace(ctx, t.keyspace.Name, name, value)
 }
 
-// showKeyspace returns the status of one keyspace. forVersion removes the fields that the client's
-// protocol version cannot decode.
+// showKeyspace returns the status of one keyspace.
 func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
-	reply, refusal := t.conn.server.showKeyspace(ctx, t.host().Host, t.keyspace.Name)
-	if reply.Status != nil {
-		reply.Status = forVersion(*reply.Status, t.conn.version)
-	}
-	return reply, refusal
+	return t.conn.server.showKeyspace(ctx, t.host().Host, t.keyspace.Name)
 }
 
 // listKeyspaces returns a row for each keyspace, or for those that the request selects. The names
-// come from the current catalog. The figures, such as sizes, come from a survey of all nodes. v is
-// the client's protocol version. Open, Authorities and the state "suspended" are set only for a
-// client that knows them.
+// come from the current catalog. The figures, such as sizes, come from a survey of all nodes.
 func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
-	s, host, v := t.conn.server, t.host(), t.conn.version
+	s, host := t.conn.server, t.host()
 	named, err := host.Admin().Keyspaces(ctx)
 	if err != nil {
 		return protocol.Reply{}, withCauseAsDetail(queryError(wire.MetadataGroup, err))
@@ -131,17 +124,13 @@ func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		row.Name, row.Group = k.Name, k.Group
 		g, _ := host.View().FindGroup(k.Group)
 		serving.NoteStage(&row, &g)
-		if v >= protocol.VersionAccess {
-			row.Open = g.Access.Open
-			row.Authorities = int64(len(g.Access.Authorities))
-		}
+		row.Open = g.Access.Open
+		row.Authorities = int64(len(g.Access.Authorities))
 		list.Keyspaces = append(list.Keyspaces, row)
 	}
-	if v >= protocol.VersionAccess {
-		list.Keyspaces = s.withSuspensions(list.Keyspaces)
-	}
+	list.Keyspaces = s.withSuspensions(list.Keyspaces)
 	list.KeyspaceTotals.Count = int64(count)
-	return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*list, v)}, nil
+	return protocol.Reply{Kind: protocol.ReplyStatus, Status: list}, nil
 }
 
 // keyspaceReply completes the reply to an operation that ended with err. If the keyspace is missing

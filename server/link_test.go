@@ -72,11 +72,3 @@ func TestCommandsOfALink(t *testing.T) {
 		}
 	})
 }
-
-func TestOlderClientsGetNoLink(t *testing.T) {
-	st := protocol.Status{Keyspaces: []protocol.KeyspaceStatus{{Link: &protocol.KeyspaceLink{}}}}
-	if forVersion(st, protocol.VersionAccess).Keyspaces[0].Link != nil ||
-		forVersion(st, protocol.VersionCommands).Keyspaces[0].Link == nil {
-		t.Error("a link must be sent from VersionCommands on, and not before")
-	}
-}

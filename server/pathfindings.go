@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/bits"
-	"slices"
 	"sync"
 	"time"
 
@@ -133,18 +132,6 @@ func (s *Server) checkCarriesNoDetour(id wire.NodeID) *wire.Error {
 		return &wire.Error{Code: wire.CodeUnsafe, Detail: f.Text + ": mend that path first"}
 	}
 	return nil
-}
-
-// withDetoursAsBrokenPaths returns the findings for a program of a release without detours. It gets
-// each as the finding link_down, so that it counts on only one of the two ends for a quorum.
-func withDetoursAsBrokenPaths(found []protocol.Finding) []protocol.Finding {
-	found = slices.Clone(found)
-	for i := range found {
-		if found[i].Code == findings.PathDetour.Code {
-			found[i].Code = findings.LinkDown.Code
-		}
-	}
-	return found
 }
 
 // onPath returns a finding about the network between two nodes.

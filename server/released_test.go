@@ -80,7 +80,6 @@ func (n *auditedNode) socket() net.PacketConn {
 	return n.net.Listen(n.t, simulatedClient(n.clients))
 }
 
-// connect returns a connection in the protocol version of 0.3.
 func (n *auditedNode) connect(rights pki.Rights) *rawConn {
 	t, transport := n.t, &quic.Transport{Conn: n.socket()}
 	t.Cleanup(func() { _ = transport.Close() })
@@ -93,7 +92,7 @@ func (n *auditedNode) connect(rights pki.Rights) *rawConn {
 	))
 	stream := must[*quic.Stream](t)(qc.OpenStreamSync(t.Context()))
 	r := &rawConn{qc, stream, protocol.NewFrameReader(stream)}
-	r.hello(t, protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionAccess})
+	r.hello(t, protocol.Hello{Min: protocol.VersionMin, Max: protocol.VersionMin})
 	return r
 }
 
@@ -138,8 +137,8 @@ func (r *rawConn) exchange(t *testing.T, q protocol.Request, file *[]byte) strin
 	}
 }
 
-// releasedRequests uses every operation of version 0.3 and some unknown numbers, in an order in
-// which most succeed.
+// releasedRequests uses every numbered operation and some unknown numbers, in an order in which
+// most succeed.
 func releasedRequests() (list []protocol.Request) {
 	admin := func(a protocol.Admin, numbers ...protocol.AdminOp) {
 		for _, a.Op = range numbers {
@@ -173,7 +172,7 @@ func releasedRequests() (list []protocol.Request) {
 	return list
 }
 
-// The file was written by this test on the code of version 0.3. No flag rewrites it.
+// The file says what the last release answers. No flag rewrites it.
 func TestOperationsAreServedAsReleased(t *testing.T) {
 	var got strings.Builder
 	for _, rights := range []pki.Rights{

@@ -273,31 +273,19 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 }
 
 // status answers a request for the plain status, for this node's report, or for a survey.
-// forVersion strips a status of the fields that the client's protocol version cannot decode.
 func (t *task) status() (protocol.Reply, *wire.Error) {
-	s, version := t.conn.server, t.conn.version
+	s := t.conn.server
 	st, refusal := s.statusFor(t.kind, t.payload)
 	if refusal != nil {
 		return protocol.Reply{}, refusal
 	}
 
-	switch t.kind {
-	case protocol.KindReport:
-		// A report is this node's status with the problems that it has found.
-		st = forVersion(*st, version)
-	case protocol.KindSurvey:
-		// A survey merges the reports of all nodes. Its Traffic, the figures for each recent
-		// second, is served only over HTTP. Only clients from VersionAccess on know the state
-		// "suspended".
-		st = forVersion(*st, version)
+	if t.kind == protocol.KindSurvey {
+		// Other requests share the survey, so change a copy. Its Traffic, the figures for each
+		// recent second, is served only over HTTP.
+		st = new(*st)
 		st.Traffic = nil
-		if version >= protocol.VersionAccess {
-			st.Keyspaces = s.withSuspensions(st.Keyspaces)
-		}
-	default:
-		if version < protocol.VersionTransfers {
-			st.Transfers = nil
-		}
+		st.Keyspaces = s.withSuspensions(st.Keyspaces)
 	}
 	return protocol.Reply{Kind: protocol.ReplyStatus, Status: st}, nil
 }

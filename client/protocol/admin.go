@@ -56,8 +56,7 @@ const (
 	OpRevocations AdminOp = 17
 )
 
-// DrainIfSafe is the Text of an OpDrainNode that is not forced. The forced one has no Text, because
-// clients before version 0.8 send it so. A node before that version ignores the Text.
+// DrainIfSafe is the Text of an OpDrainNode that is not forced. The forced one has no Text.
 const DrainIfSafe = "if safe"
 
 // row returns the operation's row in the table of package ops, which has its properties.
@@ -73,9 +72,6 @@ func (o AdminOp) Repeatable() bool { return o.row().Repeatable() }
 // Local reports whether the operation must be sent to the node that Admin.Node names. The other
 // operations may be sent to any node.
 func (o AdminOp) Local() bool { return o.row().Has(ops.AtNode) }
-
-// AllowedIn reports whether the operation may be sent on a connection of version v.
-func (o AdminOp) AllowedIn(v Version) bool { return o.row().AllowedIn(uint16(v)) }
 
 // Admin holds the operation and arguments of a KindAdmin request.
 type Admin struct {

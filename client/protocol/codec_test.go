@@ -127,7 +127,7 @@ func replies() []Reply {
 		{Kind: ReplyPage, ID: 3, More: true, Items: []Item{{Key: []byte("a"), Value: []byte("1"), Revision: 4}, {Key: []byte("b"), Value: []byte{}, Revision: 5}}},
 		{Kind: ReplyPage, ID: 3},
 		{Kind: ReplyStatus, ID: 4, Status: status},
-		{Kind: ReplyStatus, ID: 4, Status: &older}, // version 1
+		{Kind: ReplyStatus, ID: 4, Status: &older}, // without transfers
 		{Kind: ReplyStatus, ID: 4, Status: survey},
 		{Kind: ReplyStatus, ID: 4, Status: &listed},
 		{Kind: ReplyStatus, ID: 4, Status: &measured},
@@ -292,6 +292,7 @@ func TestStatusJSON(t *testing.T) {
 func TestVersions(t *testing.T) {
 	for h, want := range map[Hello]Version{
 		{VersionMin, VersionMax}: VersionMax, {1, 900}: VersionMax, {VersionMax + 1, 900}: 0, {0, 0}: 0, {5, 2}: 0,
+		{1, VersionMin - 1}: 0,
 	} {
 		if got := h.Choose(); got != want {
 			t.Errorf("%+v: version %d, want %d", h, got, want)

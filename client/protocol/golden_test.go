@@ -14,9 +14,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// statusOfVersion returns a status in which every field that version v knows is set, each to
-// another value.
-func statusOfVersion(v Version) *Status {
+// statusOfLength returns a status that is encoded as an array of so many elements. Each field that
+// they hold is set to another value.
+func statusOfLength(elements int) *Status {
 	s := &Status{
 		Cluster: "alpha", ClusterID: strings.Repeat("a", 32), Epoch: math.MaxUint64, Node: 200,
 		Nodes: []NodeStatus{
@@ -38,11 +38,11 @@ func statusOfVersion(v Version) *Status {
 			Moving:         true,
 		}, {Voters: []wire.NodeID{}}},
 	}
-	if v >= VersionTransfers {
+	if elements >= statusWithTransfers {
 		s.Transfers = []TransferStatus{{1, 2, "out", 1 << 40, 7, 5, 9, 1500}, {}}
 	}
 
-	if v >= VersionSurvey {
+	if elements >= statusWithSurvey {
 		s.Verdict = Degraded
 		s.Summary = Summary{5, 4, 20_000, 2, 1}
 		s.Findings = []Finding{{LevelFault, "disk", "full", "make room", 2, 0, 0, findings.Facts{}}}
@@ -55,7 +55,7 @@ func statusOfVersion(v Version) *Status {
 		g.Short = 1
 		g.Replicas = []ReplicaStatus{{2, ReplicaStuck, 8, 4, "why"}}
 	}
-	if v >= VersionKeyspaces {
+	if elements >= statusWithKeyspaces {
 		s.KeyspaceTotals = KeyspaceTotals{1, 2, 0.3, 4, 5}
 		s.Keyspaces = []KeyspaceStatus{{
 			Name:            "a",
@@ -72,10 +72,10 @@ func statusOfVersion(v Version) *Status {
 
 func TestGoldenStatus(t *testing.T) {
 	for name, s := range map[string]*Status{
-		"status-1":            statusOfVersion(1),
-		"status-2":            statusOfVersion(2),
-		"status-3":            statusOfVersion(3),
-		"status-4":            statusOfVersion(4),
+		"status-1":            statusOfLength(statusPlain),
+		"status-2":            statusOfLength(statusWithTransfers),
+		"status-3":            statusOfLength(statusWithSurvey),
+		"status-4":            statusOfLength(statusWithKeyspaces),
 		"status-empty":        {},
 		"status-no-transfers": {Transfers: []TransferStatus{}},
 		"survey-empty":        {Verdict: Healthy},
@@ -142,7 +142,7 @@ func TestGoldenGreetings(t *testing.T) {
 
 // BenchmarkLargeStatus is a survey of 10,000 keyspaces with three replicas each.
 func BenchmarkLargeStatus(b *testing.B) {
-	s, voters := statusOfVersion(VersionSurvey), []wire.NodeID{1, 2, 3}
+	s, voters := statusOfLength(statusWithSurvey), []wire.NodeID{1, 2, 3}
 	for id := range wire.GroupID(10_000) {
 		s.Groups = append(s.Groups, GroupStatus{
 			ID:           id,

@@ -10,12 +10,11 @@ type Hello struct{ Min, Max Version }
 
 // Welcome is a server's first frame: the version to speak and the server's identity.
 type Welcome struct {
-	// Version is 0 when there is none in common; the server closes then.
+	// Version is 0 if the client speaks only newer versions. The server closes then.
 	Version Version
 	Node    wire.NodeID
 	Cluster string `cut:"text"`
-	// ClusterID is the cluster's id, whereas Cluster is its name. It is sent from VersionSurvey on,
-	// unless it is empty.
+	// ClusterID is the cluster's id, whereas Cluster is its name.
 	ClusterID string `cut:"text" record:",optional"`
 }
 
@@ -37,12 +36,7 @@ func DecodeHello(body []byte) (h Hello, err error) {
 }
 
 // AppendWelcome appends the body of a frame with w.
-func AppendWelcome(dst []byte, w Welcome) []byte {
-	if w.Version < VersionSurvey {
-		w.ClusterID = ""
-	}
-	return codec.Append(dst, &w, kindHello)
-}
+func AppendWelcome(dst []byte, w Welcome) []byte { return codec.Append(dst, &w, kindHello) }
 
 // DecodeWelcome reads the body of a server's first frame. Errors are *wire.DecodeError.
 func DecodeWelcome(body []byte) (w Welcome, err error) {

@@ -79,11 +79,6 @@ const (
 	KeyspaceSetBackup      KeyspaceOp = 25
 )
 
-// AllowedIn reports whether op may be sent to a server of version v.
-func (op KeyspaceOp) AllowedIn(v Version) bool {
-	return ops.Keyspace(uint8(op)).AllowedIn(uint16(v))
-}
-
 // hasValue reports whether a request with op ends with Request.Value.
 func (op KeyspaceOp) hasValue() bool { return ops.Keyspace(uint8(op)).Has(ops.WithValue) }
 

@@ -14,9 +14,6 @@ const AlarmNoSpace = "NOSPACE"
 // KeyspaceStatus has the statistics of one keyspace. It appears in two kinds of Status. In a
 // report, which one node makes, it has what that node knows. In a survey, which merges the reports
 // of all reachable nodes, it describes the whole cluster.
-//
-// Some fields are sent only to clients that speak a certain version of the protocol, such as
-// VersionAccess, or a later one.
 type KeyspaceStatus struct {
 	Name  string       `json:"name"`
 	Group wire.GroupID `json:"group"`
@@ -37,7 +34,7 @@ type KeyspaceStatus struct {
 	// WritesPerSecond is the mean number of new revisions over the last ten seconds, to one
 	// decimal.
 	WritesPerSecond float64 `json:"writes_per_second"`
-	// Leases counts the leases. Leases, Usage, Backup and History are sent from VersionAccess on.
+	// Leases counts the leases.
 	Leases int64 `json:"leases"`
 	// Usage describes the clients' load. It may be set even if Measured is false, because a node
 	// without a replica serves clients too.
@@ -50,15 +47,14 @@ type KeyspaceStatus struct {
 	Alarm string `json:"alarm"`
 	// Open says that callers without a certificate are admitted while etcd's authentication is off.
 	// Authorities counts the CAs that the keyspace trusts. Both are set only in the answer to
-	// KeyspaceList, from VersionAccess on.
+	// KeyspaceList.
 	Open        bool  `json:"open,omitzero"`
 	Authorities int64 `json:"authorities,omitzero"`
-	// Link describes how the keyspace follows a source, and is nil if it has no source. It is sent
-	// from VersionCommands on.
+	// Link describes how the keyspace follows a source, and is nil if it has no source.
 	Link *KeyspaceLink `json:"link,omitzero"`
 	// Stage says where the keyspace is in its life. It is "live" for a tenant's keyspace, and
 	// "building", "abandoned", "replaced", "kept", "resumed" or "deleting" for one that is set
-	// aside. It is empty if it is not known, as from a node before VersionStages.
+	// aside. It is empty if it is not known.
 	Stage string `json:"stage,omitzero"`
 	// FormerName is the name that a keyspace has lost, under which the backup has it.
 	FormerName string `json:"former_name,omitzero"`

@@ -80,11 +80,11 @@ type Request struct {
 	Keyspace Keyspace
 	// Command is the name in a KindCommand request.
 	Command string
-	// Seen may be set in a request of KindKeyspace or KindCommand, from VersionSeen on.
+	// Seen may be set in a request of KindKeyspace or KindCommand.
 	Seen Seen
-	// Selection may be set in a request for a status, a report, a survey or the list of keyspaces,
-	// from VersionStages on. It is a record that names the keyspaces to answer for, and is exported
-	// for flotilla's own packages.
+	// Selection may be set in a request for a status, a report, a survey or the list of keyspaces.
+	// It is a record that names the keyspaces to answer for, and is exported for flotilla's own
+	// packages.
 	Selection []byte
 	// Encoded holds the bytes of a put or a delete from the field Session on, as they arrived. The
 	// server copies them into the group's command without encoding them again. DecodeRequest sets

@@ -13,8 +13,8 @@ import (
 // and Transfers are those of the node that answered.
 //
 // The other tags are for the native protocol. max names the limit of a field, and cut a limit to
-// which a longer text is cut. record:"-" marks a field that version 1 of the protocol lacks; see
-// appendStatus.
+// which a longer text is cut. record:"-" marks a field that is encoded apart from the others;
+// see appendStatus.
 type Status struct {
 	Cluster   string `json:"cluster" cut:"text"`
 	ClusterID string `json:"cluster_id" cut:"text"`
@@ -29,8 +29,7 @@ type Status struct {
 	Nodes    []NodeStatus  `json:"nodes" max:"nodes"`
 	Groups   []GroupStatus `json:"groups" max:"groups"`
 	// Keyspaces are sorted by name. The native protocol cuts the list short if the status would not
-	// fit a frame. It encodes this field and the next only if KeyspaceTotals.Count is above 0, and
-	// clients below VersionKeyspaces cannot read them.
+	// fit a frame. It encodes this field and the next only if KeyspaceTotals.Count is above 0.
 	Keyspaces      []KeyspaceStatus `json:"keyspaces,omitzero" record:"-"`
 	KeyspaceTotals KeyspaceTotals   `json:"keyspace_totals,omitzero" record:"-"`
 	// Traffic has one element for each second of the last two minutes, oldest first. It is filled
@@ -40,12 +39,10 @@ type Status struct {
 	// although both of its nodes report it.
 	AllTransfers []NodeTransfer `json:"all_transfers,omitzero" record:"-"`
 	// Paths has the path from each node that has reported to each of its connected peers, sorted by
-	// From and To. Nodes and clients below VersionFacts know none. The native protocol leaves them
-	// out if the status would not fit a frame.
+	// From and To. The native protocol leaves them out if the status would not fit a frame.
 	Paths []Path `json:"paths,omitzero" record:"-"`
 	// Transfers lists the snapshots that Node is sending or receiving. If it is nil, it is left out
-	// of the native encoding. It must be nil for clients below VersionTransfers, which cannot
-	// read it.
+	// of the native encoding.
 	Transfers []TransferStatus `json:"transfers" record:"-"`
 }
 
@@ -65,11 +62,10 @@ type NodeStatus struct {
 	HTTP string `json:"http,omitzero" record:"-"`
 	// Reached says that some other node is connected to this one, whatever its State.
 	Reached bool `json:"reached,omitzero" record:"-"`
-	// Zone is the node's zone, or "" if it has none. It is encoded only if it is set, and only
-	// clients from VersionAccess on can read it.
+	// Zone is the node's zone, or "" if it has none. It is encoded only if it is set.
 	Zone string `json:"zone,omitzero" record:"-"`
 	// Report is what the node has said about itself in a survey. It is nil if the node gave no
-	// report, or runs a version that has none.
+	// report.
 	Report *NodeReport `json:"report,omitzero" record:"-"`
 }
 
@@ -186,10 +182,9 @@ const (
 	statusWithKeyspaces = 9
 )
 
-// appendStatus appends a status as an array. Later versions of the protocol have added elements at
-// its end:
+// appendStatus appends a status as an array. Empty elements at its end are left out:
 //
-//	1 to 6  the fields of version 1, which are those without the tag record:"-"
+//	1 to 6  the fields without the tag record:"-"
 //	7       the transfers
 //	8       the fields of a survey
 //	9       the statistics of keyspaces

@@ -22,13 +22,11 @@ type Finding struct {
 	// Node is set if the finding is a node's report about itself.
 	Node wire.NodeID `json:"node,string,omitzero"`
 	// From and To are two nodes whose connection is down or bad. The lower id comes first, unless
-	// the finding is about one direction. They are sent only in protocol versions from
-	// VersionAccess on.
+	// the finding is about one direction.
 	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
 	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
-	// Facts lets flotilla merge, group and shorten findings without reading Text and Next. It is
-	// sent only in protocol versions from VersionFacts on. Other programs should not read it, and
-	// leave it zero in the findings that they make.
+	// Facts lets flotilla merge, group and shorten findings without reading Text and Next. Other
+	// programs should not read it, and leave it zero in the findings that they make.
 	Facts findings.Facts `json:"-" record:",optional"`
 }
 

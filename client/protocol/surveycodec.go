@@ -46,9 +46,9 @@ const (
 	replicaRowFields   = 5
 )
 
-// appendSurvey appends the survey in s, which the protocol has from VersionSurvey on. It is an
-// array of seven elements: the five fields of surveyRecord, a list with a row for each node, and a
-// list with a row for each group. Any paths follow as an eighth. The rows have these fields:
+// appendSurvey appends the survey in s. It is an array of seven elements: the five fields of
+// surveyRecord, a list with a row for each node, and a list with a row for each group. Any paths
+// follow as an eighth. The rows have these fields:
 //
 //	node     HTTP, Reached, Report, and Zone if any node has one
 //	group    State, VotersDue, Short, and a list with a row for each replica

@@ -84,7 +84,7 @@ type Refusals struct {
 	// Queue counts requests that waited too long for their turn, or found their queue full.
 	Queue int64 `json:"queue,omitzero"`
 	// Rate counts writes that the keyspace's write rate has held back for too long, or for which it
-	// had no room to wait. Before protocol version VersionStages they are sent as part of Queue.
+	// had no room to wait.
 	Rate int64 `json:"rate,omitzero" record:",optional"`
 }
 
@@ -139,7 +139,7 @@ type KeyspaceBackup struct {
 	// Error says why uploading fails, or is empty.
 	Error string `json:"error,omitzero"`
 	// Whole is when the backup was last verified to have every object that the keyspace's newest
-	// state needs, or zero. It is sent only from protocol version VersionCommands on.
+	// state needs, or zero.
 	Whole time.Time `json:"whole,omitzero"`
 }
 
@@ -161,9 +161,8 @@ type KeyspaceEvent struct {
 	Text   string `json:"text"`
 }
 
-// usageRecord is the wire form of one keyspace's statistics. From protocol version VersionAccess
-// on, a status has a list of these records besides its list of keyspaces. A keyspace whose
-// statistics are all zero has no record.
+// usageRecord is the wire form of one keyspace's statistics. A status has a list of these records
+// besides its list of keyspaces. A keyspace whose statistics are all zero has no record.
 //
 // The struct tags are for package record, which encodes the type. max names a limit on a number or
 // length, cut a length to which a text is shortened, and optional a field that may be missing.

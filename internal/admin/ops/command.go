@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	// CommandsSince is the first version of the client protocol that supports a Command.
-	CommandsSince = 6
 	// MaxRequestBytes limits the encoded size of a request. A request holds only arguments, never
 	// the content of a file.
 	MaxRequestBytes = 256 << 10
@@ -84,7 +82,6 @@ func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
 	// Encoding a zero value panics if its type cannot be a record. The results are not needed.
 	strict.Marshal(new(Request))
 	strict.Marshal(new(Reply))
-	o.since = CommandsSince
 	rows = append(rows, &o)
 	byName[o.Name] = &o
 	return Command[Request, Reply]{&o}

@@ -66,9 +66,6 @@ type Op struct {
 	Retry  Retry
 	Audit  Audit
 	Traits Traits
-
-	// since is the first version of the client protocol in which the operation may be sent.
-	since uint16
 }
 
 // Rights says which callers may ask for an operation. A caller's rights are in its certificate.
@@ -146,10 +143,6 @@ func (o *Op) Has(t Traits) bool { return o.Traits&t != 0 }
 // Repeatable reports whether an attempt of unknown outcome may be repeated.
 func (o *Op) Repeatable() bool { return o.Retry == Read || o.Retry == Idempotent }
 
-// AllowedIn reports whether o may be sent in a version of the client protocol. Version 0 counts as
-// the first.
-func (o *Op) AllowedIn(version uint16) bool { return max(version, 1) >= o.since }
-
 // The declarations in table.go fill these indexes while the program starts. They are only read
 // afterwards.
 var (
@@ -181,9 +174,7 @@ func Admin(number uint8) *Op {
 	if o := byAdmin[number]; o != nil {
 		return o
 	}
-	// Require version 3 of the protocol, because an older node closes the connection on an
-	// unknown number.
-	return unknownOp(fmt.Sprint("admin operation ", number), 3)
+	return unknownOp(fmt.Sprint("admin operation ", number))
 }
 
 // Keyspace returns the row of a protocol.KeyspaceOp. For an unknown number it returns the default
@@ -192,13 +183,7 @@ func Keyspace(number uint8) *Op {
 	if o := byKeyspace[number]; o != nil {
 		return o
 	}
-	// Version 4 of the protocol allows only the numbers below 8, of which 0 is the only one without
-	// a row. Any other unknown number needs version 5.
-	since := uint16(5)
-	if number == 0 {
-		since = 4
-	}
-	return unknownOp(fmt.Sprint("keyspace operation ", number), since)
+	return unknownOp(fmt.Sprint("keyspace operation ", number))
 }
 
 // Named returns the row of a Command. For an unknown name it returns the default row that unknownOp
@@ -207,12 +192,12 @@ func Named(name string) *Op {
 	if o := byName[name]; o != nil {
 		return o
 	}
-	return unknownOp(name, CommandsSince)
+	return unknownOp(name)
 }
 
 // unknownOp returns the row for an operation that only a newer program knows. It assumes the worst:
 // the operation needs all rights, is not repeated, and is logged as a change.
-func unknownOp(name string, since uint16) *Op {
+func unknownOp(name string) *Op {
 	return &Op{
 		Name:   name,
 		Action: "administer",
@@ -220,6 +205,5 @@ func unknownOp(name string, since uint16) *Op {
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
-		since:  since,
 	}
 }

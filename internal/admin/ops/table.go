@@ -15,7 +15,6 @@ import (
 //     Idempotent, does not for Once, and for UntilUpload does until a node has asked for the file.
 //   - Audit: what the audit log records. Quiet means nothing.
 //   - Traits: flags for special cases, or 0.
-//   - since: the first version of the client protocol that has the operation.
 //
 // The older operations are identified by a number, in one of two messages of the client protocol.
 // The newer ones are Commands, which are identified by their Name and have typed requests and
@@ -29,96 +28,96 @@ const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 // The operations that are sent in the message protocol.Admin. The first argument is the
 // operation's number.
 var (
-	AddNode         = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0, 1})
-	RemoveNode      = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	AddNode         = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0})
+	RemoveNode      = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0})
 	ForceRemoveNode = admin(3, Op{
-		"member remove --unsafe-force", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1,
+		"member remove --unsafe-force", "remove node", level.Base, Admins, Idempotent, LogChange, 0,
 	})
-	DrainNode   = admin(4, Op{"member drain", "drain node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	DrainNode   = admin(4, Op{"member drain", "drain node", level.Base, Admins, Idempotent, LogChange, 0})
 	UndrainNode = admin(5, Op{
-		"member drain --undo", "undrain node", level.Base, Admins, Idempotent, LogChange, 0, 1,
+		"member drain --undo", "undrain node", level.Base, Admins, Idempotent, LogChange, 0,
 	})
 	MoveNode = admin(6, Op{
-		"member replace-address", "move node", level.Base, Admins, Idempotent, LogChange, 0, 1,
+		"member replace-address", "move node", level.Base, Admins, Idempotent, LogChange, 0,
 	})
-	JoinToken   = admin(7, Op{"member token", "make join token", level.Base, Admins, Once, LogChange, 0, 1})
-	CreateGroup = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0, 1})
-	DeleteGroup = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	JoinToken   = admin(7, Op{"member token", "make join token", level.Base, Admins, Once, LogChange, 0})
+	CreateGroup = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0})
+	DeleteGroup = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0})
 	Transfer    = admin(10, Op{
-		"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0, 1,
+		"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0,
 	})
 	Snapshot = admin(11, Op{
-		"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTimeout, 3,
+		"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTimeout,
 	})
 	ForceDeleteGroup = admin(12, Op{
-		"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 3,
+		"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0,
 	})
-	Settings = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0, 5})
+	Settings = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0})
 	Set      = admin(14, Op{
-		"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
 	Revoke = admin(15, Op{
-		"cert revoke", "revoke certificate", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"cert revoke", "revoke certificate", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
 	Unrevoke = admin(16, Op{
-		"cert unrevoke", "take revocation back", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"cert unrevoke", "take revocation back", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
-	Revocations = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0, 5})
+	Revocations = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0})
 )
 
 // The operations that are sent in the message protocol.Keyspace. They are numbered separately.
 var (
 	CreateKeyspace = keyspace(1, Op{
-		"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
+		"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout,
 	})
 	ListKeyspaces = keyspace(2, Op{
-		"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0, 4,
+		"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0,
 	})
 	DeleteKeyspace = keyspace(3, Op{
-		"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
+		"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout,
 	})
 	SetQuota = keyspace(4, Op{
-		"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0, 4,
+		"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0,
 	})
 	Import = keyspace(5, Op{
-		"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0, 4,
+		"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0,
 	})
 	Export = keyspace(6, Op{
-		"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 4,
+		"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0,
 	})
 	ForceDeleteKeyspace = keyspace(7, Op{
-		"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout, 4,
+		"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout,
 	})
 	Trust = keyspace(8, Op{
-		"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5,
+		"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue,
 	})
 	Distrust = keyspace(9, Op{
 		"keyspace distrust", "distrust authorities in keyspace", level.Tenants, Admins, Idempotent,
-		LogChange, WithValue, 5,
+		LogChange, WithValue,
 	})
 	OpenKeyspace = keyspace(10, Op{
-		"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
 	CloseKeyspace = keyspace(11, Op{
-		"keyspace close", "close keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"keyspace close", "close keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
 	ReadAccess = keyspace(12, Op{
-		"keyspace access", "read access of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+		"keyspace access", "read access of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
 	})
 	KeyspaceSettings = keyspace(13, Op{
-		"keyspace get", "read settings of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+		"keyspace get", "read settings of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
 	})
 	SetKeyspace = keyspace(14, Op{
-		"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5,
+		"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue,
 	})
 	Suspend = keyspace(15, Op{
-		"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
 	Resume = keyspace(16, Op{
-		"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5,
+		"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
 	})
 	DeleteAndRevoke = keyspace(17, Op{
-		"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout, 5,
+		"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout,
 	})
 	ForceDeleteAndRevoke = keyspace(18, Op{
 		"keyspace delete --revoke --unsafe-force",
@@ -128,28 +127,27 @@ var (
 		Once,
 		LogChange,
 		LongTimeout,
-		5,
 	})
 	ShowKeyspace = keyspace(19, Op{
-		"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+		"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
 	})
 	Restore = keyspace(20, Op{
-		"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue, 5,
+		"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue,
 	})
 	Copy = keyspace(21, Op{
-		"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue, 5,
+		"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue,
 	})
 	ExportStale = keyspace(22, Op{
-		"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 5,
+		"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0,
 	})
 	Hash = keyspace(23, Op{
-		"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5,
+		"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
 	})
 	BackupSettings = keyspace(24, Op{
-		"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0, 5,
+		"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0,
 	})
 	ConfigureBackup = keyspace(25, Op{
-		"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue, 5,
+		"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue,
 	})
 )
 

@@ -124,7 +124,7 @@ func withStatus(
 ) error {
 	return connect.WithEndpoints(ctx, sh, s, func(ctx context.Context, c connect.Connection, cfg client.Config) error {
 		st, err := client.StatusOf(ctx, cfg)
-		if errors.Is(err, client.ErrUnavailable) {
+		if errors.Is(err, client.ErrUnavailable) && !errors.Is(err, client.ErrOldNode) {
 			failed := exit.Classify(err)
 			failed.Hint = strings.TrimPrefix(
 				failed.Hint+"; if all nodes are lost for good, use flotilla cluster restore", "; ",

@@ -90,7 +90,7 @@
 // internal/admin/ops/table.go:
 //
 //	var Trim = NewCommand[TrimRequest, TrimReply](Op{
-//		Name: "keyspace trim", Action: "trim keyspace", Level: level.Numbered,
+//		Name: "keyspace trim", Action: "trim keyspace",
 //		Rights: Admins, Retry: Idempotent, Audit: LogChange,
 //	})
 //
@@ -100,9 +100,9 @@
 //
 //	type TrimReply struct{ FreedBytes int64 }
 //
-// Level is the level that the cluster must already have. A command that writes nothing new, or that
-// raises the level, has level.Base. Package internal/format/record says which fields a record may
-// have, and ops.None is the empty record.
+// A command that writes something new also has the field Level, the upgrade level that the cluster
+// must have. Package internal/format/record says which fields a record may have, and ops.None is the
+// empty record.
 //
 // Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what
 // the request names, and may be nil:

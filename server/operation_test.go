@@ -27,14 +27,13 @@ type (
 var (
 	testRead = bindTestCommand(ops.Op{
 		Name:   "test look",
-		Level:  level.Base,
 		Rights: ops.StatusReaders,
 		Retry:  ops.Read,
 		Audit:  ops.Quiet,
 	})
 	testChange = bindTestCommand(ops.Op{
 		Name:   "test change",
-		Level:  level.Tenants,
+		Level:  level.Top,
 		Rights: ops.Admins,
 		Retry:  ops.Once,
 		Audit:  ops.LogChange,
@@ -123,7 +122,7 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 		failure error
 		want    wire.Code
 	}{
-		{level.Numbered, nil, 0},
+		{level.Top, nil, 0},
 		{0, nil, wire.CodeConflict},
 		{0, context.DeadlineExceeded, wire.CodeTimeout},
 	} {
@@ -135,7 +134,7 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 				return c.failure
 			}},
 		}
-		got := s.requireLevel(t.Context(), &ops.Op{Level: level.Numbered})
+		got := s.requireLevel(t.Context(), &ops.Op{Level: level.Top})
 		if (got == nil) != (c.want == 0) || got != nil && got.Code != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}

@@ -3,7 +3,6 @@ package ops
 import (
 	"time"
 
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -14,7 +13,6 @@ var (
 	ListAside = NewCommand[AsideQuery, AsideList](Op{
 		Name:   "aside list",
 		Action: "list what is set aside",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -24,7 +22,6 @@ var (
 	SaveAside = NewCommand[AsideRequest, AsideTicket](Op{
 		Name:   "aside save",
 		Action: "save what is set aside",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  LogExport,
@@ -34,7 +31,6 @@ var (
 	ReadAside = NewCommand[AsidePartRequest, AsidePart](Op{
 		Name:   "aside save --part",
 		Action: "fetch what is set aside",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -43,7 +39,6 @@ var (
 	DiscardAside = NewCommand[AsideRequest, None](Op{
 		Name:   "aside discard",
 		Action: "discard what is set aside",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,

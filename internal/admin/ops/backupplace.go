@@ -3,14 +3,12 @@ package ops
 import (
 	"context"
 
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
 
 // BackupPlace is the place that the operator has named with `cluster recover --from`. The zero
-// value means the place in the cluster's settings. Nodes before version 0.8 refuse a request that
-// has any other value, so they never compare with the wrong place.
+// value means the place in the cluster's settings.
 type BackupPlace struct {
 	URL      string `max:"text"`
 	Endpoint string `max:"text"`
@@ -33,7 +31,6 @@ type SeenLife struct {
 var ReviewBackupAt = NewCommand[BackupPlace, BackupReview](Op{
 	Name:   "backup review --from",
 	Action: "compare the backup",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -9,7 +8,6 @@ import (
 var DebugBundle = NewCommand[BundleRequest, BundleFile](Op{
 	Name:   "debug bundle",
 	Action: "ask for the debug bundle",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  LogExport,

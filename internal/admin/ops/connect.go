@@ -2,7 +2,6 @@ package ops
 
 import (
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/record"
 )
 
@@ -12,7 +11,6 @@ import (
 var HowToConnect = NewCommand[ConnectRequest, Instructions](Op{
 	Name:   "keyspace connect",
 	Action: "ask how to connect to keyspace",
-	Level:  level.Base,
 	Rights: DataReaders,
 	Retry:  Read,
 	Audit:  Quiet,
@@ -50,5 +48,5 @@ type Snippet struct {
 
 // WantsNodeCertificate is offered as an ALPN protocol at the etcd port, by a client that can verify
 // only the node's own certificate. The node then shows that in place of --etcd-cert. It is never
-// negotiated, so proxies and nodes up to 0.7 ignore it.
+// negotiated, so proxies ignore it.
 const WantsNodeCertificate = "flotilla-node-certificate"

@@ -22,7 +22,6 @@ import (
 var Describe = NewCommand[Declaration, Description](Op{
 	Name:   "apply --dry-run",
 	Action: "read settings and keyspaces",
-	Level:  level.Base,
 	Rights: DataReaders,
 	Retry:  Read,
 	Audit:  Quiet,
@@ -125,7 +124,7 @@ type DescribedKeyspace struct {
 	TrustMissing bool `record:",optional"`
 	// Deleted says that the keyspace does not exist, and that this cluster remembers deleting it.
 	Deleted bool `record:",optional"`
-	// Tenant is the keyspace's tenant id. A node before version 0.8 leaves it 0.
+	// Tenant is the keyspace's tenant id.
 	Tenant uint64 `record:",optional"`
 	// Lineage is the keyspace's catalog.Group.LineageID, and OwnAfter that of the name's
 	// catalog.Reservation. A node before version 0.10 leaves these and Reserved empty.

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"flotilla/internal/format/level"
 	"flotilla/internal/status/diagnose"
 	"flotilla/raft/wire"
 )
@@ -12,7 +11,6 @@ import (
 var Diagnose = NewCommand[KeyspaceRequest, Diagnosis](Op{
 	Name:   "keyspace diagnose",
 	Action: "diagnose keyspace",
-	Level:  level.Base,
 	Rights: DataReaders,
 	Retry:  Read,
 	Audit:  Quiet,
@@ -74,7 +72,6 @@ type Retention struct {
 var Compact = NewCommand[CompactRequest, Compaction](Op{
 	Name:   "keyspace compact",
 	Action: "compact keyspace",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -10,7 +9,6 @@ import (
 var ShowHeartbeat = NewCommand[BackupPlace, Heartbeat](Op{
 	Name:   "backup heartbeat",
 	Action: "read the heartbeat in the backup",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,

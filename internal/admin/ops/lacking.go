@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
@@ -17,7 +16,6 @@ var (
 	ShowLacking = NewCommand[LackingRequest, LackingList](Op{
 		Name:   "backup settle writes --dry-run",
 		Action: "list the writes that only the backup has",
-		Level:  level.Base,
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -27,7 +25,6 @@ var (
 	SettleLacking = NewCommand[LackingRequest, LackingList](Op{
 		Name:   "backup settle writes",
 		Action: "settle the writes that only the backup has",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -37,7 +34,6 @@ var (
 	ShowBackupPlaces = NewCommand[None, BackupPlaces](Op{
 		Name:   "backup places",
 		Action: "list the former places of the backup",
-		Level:  level.Base,
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -47,7 +43,6 @@ var (
 	ShowLeftLives = NewCommand[None, LeftLives](Op{
 		Name:   "backup left-lives",
 		Action: "list the lives that the backup has left",
-		Level:  level.Base,
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,

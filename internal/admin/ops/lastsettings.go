@@ -6,7 +6,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/keydigest"
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -15,7 +14,6 @@ import (
 var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
 	Name:   "backup last-settings",
 	Action: "read the last settings of the backup at a place",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,

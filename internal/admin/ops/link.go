@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -21,16 +20,14 @@ import (
 // An operator may repeat any of these commands. The client does not retry a change automatically
 // (Once), because each attempt of a switch pauses the writes of the source.
 //
-// Each Op gives the command's name, the rights and the upgrade level that it needs, whether the
-// client retries it, and whether it is audited. level.Numbered is the level of version 0.4. Untimed
-// lets a command run for any length of time, on a connection of its own. inPart says that an
-// optional part of the node carries the command out, here Links. subject describes the request for
-// the audit log, and admit may refuse the request beforehand.
+// Each Op gives the command's name, the rights that it needs, whether the client retries it, and
+// whether it is audited. Untimed lets a command run for any length of time, on a connection of its
+// own. inPart says that an optional part of the node carries the command out, here Links. subject
+// describes the request for the audit log, and admit may refuse the request beforehand.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name:   "keyspace follow",
 		Action: "follow",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
@@ -44,7 +41,6 @@ var (
 	Compare = NewCommand[CompareRequest, Comparison](Op{
 		Name:   "keyspace compare",
 		Action: "compare",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
@@ -54,7 +50,6 @@ var (
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --dry-run",
 		Action: "check the switch",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
@@ -63,7 +58,6 @@ var (
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch",
 		Action: "switch",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
@@ -78,7 +72,6 @@ var (
 	PlanPromotion = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost --dry-run",
 		Action: "check the switch",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -87,7 +80,6 @@ var (
 	Promote = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost",
 		Action: "switch",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -96,7 +88,6 @@ var (
 	Finish = NewCommand[FinishRequest, Finished](Op{
 		Name:   "keyspace finish",
 		Action: "finish",
-		Level:  level.Numbered,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
@@ -107,7 +98,6 @@ var (
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
 		Name:   "keyspace link",
 		Action: "read the link",
-		Level:  level.Base,
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -265,8 +255,7 @@ type Switchover struct {
 	PauseUS  int64    `json:"pause_us"`
 	Leases   int      `json:"leases"`
 	Notes    []string `json:"notes,omitzero"`
-	// Group is the keyspace's group. It is 0 below upgrade level 6, where a node might refuse a
-	// request with For.
+	// Group is the keyspace's group.
 	Group wire.GroupID `json:"-" record:",optional"`
 }
 

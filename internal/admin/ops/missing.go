@@ -2,7 +2,6 @@ package ops
 
 import (
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 )
 
 // NoteMissing records which properties a restore has not brought back, so that `flotilla status`
@@ -10,7 +9,6 @@ import (
 var NoteMissing = NewCommand[MissingRequest, None](Op{
 	Name:   "keyspace missing",
 	Action: "record what is missing of keyspace",
-	Level:  level.Version05,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,
@@ -31,7 +29,6 @@ type MissingRequest struct {
 var SetTenant = NewCommand[TenantRequest, None](Op{
 	Name:   "keyspace tenant",
 	Action: "set the tenant id of keyspace",
-	Level:  level.Version05,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,
@@ -49,7 +46,6 @@ type TenantRequest struct {
 var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
 	Name:   "cert revoke saved",
 	Action: "repeat the revocation of keyspace",
-	Level:  level.Tenants,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,

@@ -46,8 +46,8 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// Op is a row of the table, and describes one operation. Every exported field but Traits is
-// required, so zero is not a valid value of any of them.
+// Op is a row of the table, and describes one operation. Every exported field but Level and
+// Traits is required, so zero is not a valid value of any of them.
 //
 // A request identifies its operation in one of three ways. A protocol.Admin and a protocol.Keyspace
 // each have a number. A Command, which has a typed request and reply, is sent under its name. The
@@ -59,8 +59,8 @@ type Op struct {
 	// Action names the operation in a client's error messages.
 	Action string
 	// Level is the upgrade level that the cluster must have reached, or else a node refuses the
-	// operation. If only some of its arguments need a higher level, a request with those is refused
-	// later, when the change is proposed.
+	// operation. It is zero unless that is above level.Floor. If only some of its arguments need a
+	// higher level, a request with those is refused later, when the change is proposed.
 	Level  level.Level
 	Rights Rights
 	Retry  Retry
@@ -152,17 +152,19 @@ var (
 )
 
 // admin adds the row of a protocol.AdminOp.
-func admin(number uint8, o Op) *Op {
-	rows = append(rows, &o)
-	byAdmin[number] = &o
-	return &o
+func admin(number uint8, name, action string, rights Rights, retry Retry, audit Audit, traits Traits) *Op {
+	o := &Op{Name: name, Action: action, Rights: rights, Retry: retry, Audit: audit, Traits: traits}
+	rows = append(rows, o)
+	byAdmin[number] = o
+	return o
 }
 
 // keyspace adds the row of a protocol.KeyspaceOp.
-func keyspace(number uint8, o Op) *Op {
-	rows = append(rows, &o)
-	byKeyspace[number] = &o
-	return &o
+func keyspace(number uint8, name, action string, rights Rights, retry Retry, audit Audit, traits Traits) *Op {
+	o := &Op{Name: name, Action: action, Rights: rights, Retry: retry, Audit: audit, Traits: traits}
+	rows = append(rows, o)
+	byKeyspace[number] = o
+	return o
 }
 
 // All returns the rows of the table.
@@ -201,7 +203,6 @@ func unknownOp(name string) *Op {
 	return &Op{
 		Name:   name,
 		Action: "administer",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,

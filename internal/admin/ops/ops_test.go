@@ -17,12 +17,12 @@ func TestEveryRowIsComplete(t *testing.T) {
 	seen := map[string]bool{}
 	for o := range All() {
 		for fault, found := range map[string]bool{
-			"has no name of its own": o.Name == "" || seen[o.Name],
-			"has no action":          o.Action == "",
-			"has no level":           o.Level < level.Base || o.Level > level.Top,
-			"has no rights":          o.Rights == 0,
-			"has no retry rule":      o.Retry == 0,
-			"has no audit rule":      o.Audit == 0,
+			"has no name of its own":                       o.Name == "" || seen[o.Name],
+			"has no action":                                o.Action == "",
+			"has a useless level":                          o.Level != 0 && (o.Level <= level.Floor || o.Level > level.Top),
+			"has no rights":                                o.Rights == 0,
+			"has no retry rule":                            o.Retry == 0,
+			"has no audit rule":                            o.Audit == 0,
 			"changes something without needing all rights": o.Retry != Read && o.Rights != Admins,
 			"changes something without being logged":       o.Retry != Read && o.Audit != LogChange,
 			"is a command with a trait of numbered operations": byName[o.Name] == o &&

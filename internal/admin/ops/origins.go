@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
@@ -14,7 +13,6 @@ import (
 var ListOrigins = NewCommand[OriginsRequest, Origins](Op{
 	Name:   "keyspace delete --origins",
 	Action: "look for copies",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,

@@ -1,7 +1,5 @@
 package ops
 
-import "flotilla/internal/format/level"
-
 // MaxPastNames is the most keyspace names in one PastRequest. It is limited because each name costs
 // a listing of the backup's bucket.
 const MaxPastNames = 256
@@ -11,7 +9,6 @@ const MaxPastNames = 256
 var ShowPast = NewCommand[PastRequest, Pasts](Op{
 	Name:   "keyspace past",
 	Action: "look for earlier keyspaces",
-	Level:  level.Base,
 	Rights: DataReaders,
 	Retry:  Read,
 	Audit:  Quiet,

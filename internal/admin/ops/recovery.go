@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -29,7 +28,6 @@ var (
 	PlanRecovery = NewCommand[LostNodes, Recovery](Op{
 		Name:   "cluster recover --dry-run",
 		Action: "plan the recovery",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -38,7 +36,6 @@ var (
 	Recover = NewCommand[LostNodes, Recovery](Op{
 		Name:   "cluster recover",
 		Action: "recover group 0",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -50,10 +47,9 @@ var (
 type LostNodes struct {
 	Nodes []wire.NodeID
 	// WithQuorum lets the recovery go ahead even if group 0 still has its quorum. The group then
-	// removes the nodes by ordinary commits. Version 0.4 does not know this field.
+	// removes the nodes by ordinary commits.
 	WithQuorum bool `record:",optional"`
-	// Disks are the nodes that stay members, but whose data directory is lost. A node before
-	// version 0.8 refuses this field.
+	// Disks are the nodes that stay members, but whose data directory is lost.
 	Disks []wire.NodeID `record:",optional"`
 }
 
@@ -99,7 +95,7 @@ type Recovery struct {
 	// the reply to a request with WithQuorum.
 	KeptQuorum bool `json:"group_0_kept_quorum,omitzero" record:",optional"`
 	// ShutOut has the nodes that some survivor refuses for good, because of this recovery or an
-	// earlier one. Nodes before version 0.7 leave it empty.
+	// earlier one.
 	ShutOut []wire.NodeID `json:"-" record:",optional"`
 	// LostDisks has the nodes whose directories the recovery gives up: those of LostNodes.Disks
 	// that wait to be admitted.
@@ -111,7 +107,6 @@ type Recovery struct {
 var RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
 	Name:   "group recover",
 	Action: "recover group",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Once,
 	Audit:  LogChange,
@@ -160,7 +155,7 @@ type GroupRecovery struct {
 	Switching bool `json:"switching,omitzero" record:",optional"`
 	// Backup describes what the backup has of the group. It is zero if it has nothing.
 	Backup BackupCopy `json:"backup,omitzero" record:",optional"`
-	// LastTerm is the term of the entry KeptUpTo. A node before version 0.6 leaves it zero.
+	// LastTerm is the term of the entry KeptUpTo.
 	LastTerm wire.Term `json:"-" record:",optional"`
 	// FirstNew and Pending are as in LostState. They are set only with Backup.Only.
 	FirstNew wire.GroupID `json:"-" record:",optional"`
@@ -192,8 +187,7 @@ type LostState struct {
 	FirstNew wire.GroupID `record:",optional"`
 	Pending  uint32       `record:",optional"`
 	// Tenant is no part of the state. It is the tenant id of the keyspace in the backup, if that
-	// got the name through a change which the catalog has lost. A node before version 0.7 refuses
-	// it.
+	// got the name through a change which the catalog has lost.
 	Tenant uint64 `record:",optional"`
 }
 
@@ -212,7 +206,6 @@ func (g *GroupRecovery) LostState() LostState {
 var DiscardLost = NewCommand[LostState, None](Op{
 	Name:   "cluster recover discard",
 	Action: "remove the replaced keyspace",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,
@@ -224,7 +217,6 @@ var DiscardLost = NewCommand[LostState, None](Op{
 var RaiseRevision = NewCommand[LostSuccessor, RaisedRevision](Op{
 	Name:   "cluster recover raise",
 	Action: "raise the revision of the keyspace",
-	Level:  level.Version05,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,
@@ -265,7 +257,6 @@ var (
 	PlanGroups = NewCommand[LostGroups, GroupPlans](Op{
 		Name:   "cluster recover groups --dry-run",
 		Action: "plan the recovery of the groups",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -274,7 +265,6 @@ var (
 	RecoverGroups = NewCommand[LostGroups, GroupPlans](Op{
 		Name:   "cluster recover groups",
 		Action: "recover groups",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -301,7 +291,7 @@ type LostGroups struct {
 	// If KeepInPlace or KeepReplaced is set, RecoverGroups recovers nothing. It only has each node
 	// set aside, in one folder, what a recovery of those groups passes over. The former are to go
 	// on from a survivor, and the latter are not. The reply lists the groups for which that has
-	// failed. A node before version 0.8 refuses them.
+	// failed.
 	KeepInPlace, KeepReplaced []wire.GroupID `max:"groups" record:",optional"`
 	// From is where the backup is.
 	From BackupPlace `record:",optional"`

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -128,7 +127,6 @@ var (
 	ReviewBackup = NewCommand[KeyspaceRequest, BackupReview](Op{
 		Name:   "backup review",
 		Action: "compare the backup",
-		Level:  level.Base,
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -139,7 +137,6 @@ var (
 	SettleBackup = NewCommand[Lives, None](Op{
 		Name:   "backup settle",
 		Action: "close an earlier history of the backup",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -151,7 +148,6 @@ var (
 	RestoreGroup = NewCommand[SavedGroup, GroupRecovery](Op{
 		Name:   "group restore",
 		Action: "restore group",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Once,
 		Audit:  LogChange,
@@ -198,8 +194,7 @@ type BackupRecovery interface {
 type SavedGroup struct {
 	Group   wire.GroupID
 	FileKey []byte
-	// For is the state for which the restore was planned. It must be zero while a node runs version
-	// 0.5, which cannot decode it.
+	// For is the state for which the restore was planned.
 	For LostState `record:",optional"`
 	// From is where the backup is.
 	From BackupPlace `record:",optional"`

@@ -2,7 +2,6 @@ package ops
 
 import (
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 )
 
 // ReuseName lifts the reservation of a name (ADR 0080). It works before an upgrade is finalized,
@@ -10,7 +9,6 @@ import (
 var ReuseName = NewCommand[ReuseRequest, None](Op{
 	Name:   "keyspace reuse",
 	Action: "reuse the name",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Once,
 	Audit:  LogChange,
@@ -27,7 +25,6 @@ type ReuseRequest struct {
 var CheckName = NewCommand[NameRequest, None](Op{
 	Name:   "keyspace restore --check-name",
 	Action: "restore keyspace",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,

@@ -2,7 +2,6 @@ package ops
 
 import (
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 )
 
 // ListRevokedNames is the operation that lists the revoked names (catalog.Access.RevokedNames), as
@@ -11,7 +10,6 @@ import (
 var ListRevokedNames = NewCommand[RevokedNamesRequest, RevokedNames](Op{
 	Name:   "cert revoked names",
 	Action: "list revocations",
-	Level:  level.Base,
 	Rights: StatusReaders,
 	Retry:  Read,
 	Audit:  Quiet,

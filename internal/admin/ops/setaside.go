@@ -1,13 +1,10 @@
 package ops
 
-import "flotilla/internal/format/level"
-
 // SetAside frees the name of a keyspace, and keeps the keyspace under another name until an
 // operator deletes it. It is not repeated, since the name may belong to a new keyspace by then.
 var SetAside = NewCommand[KeyspaceRequest, SetAsideReply](Op{
 	Name:   "keyspace set-aside",
 	Action: "set aside keyspace",
-	Level:  level.Version08,
 	Rights: Admins,
 	Retry:  Once,
 	Audit:  LogChange,

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/record"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
@@ -23,7 +22,6 @@ var (
 	ShowStandby = NewCommand[StandbyRequest, StandbyPlan](Op{
 		Name:   "standby show",
 		Action: "compare the standby with its source",
-		Level:  level.Base,
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -34,7 +32,6 @@ var (
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
 		Name:   "standby declare --dry-run",
 		Action: "check the standby",
-		Level:  level.Version05,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -44,7 +41,6 @@ var (
 	SetStandby = NewCommand[catalog.Standby, None](Op{
 		Name:   "standby declare",
 		Action: "declare the standby",
-		Level:  level.Version05,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -54,7 +50,6 @@ var (
 	SetIssuers = NewCommand[IssuersRequest, None](Op{
 		Name:   "keyspace issuers",
 		Action: "trust other clusters in keyspace",
-		Level:  level.Version05,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,

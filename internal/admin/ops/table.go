@@ -6,10 +6,9 @@ import (
 )
 
 // This file lists the administrative operations. Each has an Op, from which clients and nodes learn
-// how to treat it. The fields of an Op are, in order:
+// how to treat it. A numbered operation gives these fields, in this order:
 //   - Name: the command line that asks for the operation.
 //   - Action: what error messages call it.
-//   - Level: the upgrade level that the cluster must have reached.
 //   - Rights: who may ask for it.
 //   - Retry: whether a client sends it again after an unknown outcome. It does for Read and
 //     Idempotent, does not for Once, and for UntilUpload does until a node has asked for the file.
@@ -22,145 +21,78 @@ import (
 
 // NewestReachableCatalog takes the place of group 0's id in a request for an export. It says that
 // if group 0 has no leader, the newest catalog among the reachable nodes will do. No group ever
-// gets this id, so a node before 0.4 refuses the request.
+// gets this id.
 const NewestReachableCatalog wire.GroupID = wire.MaxNumber
 
 // The operations that are sent in the message protocol.Admin. The first argument is the
 // operation's number.
 var (
-	AddNode         = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0})
-	RemoveNode      = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0})
-	ForceRemoveNode = admin(3, Op{
-		"member remove --unsafe-force", "remove node", level.Base, Admins, Idempotent, LogChange, 0,
-	})
-	DrainNode   = admin(4, Op{"member drain", "drain node", level.Base, Admins, Idempotent, LogChange, 0})
-	UndrainNode = admin(5, Op{
-		"member drain --undo", "undrain node", level.Base, Admins, Idempotent, LogChange, 0,
-	})
-	MoveNode = admin(6, Op{
-		"member replace-address", "move node", level.Base, Admins, Idempotent, LogChange, 0,
-	})
-	JoinToken   = admin(7, Op{"member token", "make join token", level.Base, Admins, Once, LogChange, 0})
-	CreateGroup = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0})
-	DeleteGroup = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0})
-	Transfer    = admin(10, Op{
-		"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0,
-	})
-	Snapshot = admin(11, Op{
-		"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTimeout,
-	})
-	ForceDeleteGroup = admin(12, Op{
-		"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0,
-	})
-	Settings = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0})
-	Set      = admin(14, Op{
-		"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	Revoke = admin(15, Op{
-		"cert revoke", "revoke certificate", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	Unrevoke = admin(16, Op{
-		"cert unrevoke", "take revocation back", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	Revocations = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0})
+	AddNode         = admin(1, "member add", "add node", Admins, Idempotent, LogChange, 0)
+	RemoveNode      = admin(2, "member remove", "remove node", Admins, Idempotent, LogChange, 0)
+	ForceRemoveNode = admin(3, "member remove --unsafe-force", "remove node", Admins, Idempotent, LogChange, 0)
+	DrainNode       = admin(4, "member drain", "drain node", Admins, Idempotent, LogChange, 0)
+	UndrainNode     = admin(5, "member drain --undo", "undrain node", Admins, Idempotent, LogChange, 0)
+	MoveNode        = admin(6, "member replace-address", "move node", Admins, Idempotent, LogChange, 0)
+	JoinToken       = admin(7, "member token", "make join token", Admins, Once, LogChange, 0)
+	CreateGroup     = admin(8, "group create", "create group", Admins, Once, LogChange, 0)
+	DeleteGroup     = admin(9, "group delete", "delete group", Admins, Idempotent, LogChange, 0)
+	Transfer        = admin(10, "group transfer", "transfer leadership", Admins, Idempotent, LogChange, 0)
+	Snapshot        = admin(11, "group snapshot", "write snapshot",
+		Admins, Idempotent, LogChange, AtNode|LongTimeout)
+	ForceDeleteGroup = admin(12, "group delete --unsafe-force", "delete group",
+		Admins, Idempotent, LogChange, 0)
+	Settings    = admin(13, "cluster get", "read settings", StatusReaders, Read, Quiet, 0)
+	Set         = admin(14, "cluster set", "change setting", Admins, Idempotent, LogChange, 0)
+	Revoke      = admin(15, "cert revoke", "revoke certificate", Admins, Idempotent, LogChange, 0)
+	Unrevoke    = admin(16, "cert unrevoke", "take revocation back", Admins, Idempotent, LogChange, 0)
+	Revocations = admin(17, "cert revoked", "list revocations", StatusReaders, Read, Quiet, 0)
 )
 
 // The operations that are sent in the message protocol.Keyspace. They are numbered separately.
 var (
-	CreateKeyspace = keyspace(1, Op{
-		"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout,
-	})
-	ListKeyspaces = keyspace(2, Op{
-		"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0,
-	})
-	DeleteKeyspace = keyspace(3, Op{
-		"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout,
-	})
-	SetQuota = keyspace(4, Op{
-		"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0,
-	})
-	Import = keyspace(5, Op{
-		"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0,
-	})
-	Export = keyspace(6, Op{
-		"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0,
-	})
-	ForceDeleteKeyspace = keyspace(7, Op{
-		"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTimeout,
-	})
-	Trust = keyspace(8, Op{
-		"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue,
-	})
-	Distrust = keyspace(9, Op{
-		"keyspace distrust", "distrust authorities in keyspace", level.Tenants, Admins, Idempotent,
-		LogChange, WithValue,
-	})
-	OpenKeyspace = keyspace(10, Op{
-		"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	CloseKeyspace = keyspace(11, Op{
-		"keyspace close", "close keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	ReadAccess = keyspace(12, Op{
-		"keyspace access", "read access of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
-	})
-	KeyspaceSettings = keyspace(13, Op{
-		"keyspace get", "read settings of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
-	})
-	SetKeyspace = keyspace(14, Op{
-		"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue,
-	})
-	Suspend = keyspace(15, Op{
-		"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	Resume = keyspace(16, Op{
-		"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0,
-	})
-	DeleteAndRevoke = keyspace(17, Op{
-		"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTimeout,
-	})
-	ForceDeleteAndRevoke = keyspace(18, Op{
-		"keyspace delete --revoke --unsafe-force",
-		"delete keyspace",
-		level.Tenants,
-		Admins,
-		Once,
-		LogChange,
-		LongTimeout,
-	})
-	ShowKeyspace = keyspace(19, Op{
-		"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
-	})
-	Restore = keyspace(20, Op{
-		"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue,
-	})
-	Copy = keyspace(21, Op{
-		"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue,
-	})
-	ExportStale = keyspace(22, Op{
-		"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0,
-	})
-	Hash = keyspace(23, Op{
-		"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0,
-	})
-	BackupSettings = keyspace(24, Op{
-		"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0,
-	})
-	ConfigureBackup = keyspace(25, Op{
-		"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue,
-	})
+	CreateKeyspace      = keyspace(1, "keyspace create", "create keyspace", Admins, Once, LogChange, LongTimeout)
+	ListKeyspaces       = keyspace(2, "keyspace list", "list keyspaces", DataReaders, Read, Quiet, 0)
+	DeleteKeyspace      = keyspace(3, "keyspace delete", "delete keyspace", Admins, Once, LogChange, LongTimeout)
+	SetQuota            = keyspace(4, "keyspace quota", "set quota of keyspace", Admins, Idempotent, LogChange, 0)
+	Import              = keyspace(5, "keyspace import", "import keyspace", Admins, UntilUpload, LogChange, 0)
+	Export              = keyspace(6, "keyspace export", "export keyspace", DataReaders, Read, LogExport, 0)
+	ForceDeleteKeyspace = keyspace(7, "keyspace delete --unsafe-force", "delete keyspace",
+		Admins, Once, LogChange, LongTimeout)
+	Trust = keyspace(8, "keyspace trust", "trust authorities in keyspace",
+		Admins, Idempotent, LogChange, WithValue)
+	Distrust = keyspace(9, "keyspace distrust", "distrust authorities in keyspace",
+		Admins, Idempotent, LogChange, WithValue)
+	OpenKeyspace     = keyspace(10, "keyspace open", "open keyspace", Admins, Idempotent, LogChange, 0)
+	CloseKeyspace    = keyspace(11, "keyspace close", "close keyspace", Admins, Idempotent, LogChange, 0)
+	ReadAccess       = keyspace(12, "keyspace access", "read access of keyspace", DataReaders, Read, Quiet, 0)
+	KeyspaceSettings = keyspace(13, "keyspace get", "read settings of keyspace", DataReaders, Read, Quiet, 0)
+	SetKeyspace      = keyspace(14, "keyspace set", "change setting of keyspace",
+		Admins, Idempotent, LogChange, WithValue)
+	Suspend         = keyspace(15, "keyspace suspend", "suspend keyspace", Admins, Idempotent, LogChange, 0)
+	Resume          = keyspace(16, "keyspace resume", "resume keyspace", Admins, Idempotent, LogChange, 0)
+	DeleteAndRevoke = keyspace(17, "keyspace delete --revoke", "delete keyspace",
+		Admins, Once, LogChange, LongTimeout)
+	ForceDeleteAndRevoke = keyspace(18, "keyspace delete --revoke --unsafe-force", "delete keyspace",
+		Admins, Once, LogChange, LongTimeout)
+	ShowKeyspace   = keyspace(19, "keyspace show", "show keyspace", DataReaders, Read, Quiet, 0)
+	Restore        = keyspace(20, "keyspace restore", "restore keyspace", Admins, UntilUpload, LogChange, WithValue)
+	Copy           = keyspace(21, "keyspace copy", "copy keyspace", Admins, Once, LogChange, WithValue)
+	ExportStale    = keyspace(22, "keyspace export --stale", "export keyspace", DataReaders, Read, LogExport, 0)
+	Hash           = keyspace(23, "backup verify", "hash keyspace", DataReaders, Read, Quiet, 0)
+	BackupSettings = keyspace(24, "backup show", "read the settings of the backup",
+		DataReaders, Read, Quiet, 0)
+	ConfigureBackup = keyspace(25, "backup configure", "configure the backup",
+		Admins, Once, LogChange, WithValue)
 )
 
 // No further numbers are given out. Every other operation is a Command: declare it with NewCommand,
 // beside the types of its request and reply.
 
-// The commands that show and raise the upgrade level. They work at any level, because they are
-// needed to reach a higher one.
+// The commands that show and raise the upgrade level.
 var (
 	ShowUpgrade = NewCommand[None, Upgrade](Op{
 		Name:   "cluster upgrade",
 		Action: "show the upgrade",
-		Level:  level.Base,
 		Rights: StatusReaders,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -168,7 +100,6 @@ var (
 	FinalizeUpgrade = NewCommand[None, Upgrade](Op{
 		Name:   "cluster upgrade --finalize",
 		Action: "finalize the upgrade",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -208,7 +139,6 @@ type UpgradeNode struct {
 var Confirm = NewCommand[None, Confirmation](Op{
 	Name:   "cluster confirm",
 	Action: "ask the nodes to confirm",
-	Level:  level.Base,
 	Rights: StatusReaders,
 	Retry:  Read,
 	Audit:  Quiet,
@@ -224,7 +154,6 @@ type Confirmation struct {
 var ShowAccess = NewCommand[KeyspaceRequest, AccessSummary](Op{
 	Name:   "keyspace entry",
 	Action: "ask who gets into a keyspace",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,
@@ -241,19 +170,17 @@ type AccessSummary struct {
 	// AuthOn and AuthOff say whether the keyspace requires logins. Both are false if the keyspace
 	// has not answered.
 	AuthOn, AuthOff bool
-	// Unused is always empty. The commands of earlier releases need the field, and print its text.
+	// Unused is always empty. It keeps its place in the record, which is an array.
 	Unused string `cut:"text"`
 }
 
 // A client that names no keyspace is sent to the keyspace to which its certificate's CA is bound
 // (ADR 0033). PlanTrust reports what trusting a CA would do to such clients, and MoveClients binds
-// the CA to another keyspace. MoveClients needs only level.Base, because it raises the upgrade
-// level itself, as Trust does.
+// the CA to another keyspace.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name:   "keyspace trust --dry-run",
 		Action: "plan the trust",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Read,
 		Audit:  Quiet,
@@ -261,7 +188,6 @@ var (
 	MoveClients = NewCommand[TrustRequest, None](Op{
 		Name:   "keyspace trust --move-clients",
 		Action: "move clients to keyspace",
-		Level:  level.Base,
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
@@ -275,7 +201,7 @@ type TrustRequest struct {
 	Authority []byte
 	Move      bool
 	// Free says that the keyspace is about to be restored under a name that is free. PlanTrust then
-	// also refuses a CA that cannot be trusted. A node before version 0.8 refuses the field.
+	// also refuses a CA that cannot be trusted.
 	Free bool `record:",optional"`
 }
 
@@ -293,7 +219,6 @@ type TrustPlan struct {
 var ForgetName = NewCommand[KeyspaceRequest, None](Op{
 	Name:   "keyspace forget",
 	Action: "forget the name of keyspace",
-	Level:  level.Base,
 	Rights: Admins,
 	Retry:  Idempotent,
 	Audit:  LogChange,

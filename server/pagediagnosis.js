@@ -115,7 +115,7 @@ function showCallers({ clients, other_clients: others, slow_requests: slow, slow
     ["Client", "who", caller], ["Request, and where the time went", "grows", slowRequest], ["Node", "number", r => r.node],
     ["Took", "number kept", r => [el("div", "", duration(r.took_us)), when(r.unix_ms)]]) :
     el("p", "soft", threshold ? `None took longer than ${duration(threshold)}.` : "None"));
-  fill("callers-note", ...missing ? [`Clients and slow requests are missing for nodes that are down or older than 0.4: ${missing.join(", ")}.`] : []);
+  fill("callers-note", ...missing ? [`Clients and slow requests are missing for nodes that are down or hung: ${missing.join(", ")}.`] : []);
   $("expiring").hidden = !certificates.length;
   fill("expiring", ...certificates.map(c => {
     const left = (c.ends_unix_ms - Date.now()) / 1000;

@@ -119,7 +119,7 @@ func TestABareNumberNeverChangesTheCompaction(t *testing.T) {
 		c.apply(dump)
 		c.wantNoChange(bare)
 		if got, _ := new(declared.Plan).Spelling("a", "compaction", " 24 revisions"); got != "24" {
-			t.Errorf("%q is sent, which version 0.4 cannot read", got)
+			t.Errorf("%q is sent", got)
 		}
 	})
 }

@@ -2,12 +2,10 @@ package declared
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/saved"
 )
@@ -50,16 +48,12 @@ func (e *ReservedError) Error() string { return e.reasons.Error() }
 
 // Past reports which of the given unused names once belonged to a keyspace with data, as far as the
 // catalog and the backup know. The result's field Unread says why the backup could not be searched,
-// and is empty otherwise. It is also set if the nodes are too old to answer.
+// and is empty otherwise.
 func Past(ctx context.Context, c ops.Sender, names ...string) (all ops.Pasts, _ error) {
 	for page := range slices.Chunk(names, ops.MaxPastNames) {
 		// Passing Unread on keeps the node from waiting again for a backup that it could not read.
 		pasts, err := askForPast(ctx, c, ops.PastRequest{Keyspaces: page, Unread: all.Unread})
-		// ErrUsage means that the nodes do not know the request.
-		if refusal, ok := errors.AsType[*client.Error](err); ok && errors.Is(err, client.ErrUsage) {
-			all.Unread = refusal.Message
-			return all, nil
-		} else if err != nil {
+		if err != nil {
 			return all, err
 		}
 		all.Keyspaces = append(all.Keyspaces, pasts.Keyspaces...)

@@ -52,7 +52,7 @@ func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 		asController(declared.Keyspace{Name: "shard", Trust: declared.CAs{}}) // it is retained
 		change := c.plan("keyspaces: [{name: shard, quota: 2GB}]").Changes[0]
 		if change.String() != "~ keyspace shard: quota 7812500KiB -> 1953125KiB" || change.To != "1953125KiB" {
-			t.Errorf("the change is %q; want sizes as version 0.4 prints them", change)
+			t.Errorf("the change is %q; want sizes as the last release prints them", change)
 		}
 		if got := change.ForPeople(); got != "~ keyspace shard: quota 8GB -> 2GB" {
 			t.Errorf("people read %q", got)

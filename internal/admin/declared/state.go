@@ -39,7 +39,7 @@ type State struct {
 // it accepts clients without a certificate, and Suspended that it accepts none at all.
 type Actual struct {
 	Group wire.GroupID
-	// Tenant is the tenant id, or 0 from a node before version 0.8.
+	// Tenant is the tenant id.
 	Tenant uint64
 	// Lineage is catalog.Group.LineageID, or 0 from a node before version 0.10.
 	Lineage uint64

@@ -29,8 +29,7 @@ type Report struct {
 	// Certificates lists the client certificates that are in use and expire within 30 days. Those
 	// marked Overdue come first, and otherwise those that expire earliest.
 	Certificates []Certificate `json:"certificates,omitzero"`
-	// Missing are the nodes that have not answered, because they are down, hung or of an older
-	// version.
+	// Missing are the nodes that have not answered, because they are down or hung.
 	Missing []wire.NodeID `json:"missing_nodes,omitzero"`
 }
 

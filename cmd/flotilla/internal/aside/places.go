@@ -1,12 +1,10 @@
 package aside
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
@@ -171,21 +169,12 @@ func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLiv
 // unknownPlaces is said of a backup whose former places are not all known.
 const unknownPlaces = "if the backup has had other places before, those may still have the data"
 
-// askForLeftLives returns the lives that the backup has left. After an error, as from a node before
-// version 0.8, the list is empty and not complete.
+// askForLeftLives returns the lives that the backup has left. After an error the list is empty and
+// not complete.
 func askForLeftLives(c connect.Connection) ops.LeftLives {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
-	left, err := ops.ShowLeftLives.Call(ctx, c, ops.None{})
-	if !errors.Is(err, client.ErrUsage) {
-		return left
-	}
-	// A node of version 0.8 knows only the places.
-	places, _ := ops.ShowBackupPlaces.Call(ctx, c, ops.None{})
-	for _, place := range places.Former {
-		left.Lives = append(left.Lives, ops.LeftLife{Place: place})
-	}
-	left.KnowsAllPlaces = places.Complete
+	left, _ := ops.ShowLeftLives.Call(ctx, c, ops.None{})
 	return left
 }
 

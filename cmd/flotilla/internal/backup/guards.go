@@ -2,13 +2,11 @@ package backup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/keydigest"
@@ -33,19 +31,10 @@ type settingsChange struct {
 // the one that repairs the backup.
 func (c *settingsChange) askForLast(ctx context.Context, nodes ops.Sender) {
 	c.last, c.lastErr = ops.ShowLastSettings.Call(ctx, nodes, ops.PlaceOf(c.next))
-	switch {
-	case c.lastErr == nil:
-	case c.goesTo(c.was.To, c.next.Endpoint):
+	if c.lastErr != nil && c.goesTo(c.was.To, c.next.Endpoint) {
 		// Only the nodes can tell whether two endpoints are one server, so assume that they are.
 		c.last, c.lastErr = ops.LastSettingsOf(c.was), nil
 		c.last.IsPresent, c.last.GoesOn = true, true
-	case errors.Is(c.lastErr, client.ErrUsage):
-		// A node of version 0.8 knows only the names of the former places, and an older one none.
-		places, _ := ops.ShowBackupPlaces.Call(ctx, nodes, ops.None{})
-		c.last.GoesOn = slices.ContainsFunc(places.Former, func(p ops.FormerPlace) bool {
-			return c.goesTo(p.Place, p.Endpoint)
-		})
-		c.lastErr = nil
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 )
 
@@ -101,32 +100,21 @@ func TestGuardsOfAPlaceWithAnotherHistory(t *testing.T) {
 	}
 }
 
-// nodesWithoutLastSettings fail that command with err, and have left the place /former.
-type nodesWithoutLastSettings struct{ err error }
+// silentNodes fail every command.
+type silentNodes struct{}
 
-func (n nodesWithoutLastSettings) Command(_ context.Context, name string, _ []byte) ([]byte, error) {
-	if name != ops.ShowBackupPlaces.Name {
-		return nil, n.err
-	}
-	return ops.ShowBackupPlaces.EncodeReply(ops.BackupPlaces{Former: []ops.FormerPlace{{Place: "/former"}}})
+func (silentNodes) Command(context.Context, string, []byte) ([]byte, error) {
+	return nil, errors.New("down")
 }
 
 func TestGuardsWithoutAnAnswer(t *testing.T) {
-	tooOld, down := client.ErrUsage, errors.New("down")
-	for _, tc := range []struct {
-		err  error
-		to   string
-		want []string
-	}{
-		{tooOld, "/a/", []string{"up to 60d"}},
-		{down, "/a/", []string{"up to 60d"}},
-		{tooOld, "/former/", []string{"stays behind", "any history beyond 30d is deleted"}},
-		{tooOld, "/new", []string{"stays behind"}},
-		{down, "/new", []string{"stays behind", "could not find out"}},
+	for to, want := range map[string][]string{
+		"/a/":  {"up to 60d"},
+		"/new": {"stays behind", "could not find out"},
 	} {
 		c := settingsChange{was: usualSettings, next: usualSettings}
-		c.next.To, c.next.KeepSeconds = tc.to, 30*daySeconds
-		c.askForLast(t.Context(), nodesWithoutLastSettings{tc.err})
-		wantCosts(t, c.costs(), tc.want...)
+		c.next.To, c.next.KeepSeconds = to, 30*daySeconds
+		c.askForLast(t.Context(), silentNodes{})
+		wantCosts(t, c.costs(), want...)
 	}
 }

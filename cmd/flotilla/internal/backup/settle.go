@@ -126,7 +126,7 @@ func (x *restorer) settleRestored(r *backup.Reader, state *backup.State) {
 		Place:    x.named.URL,
 	}
 	_, err := ops.SettleLacking.Call(ctx, x.Connection, restored)
-	// ErrUsage comes from a node that gives no such warning.
+	// ErrUsage comes from a node without the backup, which gives no such warning.
 	if err != nil && !errors.Is(err, client.ErrUsage) {
 		x.sh.PrintNotes([]string{
 			"if status still warns that the cluster lacks these writes, run 'flotilla backup settle " + x.name + "'",

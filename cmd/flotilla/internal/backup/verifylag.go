@@ -104,16 +104,14 @@ func (t *verifyTally) isStuck(k protocol.KeyspaceStatus) bool {
 // name. An empty name means any.
 func isDeletionOf(k protocol.KeyspaceStatus, name string) bool {
 	at, _ := serving.StageOf(k)
-	// A node before version 0.9 does not say the former name, whose end the suffix may displace.
-	hadName := k.FormerName == name || (k.Stage == "" && k.Name == stage.WithSuffix(name, stage.DeletedSuffix(k.Group)))
-	return at == stage.Deleting && k.State == protocol.GroupSuspended && (name == "" || hadName)
+	return at == stage.Deleting && k.State == protocol.GroupSuspended && (name == "" || k.FormerName == name)
 }
 
 // isStoredAs reports whether the backup must have k under name, for as long as k exists. An empty
 // name means any.
 func isStoredAs(k protocol.KeyspaceStatus, name string) bool {
 	at, ownName := serving.StageOf(k)
-	// A kept keyspace reports its backup only from upgrade level 9 on.
+	// A kept keyspace that reports no backup is not shipped.
 	isStored := at == stage.Live || (at == stage.Kept && k.Backup != nil)
 	return isStored && (name == "" || name == ownName)
 }

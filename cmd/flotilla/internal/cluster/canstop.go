@@ -94,13 +94,13 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 // error, because a typing mistake must not look safe.
 func nodesToStop(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "list the nodes: flotilla member list"
-	// The check needs a status that covers the replicas of all nodes. Such a status has a Verdict,
-	// and that of an older version has none.
+	// The check needs a status that covers the replicas of all nodes. Only such a status has a
+	// Verdict.
 	if st.Verdict == "" {
 		return nil, exit.New(
 			exit.Precondition,
-			fmt.Errorf("node %d is too old to report on the replicas of others", st.Node),
-			"ask a node that is upgraded",
+			fmt.Errorf("node %d has not reported on the replicas of others in time", st.Node),
+			"try again, or ask another node",
 		)
 	}
 

@@ -273,12 +273,10 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		// replaced it since, and has given it a temporary name.
 		return "the keyspace itself: a restore has replaced it, so it is deleted, and stays only in the backup"
 	case g.From == ops.FromBackup && isOtherKeyspace && len(g.Survivors) > 0:
-		// This group may have taken writes during a partition. The plan does not say which version
-		// has made it, and so whether the backup is known to have those.
+		// This group may have taken writes during a partition. The plan has checked that the backup
+		// has those.
 		return notBackedUp + ", and the survivors' own keyspace: the lost nodes had replaced it, so it stays only " +
-			"in the backup, where `flotilla backup list --life " + g.Backup.Life + "` shows it, with any --from of this command; " +
-			"nodes before version 0.7 do not check that this has all its writes, so with those " +
-			"first run 'keyspace export --stale'"
+			"in the backup, where `flotilla backup list --life " + g.Backup.Life + "` shows it, with any --from of this command"
 	case g.From == ops.FromBackup:
 		return notBackedUp
 	case g.Backup.Ahead && hasLostName:

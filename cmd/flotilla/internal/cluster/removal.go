@@ -80,7 +80,7 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 }
 
 // checkDrain fails if draining a node would leave groups short of replicas. The node that gets the
-// drain decides that again, from version 0.8 on. This check comes before the question.
+// drain decides that again. This check comes before the question.
 func checkDrain(ctx context.Context, c connect.Connection, id wire.NodeID) error {
 	st, err := c.Status(ctx)
 	if err != nil {

@@ -202,7 +202,7 @@ func keyspaceParts(sh *shell.Shell, st *client.Status) []string {
 
 func verdictText(st *client.Status) string {
 	if st.Verdict == "" {
-		return fmt.Sprintf("no verdict: node %d is too old to survey the cluster, or did not finish in time", st.Node)
+		return fmt.Sprintf("no verdict: node %d did not finish its survey of the cluster in time", st.Node)
 	}
 	n := st.Summary
 	var text strings.Builder

@@ -47,8 +47,7 @@ type Options struct {
 }
 
 // nodeConn is the connection to one node, with the node's first two answers: its status and the
-// index of its files. A node of a version without debug bundles gives only the status, and a hung
-// node may give only the index.
+// index of its files. A node that hangs may give only one of them.
 type nodeConn struct {
 	ops.BundleNode
 	client *client.Client
@@ -152,8 +151,8 @@ func closeAll(contacts []*nodeConn) {
 }
 
 // checkEndpoints returns an error if no bundle can be collected from these endpoints. One endpoint
-// that has given its index is enough. So is one that has given only its status, as an old node
-// does, unless an endpoint has refused the caller for lack of rights.
+// that has given its index is enough. So is one that has given only its status, as a
+// busy node may, unless an endpoint has refused the caller for lack of rights.
 func checkEndpoints(endpoints []*nodeConn) error {
 	if slices.ContainsFunc(endpoints, func(n *nodeConn) bool { return n.indexErr == nil }) {
 		return nil
@@ -262,11 +261,6 @@ func (c collector) addNodeFolder(ctx context.Context, n *nodeConn, peers []*node
 	if n.status != nil {
 		c.addJSON(folder+"status.json", n.status)
 	}
-	// The node answers, but is too old to know the request for its index.
-	if errors.Is(err, client.ErrUsage) && n.status != nil {
-		c.addOldNodeFolder(ctx, folder, n)
-		return
-	}
 
 	// If n has not given its index, go through the first peer that has given its own.
 	if i := slices.IndexFunc(peers, func(p *nodeConn) bool { return p.indexErr == nil }); err != nil && i >= 0 {
@@ -293,19 +287,6 @@ func (c collector) addNodeFolder(ctx context.Context, n *nodeConn, peers []*node
 			Node:      n.ID,
 			ProfileMS: uint32(c.Profile.Milliseconds()),
 		})
-	}
-}
-
-// addOldNodeFolder adds the little that a node without debug bundles can give: the cluster's
-// settings.
-func (c collector) addOldNodeFolder(ctx context.Context, folder string, n *nodeConn) {
-	c.addMissing(folder, errors.New("the node is too old to give its flags, log, events, metrics and profiles"))
-	ctx, cancel := c.requestContext(ctx, 0)
-	defer cancel()
-	if settings, err := n.client.Settings(ctx); err != nil {
-		c.addMissing(folder+"settings.json", err)
-	} else {
-		c.addJSON(folder+"settings.json", map[string]any{"cluster": settings})
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"time"
 
 	"flotilla/client"
@@ -204,9 +203,6 @@ func (c Connection) WarnUnconfirmed(sh *shell.Shell) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	switch r, err := ops.Confirm.Call(ctx, c, ops.None{}); {
-	case errors.Is(err, client.ErrUsage):
-		// The nodes do not know this operation, so they are older than 0.4. No warning is needed,
-		// because such nodes stop serving when they are cut off.
 	case err != nil:
 		sh.PrintNotes([]string{
 			"warning: no node has confirmed this (" + escape.Line(err.Error()) + "): run `flotilla cluster confirm`",

@@ -1,16 +1,12 @@
 package connect
 
 import (
-	"errors"
-
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 )
 
 // BackupOf asks whether the backup of a keyspace has writes that the cluster lacks. That can happen
 // if the keyspace has lost its quorum, or its data was lost in a recovery. For such a keyspace,
-// found is the newest state in the backup. found is zero for any other keyspace, and if the nodes
-// are too old to say.
+// found is the newest state in the backup. found is zero for any other keyspace.
 //
 // warning is set if the backup has, or may have, such writes. Print it before the operator chooses
 // to continue from another state than the backup's.
@@ -18,8 +14,7 @@ func (c Connection) BackupOf(name string) (found ops.BackupCopy, warning []strin
 	ctx, cancel := c.OperationContext()
 	defer cancel()
 	review, err := ops.ReviewBackup.Call(ctx, c, ops.KeyspaceRequest{Keyspace: name})
-	// ErrUsage means that the nodes are too old to know the request.
-	if err != nil && !errors.Is(err, client.ErrUsage) {
+	if err != nil {
 		review.Error = err.Error()
 	}
 	if review.Error != "" {

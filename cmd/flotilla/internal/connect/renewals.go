@@ -58,7 +58,7 @@ func (c Connection) renewalWarnings(issuers []catalog.Issuer) []string {
 }
 
 // IssuersOf returns the CAs of the other clusters whose certificates the keyspaces accept. It
-// returns none if the call fails, as it does at a node of an older version.
+// returns none if the call fails.
 func (c Connection) IssuersOf(ctx context.Context, keyspaces ...string) (issuers []catalog.Issuer) {
 	if len(keyspaces) == 0 {
 		return nil

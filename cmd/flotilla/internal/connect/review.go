@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
@@ -32,10 +31,8 @@ func (c Connection) Review(review Reviewer, f declared.File) *declared.Plan {
 	switch {
 	case err == nil:
 		return plan
-	case errors.Is(err, declared.ErrInvalid), errors.Is(err, client.ErrUsage) && !f.MayCost():
-		// There is nothing to warn of. ErrInvalid means that the change is invalid, and the
-		// command's own request will say so. ErrUsage means that the nodes are older than 0.4 and
-		// cannot plan, which does not matter for a change that cannot have a cost.
+	case errors.Is(err, declared.ErrInvalid):
+		// There is nothing to warn of. The command's own request will say that it is invalid.
 		return new(declared.Plan)
 	case f.MayCost():
 		// The change may have a cost, so make the user confirm it. Otherwise a notice is enough.

@@ -7,12 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/client"
 	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 )
 
-// Nodes before 0.4 cannot review a change, and others may not answer in time.
+// The nodes may not answer in time.
 func TestWithoutAReviewOnlyASettingThatMayCostIsConfirmed(t *testing.T) {
 	c := Connection{BaseCtx: t.Context(), Timeout: CostTimeout}
 	for setting, wantAsked := range map[string]bool{
@@ -34,14 +33,11 @@ func TestWithoutAReviewOnlyASettingThatMayCostIsConfirmed(t *testing.T) {
 			{Cluster: declared.Cluster{Settings: settings}},
 			{Keyspaces: []declared.Keyspace{{Name: "a", Settings: settings}}},
 		} {
-			for _, failure := range []error{client.ErrUsage, context.DeadlineExceeded} {
-				plan := c.Review(
-					func(context.Context, ops.Sender, declared.File) (*declared.Plan, error) { return nil, failure },
-					f,
-				)
-				if asked := !LossOf(plan, "Set it?", false).Yes; asked != wantAsked {
-					t.Errorf("%s after %q: asked is %v, with the warnings %q", setting, failure, asked, plan.Warnings())
-				}
+			plan := c.Review(func(context.Context, ops.Sender, declared.File) (*declared.Plan, error) {
+				return nil, context.DeadlineExceeded
+			}, f)
+			if asked := !LossOf(plan, "Set it?", false).Yes; asked != wantAsked {
+				t.Errorf("%s: asked is %v, with the warnings %q", setting, asked, plan.Warnings())
 			}
 		}
 	}

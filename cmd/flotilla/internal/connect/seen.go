@@ -1,10 +1,8 @@
 package connect
 
 import (
-	"errors"
 	"fmt"
 
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/declared"
@@ -13,8 +11,8 @@ import (
 
 // About prepares c and sh for a command that may ask a question about these keyspaces, and then
 // acts on them by name. Call it before anything is read for the question. The command is refused if
-// one of the names passes to another tenant, or is taken or freed, while the question waits. From
-// version 0.8 on, the nodes also check the tenant of each request (ADR 0074).
+// one of the names passes to another tenant, or is taken or freed, while the question waits. The
+// nodes also check the tenant of each request (ADR 0074).
 //
 // A command that asks nothing means whichever keyspace has the name, so About does nothing then.
 func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
@@ -22,9 +20,7 @@ func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
 		return nil
 	}
 	before, err := c.holders(names)
-	if errors.Is(err, client.ErrUsage) {
-		return nil // Nodes before version 0.4 do not describe keyspaces.
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 
@@ -55,13 +51,8 @@ func (c Connection) holders(names []string) (map[string]declared.Actual, error) 
 // checkSameHolders fails unless each name has the same tenant now as before, or is still free.
 func checkSameHolders(names []string, before, now map[string]declared.Actual) error {
 	for _, name := range names {
-		was, is := before[name], now[name]
-		// A node before version 0.8 tells no tenant id, so a restore counts as a change there.
-		isSame := was.Group == is.Group
-		if was.Tenant != 0 && is.Tenant != 0 {
-			isSame = was.Tenant == is.Tenant
-		}
-		if !isSame {
+		// A free name has the tenant 0.
+		if before[name].Tenant != now[name].Tenant {
 			return exit.New(
 				exit.Precondition,
 				fmt.Errorf("keyspace %s was created, deleted or replaced while the question waited: nothing was changed", name),

@@ -14,8 +14,8 @@ import (
 type Effect func(name string, current ops.AccessSummary) string
 
 // Effects calls describe for each named keyspace, and returns the sentences. If the cluster does
-// not answer, as before version 0.4, describe gets an empty AccessSummary. The error is dropped,
-// because the command's own request will report a failing cluster.
+// not answer, describe gets an empty AccessSummary. The error is dropped, because the command's
+// own request will report a failing cluster.
 func (c Connection) Effects(describe Effect, names ...string) (sentences []string) {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, CostTimeout))
 	defer cancel()

@@ -114,7 +114,7 @@ func (k *Client) unavailableError(reasons []error) error {
 			"tls",
 			errors.Join(lines...),
 			"check --tls-dir; for the certificate of a proxy or of --etcd-cert, give --etcd-ca and one of its names in --etcd-endpoints; "+
-				"without --etcd-ca, a node after 0.7 shows its own",
+				"without --etcd-ca, a node shows its own",
 		)
 	}
 

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/escape"
@@ -193,11 +192,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				Authority: ca.Raw,
 				Move:      move,
 			})
-			// Nodes older than 0.4 refuse the request for a plan with ErrUsage. Go on without a
-			// plan, unless --move-clients or --dry-run is given, which such nodes do not support.
-			if errors.Is(err, client.ErrUsage) && !move && !dryRun {
-				break
-			} else if err != nil {
+			if err != nil {
 				return err
 			}
 			warnings = append(warnings, plan.Warnings...)

@@ -73,7 +73,7 @@ func clientSection(r *diagnose.Report) string {
 		text = withDetails(t, details)
 	}
 	if len(r.Missing) > 0 {
-		text += "\nClients and slow requests are missing for nodes that are down or older than 0.4: " +
+		text += "\nClients and slow requests are missing for nodes that are down or hung: " +
 			shell.FormatList(r.Missing)
 	}
 	return text

@@ -11,7 +11,7 @@ import (
 )
 
 // fetchSnippets asks the cluster for examples of how clients connect to a keyspace. It returns nil
-// if the node is too old or does not answer, because the command already has its result.
+// if the node does not answer, because the command already has its result.
 func fetchSnippets(c connect.Connection, q ops.ConnectRequest) []ops.Snippet {
 	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, connect.CostTimeout))
 	defer cancel()

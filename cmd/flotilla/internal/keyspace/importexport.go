@@ -62,8 +62,7 @@ func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			options := client.RestoreOptions{Quota: quota, Bump: bump}
 			imported, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), options)
 		} else {
-			// RestoreKeyspace is an import with more options. Without a bump, use the plain import,
-			// because a node of version 0.2 does not know RestoreKeyspace.
+			// The audit log names this an import, and RestoreKeyspace a restore.
 			imported, err = c.ImportKeyspace(c.BaseCtx, name, io.TeeReader(in, sent), quota)
 		}
 

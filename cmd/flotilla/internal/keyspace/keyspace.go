@@ -348,8 +348,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			loss.Rights = c.RenewalWarnings(asking, names...)
 			cancel()
 		}
-		// Scripts written for release 0.3 treat any output on stderr as an error. With --yes and
-		// JSON output the caller is such a script, so do not print the deletions.
+		// Scripts may treat any output on stderr as an error. With --yes and JSON output the caller
+		// is a script, so do not print the deletions.
 		if yes && c.Mode == "json" {
 			loss.Deletions = nil
 		}

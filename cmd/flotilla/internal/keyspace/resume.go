@@ -1,14 +1,10 @@
 package keyspace
 
 import (
-	"context"
-	"slices"
 	"time"
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/status/serving"
 )
@@ -26,21 +22,9 @@ func resumeSetAside(c connect.Connection, k protocol.KeyspaceStatus, r *result) 
 		return err
 	}
 
-	if mayStillExpire(ctx, c) {
-		r.Warning = r.Name + " may still expire, since nodes before version 0.8 do not end its expiry: " +
-			"keep its data with 'flotilla keyspace copy'"
-		return nil
-	}
 	r.KeptAs = r.Name
 	if at, ownName := serving.StageOf(k); at == stage.Deleting {
 		r.Warning = "this has taken back the deletion of " + ownName + ": its keys stay in " + r.Name
 	}
 	return nil
-}
-
-// mayStillExpire reports whether a node that lets resumed keyspaces expire may lead group 0.
-func mayStillExpire(ctx context.Context, c connect.Connection) bool {
-	upgrade, err := ops.ShowUpgrade.Call(ctx, c, ops.None{})
-	isOld := func(n ops.UpgradeNode) bool { return n.Level < level.Version08 }
-	return err != nil || (upgrade.Level < level.Version08 && slices.ContainsFunc(upgrade.Nodes, isOld))
 }

@@ -90,8 +90,8 @@ func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 // the node is still counting the sizes of key prefixes (Pending), it asks again until --timeout.
 //
 // If the first request fails, answered is false and d.Space.Problem has the error. The error is not
-// returned, because the rest of "keyspace show" is still useful, for example with older nodes. If a
-// later request fails, the last answer is returned.
+// returned, because the rest of "keyspace show" is still useful. If a later request fails, the last
+// answer is returned.
 func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answered bool) {
 	ctx, cancel := c.OperationContext()
 	defer cancel()

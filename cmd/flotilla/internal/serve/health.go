@@ -140,8 +140,6 @@ const (
 	maxStopFailures = 10
 )
 
-var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether all nodes and replicas are up")
-
 // isDown reports whether the node has not answered, or fails a check that makes it useless to every
 // group. Those are the checks that its process works (alive), that its replicas know leaders
 // (leaders), and that its disk works (disk).
@@ -215,10 +213,7 @@ func (q healthQuery) await(
 				return own, ownErr
 			}
 		}
-		// Give up if the node is too old to answer, the time is up, or ctx has ended.
-		if errors.Is(err, errWholeUnknown) ||
-			!time.Now().Before(end) ||
-			syncutil.Sleep(ctx, healthPollInterval) != nil {
+		if !time.Now().Before(end) || syncutil.Sleep(ctx, healthPollInterval) != nil {
 			return h, err
 		}
 	}
@@ -290,11 +285,11 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
 	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
 	defer cancel()
-	code, header, body, err := p.get(ctx, q.pathOfChecks())
+	code, body, err := p.get(ctx, q.pathOfChecks())
 	// Only the list of checks needs authorization, so ask again for the verdict alone.
 	unauthorized := code == http.StatusUnauthorized || code == http.StatusForbidden
 	if unauthorized && !q.live {
-		code, header, body, err = p.get(ctx, q.pathOfVerdict())
+		code, body, err = p.get(ctx, q.pathOfVerdict())
 	}
 	// A problem with a certificate is returned as it is, without the hint that the node may
 	// be down.
@@ -313,30 +308,22 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuery) (nodeHealth, error
 			hint,
 		)
 	}
-	// An old node ignores the parameter "whole". A node that has honoured it says so in a header.
-	if healthy && q.whole && header.Get("Flotilla-Checked") != "whole" {
-		return nodeHealth{}, exit.New(
-			exit.Precondition,
-			errWholeUnknown,
-			"ask a node that is upgraded, or go on when 'flotilla status' says healthy",
-		)
-	}
 	return nodeHealth{Healthy: healthy, Checks: strings.Split(body, "\n")}, nil
 }
 
-func (p *healthProbe) get(ctx context.Context, path string) (code int, header http.Header, body string, err error) {
+func (p *healthProbe) get(ctx context.Context, path string) (code int, body string, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.base.String()+path, nil)
 	if err != nil {
-		return 0, nil, "", err
+		return 0, "", err
 	}
 	if len(p.token) > 0 {
 		request.Header.Set("Authorization", "Bearer "+string(p.token))
 	}
 	response, err := p.transport.RoundTrip(request)
 	if err != nil {
-		return 0, nil, "", err
+		return 0, "", err
 	}
 	defer response.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(response.Body, maxHealthBytes))
-	return response.StatusCode, response.Header, strings.TrimSpace(string(raw)), err
+	return response.StatusCode, strings.TrimSpace(string(raw)), err
 }

@@ -2,11 +2,6 @@ package serve
 
 import (
 	"context"
-	"errors"
-	"io"
-	"net/http"
-	"net/http/httptest"
-	"net/url"
 	"testing"
 	"time"
 
@@ -40,19 +35,5 @@ func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
 				t.Errorf("%s: %+v, %v after %v", name, h, err, time.Since(began))
 			}
 		})
-	}
-}
-
-func TestNodeThatIgnoresTheWholeQueryIsNotHealthy(t *testing.T) {
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, "ok\n")
-	}))
-	defer old.Close()
-	p := &healthProbe{base: url.URL{Scheme: "http", Host: old.Listener.Addr().String()}}
-	for _, whole := range []bool{false, true} {
-		h, err := healthQuery{whole: whole, timeout: time.Minute, wait: time.Hour}.await(t.Context(), p.ask)
-		if h.Healthy == whole || errors.Is(err, errWholeUnknown) != whole {
-			t.Errorf("whole: %v, and the answer is %+v, %v", whole, h, err)
-		}
 	}
 }

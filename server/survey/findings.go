@@ -3,7 +3,6 @@ package survey
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -146,8 +145,8 @@ func shorten(all []protocol.Finding) []protocol.Finding {
 }
 
 // checkEtcdPorts drops the finding that no node serves etcd's API, unless every reporter has made
-// it. Each knows only the peers that it reaches. A node of an older version, or of a program that
-// embeds flotilla, never makes it, and may have a port.
+// it. Each knows only the peers that it reaches. A node of a program that embeds flotilla never
+// makes it, and may have a port.
 func (m *merger) checkEtcdPorts() {
 	saysNoPort := func(f protocol.Finding) bool { return f.Code == findings.NoEtcdPort.Code }
 	mayKnowAPort := func(id wire.NodeID) bool { return !slices.ContainsFunc(m.reports[id].Findings, saysNoPort) }
@@ -306,15 +305,7 @@ func (m *merger) checkVersions(versions map[string][]wire.NodeID) {
 // LinkOf reports whether f is a finding link_down, which says that two nodes have no connection to
 // each other. If so, it also returns those nodes.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
-	if f.Code != findings.LinkDown.Code {
-		return f.From, f.To, false
-	}
-	if f.From != wire.NoNode {
-		return f.From, f.To, true
-	}
-	// Release 0.2 sends the two nodes only in these words.
-	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b)
-	return a, b, err == nil
+	return f.From, f.To, f.Code == findings.LinkDown.Code
 }
 
 // checkReached adds a finding for each node that is up, but that the node which sent the report r

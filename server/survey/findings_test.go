@@ -29,8 +29,8 @@ func TestWordingChangesNoMerge(t *testing.T) {
 		"the replicas of 1 differ", foreign.Text, "there is no agreement in 0", "too few working replicas in group 0")
 }
 
-func TestFindingsOfOlderNodesAreMerged(t *testing.T) {
-	old := func(f protocol.Finding) protocol.Finding {
+func TestFindingsWithoutFactsAreMerged(t *testing.T) {
+	bare := func(f protocol.Finding) protocol.Finding {
 		f.Facts = findings.Facts{}
 		return f
 	}
@@ -40,8 +40,8 @@ func TestFindingsOfOlderNodesAreMerged(t *testing.T) {
 
 	w := healthy(1)
 	w.stop(5)
-	w[1].Findings = []protocol.Finding{old(Foreign(5)), old(slow(1))}
-	w[2].Findings = []protocol.Finding{Foreign(5), old(slow(2))}
+	w[1].Findings = []protocol.Finding{bare(Foreign(5)), bare(slow(1))}
+	w[2].Findings = []protocol.Finding{Foreign(5), bare(slow(2))}
 	w[3].Findings = []protocol.Finding{slow(3)}
 	checkTexts(t, w.mergeAt(4),
 		Foreign(5).Text, "node 1 is slow", "node 2 is slow", "node 3 is slow", "too few working replicas in group 0")

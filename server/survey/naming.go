@@ -29,7 +29,7 @@ var (
 // function name returns the name of a group's keyspace, or "" if the group is not a keyspace.
 //
 // NameGroups works on the finished text, so it also covers messages from code that knows no names,
-// such as lower layers and older nodes. It leaves out any name that would make the text longer than
+// such as lower layers. It leaves out any name that would make the text longer than
 // protocol.MaxTextBytes.
 //
 // The result is only for display: nothing in flotilla reads the names back.

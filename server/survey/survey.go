@@ -5,8 +5,7 @@
 //
 // The same reports give the same view, whichever node merges them. The exceptions are the fields
 // that protocol.Status defines as those of the answering node, which is the node that the client
-// has asked. A node of an older version gives a report without a verdict on its health, but the
-// leaders and log indexes in that report are still used.
+// has asked.
 package survey
 
 import (

@@ -11,7 +11,7 @@
 //
 // The package reads nothing but the status, so a new version of the command can explain the status
 // of older nodes. A finding normally has findings.Facts, which give a short text and identify its
-// next step. The findings of older nodes have no facts, and are shown with their full text. The
+// next step. The findings of embedders have no facts, and are shown with their full text. The
 // package does no I/O and reads no clock.
 package causes
 

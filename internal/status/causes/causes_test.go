@@ -119,28 +119,22 @@ func TestWordingChangesNoCause(t *testing.T) {
 	)
 }
 
-// The findings have the words of release 0.5, which sends no facts.
-func TestFindingsOfOlderNodesAreShownWhole(t *testing.T) {
-	old := func(kind *findings.Kind, node wire.NodeID, text string) protocol.Finding {
+// An embedder's findings have no facts.
+func TestFindingsWithoutFactsAreShownWhole(t *testing.T) {
+	bare := func(kind *findings.Kind, node wire.NodeID, text string) protocol.Finding {
 		return protocol.Finding{Level: kind.Level, Code: kind.Code, Text: text, Next: "act", Node: node}
 	}
 	behind := func(node wire.NodeID, keyspace string) protocol.Finding {
-		f := old(findings.BackupBehind, node, "the backup is behind in keyspace "+keyspace)
+		f := bare(findings.BackupBehind, node, "the backup is behind in keyspace "+keyspace)
 		f.Next = fmt.Sprintf("check the connection from node %d to the bucket", node)
 		return f
 	}
 	st := &protocol.Status{Findings: []protocol.Finding{
-		old(findings.NodeSilent, 0, "node 3 did not report in time"),
-		old(findings.ReplicaLagging, 0, "node 3 is far behind in group 7 (a)"),
-		old(findings.Disk, 1, "node 1: write: no space left"),
-		emit.OnNode(2, findings.Disk, phrase.Of("node 2: %s", phrase.Detail("no space left")), act),
-		old(findings.KeyspaceFull, 0, "puts are refused in keyspaces a, b, c, d, e"),
+		bare(findings.KeyspaceFull, 0, "puts are refused in keyspaces a, b, c, d, e"),
 		behind(1, "a"),
 		behind(2, "b"),
 	}}
 	checkCauses(t, st,
-		"2 Node 3 does not answer ()",
-		"2 Nodes 1 and 2 cannot write to their disks (write: no space left)",
 		"1 Puts are refused in keyspaces a, b, c, d, e ()",
 		"2 The backup is behind in keyspace a (and 1 more like it) ()",
 	)

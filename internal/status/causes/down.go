@@ -62,13 +62,12 @@ func (f *grouper) askCommand(d *draft) string {
 // known to have cost a quorum for which a recovery is the remedy.
 func (f *grouper) wayOn() string {
 	at := slices.IndexFunc(f.st.Findings, func(x protocol.Finding) bool {
-		advisesRecovery := x.Facts.Step == findings.StartOrRecover || !x.Facts.Known()
-		return x.Code == findings.GroupLeaderless.Code && advisesRecovery
+		return x.Code == findings.GroupLeaderless.Code && x.Facts.Step == findings.StartOrRecover
 	})
 	if at < 0 {
 		return ""
 	}
-	// The step has no target if a node up to 0.5 has made it, or if the Helm chart's job applies.
+	// The step has no target if the Helm chart's job applies.
 	gone := f.st.Findings[at].Facts.Target
 	if gone == "" {
 		return "follow `flotilla status --full`"

@@ -8,7 +8,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -84,7 +83,7 @@ func (d *draft) likewiseClause() string {
 // errors is shortened from the front, because the innermost error, at the end, is the most
 // informative.
 func (d *draft) detail() string {
-	quoted := emit.Detail(d.firstDirect)
+	quoted := d.firstDirect.Facts.Detail
 	for len(quoted) > maxErrorBytes && strings.Contains(quoted, ": ") {
 		_, quoted, _ = strings.Cut(quoted, ": ")
 	}

@@ -14,8 +14,8 @@ import (
 // Package emit fills in the facts. They are sent in the native protocol, and left out of JSON. A
 // string with the tag cut is truncated to the protocol's limit for texts when it is encoded.
 //
-// A finding has no facts if it comes from a release up to 0.5, or from an embedder, which is a
-// program that uses flotilla as a library.
+// A finding has no facts if it comes from an embedder, which is a program that uses flotilla as a
+// library.
 type Facts struct {
 	// ID is a digest of the next step's name and of the values that the text mentions, such as
 	// nodes, groups, keyspaces and errors. Two findings with the same code and the same ID report

@@ -25,9 +25,6 @@ var redactions = []struct {
 	// on.
 	{"-KEY-", regexp.MustCompile(`AGE-SECRET-KEY-\S*`), Redacted},
 	{"-----BEGIN", regexp.MustCompile(`(?s)-----BEGIN.*`), Redacted},
-	// Keep a quoted heading of the manual, as in (docs/backup.md, "Heading"). It gets single
-	// quotes, so that the next rule does not remove it.
-	{`.md, "`, regexp.MustCompile(`(\(docs/[\w/-]+\.md, )"([\w ,'-]+)"\)`), "$1'$2')"},
 	// Remove text in double quotes, up to the end of the message if the closing quote is missing.
 	{`"`, regexp.MustCompile(`(?s)"(?:[^"\\]|\\.?)*(?:"|$)`), Redacted},
 	// A user and password, with or without a URL's scheme.

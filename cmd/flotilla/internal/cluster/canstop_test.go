@@ -50,7 +50,6 @@ func TestOnlyHealthyVotersKeepAMajority(t *testing.T) {
 		{Code: "disk", Node: 3},
 		{Code: "link_down", From: 2, To: 3},
 		{Code: "path_detour", From: 2, To: 3},
-		{Code: "link_down", Text: "no connection between nodes 2 and 3"}, // from version 0.2
 	} {
 		st.Findings = []protocol.Finding{f}
 		if checkStop(st, []wire.NodeID{1}).CanStop || !checkStop(st, []wire.NodeID{3}).CanStop {

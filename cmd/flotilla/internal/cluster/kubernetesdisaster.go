@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"regexp"
 	"slices"
 	"time"
 
@@ -155,10 +154,6 @@ func chooseBackupToResume(sh *shell.Shell, lost catalog.Backup, resume bool) cat
 	return lost
 }
 
-// releasedRecoverCommand matches the recovery command in the advice that nodes up to version 0.5
-// give in a finding. They send that advice only as text, without the structured Finding.Facts.
-var releasedRecoverCommand = regexp.MustCompile("`flotilla cluster recover --gone [^`]+`")
-
 // adviseChart rewrites the advice that the status's findings give for a lost quorum. The normal
 // advice is `flotilla cluster recover`. With the Helm chart, the chart's recovery job must be used
 // instead, because it also gives the pods their new node ids. Outside a pod of the chart, release
@@ -182,19 +177,8 @@ func adviseChart(release shell.Release, found []protocol.Finding) {
 			emit.SetNext(f, findings.RecoverReplacedStep(ids, release.RecoverLostDiskCommand(ids)))
 		case f.Facts.Step == findings.StartOnLastServed.Name:
 			// The volumes that a recovery would give up may have the newest writes.
-		case hasReleasedRecoveryStep(f):
-			f.Next = releasedRecoverCommand.ReplaceAllLiteralString(f.Next, recovery)
 		case f.Code == findings.GroupLeaderless.Code && f.Facts.Step != findings.MendPaths:
 			f.Next += "; if most of their volumes were lost, run " + command
 		}
 	}
-}
-
-// hasReleasedRecoveryStep reports whether f comes from a node up to version 0.5, and advises a
-// recovery. The finding BackupLeftBehind does not count. It advises repeating an earlier recovery,
-// for which the pods need no new ids.
-func hasReleasedRecoveryStep(f *protocol.Finding) bool {
-	return !f.Facts.Known() &&
-		f.Code != findings.BackupLeftBehind.Code &&
-		releasedRecoverCommand.MatchString(f.Next)
 }

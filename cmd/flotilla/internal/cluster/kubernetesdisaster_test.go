@@ -30,16 +30,13 @@ func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 		{Code: findings.GroupLeaderless.Code, Next: "follow the other findings"},
 		emit.Finding(findings.BackupLeftBehind, lost, phrase.Next("repeat_recovery", byHand)),
 		emit.Finding(findings.MajorityRemoved, lost, phrase.Next(findings.RecoverRemoved, "any other words")),
-		// An older node does not name its step.
-		{Code: findings.CatalogWithoutMajority.Code, Next: byHand},
-		{Code: findings.BackupLeftBehind.Code, Next: byHand},
 	}
 	adviseChart("", found)
 	if found[0].Next != byHand {
 		t.Errorf("outside a pod: %s", found[0].Next)
 	}
 	adviseChart("db/main", found)
-	for i, want := range []string{step, step, byHand, step, step, byHand} {
+	for i, want := range []string{step, step, byHand, step} {
 		if !strings.Contains(found[i].Next, want) {
 			t.Errorf("%s: %s", found[i].Code, found[i].Next)
 		}
@@ -49,7 +46,6 @@ func TestInAPodALostQuorumLeadsToTheChartsStep(t *testing.T) {
 func TestInAPodTheChartsStepNamesTheReplacedNodes(t *testing.T) {
 	step := findings.RecoverReplacedStep("1,2", "`flotilla cluster recover --lost-disk 1,2`")
 	found := []protocol.Finding{emit.Finding(findings.GroupLeaderless, phrase.Words("no leader"), step)}
-	renewRecoverySteps(found)
 	adviseChart("db/main", found)
 	next := found[0].Next
 	if !strings.Contains(next, "that it is off") || !strings.Contains(next, `disaster='recover --lost-disk=1\,2'`) {

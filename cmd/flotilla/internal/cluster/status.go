@@ -18,7 +18,6 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/status/causes"
 	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -136,29 +135,11 @@ func withStatus(
 		} else if err != nil {
 			return err
 		}
-		renewRecoverySteps(st.Findings)
 		// ChartRelease is empty unless this command runs in a pod of the Helm chart. In such a pod,
 		// replace the findings' advice by the steps that apply to the chart.
 		adviseChart(shell.ChartRelease(), st.Findings)
 		return show(c, st)
 	})
-}
-
-// renewRecoverySteps words all advice to recover as this version does. A node of 0.6 gives it
-// without the caution that it may be the one that is cut off.
-func renewRecoverySteps(found []protocol.Finding) {
-	for i := range found {
-		// The steps for nodes that wait have always had the caution, and their target is no list of
-		// nodes that are gone.
-		if name := found[i].Facts.Step; name == findings.MountOrRecover || name == findings.MountStartOrRecover {
-			continue
-		}
-		gone := found[i].Facts.Target
-		if step, isRecovery := findings.RecoveryStep(found[i].Facts.Step, findings.RecoverCommand(gone)); isRecovery {
-			step.Target = gone
-			emit.SetNext(&found[i], step)
-		}
-	}
 }
 
 // noteIfStale prints a warning if the node that has answered knows no leader of group 0.

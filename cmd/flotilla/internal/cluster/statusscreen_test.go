@@ -354,14 +354,9 @@ func TestNoFindingAdvisesARecoveryWithoutTheCaution(t *testing.T) {
 	}
 	all.stop(1)
 	st := all.survey()
-	asOf06 := slices.Clone(st.Findings)
-	for i := range asOf06 {
-		asOf06[i].Next = strings.Replace(asOf06[i].Next, findings.CutOffCaution, "", 1)
-	}
-	renewRecoverySteps(asOf06)
 
 	recoveries := 0
-	for _, f := range slices.Concat(st.Findings, asOf06) {
+	for _, f := range st.Findings {
 		if before, _, found := strings.Cut(f.Next, "cluster recover --gone 1,3,4,"); found {
 			recoveries++
 			if !strings.Contains(before, "the one that is cut off") || len(f.Next) > protocol.MaxTextBytes {
@@ -369,7 +364,7 @@ func TestNoFindingAdvisesARecoveryWithoutTheCaution(t *testing.T) {
 			}
 		}
 	}
-	if recoveries < 2 {
+	if recoveries == 0 {
 		t.Errorf("no advice to recover: %+v", st.Findings)
 	}
 }
@@ -399,21 +394,6 @@ func TestEtcdPortIsMissedOnlyIfAllNodesMissIt(t *testing.T) {
 		all[available.reporter].Findings = []protocol.Finding{noPort}
 		if got := causes.Of(all.survey()).KeyspacesAvailable; got != available.want {
 			t.Errorf("up to node %d: %d keyspaces are available", available.reporter, got)
-		}
-	}
-}
-
-func TestAdviceForWaitingNodesKeepsItsCommand(t *testing.T) {
-	for name, flags := range map[string]string{
-		findings.MountOrRecover:      "--lost-disk 2",
-		findings.MountStartOrRecover: "--gone 3 --lost-disk 2",
-	} {
-		step, _ := findings.RecoveryStep(name, "`flotilla cluster recover "+flags+"`")
-		step.Target = flags
-		found := []protocol.Finding{emit.About(2, findings.DiskAwaited, phrase.Words("it waits"), step)}
-		renewRecoverySteps(found)
-		if found[0].Next != step.String() {
-			t.Errorf("%s has become: %s", name, found[0].Next)
 		}
 	}
 }

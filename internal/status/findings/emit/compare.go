@@ -1,8 +1,7 @@
 package emit
 
 import (
-	"fmt"
-	"strings"
+	"cmp"
 
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
@@ -11,8 +10,8 @@ import (
 // Same reports whether two findings report the same thing.
 //
 // A finding's Text describes the problem for people, and Next says what to do. Its Facts say the
-// same in fields, for programs. The releases up to 0.5 send no facts, and Facts.Known is then
-// false. If either finding lacks them, Same compares the texts.
+// same in fields, for programs. A finding that an embedder has made has no facts. If either finding
+// lacks them, Same compares the texts.
 func Same(a, b protocol.Finding) bool {
 	if a.Facts.Known() && b.Facts.Known() {
 		return a.Code == b.Code && a.Facts.ID == b.Facts.ID
@@ -33,34 +32,4 @@ func SameStep(a, b protocol.Finding) bool {
 }
 
 // Subject returns the node that f is about, or wire.NoNode.
-func Subject(f protocol.Finding) wire.NodeID {
-	switch {
-	case f.Node != wire.NoNode:
-		return f.Node
-	case f.Facts.Known():
-		return f.Facts.Subject
-	}
-	return releasedSubject(f.Text)
-}
-
-// Detail returns the reason that f gives, or "". The releases up to 0.5 send it only as the part of
-// the text that follows the first colon.
-func Detail(f protocol.Finding) string {
-	if f.Facts.Known() {
-		return f.Facts.Detail
-	}
-	_, reason, _ := strings.Cut(f.Text, ": ")
-	return reason
-}
-
-// releasedSubject returns the node with which a text of the releases up to 0.5 begins. They send
-// that node only in these words, which cannot change any more.
-func releasedSubject(text string) wire.NodeID {
-	for _, format := range []string{"node %d", "new connections to node %d"} {
-		var id wire.NodeID
-		if _, err := fmt.Sscanf(text, format, &id); err == nil {
-			return id
-		}
-	}
-	return wire.NoNode
-}
+func Subject(f protocol.Finding) wire.NodeID { return cmp.Or(f.Node, f.Facts.Subject) }

@@ -63,7 +63,7 @@ func run(args []string, sh *shell.Shell) int {
 	if changes.Made() {
 		e = exit.AfterChange(e)
 	}
-	e = withoutRefusalPrefix(e, err)
+	e = withoutRefusalPrefix(e)
 	printError(e, sh.Err, errorsAsJSON(call, err, sh))
 	return e.Code
 }

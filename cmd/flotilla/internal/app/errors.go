@@ -58,18 +58,7 @@ var refusalPrefix = regexp.MustCompile(
 	`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `,
 )
 
-// prefixedCommands matches the commands of versions 0.1 and 0.2 that talk to a cluster. Scripts may
-// match their messages, so these commands keep refusalPrefix.
-var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
-	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
-
-// withoutRefusalPrefix returns e with refusalPrefix removed from its message. It returns e
-// unchanged if the failed command is unknown or matches prefixedCommands. cause is the original
-// error from which e was made, and tells which command has failed.
-func withoutRefusalPrefix(e *exit.Error, cause error) *exit.Error {
-	run, ok := errors.AsType[*cmdline.RunError](cause)
-	if !ok || prefixedCommands.MatchString(run.Settings.Command) {
-		return e
-	}
+// withoutRefusalPrefix returns e with refusalPrefix removed from its message.
+func withoutRefusalPrefix(e *exit.Error) *exit.Error {
 	return exit.Named(e.Code, e.Name, errors.New(refusalPrefix.ReplaceAllString(e.Error(), "")), e.Hint)
 }

@@ -87,6 +87,7 @@ func isSucceeded(id wire.GroupID, saved, latest *catalog.View) bool {
 	if g.Name == "" || !taken {
 		return false
 	}
-	// Below level 5 a restore does not pass the tenant's id on, so any new holder may be its work.
-	return saved.Level() < level.Version05 || latest.TenantOf(holder) == saved.TenantOf(id)
+	// A node of the last release may serve below the floor, where a restore need not pass the
+	// tenant's id on. Any new holder may then be its work.
+	return saved.Level() < level.Floor || latest.TenantOf(holder) == saved.TenantOf(id)
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/format/level"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/status/findings"
 )
@@ -157,8 +156,7 @@ func labelsOf(f protocol.Finding) findingLabels {
 // transient.
 func (s *Server) findingsToCount(host reporter) []protocol.Finding {
 	own := s.report()
-	// Until the upgrade is finalized, the nodes with the lowest ids may be too old to survey.
-	if isSurveyor(own) || s.view().Level() < level.Version06 {
+	if isSurveyor(own) {
 		return s.collect(s.ctx, host, own).Findings
 	}
 	return own.Findings

@@ -26,8 +26,6 @@ type peersHost struct {
 	self wire.NodeID
 	// down is a node that is out of reach, if any.
 	down wire.NodeID
-	// upgrading says that the cluster has not reached level 6.
-	upgrading bool
 }
 
 func (h peersHost) fetchReports(ctx context.Context, _ []wire.NodeID, _ []string) ([]client.Report, error) {
@@ -53,10 +51,7 @@ func gaugeOver(t *testing.T, host Host, find func() []protocol.Finding) (wantSer
 	registry := prometheus.NewPedanticRegistry()
 	s := Over(host, Config{Registerer: registry, Findings: find})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
-	view := &catalog.View{Upgraded: true, Finalized: level.Version06}
-	if peers, ok := host.(peersHost); ok && peers.upgrading {
-		view.Finalized--
-	}
+	view := &catalog.View{Upgraded: true, Finalized: level.Floor}
 	s.view = func() *catalog.View { return view }
 
 	return func(want map[string]int) {
@@ -154,16 +149,5 @@ func TestOnlyThreeNodesSurveyForTheGauge(t *testing.T) {
 		time.Sleep(reportTimeout)
 		synctest.Wait()
 		wantSeries(map[string]int{"node_down fault": 1, "node_silent fault": 3})
-	})
-}
-
-// The three nodes with the lowest ids may run version 0.5, which has no gauge.
-func TestEveryNodeSurveysDuringAnUpgrade(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		wantSeries := gaugeOver(t, peersHost{Host: loneHost(), self: 4, upgrading: true}, nil)
-		wantSeries(map[string]int{"not_counted warning": 1})
-		time.Sleep(reportTimeout)
-		synctest.Wait()
-		wantSeries(map[string]int{"node_silent fault": 4})
 	})
 }

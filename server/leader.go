@@ -22,8 +22,8 @@ const (
 
 // withLeader calls attempt, and retries while the group has no leader, until ctx ends or
 // limits.leaderWait has passed. The Raft loop outlasts an ordinary election itself, but refuses
-// before a group's first one, during a long one, and below upgrade level 6. A request that may have
-// had an effect is never repeated.
+// before a group's first one, and during a long one. A request that may have had an effect is
+// never repeated.
 func (s *Server) withLeader(ctx context.Context, r redirectPolicy, attempt func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {

@@ -36,8 +36,8 @@ type replicaID struct {
 // It is normal for a new replica to be behind, so only one that stays behind for catchUpLimit
 // deserves a warning. The cluster's status is merged from reports of the present moment, and cannot
 // tell how long that has lasted. So each node keeps the time itself, and reports the replicas that
-// take too long. Both the replica's node and the group's leader do so, because either may be of an
-// older version, or may have restarted and lost the time.
+// take too long. Both the replica's node and the group's leader do so, because either may have
+// restarted and lost the time.
 type newReplicas struct {
 	mu          sync.Mutex
 	behindSince map[replicaID]time.Time

@@ -8,7 +8,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/format/level"
 	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 )
@@ -144,9 +143,7 @@ func (s *Server) surveyOf(set selection.Set) *protocol.Status {
 	// Nodes may disagree about which group has a name. So they are asked for the groups too.
 	set = set.In(s.view())
 	n, isNode := s.host.(node)
-	// Below level 9, a peer may be too old for a selection. Its whole report is better shared with
-	// the requests for the whole survey.
-	if !isNode || s.view().Level() < level.Version09 {
+	if !isNode {
 		return set.Narrow(s.survey())
 	}
 

@@ -6,7 +6,6 @@ import (
 
 	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/retry"
 	"flotilla/internal/recovery"
 	"flotilla/raft/wire"
 	"flotilla/server/internal/kvgroup"
@@ -31,10 +30,6 @@ func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
 		FirstOfKV: kvgroup.FirstCommand(t.host().View().Level()),
 		CheckKV: func(ctx context.Context, id wire.GroupID, askSource recovery.Query) error {
 			err := kvgroup.Check(ctx, id, askSource)
-			if retry.Transient(err) {
-				// A node before version 0.7 answers only an ordinary read.
-				err = kvgroup.Check(ctx, id, t.host().Group(id).QueryStale)
-			}
 			if wire.CodeOf(err) == wire.CodeBadRequest {
 				return &wire.Error{
 					Code:  wire.CodeBadRequest,

@@ -97,8 +97,7 @@ type Config struct {
 	// catalog, and so cannot learn that a client's access was revoked.
 	//   - A positive value is that time. Only updates from a leader of group 0 count.
 	//   - A negative value means forever.
-	//   - Zero means five minutes, and updates from any peer count. But in a cluster that was
-	//     created by version 0.2, zero means forever until the cluster is upgraded to level 3.
+	//   - Zero means five minutes, and updates from any peer count.
 	CutOffAfter time.Duration
 
 	// guard records panics. Open sets it.

@@ -18,8 +18,8 @@ const sizeStep = 512 << 10
 // Limits are the limits on the size of a request and on the operations of a transaction.
 type Limits struct {
 	Bytes, TxnOps int64
-	// Keyspace is the name for the command that raises a limit. It is empty if the cluster's
-	// upgrade level has no such settings, so that only the nodes' flags can be raised.
+	// Keyspace is the name for the command that raises a limit. If it is empty, the advice is to
+	// raise the nodes' flags.
 	Keyspace string
 	// IsCopied says that a standby's declaration overwrites the keyspace's settings.
 	IsCopied bool
@@ -30,11 +30,7 @@ type Limits struct {
 func Of(v *catalog.View, keyspace string, bytes, txnOps int64) Limits {
 	id, _ := v.Keyspace(keyspace)
 	ownBytes, ownTxnOps := v.RequestLimitsOf(id)
-	l := Limits{Bytes: cmp.Or(int64(ownBytes), bytes), TxnOps: cmp.Or(int64(ownTxnOps), txnOps)}
-	if v.Level() >= settings.Keyspace.Find(settings.TxnOps).Level() {
-		l.Keyspace = keyspace
-	}
-	return l
+	return Limits{Bytes: cmp.Or(int64(ownBytes), bytes), TxnOps: cmp.Or(int64(ownTxnOps), txnOps), Keyspace: keyspace}
 }
 
 // Excess returns a warning for each limit that the writes described by largest exceed. In largest,

@@ -11,23 +11,21 @@ import (
 
 func TestAdviceNamesWhatTheClusterCanDo(t *testing.T) {
 	for _, c := range []struct {
-		level   level.Level
 		own     catalog.Wishes
 		largest etcdfile.Largest
 		want    string // the end of the warning, or "" for none
 	}{
-		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 129}, "set shop max-txn-ops 129`"},
-		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 1 << 20}, "set shop max-txn-ops 65536`"},
-		{level.Top, catalog.Wishes{MaxTxnOps: 129}, etcdfile.Largest{RevisionPuts: 129}, ""},
-		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 2 << 20}, "set shop max-request-bytes 2560KiB`"},
-		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 4000 << 10}, "max-request-bytes 4095KiB`"},
-		{level.Top, catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 5 << 20}, "4095KiB`, which takes at most 4095KiB"},
-		{level.Top, catalog.Wishes{MaxRequestBytes: 3 << 20}, etcdfile.Largest{RevisionBytes: 2 << 20}, ""},
-		{level.Version08, catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 129}, "raise --etcd-max-txn-ops at every node"},
+		{catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 129}, "set shop max-txn-ops 129`"},
+		{catalog.Wishes{}, etcdfile.Largest{RevisionPuts: 1 << 20}, "set shop max-txn-ops 65536`"},
+		{catalog.Wishes{MaxTxnOps: 129}, etcdfile.Largest{RevisionPuts: 129}, ""},
+		{catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 2 << 20}, "set shop max-request-bytes 2560KiB`"},
+		{catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 4000 << 10}, "max-request-bytes 4095KiB`"},
+		{catalog.Wishes{}, etcdfile.Largest{RevisionBytes: 5 << 20}, "4095KiB`, which takes at most 4095KiB"},
+		{catalog.Wishes{MaxRequestBytes: 3 << 20}, etcdfile.Largest{RevisionBytes: 2 << 20}, ""},
 	} {
 		v := &catalog.View{
 			Upgraded:  true,
-			Finalized: c.level,
+			Finalized: level.Top,
 			Groups:    []catalog.Group{{}, {ID: 1, Name: "shop", Wishes: c.own}},
 			Names:     []catalog.Keyspace{{Name: "shop", Group: 1}},
 		}

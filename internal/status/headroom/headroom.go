@@ -14,7 +14,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
-	"flotilla/internal/format/level"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
@@ -54,21 +53,8 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 	const newCluster = "only a restore into a new cluster frees them"
 	u := v.Usage(now)
 	unrevoke := phrase.Next("unrevoke", removeExpired)
-	freeRevocations := unrevoke
-	// Until the upgrade to 0.5 is finalized, the revocations of keyspaces count towards this limit
-	// too. Finalizing is then a second way to free some of it.
-	if v.Level() < level.Version05 {
-		freeRevocations = phrase.Next("finalize_or_unrevoke",
-			"run `"+level.FinalizeCommand+"`, after which those of keyspaces no longer count; or "+removeExpired)
-	}
 	freeGroups := phrase.Next("delete_groups",
 		"delete keyspaces or groups, or move tenants to another cluster; a restore needs a free one")
-	// Below level 6, the records of deleted groups count towards the limit until the cluster has
-	// had a keyspace. Deleting groups would then free nothing.
-	if !v.UsesKeyspaces && v.Level() < level.Version06 {
-		freeGroups = phrase.Next("use_keyspaces",
-			"deleted groups count until the cluster has had a keyspace: create one with `flotilla keyspace create`, and delete it")
-	}
 
 	nodes := catalog.Fill{Limit: steward.MaxNodes}
 	for _, n := range v.Topology.Nodes {
@@ -87,7 +73,7 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 	}
 
 	return []Limit{
-		count("revocations", u.Revocations, phrase.Words("revocations and bindings of CAs"), freeRevocations),
+		count("revocations", u.Revocations, phrase.Words("revocations and bindings of CAs"), unrevoke),
 		size("revoked_names", u.RevokedNames, phrase.Words("the revocations of keyspaces"), unrevoke),
 		count("groups", u.Groups, phrase.Words("keyspaces and other groups"), freeGroups),
 		count("nodes", nodes, phrase.Words("nodes"),

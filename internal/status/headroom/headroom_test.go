@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
@@ -70,21 +69,5 @@ func TestEachLimitIsAFindingFrom80Percent(t *testing.T) {
 	got := Findings(OfUsers("a", state.MaxAuth/2), OfUsers("b", state.MaxAuth))
 	if len(got) != 1 || got[0].Text != "100% of a fixed limit is used: 16 MiB for the users and roles of keyspace b" {
 		t.Errorf("users: %+v", got)
-	}
-}
-
-func TestFullRevocationsNameTheUpgradeUntilItIsFinalized(t *testing.T) {
-	for _, at := range []level.Level{level.Numbered, level.Version05} {
-		v := &catalog.View{
-			Groups: []catalog.Group{{
-				Access: catalog.Access{Revoked: filled(9000, catalog.Revocation{Until: 1 << 40})},
-			}},
-			Upgraded:  true,
-			Finalized: at,
-		}
-		next := Findings(OfCluster(v, now)...)[0].Next
-		if strings.Contains(next, level.FinalizeCommand) != (at < level.Version05) {
-			t.Errorf("at level %d: %s", at, next)
-		}
 	}
 }

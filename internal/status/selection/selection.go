@@ -1,8 +1,8 @@
 // Package selection limits a request for status to some keyspaces, so that its cost does not grow
 // with the fleet. It applies to a plain status, a report, a survey and the list of keyspaces.
 //
-// A selection only allows a node to leave things out. A node of an older release, or of a cluster
-// below upgrade level 9, may answer with everything. So a caller still looks for its own rows.
+// A selection only allows a node to leave things out. It may answer with everything, so a caller
+// still looks for its own rows.
 //
 // An answer that does leave things out has:
 //   - the selected keyspaces and groups, and group 0, each as the whole answer would have it;

@@ -1,7 +1,7 @@
 // Package dryrun is a node's side of `flotilla apply`, the command that makes a cluster match the
 // settings and keyspaces that a file declares. The package describes the current keyspaces, and
 // tries the declared values on a copy of the catalog. It proposes no change. It also wakes no
-// sleeping keyspace, unless some of that keyspace's nodes run an older version.
+// sleeping keyspace.
 //
 //	dryrun.go    answers ops.Describe, a page at a time
 //	settings.go  tries settings, and finds an order in which they can be set

@@ -33,9 +33,6 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 		return nil, err
 	}
 	v := host.View()
-	if err := v.Require(level.Version05, "a standby of the whole cluster"); err != nil {
-		return nil, err
-	}
 
 	// Group 0 holds the settings and revocations of the whole cluster. Life is a number that
 	// changes if the cluster is rebuilt or restored.
@@ -107,10 +104,10 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	return s, nil
 }
 
-// isLeftOutOfSite reports whether a keyspace's setting has its default, and is newer than release
-// 0.8. A standby warns of each setting that it does not know, so it is told only of those that an
-// operator has set. A standby that knows the setting infers the default from the source's level.
+// isLeftOutOfSite reports whether a keyspace's setting has its default, and is newer than the
+// last release. A standby warns of each setting that it does not know, so it is told only of those
+// that an operator has set. One that knows the setting infers the default from the source's level.
 func isLeftOutOfSite(shown ops.Setting) bool {
 	s := settings.Keyspace.Find(shown.Name)
-	return s.Level() > level.Version08 && shown.Value == s.Default()
+	return s.Level() > level.Floor && shown.Value == s.Default()
 }

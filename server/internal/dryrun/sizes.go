@@ -29,8 +29,7 @@ type Size struct {
 	Quota, Bytes int64
 	// Leads says that the replica is the keyspace's leader.
 	Leads bool
-	// Tenant has further facts about the keyspace. It is set only once the cluster's upgrade to
-	// release 0.5 is finalized, because a node of release 0.4 could not read it.
+	// Tenant has further facts about the keyspace.
 	Tenant ops.Tenant `record:",optional"`
 }
 
@@ -47,9 +46,8 @@ var SizesService = peerrpc.NewService(
 // in two steps:
 //  1. It asks all replicas for the figures in their memory, and trusts the replica that has applied
 //     the most entries.
-//  2. It makes a linearizable read only if the keyspace's leader has not answered. In that case
-//     either the keyspace is awake for an election anyway, or its leader runs a release without
-//     SizesService.
+//  2. It makes a linearizable read only if the keyspace's leader has not answered. In that case the
+//     keyspace is awake for an election anyway.
 func fillSizes(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := askReplicas(ctx, host, page)
 	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)

@@ -35,25 +35,20 @@ func (p *reconciliation) getsDefaultRetention(c *claim) bool {
 // retention, and removes the condition otherwise. A change of the condition also causes a
 // warning event.
 func (p *reconciliation) describeCompaction(status *v1alpha1.Status) {
+	if !p.lacksRetention {
+		meta.RemoveStatusCondition(&status.Conditions, conditionCompaction)
+		return
+	}
 	c := metav1.Condition{
 		Type:               conditionCompaction,
 		Status:             metav1.ConditionFalse,
 		ObservedGeneration: p.resource.Generation,
-	}
-	switch {
-	case p.compactionWaits:
-		c.Reason = "UpgradeNotFinalized"
-		c.Message = "the setting compaction takes effect when the operator finalizes the upgrade with the chart's value upgradeLevel"
-	case p.lacksRetention:
-		c.Reason = "NoRetention"
-		c.Message = fmt.Sprintf(
+		Reason:             "NoRetention",
+		Message: fmt.Sprintf(
 			"the adopted keyspace has no retention, so its history fills the quota unless its clients compact it, "+
 				"which Kamaji's do not: set spec.settings.compaction to %s, or to off to leave it to the clients",
 			p.Compaction,
-		)
-	default:
-		meta.RemoveStatusCondition(&status.Conditions, conditionCompaction)
-		return
+		),
 	}
 	if meta.SetStatusCondition(&status.Conditions, c) {
 		p.event(corev1.EventTypeWarning, c.Reason, "%s", c.Message)

@@ -175,8 +175,8 @@ func (p *reconciliation) surveyOnce(ctx context.Context) (v verdict, _ error) {
 		if err == nil && k.Group != p.state.Keyspaces[c.Keyspace].Group {
 			return v, fmt.Errorf("keyspace %s has just been replaced", c.Keyspace)
 		}
-		// Take the suspension from the catalog. A node of version 0.4 reports it only while all
-		// replicas work.
+		// Take the suspension from the catalog. The status shows it only while the keyspace has a
+		// leader.
 		if p.state.Keyspaces[c.Keyspace].Suspended {
 			k.State = protocol.GroupSuspended
 		}

@@ -15,7 +15,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"flotilla/internal/admin/declared"
-	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/retention"
 )
@@ -423,13 +422,6 @@ func (p *reconciliation) settingsFor(c *claim) (map[string]string, error) {
 			"only the operator can switch audit-writes off, with `flotilla keyspace set %s audit-writes off`",
 			c.Keyspace,
 		)
-	}
-
-	// Below upgrade level 4 (Numbered), the cluster does not know the setting compaction. Leave the
-	// setting out, and note in compactionWaits that a retention is still to be set.
-	if value, set := settings[settingCompaction]; set && p.state.Level < level.Numbered {
-		delete(settings, settingCompaction)
-		p.compactionWaits = p.compactionWaits || value != inheritFromCluster
 	}
 	return settings, nil
 }

@@ -70,9 +70,6 @@ type reconciliation struct {
 	ca *keyPair
 	// certificates are those in the Secrets.
 	certificates []*x509.Certificate
-	// compactionWaits says that the spec's retention of history cannot be set yet, because the
-	// cluster's upgrade level is too low.
-	compactionWaits bool
 	// lacksRetention says that an adopted keyspace, one that the controller has not created, has no
 	// retention of history, and that the spec sets none.
 	lacksRetention bool
@@ -322,7 +319,7 @@ func (p *reconciliation) schedule(err error) (reconcile.Result, error) {
 		return reconcile.Result{}, err
 	}
 	after := resyncInterval
-	if err != nil || p.compactionWaits {
+	if err != nil {
 		after = retryInterval
 	}
 	if p.pollDisagrees {

@@ -11,8 +11,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/event"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/admin/declared"
-	"flotilla/internal/format/level"
 )
 
 // Each round kills the controller one write later, in every stage of a resource's lifecycle.
@@ -197,15 +195,4 @@ func TestSettings(t *testing.T) {
 	w.check(w.admin().Set(t.Context(), "compaction", "24h"))
 	w.equal("with a retention of the cluster",
 		w.actual(w.apply("a/later", "", reasonAvailable).Keyspace).Settings["compaction"], inheritFromCluster)
-}
-
-func TestCompactionWaitsForTheUpgrade(t *testing.T) {
-	p := reconciliation{
-		Controller: &Controller{Config: Config{Compaction: "1h"}},
-		resource:   &v1alpha1.Keyspace{},
-		state:      &declared.State{Level: level.Tenants},
-	}
-	if settings, err := p.settingsFor(&claim{}); err != nil || len(settings) > 0 || !p.compactionWaits {
-		t.Errorf("settings %v, error %v, waits %v", settings, err, p.compactionWaits)
-	}
 }

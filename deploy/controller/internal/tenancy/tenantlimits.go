@@ -69,7 +69,7 @@ func (p *reconciliation) limitsInSpec() map[string]string {
 
 // valuesOf returns the value of the limit s that the keyspace of c has, and the operator's.
 func (p *reconciliation) valuesOf(c *claim, s *settings.Setting) (current, operator string) {
-	// A node of an earlier release does not list the setting.
+	// A node does not list a setting that is newer than its release.
 	current = cmp.Or(p.state.Keyspaces[c.Keyspace].Settings[s.Name], s.Default())
 	if lowered := c.Lowered[s.Name]; slices.Contains(lowered.Tenant, current) {
 		return current, lowered.Operator

@@ -20,9 +20,8 @@ type Answer struct {
 // maxRanked is the most sections that are taken from a ranked search for words.
 const maxRanked = 6
 
-// linkInText matches a link into the manual, such as docs/scale.md#add-a-node. It also matches
-// the form that releases up to 0.3 use in their messages, such as `docs/upgrading.md, Versions`.
-var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+)|, ["']?([A-Z][\w ]+))?`)
+// linkInText matches a link into the manual, such as docs/scale.md#add-a-node.
+var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+))?`)
 
 // Find looks a query up in the manual. Users often paste a whole line of an error or of the status,
 // so Find tries several interpretations of the query.
@@ -115,11 +114,11 @@ func (m *Manual) linkedBy(text string) (s *Section, atEnd bool) {
 	if len(links) == 0 {
 		return nil, false
 	}
-	// The submatches are the page (1), and either an anchor (2) or the heading of an old link (3).
+	// The submatches are the page (1) and the anchor (2).
 	last := links[len(links)-1]
 	page, link := last[1], last[1]
-	if heading := last[2] + strings.TrimSpace(last[3]); heading != "" {
-		link += "#" + anchor(heading)
+	if last[2] != "" {
+		link += "#" + anchor(last[2])
 	}
 	s = m.follow(link)
 	if s == nil && page != findings.Page {

@@ -141,8 +141,8 @@ func released(t *testing.T) (lines []string) {
 	})
 }
 
-// Nodes, alert rules and charts of older releases stay in use. What they print must lead to its own
-// entry, and not to a guess.
+// Nodes, alert rules and charts of the last release stay in use. What they print must lead to its
+// own entry, and not to a guess.
 func TestWhatReleasesPrintLeadsSomewhere(t *testing.T) {
 	m := Embedded()
 	for _, line := range released(t) {

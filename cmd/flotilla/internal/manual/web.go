@@ -31,7 +31,7 @@ var frame string
 // The Markdown files are embedded in the program. A page is rendered when it is first asked for,
 // into frame, which is a format string with the HTML around a page's text.
 //
-// Links that earlier releases print must keep working. So the table named moves maps each page or
+// Links that the last release prints must keep working. So the table named moves maps each page or
 // heading that is gone to the one that replaces it.
 type Site struct {
 	// rendered caches the HTML of each page by name. Anyone may ask for pages, so a request must

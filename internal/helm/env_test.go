@@ -220,6 +220,8 @@ type fakeNodes struct {
 	// "leaving".
 	leaderless, slow bool
 	level            level.Level
+	// versions says which levels the nodes know.
+	versions []ops.UpgradeNode
 }
 
 func (f *fakeNodes) find(id wire.NodeID) *client.NodeStatus {
@@ -294,7 +296,7 @@ func (f *fakeNodes) Command(_ context.Context, name string, request []byte) ([]b
 	case ops.FinalizeUpgrade.Name:
 		f.level = level.Top
 	}
-	return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Top: level.Top})
+	return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Top: level.Top, Nodes: f.versions})
 }
 
 func (f *fakeNodes) Close() error { return nil }

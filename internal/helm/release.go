@@ -240,12 +240,14 @@ func (r *Release) refuseRenaming(ctx context.Context, podRoster *roster) error {
 // ordinal is replicas or higher, and waits until they are gone.
 func (r *Release) resize(ctx context.Context, podRoster *roster, replicas int) error {
 	nodes, st, err := r.connect(ctx, max(podRoster.Replicas, replicas))
-	if err != nil {
+	if errors.Is(err, client.ErrOldNode) {
+		return oldPodsError()
+	} else if err != nil {
 		return r.refuseResizeWhileDown(podRoster, replicas, err)
 	}
 	defer nodes.Close()
 
-	if err := refuseOlderImage(ctx, nodes); err != nil {
+	if err := checkImageFits(ctx, nodes); err != nil {
 		return err
 	}
 	podRoster.updateFromStatus(st, r.address)

@@ -309,8 +309,27 @@ func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
 			t.Errorf("with upgradeLevel %d, the cluster is at level %d", value, w.nodes.level)
 		}
 	}
-	w.nodes.level, w.UpgradeLevel = level.Top-2, level.Top-1
+	// The job may run before the first new pod has raised the cluster to the floor.
+	w.nodes.level, w.UpgradeLevel = level.Floor-1, level.Floor
+	w.must(w.Finish(t.Context()))
+	if w.nodes.level > level.Floor {
+		t.Errorf("with the floor as upgradeLevel, the cluster is at level %d", w.nodes.level)
+	}
+	w.UpgradeLevel = level.Top + 1
 	w.refuses(w.Finish(t.Context()), "this image can raise it to")
 	w.nodes.level = level.Top + 1
 	w.refuses(w.Prepare(t.Context(), 3), "this image knows levels up to")
+}
+
+func TestPodsOlderThanTheLastReleaseStopAnUpgrade(t *testing.T) {
+	w := newTestEnv(t)
+	w.upgrade(3)
+	w.nodes.level = level.Floor - 1
+	w.nodes.versions = []ops.UpgradeNode{{ID: 1, Level: level.Floor, Up: true}, {ID: 2, Level: level.Floor - 1}}
+	w.must(w.Prepare(t.Context(), 3))
+
+	w.nodes.versions[1].Up = true
+	w.refuses(w.Prepare(t.Context(), 3), "beside which this image cannot run")
+	w.Dial = func(context.Context, client.Config) (Nodes, error) { return nil, client.ErrOldNode }
+	w.refuses(w.Prepare(t.Context(), 3), "beside which this image cannot run")
 }

@@ -3,37 +3,58 @@ package helm
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 )
 
-// refuseOlderImage fails if the cluster's upgrade level is above level.Top, the highest that this
-// program knows. A node of this program could not run in such a cluster. The chart's jobs run the
-// image that the pods are about to get, so a rollback that goes too far stops here, before the
-// first pod is lost. If the nodes cannot report their level, the check passes, because such nodes
-// are older than this program.
-func refuseOlderImage(ctx context.Context, nodes Nodes) error {
+// checkImageFits fails if a node of this program could not run in the cluster: because its upgrade
+// level is above level.Top, or because a node runs that is older than level.Floor. The chart's jobs
+// run the image that the pods are about to get, so a step that goes too far stops here, before the
+// first pod is lost. If the nodes do not answer, the check passes, because the step may be what
+// repairs them.
+func checkImageFits(ctx context.Context, nodes Nodes) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	if u, err := ops.ShowUpgrade.Call(ctx, nodes, ops.None{}); err == nil && u.Level > level.Top {
+	u, err := ops.ShowUpgrade.Call(ctx, nodes, ops.None{})
+	if err != nil {
+		return nil
+	}
+	if u.Level > level.Top {
 		return &RefusalError{
 			fmt.Sprintf("the cluster is at upgrade level %d, and this image knows levels up to %d", u.Level, level.Top),
 			fmt.Sprintf("use an image of flotilla %s or later", u.OldestVersion),
 		}
 	}
+	// A node that has never registered has the level 0.
+	isOld := func(n ops.UpgradeNode) bool { return n.Up && n.Level != 0 && n.Level < level.Floor }
+	if slices.ContainsFunc(u.Nodes, isOld) {
+		return oldPodsError()
+	}
 	return nil
 }
 
+// oldPodsError refuses an update whose first new pod could not talk to the others, and so would
+// never become ready.
+func oldPodsError() error {
+	last := level.Floor.Release()
+	return &RefusalError{
+		fmt.Sprintf("a node runs a flotilla older than %s, beside which this image cannot run", last),
+		fmt.Sprintf("first upgrade to the chart and the image of %s, and wait until all pods run it", last),
+	}
+}
+
 // finalize raises the cluster to r.UpgradeLevel, the chart's value "upgradeLevel", once all pods
-// run a version that knows that level. The value 0 asks for nothing.
+// run a version that knows that level. A value up to level.Floor asks for nothing, because the
+// first new pod takes the cluster there by itself.
 //
 // A finalized upgrade cannot be rolled back, so finalize never goes beyond r.UpgradeLevel. For
-// example, a 4 that is left in the chart's values must not finalize a later upgrade to level 5. But
-// FinalizeUpgrade takes no level, and always goes to the highest that the nodes know, u.Top. So
+// example, a 9 that is left in the chart's values must not finalize a later upgrade to level 10.
+// But FinalizeUpgrade takes no level, and always goes to the highest that the nodes know, u.Top. So
 // finalize calls it only if r.UpgradeLevel, u.Top and this program's level.Top are all equal.
 func (r *Release) finalize(ctx context.Context, pods int) error {
-	if r.UpgradeLevel == 0 {
+	if r.UpgradeLevel <= level.Floor {
 		return nil
 	}
 	return r.awaitOrRefuse(ctx, func() error {

@@ -52,9 +52,7 @@ metadata:
     helm.sh/hook-delete-policy: {{ $tidy }}
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  {{- /* Without the value there is no flag, which the image of 0.3 would not know. */}}
-  {{- $level := int .Values.upgradeLevel }}
-  {{- $finish := ternary (list (printf "--upgrade-level=%d" $level)) (list) (gt $level 0) }}
+  {{- $finish := list (printf "--upgrade-level=%d" (int .Values.upgradeLevel)) }}
   {{- include "flotilla.job" (dict "root" . "command" "finish" "account" (print $name "-jobs") "retries" 2 "flags" $finish) | nindent 2 }}
 {{- if $cronJob }}
 ---

@@ -3,6 +3,8 @@ package textutil
 import (
 	"slices"
 	"strings"
+
+	"github.com/xrash/smetrics"
 )
 
 // Nearest returns the word in known that the user probably meant when typing the word given, or ""
@@ -56,25 +58,4 @@ func partOf(part, whole string) bool {
 }
 
 // distance is the number of letters to add, drop or change to get from a to b (Levenshtein).
-func distance(a, b string) int {
-	// After i turns of the outer loop, row[j] is the distance from a[:i] to b[:j]. diagonal keeps
-	// the value that row[j] had in the previous turn.
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(cost, row[j+1]+1, row[j]+1)
-		}
-	}
-	return row[len(b)]
-}
+func distance(a, b string) int { return smetrics.WagnerFischer(a, b, 1, 1, 1) }

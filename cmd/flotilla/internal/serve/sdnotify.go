@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"os"
 	"strings"
-	"time"
 
 	"flotilla/cmd/flotilla/internal/exit"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sys/unix"
 )
 
@@ -91,21 +90,9 @@ func (d *systemd) ended(err error) error {
 
 func (d *systemd) stopping() { d.send("STOPPING=1\nSTATUS=") }
 
-// send writes one datagram to NOTIFY_SOCKET. A path that begins with @ names an abstract socket,
-// which package net handles in the same way as systemd.
+// send writes one datagram to NOTIFY_SOCKET, if that is set.
 func (d *systemd) send(state string) {
-	path := os.Getenv("NOTIFY_SOCKET")
-	if path == "" {
-		return
-	}
-	conn, err := net.Dial("unixgram", path)
-	if err == nil {
-		// A service manager that does not read must not block the node.
-		_ = conn.SetWriteDeadline(time.Now().Add(time.Second))
-		_, err = conn.Write([]byte(state))
-		err = errors.Join(err, conn.Close())
-	}
-	if err != nil {
+	if _, err := daemon.SdNotify(false, state); err != nil {
 		d.log.Warn("systemd not told", "state", state, "error", err)
 	}
 }

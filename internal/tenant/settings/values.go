@@ -164,8 +164,8 @@ func parsePeriod(name, value string) (seconds uint64, _ error) {
 	if err := textutil.CheckDurationUnit(value); err != nil {
 		return 0, badRequest("%s %.40q: %v", name, value, err)
 	}
-	after, err := time.ParseDuration(value)
-	if err != nil || after < minReplaceAfter || after > maxReplaceAfter || after%time.Second != 0 {
+	after, ok := textutil.ParseDuration(value)
+	if !ok || after < minReplaceAfter || after > maxReplaceAfter || after%time.Second != 0 {
 		return 0, badRequest("%s %.40q: whole seconds from %v to %.0fh, such as 15m, or %s",
 			name, value, minReplaceAfter, maxReplaceAfter.Hours(), wordOff)
 	}

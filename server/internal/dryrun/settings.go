@@ -105,9 +105,8 @@ func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []o
 	}
 }
 
-// try returns a copy of g with the setting s. Besides the usual spellings it accepts durations like
-// 2d, as the command line does. It also accepts true and false for on and off, because tools for
-// YAML 1.1 rewrite on and off to those words.
+// try returns a copy of g with the setting s. It also accepts true and false for on and off,
+// because tools for YAML 1.1 rewrite on and off to those words.
 func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error) {
 	next, err := steward.TrySetting(v, g, s.Name, s.Value)
 	if wire.CodeOf(err) != wire.CodeBadRequest {
@@ -120,8 +119,6 @@ func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error)
 		if on {
 			s.Value = "on"
 		}
-	} else if d, ok := textutil.ParseDuration(s.Value); ok {
-		s.Value = d.String()
 	}
 	if next, second := steward.TrySetting(v, g, s.Name, s.Value); wire.CodeOf(second) != wire.CodeBadRequest {
 		return next, second

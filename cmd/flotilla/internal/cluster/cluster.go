@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -17,7 +16,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/settings"
-	"flotilla/internal/util/textutil"
 	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
@@ -71,23 +69,10 @@ func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 	})
 }
 
-// settingValue rewrites the value of a setting so that nodes of every version can parse it. That
-// matters only for the durations in replace-after and remove-after. This program accepts days, like
-// 2d, but nodes know only Go's units, so 2d becomes 48h0m0s.
-func settingValue(name, value string) string {
-	isPeriod := name == "replace-after" || name == "remove-after"
-	if _, err := time.ParseDuration(value); err != nil && isPeriod {
-		if d, ok := textutil.ParseDuration(value); ok {
-			return d.String()
-		}
-	}
-	return value
-}
-
 func clusterSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	name, value, yes := s.Args[0], s.Args[1], s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		if err := c.ChangeSetting(sh, "", name, settingValue(name, value), yes); err != nil {
+		if err := c.ChangeSetting(sh, "", name, value, yes); err != nil {
 			return err
 		}
 		return sh.ShowDone(

@@ -27,10 +27,4 @@ func TestWhatIsPrintedIsRead(t *testing.T) {
 			}
 		}
 	}
-
-	for typed, want := range map[string]string{"2d": "48h0m0s", "15 minutes": "15m0s", "15m": "15m", "off": "off"} {
-		if got := settingValue("replace-after", typed); got != want {
-			t.Errorf("replace-after %s is sent as %s", typed, got)
-		}
-	}
 }

@@ -73,9 +73,7 @@ func pathsIn(f cli.Flag, x Setting) (paths []string) {
 	placeholder := describeFlag(f).placeholder
 	switch {
 	case isPath(f) && isList(f):
-		for _, part := range x.parts {
-			paths = append(paths, splitPaths(part)...)
-		}
+		paths = x.paths()
 	case isPath(f) || placeholder == "PLACE" || placeholder == "PATH":
 		paths = []string{x.Value}
 	}

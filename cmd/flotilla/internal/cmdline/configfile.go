@@ -80,10 +80,10 @@ func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
 	}
 
 	// For a flag that takes a list, each item is one part of the value.
-	parts := []string{e.Value}
-	if isList(f) && e.Items != nil {
+	parts, isYAMLList := []string{e.Value}, isList(f) && e.Items != nil
+	if isYAMLList {
 		parts = e.Items
-	} else if e.Compound && isPath(f) && !exists(e.Value) {
+	} else if e.Compound && isPath(f) {
 		return Setting{}, malformedFileError("configuration file %s: %s: %q comes from a mapping: "+
 			"give a path, or a list of paths", at, e.Key, e.Value)
 	}
@@ -95,11 +95,12 @@ func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
 			at, "./"+dir)
 	}
 	return Setting{
-		Name:   e.Key,
-		Value:  e.Value,
-		Origin: FromFile,
-		Where:  e.Key + " in " + at,
-		parts:  parts,
+		Name:       e.Key,
+		Value:      e.Value,
+		Origin:     FromFile,
+		Where:      e.Key + " in " + at,
+		parts:      parts,
+		isYAMLList: isYAMLList,
 	}, nil
 }
 

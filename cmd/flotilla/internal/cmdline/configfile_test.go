@@ -108,3 +108,16 @@ func TestAListInPlainTextIsNamedAsTheCause(t *testing.T) {
 		t.Errorf("a wrong item of a list gives %v", err)
 	}
 }
+
+func TestOnlyAYAMLListNamesAPathWithAComma(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for line, want := range map[string]string{`from: ["a,b", c]`: "a,b|c", `from: "a,b"`: "a|b"} {
+		s, err := resolveLine(t, line)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(s.Paths("from"), "|"); got != want {
+			t.Errorf("%s is read as %s", line, got)
+		}
+	}
+}

@@ -12,7 +12,7 @@ import (
 // This file handles the flags that take a list. Such a flag may be given several times, and each
 // value may have several items. combine joins the values when the command line is read. The command
 // then gets the list from Settings.Items, or from Settings.Paths if the items are files or
-// directories. Paths need their own rules, because a path may itself contain commas and spaces.
+// directories. Paths need their own rules, because a path may itself contain spaces.
 
 // isList reports whether f takes a list. That is so if its placeholder, the word for its value in
 // the help, has a comma, like HOST[,HOST]. Deciding by the placeholder keeps the help and the
@@ -49,8 +49,7 @@ func combine(f cli.Flag, values []string) (value string, overridden []string) {
 			return v == last
 		})
 	}
-	// A path may contain commas and spaces, so do not split it here. Settings.Paths splits
-	// it later.
+	// A path may contain spaces and "=", so do not split it here. Settings.Paths does that.
 	if isPath(f) {
 		return strings.Join(values, ","), nil
 	}
@@ -111,72 +110,26 @@ func (s *Settings) Items(x Setting) []string {
 	return list
 }
 
-// Paths returns the files or directories that the named flag lists. The flag must be for paths that
-// are read, since splitPaths relies on their existence. A blank item is returned as "". A blank
-// last item, as after a trailing comma, is dropped.
-func (s *Settings) Paths(name string) (paths []string) {
+// Paths returns the files or directories that the named flag lists. A blank item is returned as "".
+// A blank last item, as after a trailing comma, is dropped.
+func (s *Settings) Paths(name string) []string {
 	s.mustBeList(name, true)
-	// parts are the values as they were given, before combine joined them.
-	for _, part := range s.Find(name).parts {
-		paths = append(paths, splitPaths(part)...)
-	}
+	paths := s.Find(name).paths()
 	if n := len(paths); n > 0 && paths[n-1] == "" {
 		return paths[:n-1]
 	}
 	return paths
 }
 
-// maxCommas is the most commas that splitPaths allows inside one path of a list. It bounds the work
-// for a long list.
-const maxCommas = 8
-
-// splitPaths returns the paths in text. Commas and spaces may separate paths or belong to one, so
-// the file system decides: the longest path that exists wins. For example, "a,b,c" is the two paths
-// "a,b" and "c" if a file "a,b" exists. If none of the paths exists, text stays whole, so that a
-// later error names what the user typed.
-func splitPaths(text string) (paths []string) {
-	if exists(text) {
-		return []string{text}
+// paths splits x at its commas, and drops the spaces around them. The items of a YAML list stay
+// whole, which is the way to name a path with a comma.
+func (x Setting) paths() []string {
+	if x.isYAMLList || len(x.parts) == 0 {
+		return x.parts
 	}
-	pieces := strings.Split(text, ",")
-	for len(pieces) > 0 {
-		n := piecesOfFirstPath(pieces)
-		paths = append(paths, splitAtSpaces(strings.Join(pieces[:n], ","))...)
-		pieces = pieces[n:]
-	}
-
-	if !slices.ContainsFunc(paths, exists) {
-		return []string{text}
+	paths := strings.Split(x.Value, ",")
+	for i := range paths {
+		paths[i] = strings.Trim(paths[i], " ")
 	}
 	return paths
-}
-
-// piecesOfFirstPath returns the largest number of leading pieces that, joined by commas, name a
-// path that exists. It returns 1 if there is no such path.
-func piecesOfFirstPath(pieces []string) int {
-	for n := min(len(pieces), maxCommas+1); n > 1; n-- {
-		if exists(strings.TrimSpace(strings.Join(pieces[:n], ","))) {
-			return n
-		}
-	}
-	return 1
-}
-
-// splitAtSpaces decides what the white space in text means. It may belong to a path, surround one,
-// or separate several.
-func splitAtSpaces(text string) []string {
-	if exists(text) {
-		return []string{text}
-	}
-	trimmed := strings.TrimSpace(text)
-	if trimmed == "" || exists(trimmed) {
-		return []string{trimmed}
-	}
-	words := strings.Fields(text)
-	for _, word := range words {
-		if !exists(word) {
-			return []string{trimmed}
-		}
-	}
-	return words
 }

@@ -36,6 +36,7 @@ type Setting struct {
 	// parts are the pieces from which Value was joined. There is one for each use of the flag on
 	// the command line, or for each item of a list in the file.
 	parts      []string
+	isYAMLList bool
 	overridden []string // values on the command line that a later one replaced
 }
 

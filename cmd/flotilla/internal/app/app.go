@@ -68,11 +68,10 @@ func run(args []string, sh *shell.Shell) int {
 	return e.Code
 }
 
-// manFrame is the template of the manual page. The descriptions of the commands are generated and
-// inserted into it.
+// manDescription is the part of the manual page that is not generated from the commands.
 //
-//go:embed man.roff
-var manFrame string
+//go:embed man.md
+var manDescription string
 
 // newApp returns the tree of all commands, with the examples and the grouping that the help shows.
 func newApp(sh *shell.Shell) *cli.App {
@@ -91,7 +90,7 @@ func newApp(sh *shell.Shell) *cli.App {
 			cert.Command(sh), backup.OfflineCommand(sh), backup.SnapshotCommand(sh), backup.Command(sh),
 			aside.Command(sh),
 			serve.ConfigCommand(sh), cluster.DebugCommand(sh), cluster.KubernetesCommand(sh), versionCommand(sh),
-			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),
+			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manDescription),
 		},
 	}
 	cmdline.SetExamples(app, examples)

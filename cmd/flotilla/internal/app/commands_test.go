@@ -54,7 +54,7 @@ func TestEveryCommandHasHelpAndManual(t *testing.T) {
 		if !strings.Contains(help, "flotilla "+path+" - ") {
 			t.Errorf("help %s: %s", path, help)
 		}
-		if !strings.Contains(page, `.SS "flotilla `+path) {
+		if !strings.Contains(page, "\nflotilla "+path) {
 			t.Errorf("the manual lacks %s", path)
 		}
 		for _, example := range examples[path] {

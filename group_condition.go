@@ -33,10 +33,10 @@ type Progressor = multiraft.Progressor
 // Host.Follow. It reports the group within a heartbeat of a change, unless the replica is asleep.
 //
 // A replica that is new in its group counts as replaying until it has applied the change that
-// added it. So does one that is Held.
+// added it. So does a group's only voter while it is Held.
 func (g *Group) Condition() Condition {
 	c := g.host.engine.Condition(g.id)
-	if c.HasState() && (g.isJoining() || g.Held()) {
+	if c.HasState() && (g.isJoining() || g.isHeldAsSoleVoter()) {
 		return multiraft.Replaying
 	}
 	return c
@@ -64,6 +64,9 @@ func (g *Group) isJoining() bool {
 // A handle from Monotonic adds a rule: no replica answers that is behind what that handle has
 // already seen.
 func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, error) {
+	if err := g.checkFloor(ctx); err != nil {
+		return nil, err
+	}
 	c := g.Condition()
 	if !c.HasState() {
 		// A replica that is in service and not new lacks a state only because it is replaying its

@@ -48,11 +48,13 @@ func (g *Group) leader(ctx context.Context) (NodeID, error) {
 	switch s, here := g.host.engine.GroupStatus(g.id); {
 	case g.host.closing.Load():
 		return wire.NoNode, &Error{Code: CodeStopped, Group: g.id}
+	case g.id != wire.MetadataGroup && g.host.BelowFloor():
+		return wire.NoNode, g.host.FloorErr()
 	case !here || s.Err != nil:
 		return g.leaderElsewhere(ctx)
 	case s.Leader == wire.NoNode:
 		return wire.NoNode, &Error{Code: CodeNoLeader, Group: g.id}
-	case g.Held():
+	case g.isHeldAsSoleVoter():
 		return wire.NoNode, g.host.heldError(g.id)
 	default:
 		return s.Leader, nil
@@ -81,6 +83,9 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	// End ctx also when the node closes (host.ctx) or fails (host.failCtx).
 	defer context.AfterFunc(g.host.ctx, cancel)()
 	defer context.AfterFunc(g.host.failCtx, cancel)()
+	if g.host.WaitFloor(ctx) != nil {
+		return
+	}
 	served := Term(0) // the last term for which work was called
 	for ctx.Err() == nil {
 		if term := g.ledTerm(); term > served {

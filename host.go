@@ -57,7 +57,8 @@ var errClosed = errors.New("node closed")
 // the last step, the node passes these stages:
 //  1. At a restart, it asks its peers whether it is still a member.
 //  2. It starts its replicas and its background work.
-//  3. It registers its data directory with group 0, and catches up. It is then Serving.
+//  3. It registers its data directory with group 0, and catches up. If an older version has left
+//     the cluster at too low an upgrade level, it raises that. It is then Serving.
 //  4. If it has lost replicas, they are rebuilt. Once they vote again, the node is Ready.
 type Host struct {
 	cfg             Config
@@ -67,7 +68,12 @@ type Host struct {
 	incarnation     wire.Incarnation // counts the starts from this data directory
 	engineStartedAt time.Time        // when the engine started
 	tls             *pki.Source
-	addrChange      *birth.Move // nil unless this start has a new list of addresses
+	// floor is level.Floor, unless a test plays an older program. atFloor is closed when the
+	// catalog reaches it while the node runs.
+	floor       catalog.Level
+	atFloor     chan struct{}
+	atFloorOnce sync.Once
+	addrChange  *birth.Move // nil unless this start has a new list of addresses
 
 	guard *guard.Guard
 	// the hooks into package keyspaces, from Config.EtcdFiles; never nil
@@ -309,6 +315,7 @@ func (h *Host) registerAndServe() {
 	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
 	h.startLeaderlessFallback(starting, serve)
 	h.tasks.Go(h.awaitAcceptance)
+	h.tasks.Go(h.logFloorWait)
 	// checkAddress warns if the node does not listen at its registered address. Run it once the
 	// catalog has caught up, or after a while if it does not.
 	checkAddress := sync.OnceFunc(h.checkAddress)
@@ -341,6 +348,9 @@ func (h *Host) registerAndServe() {
 	if err := h.addrChange.Remember(); err != nil {
 		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
+	if h.steward.ReachFloor(h.ctx) != nil {
+		return // this fails only when the node is closing
+	}
 	select {
 	case <-h.engine.Ready():
 		checkAddress()
@@ -354,13 +364,13 @@ func (h *Host) registerAndServe() {
 // startLeaderlessFallback lets a starting node go on if group 0 stays without a leader. It starts
 // two goroutines, which give up when ctx ends:
 //  1. The first makes the node Provisional, so that it answers requests that need no leader.
-//  2. The second also waits until the node reaches the leader of another group, and then calls
-//     serve.
+//  2. The second also waits until the catalog is at the floor and the node reaches the leader of
+//     another group, and then calls serve.
 func (h *Host) startLeaderlessFallback(ctx context.Context, serve func()) {
 	const evenIfIsolated, unlessIsolated = true, false
 	h.tasks.Go(func() { h.gaveUpOnLeader.Store(h.awaitLeaderless(ctx, evenIfIsolated)) })
 	h.tasks.Go(func() {
-		if h.awaitLeaderless(ctx, unlessIsolated) {
+		if h.WaitFloor(ctx) == nil && h.awaitLeaderless(ctx, unlessIsolated) {
 			h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
 				"next", "start the nodes that are down; 'flotilla status' names them")
 			serve()

@@ -53,6 +53,10 @@ type Health struct {
 	// Awaited are the nodes of the initial cluster that this node, at its first start, has not
 	// reached yet.
 	Awaited []NodeID
+	// BelowFloor is set while the node serves no client, because an older version has left the
+	// cluster at too low an upgrade level. The cluster raises that by itself, and this says what
+	// it waits for.
+	BelowFloor *FloorObstacle
 	// Foreign are the members at whose address a node of another cluster answers.
 	Foreign []NodeID
 	// Reverted are the peers that run but take no part, because their data directory went back
@@ -95,6 +99,7 @@ func (h *Host) Health() Health {
 	health.Foreign, health.Reverted = h.foreignAndReverted()
 	health.Refused, health.Refusing = h.refusedAndRefusing()
 	health.Waiting = h.waitingNodes()
+	health.BelowFloor = h.floorObstacle()
 	health.Diverged = h.checker.Diverged()
 	health.Spared = h.checker.KeptInService()
 	health.Disputed = h.checker.Disputed()

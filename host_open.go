@@ -160,6 +160,8 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h := &Host{
 		cfg:                 cfg.preferringJoin(),
 		log:                 cfg.withDefaults().Logger,
+		floor:               probe.From(ctx).Floor(),
+		atFloor:             make(chan struct{}),
 		ready:               make(chan struct{}),
 		decided:             make(chan struct{}),
 		replicasStarted:     make(chan struct{}),
@@ -279,10 +281,9 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Revoked:           h.checkPeerCertificate,
 		Names:             &h.addrCache.Book,
 		Profile:           h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
-		Level:             func() uint8 { return uint8(h.catalog.View().Finalized) },
+		Level:             func() uint8 { return uint8(max(h.floor, h.catalog.View().Finalized)) },
 		Machine:           h.requiredMachineVersion,
 		NoDetours:         func() bool { return h.catalog.View().Wishes().NoDetours },
-		Upgraded:          func() bool { return h.catalog.View().Upgraded },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) {
 			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
 			h.courier.Serve(ctx, from, s)
@@ -345,6 +346,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		NoteRestore:     h.restores.Store,
 		NeededAfter:     h.keyspaces.LogNeededAfter,
 		HoldsElections:  h.isUndecided,
+		AvoidsLeading:   h.avoidsLeading,
 		MayRefer:        func(id GroupID) bool { return h.repairer.MayRefer(id) },
 	})
 	if err != nil {

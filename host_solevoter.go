@@ -95,7 +95,14 @@ func (h *Host) heldError(id GroupID) error {
 // Held reports whether this node is the group's only voter, and has yet to hear from group 0 that
 // its data directory was not replaced. That follows every start but the first. Meanwhile commands
 // and queries fail with CodeNoLeader, at any node.
-func (g *Group) Held() bool { return !g.unheld && g.host.isHeld(g.id) }
+//
+// It is also true while the cluster has too low an upgrade level for this version to serve
+// (Health.BelowFloor). Then only the requests that are made at this node fail.
+func (g *Group) Held() bool {
+	return g.isHeldAsSoleVoter() || (!g.unheld && g.id != wire.MetadataGroup && g.host.BelowFloor())
+}
+
+func (g *Group) isHeldAsSoleVoter() bool { return !g.unheld && g.host.isHeld(g.id) }
 
 // Unheld returns a handle whose requests do not wait while the group is Held. It is for the backup
 // and exports, and is exported for flotilla's own packages. What it commits may be lost.
@@ -104,8 +111,11 @@ func (g *Group) Unheld() *Group { return &Group{host: g.host, id: g.id, seen: g.
 // refuseIfHeld returns an error while the group is held. Once the node has caught up with group 0,
 // only one round trip is missing, so a request waits for that.
 func (g *Group) refuseIfHeld(ctx context.Context) error {
+	if err := g.checkFloor(ctx); err != nil {
+		return err
+	}
 	h := g.host
-	for waited := time.Duration(0); g.Held(); waited += membershipPoll {
+	for waited := time.Duration(0); g.isHeldAsSoleVoter(); waited += membershipPoll {
 		select {
 		case <-h.engine.Ready():
 		default:

@@ -50,6 +50,8 @@ func (h *Host) newSteward() *steward.Steward {
 		Meta:          h.meta,
 		Peers:         h.connected,
 		Administrable: h.epochFence.Administrable,
+		BelowFloor:    h.BelowFloor,
+		CheckFloor:    h.checkFloor,
 		Base:          h.joinerLogBase,
 		TLS:           h.tls,
 		Replace:       h.requestRejoin,

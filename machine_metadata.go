@@ -83,6 +83,7 @@ func (m *metadata) failIfHalted(err error) error {
 func (m *metadata) onChange(before *catalog.View) {
 	now := m.host.catalog.View()
 	m.host.epochFence.Apply(now.Epoch)
+	m.host.noteFloor()
 	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
 		m.dialPeers()
 		nodelog.CatalogChanged(m.host.log, before, now)

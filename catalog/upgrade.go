@@ -170,8 +170,7 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
 
-	was := s.Level()
-	s.setLevel(max(was, c.To))
+	s.raiseTo(c.To)
 	if meta, _ := s.FindGroup(wire.MetadataGroup); meta.Machine != machine {
 		meta.Machine = machine
 		s.putGroup(meta)
@@ -179,16 +178,6 @@ func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	if meta, _ := s.FindGroup(wire.MetadataGroup); c.Founding != wire.FoundingUnknown {
 		meta.Founding = c.Founding
 		s.putGroup(meta)
-	}
-	if was < level.Version05 && c.To >= level.Version05 {
-		// Level 5 stores the revocations of keyspaces in a compact table, so move them there.
-		s.putClusterAccess(s.ClusterAccess().Packed())
-	}
-	if was < level.Version09 && c.To >= level.Version09 {
-		s.migrateToTenures()
-	}
-	if was < level.Version10 && c.To >= level.Version10 {
-		s.migrateToReservations()
 	}
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}

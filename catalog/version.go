@@ -107,6 +107,14 @@ func (s *View) VersionToRegister(suffixed string) string {
 	return n.Registered()
 }
 
+// LevelOfVersion returns the highest upgrade level that a program knows which joins or registers
+// with version.
+func LevelOfVersion(version string) Level {
+	var n Node
+	n.parseVersion(version)
+	return n.Level()
+}
+
 // Bars reports whether the cluster rejects a node that joins or registers with version, because
 // that is too old.
 func (s *View) Bars(version string) bool {

@@ -24,7 +24,7 @@ import (
 // Handler.
 //
 // A valid certificate is not enough for a peer to be accepted. Generations, Registration and Starts
-// keep out a peer that runs from a wrong or outdated data directory. Upgraded and Level keep out a
+// keep out a peer that runs from a wrong or outdated data directory. Level and Machine keep out a
 // peer whose program is too old, and Revoked one whose certificate has been revoked.
 type Config struct {
 	// Cluster is the cluster's id. ClusterName is the cluster's name as it appears in certificates.
@@ -82,9 +82,6 @@ type Config struct {
 	Revoked func(*x509.Certificate) error
 	// Profile describes the features of this node's program. It is sent to every peer.
 	Profile framing.Profile
-	// Upgraded reports whether peers of version 0.2 or older must be refused. Such peers do not set
-	// Profile.Upgraded. It must not block. May be nil.
-	Upgraded func() bool
 	// Level returns the upgrade level that a peer's program must know (Profile.Level) for the peer
 	// to be accepted. It must not block. May be nil.
 	Level func() uint8

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 
+	"flotilla/internal/format/level"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -17,7 +18,6 @@ import (
 // the peer says about itself (refuse). The peer's Profile describes its program, and its
 // Registration what its own catalog says.
 type peerRequirements struct {
-	upgraded   bool            // whether the peer must run a version after 0.2
 	level      uint8           // the upgrade level that the peer's program must know
 	machine    uint32          // likewise, the version of its state machines
 	registered wire.Generation // the peer's generation in this node's catalog; 0 if unknown
@@ -36,7 +36,6 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 	if t.cfg.Generations != nil {
 		req.registered = t.cfg.Generations(peer)
 	}
-	req.upgraded = t.cfg.Upgraded != nil && t.cfg.Upgraded()
 	if t.cfg.Level != nil {
 		req.level = t.cfg.Level()
 	}
@@ -59,6 +58,14 @@ func (t *Transport) requirementsFor(peer wire.NodeID) peerRequirements {
 // node has applied group 0's log up to index 90, and the peer's new directory was registered at 95.
 // The peer reports that it has applied 100, and is accepted.
 func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
+	if p.Profile.Level < min(req.level, uint8(level.Floor)) {
+		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
+			"node %d is older than flotilla %s, and cannot run beside %s: stop all nodes, and start the new version on each",
+			p.Node,
+			level.Floor.Release(),
+			level.Top.Release(),
+		)}
+	}
 	if p.Profile.Level < req.level {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d",
@@ -73,10 +80,6 @@ func (req peerRequirements) refuse(p *framing.Preface) *CloseError {
 			p.Node,
 			p.Profile.Machine,
 		)}
-	}
-	if req.upgraded && !p.Profile.Upgraded {
-		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
-			"the cluster uses what flotilla 0.2 and older do not know: upgrade the program of node %d", p.Node)}
 	}
 	// Accept the peer if no generation is registered for it, if it has the registered one, or if
 	// its newer catalog overrules this node's.

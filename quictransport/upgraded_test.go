@@ -2,27 +2,31 @@ package quictransport
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 
+	"flotilla/internal/format/level"
 	"flotilla/quictransport/framing"
 )
 
-func TestOlderPeerIsRefusedAfterTheUpgrade(t *testing.T) {
-	for _, passed := range []bool{false, true} {
-		for _, later := range []bool{false, true} {
-			sent := framing.Preface{Node: 2, Profile: framing.Profile{Upgraded: later}}
+func TestPeerOlderThanTheFloorGetsOneRefusal(t *testing.T) {
+	const want = "node 2 is older than flotilla 0.9, and cannot run beside 0.10: stop all nodes"
+	older := []framing.Profile{{}, {Keyspaces: true}, {Upgraded: true}, {Upgraded: true, Level: uint8(level.Floor) - 1}}
+	for _, at := range []level.Level{level.Floor, level.Top} {
+		tr := &Transport{cfg: Config{Level: func() uint8 { return uint8(at) }}}
+		for _, profile := range older {
+			sent := framing.Preface{Node: 2, Profile: profile}
 			p, err := framing.ReadPreface(bytes.NewReader(sent.Append(nil)))
-			tr := &Transport{cfg: Config{Upgraded: func() bool { return passed }}}
-			if end := tr.requirementsFor(2).refuse(&p); err != nil || (end != nil) != (passed && !later) {
-				t.Errorf("gate passed: %v, peer upgraded: %v: %v, %v", passed, later, end, err)
+			if end := tr.requirementsFor(2).refuse(&p); err != nil || end == nil || !strings.HasPrefix(end.Text, want) {
+				t.Errorf("%+v at level %d: %v, %v", profile, at, end, err)
 			}
 		}
 	}
 }
 
 func TestPeerBelowTheClustersLevelIsRefused(t *testing.T) {
-	tr := &Transport{cfg: Config{Level: func() uint8 { return 5 }}}
-	for level, refused := range map[uint8]bool{0: true, 4: true, 5: false, 6: false} {
+	tr := &Transport{cfg: Config{Level: func() uint8 { return 10 }}}
+	for level, refused := range map[uint8]bool{0: true, 9: true, 10: false, 11: false} {
 		sent := framing.Preface{Node: 2, Profile: framing.Profile{Upgraded: true, Level: level}}
 		p, err := framing.ReadPreface(bytes.NewReader(sent.Append(nil)))
 		if end := tr.requirementsFor(2).refuse(&p); err != nil || (end != nil) != refused {

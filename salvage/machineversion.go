@@ -5,7 +5,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 )
 
@@ -14,7 +13,7 @@ import (
 func (j *job) requireNewestMachine() {
 	for _, d := range j.dirs {
 		if d.view != nil {
-			j.catalog = saved.WithMachine(j.catalog, d.view.Machine())
+			j.catalog = j.catalog.WithMachine(d.view.Machine())
 		}
 	}
 }

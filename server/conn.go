@@ -278,12 +278,8 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
-	if err := s.checkTakesRequests(); err != nil && !servedWhenNotReady(q) {
-		// The node is not ready for requests. If that is only because it waits for a leader, it
-		// still reports its status, since operators need that most when there is no quorum.
-		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
-			return c.refuse(q.ID, why)
-		}
+	if refusal := s.checkAdmits(q); refusal != nil {
+		return c.refuse(q.ID, refusal)
 	}
 
 	t, refusal := c.prepare(q)

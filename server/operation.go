@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/byname"
@@ -62,13 +63,46 @@ func (h handler) withAuditTarget(target func(*task) string) handler {
 //
 // It differs from Host.Serving only for a provisional node, which has started without reaching the
 // other nodes. Serving fails for such a node, so that load balancers avoid it. But it may be the
-// last survivor of the cluster, so it does take requests.
+// last survivor of the cluster, so it does take requests, unless it is below the floor.
 func (s *Server) checkTakesRequests() error {
 	err := s.host.Serving()
-	if n, isNode := s.host.(node); isNode && wire.CodeOf(err) == wire.CodeNoLeader && n.host.Provisional() {
-		return nil
+	n, isNode := s.host.(node)
+	if !isNode || wire.CodeOf(err) != wire.CodeNoLeader {
+		return err
+	}
+	if refusal := n.host.FloorErr(); refusal != nil || n.host.Provisional() {
+		return refusal
 	}
 	return err
+}
+
+// admittedBelowFloor lists what `flotilla cluster recover` asks for until it has given up the lost
+// nodes. The cluster then rises to the floor, and the command repeats its other requests until it
+// has. So only these operations can meet a lower level.
+var admittedBelowFloor = []*ops.Op{
+	ops.PlanRecovery.Op, ops.Recover.Op, ops.PlanGroups.Op,
+	ops.ReviewBackup.Op, ops.ReviewBackupAt.Op, ops.ShowHeartbeat.Op, ops.ShowUpgrade.Op,
+}
+
+// checkAdmits returns nil if the node answers q, and otherwise the reason why not.
+func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
+	err := s.checkTakesRequests()
+	if err == nil || servedWhenNotReady(q) {
+		return nil
+	}
+	why := notServing(err)
+	if why.Code != wire.CodeNoLeader {
+		return why
+	}
+	// The node only waits for its cluster, which is when operators need the status most.
+	if q.Kind == protocol.KindStatus {
+		return nil
+	}
+	n, isNode := s.host.(node)
+	if isNode && n.host.RecoversBelowFloor() && slices.Contains(admittedBelowFloor, requestop.Of(q)) {
+		return nil
+	}
+	return why
 }
 
 // servedWhenNotReady reports whether q is answered even while the node takes no other requests.

@@ -74,7 +74,7 @@ func (n node) report() *protocol.Status {
 	// upgrade level only once they have all started, so until then a low level is no pending
 	// upgrade. A node that waits to be admitted does not know its cluster's level.
 	if len(health.Awaited) == 0 && !slices.Contains(health.Waiting, s.Node) {
-		s.Findings = append(s.Findings, upgradeFindings(view)...)
+		s.Findings = append(s.Findings, upgradeFindings(view, health.BelowFloor)...)
 	}
 
 	// Add a finding for each fixed limit of the cluster that is nearly used up.
@@ -385,7 +385,14 @@ func (f *nodeFindings) addCertificate(expiry pki.Expiry, now time.Time) {
 
 // upgradeFindings returns a reminder to finalize the upgrade if the cluster's level, at, is below
 // the highest that this program knows. The text names no node, so that a survey lists it only once.
-func upgradeFindings(v *catalog.View) []protocol.Finding {
+// While the node is below the floor, it reports that obstacle instead.
+func upgradeFindings(v *catalog.View, floor *flotilla.FloorObstacle) []protocol.Finding {
+	if floor != nil {
+		return []protocol.Finding{emit.Finding(findings.UpgradeBlocked,
+			phrase.Of("nodes of flotilla %s serve no client until the cluster has upgrade level %d, and %s",
+				level.Top.Release(), level.Floor, floor.Why),
+			phrase.Next("reach_floor", floor.Next))}
+	}
 	finalize := phrase.Next("finalize",
 		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")
 	if at := v.Level(); at < level.Top {

@@ -425,6 +425,18 @@ func (a *Admin) decideAndProposeResult(
 	decide func(*catalog.View) (catalog.Change, error),
 	use func(catalog.Result),
 ) error {
+	if err := a.checkFloor(ctx); err != nil {
+		return err
+	}
+	return a.decideAndProposeAtAnyLevel(ctx, decide, use)
+}
+
+// decideAndProposeAtAnyLevel is decideAndProposeResult, but also works below the floor.
+func (a *Admin) decideAndProposeAtAnyLevel(
+	ctx context.Context,
+	decide func(*catalog.View) (catalog.Change, error),
+	use func(catalog.Result),
+) error {
 	if err := a.s.cfg.Administrable(); err != nil {
 		return err
 	}

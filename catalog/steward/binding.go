@@ -89,7 +89,7 @@ func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []c
 // viewToPlanFrom returns the catalog, once this node's copy is up to date. It fails if this node
 // lags behind the newest leadership of group 0.
 func (a *Admin) viewToPlanFrom(ctx context.Context) (*catalog.View, error) {
-	if err := a.s.cfg.Administrable(); err != nil {
+	if err := a.checkMayAct(ctx); err != nil {
 		return nil, err
 	}
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {

@@ -15,7 +15,7 @@ import (
 // replaced. So change is called again for each group that has got the name meanwhile. If the name
 // moves after the command, the restore itself passes the change on.
 func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.GroupID) error) error {
-	if err := a.checkCanChangeKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
 		return err
 	}
 	id, err := a.FindKeyspace(ctx, name)

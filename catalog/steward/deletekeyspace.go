@@ -67,7 +67,7 @@ func (a *Admin) deleteNamed(ctx context.Context, g *catalog.Group, name string, 
 // deleteByForce deletes g at once. The backup first gets one chance to save its last writes and its
 // last access.
 func (a *Admin) deleteByForce(ctx context.Context, g *catalog.Group) error {
-	if err := a.s.cfg.Administrable(); err != nil {
+	if err := a.checkMayAct(ctx); err != nil {
 		return err
 	}
 	if err := a.beforeDelete(ctx, g.ID); err != nil {
@@ -193,7 +193,7 @@ func (a *Admin) finishWithoutBackup(ctx context.Context, g *catalog.Group) error
 // leads group 0. After a failure the next pass tries again.
 func (s *Steward) finishDeletionsLoop(ctx context.Context) {
 	for ticks.Sleep(ctx, finishInterval) == nil {
-		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
+		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads || s.belowFloor() {
 			continue
 		}
 		for g := range s.cfg.Meta.View().Live() {

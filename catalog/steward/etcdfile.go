@@ -59,6 +59,9 @@ func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (r
 	if a.s.cfg.EtcdFiles == nil {
 		return 0, errNoEtcdFiles
 	}
+	if err := a.checkFloor(ctx); err != nil {
+		return 0, err
+	}
 	id, err := a.FindKeyspace(ctx, name)
 	if err != nil {
 		return 0, err

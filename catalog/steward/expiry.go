@@ -62,7 +62,7 @@ func (s *Steward) expireLoop(ctx context.Context) {
 		// Every node reads its clock, since the leader asks all for the clocks that they have seen.
 		now := s.clock().Now()
 		meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup)
-		if meta.Leads && len(dueDiscards(s.cfg.Meta.View(), now)) > 0 {
+		if meta.Leads && !s.belowFloor() && len(dueDiscards(s.cfg.Meta.View(), now)) > 0 {
 			s.discardExpired(ctx)
 		}
 		if syncutil.Sleep(ctx, expireInterval) != nil {

@@ -85,7 +85,7 @@ func (a *Admin) importFirstOfKind(ctx context.Context, kind string, write func(i
 		return err
 	}
 	// Stop if this node knows that its catalog is out of date.
-	if err := a.s.cfg.Administrable(); err != nil {
+	if err := a.checkMayAct(ctx); err != nil {
 		return err
 	}
 

@@ -69,7 +69,7 @@ type Staged interface {
 //   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the
 //     group exists.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {
-	if err := a.s.cfg.Administrable(); err != nil {
+	if err := a.checkMayAct(ctx); err != nil {
 		return 0, err
 	}
 	if err := a.checkKind(ctx, kind); err != nil {

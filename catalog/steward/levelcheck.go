@@ -16,6 +16,12 @@ var errNeedsUpgrade = &wire.Error{
 	Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
 }
 
+// errOlderThanFloor refuses such a node at any level of the cluster, since its peers would.
+var errOlderThanFloor = &wire.Error{
+	Code:   wire.CodeConflict,
+	Detail: "the cluster takes no node older than flotilla " + level.Floor.Release() + ": upgrade this node's program, then join",
+}
+
 // reachLevelFor makes sure that the cluster has the upgrade level that the command c needs. Every
 // command that the steward proposes passes through here.
 //

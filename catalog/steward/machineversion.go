@@ -83,6 +83,9 @@ func checkJoinerVersion(v *catalog.View, version string) error {
 			"the cluster is at machine version %d, and this program knows %d: run the newer program, then join",
 			required, known)}
 	}
+	if catalog.LevelOfVersion(version) < level.Floor {
+		return errOlderThanFloor
+	}
 	if v.Bars(version) {
 		return errNeedsUpgrade
 	}

@@ -43,7 +43,7 @@ func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptio
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return badRequest("%v", err)
 	}
-	if err := a.checkCanChangeKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
 		return err
 	}
 	v, err := a.viewToPlanFrom(ctx)

@@ -5,7 +5,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/format/stage"
 	"flotilla/internal/node/hooks/stewardhooks"
 )
 
@@ -23,26 +22,4 @@ func (a *Admin) keepBelowLevel8(ctx context.Context, g *catalog.Group) error {
 		return nil
 	}
 	return keyspaces.Unretire(ctx, g.ID)
-}
-
-// checkResumedAreKnown is called before the upgrade is finalized, which makes the resumed keyspaces
-// live. They then take the writes of any node, so none may still take them for the holders of their
-// former names.
-func (a *Admin) checkResumedAreKnown(ctx context.Context) error {
-	v := a.s.cfg.Meta.View()
-	if v.Level() >= level.Version09 || a.s.cfg.Unconfirmed == nil {
-		return nil
-	}
-	for g := range v.Live() {
-		if g.Stage() != stage.Resumed {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, swapTimeout)
-		defer cancel()
-		if silent := a.s.cfg.Unconfirmed(ctx, v); len(silent) > 0 {
-			return conflictError("node %d has not confirmed that it knows of keyspace %s: start it, and try again", silent[0], g.Name)
-		}
-		break
-	}
-	return nil
 }

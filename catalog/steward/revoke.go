@@ -76,7 +76,7 @@ func (a *Admin) storeRevocation(ctx context.Context, r catalog.Revocation) error
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
 	}
-	if err := a.s.cfg.Administrable(); err != nil {
+	if err := a.checkMayAct(ctx); err != nil {
 		return err
 	}
 

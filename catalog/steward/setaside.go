@@ -22,7 +22,7 @@ func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName stri
 	if err := a.RequireLevel(ctx, level.Version08, "setting a keyspace aside"); err != nil {
 		return "", err
 	}
-	if err := a.checkCanChangeKeyspaces(); err != nil {
+	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
 		return "", err
 	}
 	id, err := a.FindKeyspace(ctx, name)

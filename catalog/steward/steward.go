@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -32,6 +33,10 @@ type Config struct {
 	// Administrable returns an error if this node must not act for the cluster, because it has
 	// heard of an epoch that its catalog does not have yet.
 	Administrable func() error
+	// BelowFloor reports whether the node must not serve, because the cluster has yet to reach
+	// level.Floor. CheckFloor then waits briefly, and returns the refusal. Both may be nil.
+	BelowFloor func() bool
+	CheckFloor func(context.Context) error
 	// Base returns the point at which a joining node's log of group 0 is to begin, if that node
 	// starts with the catalog view. It fails if the log was compacted beyond view, or the
 	// membership is changing.
@@ -155,6 +160,8 @@ type Steward struct {
 	witnesses witnesses
 	// waiting has the nodes whose new data directory this member has not admitted.
 	waiting waitingList
+	// floorFailure is why the last attempt of ReachFloor has failed.
+	floorFailure atomic.Pointer[error]
 	// balancedVersion is the latest version of the topology for which a plan found nothing to move.
 	// conditions are the nodes' conditions at that time. absences tracks how long each node has
 	// been down, and successors which nodes have joined meanwhile. Only Run uses these fields.
@@ -295,6 +302,7 @@ func (s *Steward) observe() *Observation {
 		CanReplaceDisk: s.cfg.Replace != nil,
 		Bulk:           placement.BulkIfLarge,
 		Balanced:       s.balancedVersion,
+		belowFloor:     s.belowFloor(),
 	}
 	s.mu.Lock()
 	o.Planning = s.plannedThisTick || s.mu.schedule.Running(PlanKey())

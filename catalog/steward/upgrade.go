@@ -137,13 +137,13 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 // then, older programs may be refused already while the new commands still wait. The error says so,
 // and another call finishes the work.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
+	if err := a.checkFloor(ctx); err != nil {
+		return err
+	}
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		u := a.s.upgradeStatus(v)
 		if why := u.Obstacle(); why != "" {
 			return nil, conflictError("%s", why)
-		}
-		if err := a.checkResumedAreKnown(ctx); err != nil {
-			return nil, err
 		}
 		// There is no obstacle, so no node knows a higher level than this program.
 		return catalog.RaiseLevel{To: level.Top, Machine: level.Machine{Required: u.topMachine}}, nil
@@ -292,7 +292,7 @@ func (s *Steward) raise(
 	if to.reached(s.cfg.Meta.View()) {
 		return nil
 	}
-	return s.Admin().decideAndProposeResult(ctx, func(v *catalog.View) (catalog.Change, error) {
+	return s.Admin().decideAndProposeAtAnyLevel(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if to.reached(v) {
 			return nil, nil
 		}

@@ -59,7 +59,7 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 				t.Fatalf("got %v, want a conflict that says %q", err, next)
 			}
 		}
-		c.runAs(level.Tenants, 3)
+		c.runAs(level.Floor, 3)
 		c.openAll()
 		sleepFor(t, time.Second)
 		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "upgrade or remove node 3")
@@ -68,14 +68,14 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "start or remove node 3")
 		c.restartOnly(1, 2, 3)
 		refused(c.hosts[1].Admin().RequireLevel(t.Context(), level.Top, "a feature"), level.FinalizeCommand)
-		c.wantLevel(level.Keyspaces)
+		c.wantLevel(level.Floor)
 		for _, h := range c.hosts {
 			check(t, h.Admin().FinalizeUpgrade(t.Context()))
 		}
 
 		c.restartOnly(1, 2)
 		c.wantLevel(level.Top)
-		c.runAs(level.Tenants, 3)
+		c.runAs(level.Floor, 3)
 		c.open(3)
 		sleepFor(t, 3*time.Second)
 		if slices.Contains(c.hosts[1].Reached(), 3) {
@@ -84,25 +84,13 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 	})
 }
 
-func TestLevel3IsReachedAtFirstUseAlthoughANodeIsDown(t *testing.T) {
-	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Tenants, 1)
-		c.openAll()
-		c.restartOnly(1, 2) // so that no running node has met node 3
-		c.wantLevel(level.Keyspaces)
-		check(t, c.hosts[1].Admin().Set(t.Context(), "balance", "count"))
-		c.restartOnly(1, 2, 3)
-		c.wantLevel(level.Tenants)
-	})
-}
-
 func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Keyspaces, 3)
+		c.runAs(level.Floor, 3)
 		c.openAll()
 		sleepFor(t, time.Second)
 		for id, h := range c.hosts {
-			_, err := h.Group(0).Propose(t.Context(), catalog.SetZone{ID: 1, Zone: "a"}.Append(nil))
+			_, err := h.Group(0).Propose(t.Context(), catalog.ReuseName{Name: "a"}.Append(nil))
 			if flotilla.CodeOf(err) != flotilla.CodeNotApplied ||
 				!strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
 				t.Errorf("at node %d: %v", id, err)

@@ -134,7 +134,8 @@ func (g *group) trackWritten(entries []wire.Entry) {
 }
 
 // unfit reports whether g should avoid the leadership. That is so if the node is shutting down
-// (draining), if the replica lags far behind its group, or if its condition is not Fit.
+// (draining) or asks for it, if the replica lags far behind its group, or if its condition is not
+// Fit.
 //
 // Replaying counts only while the machine is still at work: the index that it has reported as
 // applied (snaps.applied) is below the last one that it was given (handedOut). A replica that has
@@ -142,6 +143,7 @@ func (g *group) trackWritten(entries []wire.Entry) {
 // that leader.
 func (w *worker) unfit(g *group) bool {
 	return w.draining ||
+		(w.e.cfg.AvoidsLeading != nil && w.e.cfg.AvoidsLeading()) ||
 		g.isBehind() ||
 		!g.localCondition().CanLead() ||
 		(g.condition() == Replaying && g.snaps.applied < g.handedOut)

@@ -79,6 +79,9 @@ type Config struct {
 	// group's only voter then stays without a leader. It is asked at each tick of a replica, and
 	// must not block. Once it has returned false, it must not return true again. It may be nil.
 	HoldsElections func() bool
+	// AvoidsLeading reports whether the node's replicas should leave the leadership to any fit
+	// voter. It is asked at each tick of a replica, and must not block. It may be nil.
+	AvoidsLeading func() bool
 	// EpochBump returns the command that this node proposes to group 0 each time it becomes that
 	// group's leader. The command raises the cluster's epoch, which counts those leaderships.
 	// EpochBump may be nil.

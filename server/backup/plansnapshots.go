@@ -44,7 +44,7 @@ func (p *plan) checkSnapshot(ctx context.Context, snapshot piece) error {
 		return p.classify(ctx, snapshot, err)
 	}
 	// The snapshot may be from after an upgrade that the plan's catalog does not know.
-	p.catalog.View = saved.WithMachine(p.catalog.View, level.Machine{Required: machine, Usable: machine})
+	p.catalog.View = p.catalog.View.WithMachine(level.Machine{Required: machine, Usable: machine})
 	if p.heldBytes+len(opened.stored) <= maxHeldBytes {
 		p.held[snapshot.id()] = opened
 		p.heldBytes += len(opened.stored)

@@ -212,13 +212,23 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.keyspaceStatus)
 	s.tasks.Go(s.run)
-	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runHeartbeat) })
+	s.startAtFloor(s.runHeartbeat)
 	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
-	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
-	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchLacking) })
-	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.visitFormerPlaces) })
-	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.finishDeletions) })
+	s.startAtFloor(s.runMaintenance)
+	s.startAtFloor(s.watchLacking)
+	s.startAtFloor(s.visitFormerPlaces)
+	s.startAtFloor(s.finishDeletions)
 	return s
+}
+
+// startAtFloor runs a loop that writes to the backup or deletes something, once the cluster has an
+// upgrade level at which this version serves.
+func (s *Shipper) startAtFloor(loop func()) {
+	s.tasks.Go(func() {
+		if s.host.WaitFloor(s.ctx) == nil {
+			s.guard.Keep(s.ctx, panicLabel, loop)
+		}
+	})
 }
 
 // keyspaceObserver implements the interface keyspaces.Shipper, through which the node's keyspaces

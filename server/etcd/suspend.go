@@ -1,12 +1,17 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
+	"strings"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"flotilla/catalog"
+	"flotilla/catalog/birth"
 	"flotilla/internal/tenant/certauth"
 )
 
@@ -64,12 +69,42 @@ func (s *Server) accessDenied(k *keyspace) error {
 }
 
 // checkContact returns an error if this node has been unable for too long to confirm that its
-// catalog is up to date.
+// catalog is up to date, or if that catalog is below the floor.
 func (s *Server) checkContact() error {
-	if err := s.contact.Err(); err != nil {
+	if err := cmp.Or(s.host.FloorErr(), s.contact.Err()); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
 	}
 	return nil
+}
+
+// maxFloorWaiters bounds the calls that wait in awaitFloor, where no other limit counts them yet.
+const maxFloorWaiters = 1024
+
+// awaitFloor refuses every call but a health check while the cluster is below the upgrade level at
+// which this version serves. The rise normally follows within a moment of the node's start, and
+// etcd's clients do not repeat a refused write. So a call waits as long as it would for a leader.
+func (c *call) awaitFloor(m *method) error {
+	s := c.server
+	if !s.host.BelowFloor() || strings.HasPrefix(m.name, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
+		return nil
+	}
+	defer s.floorWaiters.Add(-1)
+	if s.floorWaiters.Add(1) <= maxFloorWaiters && !c.needsLeader {
+		ctx, cancel := context.WithTimeout(c.ctx, s.cfg.requestTimeout())
+		defer cancel()
+		defer context.AfterFunc(s.ctx, cancel)()
+		if s.host.WaitFloor(ctx) == nil {
+			return nil
+		}
+	}
+	if !s.host.BelowFloor() {
+		return nil
+	}
+	// A new cluster only lacks its first leader, for which etcd's clients know an error.
+	if c.needsLeader || birth.IsNew(s.host.View()) {
+		return rpctypes.ErrGRPCNoLeader
+	}
+	return s.checkContact()
 }
 
 // standbyDenied is like accessDenied, but lets a standby cluster into a suspended keyspace. The

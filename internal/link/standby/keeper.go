@@ -94,6 +94,9 @@ func (k *Keeper) Close() {
 // declaration, it stops the loops for the old one, and starts loops for the new one. A zero
 // declaration means that the cluster is not a standby, and gets no loops.
 func (k *Keeper) watchDeclaration(ctx context.Context) {
+	if k.host.WaitFloor(ctx) != nil {
+		return
+	}
 	var current catalog.Standby
 	stop := func() {} // ends the loops for current
 	defer func() { stop() }()

@@ -18,7 +18,7 @@ func TestRestoreRequiresTheMachineVersionOfEverySource(t *testing.T) {
 	groups := map[wire.GroupID]*saved.Group{0: {}, 1: {Open: open}}
 	want := level.Machine{Required: 2, Usable: 2}
 	earlier := &saved.Cluster{Catalog: newView(), Groups: groups}
-	later := &saved.Cluster{Catalog: saved.WithMachine(newView(), want), Groups: groups, Partial: true}
+	later := &saved.Cluster{Catalog: newView().WithMachine(want), Groups: groups, Partial: true}
 
 	p, err := newPlan(t.Context(), &sources{all: []*saved.Cluster{earlier, later}})
 	testenv.Must(t, err)

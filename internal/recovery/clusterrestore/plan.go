@@ -96,7 +96,7 @@ func newPlan(ctx context.Context, s *sources) (*plan, error) {
 func (p *plan) requireNewestMachine() {
 	was := p.newCatalog.Machine().Required
 	for _, source := range p.all {
-		p.newCatalog = saved.WithMachine(p.newCatalog, source.Catalog.Machine())
+		p.newCatalog = p.newCatalog.WithMachine(source.Catalog.Machine())
 	}
 	if now := p.newCatalog.Machine().Required; now > was {
 		p.notes = append(p.notes, fmt.Sprintf(
@@ -234,17 +234,16 @@ func (p *plan) recordMissing(missing []catalog.Missing) {
 	if !p.newCatalog.Upgraded || len(missing)+len(carry.ClusterMissing(property.WholeCluster, p.newCatalog)) == 0 {
 		return
 	}
-	meta, _ := p.newCatalog.FindGroup(wire.MetadataGroup)
-	if was := p.newCatalog.Level(); was < level.Version05 {
-		p.newCatalog.Finalized = level.Version05
-		// Level 5 stores group 0's Access in packed form, so convert it.
-		meta.Access = meta.Access.Packed()
+	was := p.newCatalog.Level()
+	p.newCatalog = p.newCatalog.WithRoomForMissing()
+	if now := p.newCatalog.Level(); now > was {
 		p.notes = append(p.notes, fmt.Sprintf(
 			"the upgrade level rises from %d to %d, so that status can report what is missing: all nodes need this version",
 			was,
-			level.Version05,
+			now,
 		))
 	}
+	meta, _ := p.newCatalog.FindGroup(wire.MetadataGroup)
 	meta.Missing = catalog.WithMissing(meta.Missing, missing...)
 	p.putGroup(meta)
 }

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Node is a test's access to one node. The test may set the first five fields before it calls Open,
+// Node is a test's access to one node. The test may set the first six fields before it calls Open,
 // to change how the node behaves. A successful Open sets the other fields, through which the test
 // can then act on the node.
 type Node struct {
@@ -25,6 +25,9 @@ type Node struct {
 	// TopLevel, if set, is the highest upgrade level that the node claims to support. It makes the
 	// node look like one of an older version.
 	TopLevel level.Level
+	// NoFloor makes the node serve at any upgrade level and raise none by itself, as version 0.9
+	// does. A TopLevel below level.Floor implies it.
+	NoFloor bool
 	// ClientSocket, if set, opens the sockets from which package server asks the peers for their
 	// status. Otherwise real sockets are used.
 	ClientSocket func() net.PacketConn
@@ -59,6 +62,14 @@ type Node struct {
 	FetchFailed func(wire.GroupID) bool
 	// Paused makes the node act as if its process had just woken from a long pause.
 	Paused func()
+}
+
+// Floor returns the lowest upgrade level at which the node serves.
+func (n *Node) Floor() level.Level {
+	if n.NoFloor || (n.TopLevel != 0 && n.TopLevel < level.Floor) {
+		return 0
+	}
+	return level.Floor
 }
 
 // RecoveryServer wraps server, so that n.BeforeRecoveryCall runs before each of its handlers. If

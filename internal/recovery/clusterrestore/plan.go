@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery"
 	"flotilla/internal/recovery/carry"

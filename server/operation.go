@@ -98,8 +98,9 @@ func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
 	if q.Kind == protocol.KindStatus {
 		return nil
 	}
-	n, isNode := s.host.(node)
-	if isNode && n.host.RecoversBelowFloor() && slices.Contains(admittedBelowFloor, requestop.Of(q)) {
+	// A client asks for the routes when it connects, whatever it wants.
+	isForRecovery := q.Kind == protocol.KindRoutes || slices.Contains(admittedBelowFloor, requestop.Of(q))
+	if n, isNode := s.host.(node); isNode && isForRecovery && n.host.RecoversBelowFloor() {
 		return nil
 	}
 	return why

@@ -172,7 +172,6 @@ func TestPathWithoutLossGetsNoCarriers(t *testing.T) {
 	})
 }
 
-// Release 0.7 makes no offer. It would log each dial as a failed handshake.
 func TestPeerWithoutAnOfferIsNotDialed(t *testing.T) {
 	onLongPath(t, nil, func(t *testing.T, r *bulkRig) {
 		c := r.a.connTo(2)

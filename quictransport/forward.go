@@ -133,7 +133,7 @@ func (set *forwardLaneSet) backlog() int {
 func (c *conn) forwardLaneFor(size int, member *pipeline.Member) *forwardLane {
 	small := &c.forward.lanes[smallLane]
 	isLarge := size > maxAlwaysSmall && small.backlog+size > smallForwardBacklog
-	if c.hasBulkLanes() && member.TravelsAsBulk(isLarge) {
+	if member.TravelsAsBulk(isLarge) {
 		return &c.forward.lanes[bulkLane]
 	}
 	return small

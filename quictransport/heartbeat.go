@@ -11,7 +11,7 @@ import (
 
 const (
 	// noticeBeacon tells, in Seq, the sender's Limits.Beacon in microseconds. It also says that the
-	// sender echoes probes that come by a detour. Releases up to 0.8 ignore it and send none.
+	// sender echoes probes that come by a detour.
 	noticeBeacon framing.NoticeKind = 7
 	// maxPeerBeacon bounds what a peer's notice can make this node wait for.
 	maxPeerBeacon = 10 * time.Second

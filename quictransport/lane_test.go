@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"flotilla/epoch"
 	"flotilla/internal/util/pipeline"
 	"flotilla/quictransport/framing"
@@ -168,24 +166,6 @@ func TestParkedAppendsAreBounded(t *testing.T) {
 			}
 		}
 		t.Error("the node keeps reading appends that wait for a frame which never comes")
-	})
-}
-
-// Version 0.5 allows four streams, and closes a connection with a notice on an append lane.
-func TestOlderPeerGetsEachGroupOnOneLane(t *testing.T) {
-	simulated(t, func(t *testing.T, w *testNetwork) {
-		a := w.node(1, nil)
-		r := w.rawPeer(9)
-		qc, err := r.dialWith(a, func(c *quic.Config) { c.MaxIncomingUniStreams = 4 })
-		must(t, err)
-		r.join(qc, a)
-		batch := append(appendOf(1, 9, 1, 1, make([]byte, 100<<10)), appendOf(1, 9, 1, 2, nil)...)
-		mustSend(t, a, 9, wire.LaneAppend, batch)
-		go func() { _, _ = a.Forward(t.Context(), 9, make([]byte, 100<<10)) }()
-		after(500 * time.Millisecond)
-		if s := a.Stats(); s.Append.SentFrames != 1 || s.Forward.SentFrames != 1 {
-			t.Errorf("%d frames of appends and %d of forwards, want one each", s.Append.SentFrames, s.Forward.SentFrames)
-		}
 	})
 }
 

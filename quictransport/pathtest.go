@@ -21,8 +21,7 @@ import (
 // chance can hardly explain the tests that are missing.
 //
 // The tests are not part of QUIC, and anybody who knows the cluster's id can forge them. So they
-// only explain why a peer is not connected, and no connection or group acts on them. Releases up
-// to 0.6 ignore them, and 0.7 sends them without a number.
+// only explain why a peer is not connected, and no connection or group acts on them.
 
 const (
 	// pairsPerDial is how many pairs come with a dial while those of the peer arrive. A peer that
@@ -199,9 +198,8 @@ func (t *Transport) readPathTests() {
 		if err != nil {
 			return // the transport has closed
 		}
-		clear(datagram[n:]) // a test of 0.7 lacks the last fields
 		var test pathTest
-		_, err = binary.Decode(datagram, binary.BigEndian, &test)
+		_, err = binary.Decode(datagram[:n], binary.BigEndian, &test)
 		if err == nil && test.Magic == pathTestMagic && test.Cluster == t.cfg.Cluster && test.To == t.cfg.Self {
 			t.recordPathTest(test, n == quicsock.PacketBytes)
 		}

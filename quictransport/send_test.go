@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -305,7 +303,6 @@ func TestSendDoesNotAllocate(t *testing.T) {
 
 	c := &conn{t: tr, peer: 2}
 	c.appends.init()
-	c.forward.lanes[bulkLane].stream = new(quic.SendStream) // see hasBulkLanes
 
 	routes := map[wire.NodeID]*conn{2: c}
 	tr.routes.Store(&routes)

@@ -20,8 +20,7 @@ import (
 //
 // Each side of a connection begins with a preface. A preface names its sender's process, and the
 // latest point at which the sender has seen the receiver (Seen). The receiver checks that this
-// point is in its own history. KeepsStarts in a preface says that the sender has such a record,
-// which older releases do not.
+// point is in its own history.
 type Starts interface {
 	// Own returns the start of this process, with the number of log commits that are durable now.
 	Own() wire.Start
@@ -53,26 +52,6 @@ func (t *Transport) Withdraw(why string) (dialed <-chan struct{}) {
 	return t.dialedAfterWithdraw
 }
 
-// refuseOlderImage refuses a peer that was restored from a disk image made before an upgrade. p is
-// the peer's preface.
-//
-// Such a peer runs an older program that keeps no record of starts, so it cannot check itself. It
-// is recognized by its incarnation, which is no higher than one that this node has seen from the
-// newer program. A peer that was merely downgraded passes, because its incarnation goes on rising.
-func (c *conn) refuseOlderImage(p *framing.Preface) error {
-	if p.KeepsStarts {
-		return nil // the peer checks itself
-	}
-	seen := c.preface.Seen // the latest start of the peer that this node knows of
-	knowsDirectory := seen.Incarnation != 0 && p.Generation == seen.Generation
-	if !knowsDirectory || p.Incarnation > seen.Incarnation {
-		return nil
-	}
-	return &CloseError{Reason: ReasonGeneration, Text: fmt.Sprintf(
-		"node %d came with start number %d, but %d was seen before: its directory is an older copy; join with --start-empty ID:LABEL",
-		p.Node, p.Incarnation, seen.Incarnation)}
-}
-
 // recordStart records the peer's current start, and commits, which is the peer's count of durable
 // log commits. It is called only after the peer has checked its own directory against this
 // node's record.
@@ -80,16 +59,13 @@ func (c *conn) recordStart(commits uint64) {
 	if c.t.cfg.Starts == nil {
 		return
 	}
-	s := wire.Start{Generation: c.peerPreface.Generation}
-	// If the peer keeps no record of starts, note only its directory. Otherwise the peer would
-	// later be upgraded, fail to find this start in its own record, and conclude that its directory
-	// was reverted.
-	if c.peerPreface.KeepsStarts {
-		s.Incarnation = c.peerPreface.Incarnation
-		s.Boot = c.peerPreface.Boot
-		s.Commits = commits
-	}
-	c.t.cfg.Starts.Note(c.peer, s)
+	p := c.peerPreface
+	c.t.cfg.Starts.Note(c.peer, wire.Start{
+		Generation:  p.Generation,
+		Incarnation: p.Incarnation,
+		Boot:        p.Boot,
+		Commits:     commits,
+	})
 }
 
 // queueCommitCount queues a notice that tells the peer this node's count of durable log commits, if
@@ -100,7 +76,7 @@ func (c *conn) recordStart(commits uint64) {
 // peer has recorded a commit before it relies on the commit's content, and will detect it if a
 // revert loses that commit.
 func (c *conn) queueCommitCount() {
-	if c.t.cfg.Starts == nil || !c.peerPreface.KeepsStarts {
+	if c.t.cfg.Starts == nil {
 		return
 	}
 	// Record the count as sent, and queue a notice if it differs from the one sent before.

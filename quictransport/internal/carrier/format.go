@@ -11,8 +11,7 @@ import (
 const (
 	// Protocol is the application protocol (ALPN) of a carrier.
 	Protocol = "flotilla-carrier/1"
-	// NoticeOffer is the notice by which a node says that it accepts carriers. Releases up to 0.7
-	// ignore it and send none, so they are never dialled.
+	// NoticeOffer is the notice by which a node says that it accepts carriers.
 	NoticeOffer framing.NoticeKind = 6
 	// Max bounds the carriers in one direction of a connection.
 	Max = 8

@@ -1,9 +1,7 @@
 package etcd
 
 import (
-	"context"
 	"encoding/base64"
-	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/crypto/bcrypt"
@@ -11,9 +9,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla"
-	"flotilla/internal/format/level"
-	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -21,12 +16,6 @@ import (
 // keyspace's state machine does the work. This file only replaces passwords by their hashes, so
 // that no password reaches the log, and passes the requests on. A request that changes something
 // becomes a command (authCommand), and any other becomes a query (authQuery).
-//
-// Version 0.2 of flotilla has no users or roles, and the cluster may still have such nodes. The
-// cluster's upgrade level says which features all nodes must know. So the first command raises it
-// to 3 (level.Tenants), after which nodes of version 0.2 are not admitted. Below that level, a
-// query may reach a replica of version 0.2, which answers with ErrMalformed. That answer is taken
-// to mean that there are no users.
 //
 // The entries use these fields of method:
 //   - nodeLevel means that the handler finds its keyspace itself.
@@ -56,10 +45,10 @@ var authAPI = []method{
 	authCommand("RoleDelete", "role/delete", mvccwire.RoleDelete, nil),
 	authCommand("RoleGrantPermission", "role/grant", mvccwire.RoleGrantPermission, nil),
 	authCommand("RoleRevokePermission", "role/revoke", mvccwire.RoleRevokePermission, nil),
-	authQuery("UserGet", "user/get", mvccwire.UserGet, mvccwire.ErrUserNotFound),
-	authQuery("UserList", "user/list", mvccwire.UserList, nil),
-	authQuery("RoleGet", "role/get", mvccwire.RoleGet, mvccwire.ErrRoleNotFound),
-	authQuery("RoleList", "role/list", mvccwire.RoleList, nil),
+	authQuery("UserGet", "user/get", mvccwire.UserGet),
+	authQuery("UserList", "user/list", mvccwire.UserList),
+	authQuery("RoleGet", "role/get", mvccwire.RoleGet),
+	authQuery("RoleList", "role/list", mvccwire.RoleList),
 }
 
 // errWouldLockOut refuses an AuthDisable that would lock out its own caller. With Auth off,
@@ -84,8 +73,7 @@ func authMethod(name, path string) method {
 // state machine. hash, if not nil, replaces the request's password by its hash.
 //
 // The keyspace checks the caller's rights when it applies the command. permitLatest also checks
-// them beforehand, so that only an administrator can cause the costly hashing of a password, or
-// raise the cluster's upgrade level.
+// them beforehand, so that only an administrator can cause the costly hashing of a password.
 func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
@@ -101,9 +89,6 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 			}
 		}
 
-		if c.mayHaveOldNodes() {
-			return c.reply(c.firstAuthCommand(which.Message(request)))
-		}
 		return c.reply(c.propose(mvccwire.OpAuth, which.Message(request)))
 	}
 	return m
@@ -127,73 +112,25 @@ func (c *call) mayChangeAuth(which mvccwire.AuthCall) error {
 	return nil
 }
 
-// mayHaveOldNodes reports whether the cluster may have a node of version 0.2, which knows neither
-// users nor roles.
-func (c *call) mayHaveOldNodes() bool { return c.server.host.View().Level() < level.Tenants }
-
-// firstAuthCommand proposes a command of the Auth service in a cluster whose upgrade level is below
-// 3 (level.Tenants), and raises the level first. Raising it cannot be undone. So if the command
-// would fail or change nothing, firstAuthCommand answers it directly, and leaves the level alone.
-func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
-	if err := c.mayWrite(mvccwire.OpAuth, message); err != nil {
-		return mvccwire.Answer{}, err
-	}
-	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), linearizableRead, noExtraTime))
-	if err != nil {
-		return answer, err
-	}
-
-	// Try the command on an empty set of users, to see whether it would change anything. Skip that
-	// if the keyspace's Auth revision, which counts the changes of users and roles, is not 0. In
-	// that case the level has been raised already, and this node's catalog does not show it yet.
-	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 {
-		if changes, err := mvcc.TryFirstAuth(message); !changes {
-			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)
-		}
-	}
-
-	_, err = retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, c.server.host.Admin().RequireLevel(ctx, level.Tenants, "users and roles")
-	})
-	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {
-		err = status.Error(codes.FailedPrecondition, "flotilla: users and roles need every node upgraded: "+e.Detail)
-	}
-	if err != nil {
-		return mvccwire.Answer{}, err
-	}
-	return c.propose(mvccwire.OpAuth, message)
-}
-
-// authQuery returns a method that reads users or roles. A replica of version 0.2 does not
-// understand the query, and has no users or roles. The method then returns the error ifNone, or an
-// empty response if ifNone is nil.
-func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method {
+// authQuery returns a method that reads users or roles.
+func authQuery(name, path string, which mvccwire.AuthCall) method {
 	m := authMethod(name, path)
 	m.unary = func(c *call, request []byte) (encoded, error) {
-		// Reject a malformed request here, so that ErrMalformed below can only mean a replica of
-		// version 0.2. Any message type will do for this check.
+		// Reject a malformed request before it reaches the keyspace. Any message type will do.
 		if err := decode(request, &pb.AuthUserListRequest{}); err != nil {
 			return nil, err
 		}
-		mayHaveOldNodes := c.mayHaveOldNodes()
-		answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, which.Message(request)), linearizableRead, noExtraTime))
-		if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
-			err = ifNone
-		}
-		return c.reply(answer, err)
+		return c.readAuth(which.Message(request))
 	}
 	return m
 }
 
 func (c *call) authStatus([]byte) (encoded, error) {
-	mayHaveOldNodes := c.mayHaveOldNodes()
-	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), linearizableRead, noExtraTime))
-	if mayHaveOldNodes && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
-		// A replica of version 0.2 has not understood the query. Answer as an etcd that never
-		// had users.
-		return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})
-	}
-	return c.reply(answer, err)
+	return c.readAuth(mvccwire.AuthStatus.Message(nil))
+}
+
+func (c *call) readAuth(message []byte) (encoded, error) {
+	return c.reply(answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, message), linearizableRead, noExtraTime)))
 }
 
 // hashNewUser replaces the password in an AuthUserAddRequest by its hash.

@@ -264,7 +264,7 @@ func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
 	})
 }
 
-// unfinalized makes a cluster that stays at the upgrade level of version 0.3.
+// unfinalized makes a cluster that stays at the upgrade level of the last release.
 func unfinalized(t testing.TB) testing.TB {
-	return probed{t, &probe.Node{TopLevel: level.Tenants}}
+	return probed{t, &probe.Node{TopLevel: level.Floor}}
 }

@@ -101,8 +101,7 @@ func (c *call) choose() (*keyspace, error) {
 func (c *call) identifyWithoutLogin(k *keyspace) error {
 	switch {
 	case !c.admittedTo(k):
-		// The caller is anonymous, has no valid token, and k is not open to such callers. The
-		// keyspace would refuse it too, but a replica of version 0.2 would not, so refuse here.
+		// The caller is anonymous, has no valid token, and k is not open to such callers.
 		//
 		// Record the cause only for a client without a token. A client with a token will log in
 		// again, and that login is logged if it fails.

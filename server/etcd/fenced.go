@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/mvcc/mvccwire"
@@ -34,11 +33,10 @@ func (c *call) readDespiteFence(query []byte, ask func(query []byte) ([]byte, er
 }
 
 // alarm serves etcd's Alarm. The response to a link gets an extra field, which promises that a
-// fence stops the renewal of leases here. Nodes of version 0.4 acknowledge keep-alives under a
-// fence, so the field is added only once the upgrade level rules them out.
+// fence stops the renewal of leases here.
 func (c *call) alarm(request []byte) (encoded, error) {
 	response, err := c.serveOp(mvccwire.OpAlarm, request)
-	if err == nil && c.isLink() && c.server.host.View().Level() >= level.Version05 {
+	if err == nil && c.isLink() {
 		response = append(response, mvccwire.AppendBool(nil, source.StopsRenewalsField, true))
 	}
 	return response, err

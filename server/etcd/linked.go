@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/format/level"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/status/diagnose"
@@ -197,8 +196,7 @@ func (c *call) readLeasesAtSource(
 // health checks.
 func (c *call) knownLink() linkwire.Link {
 	k := c.keyspace
-	// Numbered is the upgrade level of version 0.4. Below it, no keyspace can have a link.
-	if k.following.neverFollows.Load() || c.server.host.View().Level() < level.Numbered {
+	if k.following.neverFollows.Load() {
 		return linkwire.Link{}
 	}
 

@@ -22,8 +22,7 @@ import (
 //
 // So a node that is already busy with a check sends further ones to another node. That node is
 // chosen by the user's name, so all nodes choose the same one, and their checks can be shared
-// there. No login depends on that node: if it fails, is silent or has an older version, the
-// password is hashed here.
+// there. No login depends on that node: if it fails or is silent, the password is hashed here.
 
 const (
 	// maxRemoteChecks bounds the checks that wait for other nodes. It is a quarter of the calls

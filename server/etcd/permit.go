@@ -126,16 +126,8 @@ type authState struct {
 
 // queryAuth runs a query of OpPermit or OpCredentials. If stale is set, a replica may answer from
 // its own state, and otherwise the read is linearizable.
-//
-// A replica of version 0.2 knows neither op, and answers ErrMalformed. While the cluster may have
-// such a replica, Auth cannot have been used yet. The result then says that Auth is off, with 1 as
-// the initial revision of the users and roles.
 func (c *call) queryAuth(query []byte, stale bool) (authState, error) {
-	mayBeOld := c.mayHaveOldNodes()
 	answer, err := answerOf(c.read(query, stale, noExtraTime))
-	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
-		return authState{mvccwire.Credentials{Revision: 1}, answer.Revision}, nil
-	}
 	if err != nil {
 		return authState{}, err
 	}

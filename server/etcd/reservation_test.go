@@ -43,8 +43,6 @@ func beforeAndAfterFinalizing(t *testing.T, test func(*testing.T, namedKeyspaces
 			testenv.Bubble(t, func(t *testing.T) {
 				node := &probe.Node{TopLevel: at}
 				c := asNamed(t, etcdtest.Simulate(probed{t, node}, etcdtest.Options{TLS: true, Complete: true}))
-				time.Sleep(5 * time.Second) // until the node has registered its level
-				mustValue(node.ProposeMeta(t.Context(), catalog.RaiseLevel{To: at}.Append(nil)))
 				wantError(t, equal(c.Node(1).Host.View().Level(), at), nil)
 				c.add("shop", "other")
 				test(t, c)

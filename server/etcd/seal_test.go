@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
@@ -35,7 +36,7 @@ func stallAfterSeal(ctx context.Context, t *testing.T, c *etcdtest.Cluster) (suc
 	}
 	saved := bytes.NewReader(savedState(t, node, id))
 	go func() {
-		_, _, err := node.Host.Admin().ReplaceKeyspaceStateIf(ctx, "a", saved, confirm)
+		_, _, err := node.Host.Admin().Replace(ctx, steward.Replacement{Name: "a", State: saved, Confirm: confirm})
 		done <- err
 	}()
 	return <-sealed, func() error {

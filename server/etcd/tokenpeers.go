@@ -210,8 +210,8 @@ func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID
 }
 
 // lacksService reports whether err comes from a node that does not offer the token services,
-// because it runs an older version or has no etcd port. A call to such a node fails with
-// CodeUnreachable although the node is connected.
+// because it has no etcd port. A call to such a node fails with CodeUnreachable although the node
+// is connected.
 func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
 	return flotilla.CodeOf(err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), node)
 }

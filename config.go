@@ -64,8 +64,7 @@ type Config struct {
 	MachineVersion uint32
 	// Zone is the name of a set of nodes that may fail together, such as a rack or a cloud's
 	// availability zone. Each group's voters are spread over the zones. It may be empty, and may
-	// differ at the next start. Zones take effect once no node runs version 0.2 or older. After
-	// that, nodes of those versions cannot take part in the cluster.
+	// differ at the next start.
 	Zone string
 
 	// InitialCluster has the ids and addresses of the nodes that a new cluster starts with. It must

@@ -9,7 +9,6 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/internal/node/hooks"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
@@ -48,23 +47,6 @@ type (
 	// StateHash is the result of Admin.HashKeyspace.
 	StateHash = steward.StateHash
 )
-
-// KeyspaceFiles is the interface through which a node uses the store in which keyspaces keep their
-// files. The node checks whether Config.EtcdFiles implements it. Package server/keyspaces sets that
-// field to a value that does.
-type KeyspaceFiles interface {
-	// Identify tells the store the id of the cluster that its files belong to. Open calls it before
-	// the first machine is created.
-	Identify(cluster wire.ClusterID)
-	// Scrub reads all files once to look for damage. It returns how many bytes it has read and how
-	// many files are damaged, and reports those files itself. To limit its speed, it calls wait
-	// with the size of each read, and stops if wait fails. Calls of Scrub do not overlap.
-	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
-}
-
-// The Host uses such a store through hooks.Files. This checks that every KeyspaceFiles has the
-// methods of that interface.
-var _ hooks.Files = KeyspaceFiles(nil)
 
 // Keyspace returns the group of the named keyspace. If this node's catalog has the name, no other
 // node is asked. Otherwise the catalog is first brought up to date, and ErrNoKeyspace is returned

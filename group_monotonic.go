@@ -117,13 +117,6 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, mode rea
 	if err != nil || g.seen == nil {
 		return result.Value, err
 	}
-	if result.Term == 0 { // version 0.2 sends no index and term with its answer, so ask for them
-		p, err := g.positionAt(ctx, at)
-		if err != nil {
-			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}
-		}
-		result.Index, result.Term = p.Applied, p.Term
-	}
 	if stale && result.Index < floor {
 		return nil, &Error{
 			Code:   CodeUnreachable,

@@ -12,12 +12,10 @@ import (
 
 // Propose replicates the command data, has the group's state machine apply it, and returns the
 // result. If another node is the leader, the command is forwarded to it. A command may have 4 MiB.
-// A leader of version 0.5 or older refuses more than 1 MiB and 64 KiB with CodeTooLarge.
 //
 // The command survives that leader: if the leader crashes, hangs or is cut off, Propose waits for
 // the election, and the command is applied once. The result may then come from the machine of
-// another replica. This needs upgrade level 6, and level 7 at a node without a replica. Below that,
-// Propose waits only for an orderly hand-over.
+// another replica.
 //
 // Propose has no timeout of its own. But it stops waiting if no leader is elected within a few
 // election timeouts, or most voters are unreachable. From then on it fails immediately with
@@ -128,8 +126,8 @@ func (p *Proposal) Result() (Result, error) {
 // and briefly while the group is Held.
 //
 // Commands are applied in the order of the calls, at any node, also across elections and
-// hand-overs. Below upgrade level 6 that is certain only at a leader that stays. Any command may
-// fail while later ones succeed. If a command depends on another, wait for that one's Result.
+// hand-overs. Any command may fail while later ones succeed. If a command depends on another, wait
+// for that one's Result.
 func (g *Group) ProposeAsync(ctx context.Context, data []byte) *Proposal {
 	began := time.Now()
 	p := &Proposal{done: make(chan struct{})}

@@ -15,9 +15,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/catalog/birth"
-	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
@@ -160,23 +158,13 @@ func (h *Host) renewalDue(lastTry time.Time) bool {
 
 // checkPeerCertificate returns an error if a peer or a joiner must be refused because its
 // certificate c is revoked.
-//
-// Versions before 0.6 let a member take part with such a certificate, and refusing it in the middle
-// of a rolling upgrade could cost the quorum. So a member is refused only from upgrade level 6 on,
-// which the cluster does not reach while it has one (hasRevokedCertificate).
 func (h *Host) checkPeerCertificate(c *x509.Certificate) error {
 	v := h.catalog.View()
 	err := certauth.CheckRevoked(v, c)
-	if err != nil && v.Level() < level.Version06 && isOfMember(v, c) {
+	if err != nil && toleratesRevoked(v, c) {
 		return nil
 	}
 	return err
-}
-
-// isOfMember reports whether c is the certificate of a node that has joined and is not removed.
-func isOfMember(v *catalog.View, c *x509.Certificate) bool {
-	name, _, err := pki.RightsOf(c)
-	return err == nil && slices.Contains(v.Members(), name.Node)
 }
 
 // hasRevokedCertificate reports whether node id is this node or a connected peer, and shows a

@@ -69,10 +69,6 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 	if !keyspace && isWrite && len(reply) <= framing.MaxBody {
 		return reply, nil
 	}
-	// Version 0.1 knows no tickets. It has no keyspaces, and cannot run in an upgraded cluster.
-	if !keyspace && in.host.catalog.View().Level() < level.Tenants {
-		return reply, nil
-	}
 	if !keyspace || in.host.cfg.KeyspaceMemory == nil {
 		ticket, err := in.host.calls.Park(from, reply)
 		if err != nil {

@@ -454,8 +454,8 @@ func (h *Host) checkAddress() {
 // also how long the node keeps trying before it logs a warning.
 const zoneElections = 10
 
-// registerZone records Config.Zone in the catalog. It keeps trying, because during a rolling
-// upgrade a zone is refused until the last node is upgraded.
+// registerZone records Config.Zone in the catalog. It keeps trying, because group 0 may be without
+// a leader for a while.
 func (h *Host) registerZone() {
 	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false

@@ -17,7 +17,6 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/node/hooks"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/recovery"
 	"flotilla/internal/replica/machinestate"
 	"flotilla/internal/replica/repair"
@@ -69,7 +68,6 @@ func (h *Host) newSteward() *steward.Steward {
 		Overdue:       h.logOverdue,
 		RemovesDead:   h.logRemovalOfDead,
 		Raised:        h.logRaised,
-		Upgraded:      func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
 		TopLevel: func(n catalog.Node) catalog.Level {
 			return catalog.Level(h.profileOf(n).Level)
 		},
@@ -93,7 +91,7 @@ func (h *Host) newSteward() *steward.Steward {
 	return s
 }
 
-// connectedService asks a node which nodes it reaches. Releases up to 0.7 lack it.
+// connectedService asks a node which nodes it reaches.
 var connectedService = peerrpc.NewService(
 	"flotilla.connected",
 	peerrpc.Empty,
@@ -114,16 +112,12 @@ func (h *Host) serveConnected(context.Context, NodeID, peerrpc.None) (connectedR
 // connectedAt is the callback steward.Config.ConnectedAt.
 func (h *Host) connectedAt(ctx context.Context, peer NodeID) ([]NodeID, error) {
 	reply, err := connectedService.Call(ctx, h.calls, peer, peerrpc.None{})
-	if CodeOf(err) == CodeUnreachable {
-		// The peer may lack the service. Its report for a recovery has the same list.
-		return recovery.ConnectedAt(ctx, h.calls, peer)
-	}
 	return reply.Nodes, err
 }
 
 // confirmQuorum is the callback steward.Config.ConfirmQuorum. It looks for another node that leads
-// the group. A leader has every committed entry, and steps down once it lacks a quorum. Every
-// release answers the question, and it needs no write, so a full disk does not hold it up.
+// the group. A leader has every committed entry, and steps down once it lacks a quorum. The
+// question needs no write, so a full disk does not hold it up.
 func (h *Host) confirmQuorum(ctx context.Context, id GroupID) error {
 	_, err := h.Group(id).leaderElsewhere(ctx)
 	if err != nil {
@@ -229,7 +223,7 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	}, here
 }
 
-var _ stewardhooks.ReplicaAsker = stewardHost{}
+var _ steward.ReplicaAsker = stewardHost{}
 
 // ServesAt returns nil if the node at answers that its replica of a group is in service. The
 // steward finds this method by a type assertion, and asks before it lets a node empty its disk.

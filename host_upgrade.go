@@ -17,7 +17,7 @@ func (c *Config) profile(top level.Level) framing.Profile {
 	return framing.Profile{
 		Keyspaces: c.Keyspaces,
 		EtcdAddr:  c.EtcdAddr,
-		Upgraded:  top >= level.Tenants,
+		Upgraded:  true,
 		Level:     uint8(top),
 		Machine:   c.MachineVersion,
 	}

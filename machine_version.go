@@ -246,9 +246,9 @@ func (h *Host) findKindVersions(context.Context) error {
 	if len(kinds) == 0 && h.cfg.MachineVersion == 0 {
 		return nil
 	}
-	// At level 8, a program that has run here and has left no record had no kinds.
+	// A program that has run here, and would have left a record, but has not, had no kinds.
 	view := h.catalog.View()
-	wouldBeRecorded := view.Incarnation > 0 && view.Level() >= level.Version08
+	wouldBeRecorded := view.Incarnation > 0 && recordsKinds(view)
 
 	versions, err := machinestate.NoteKinds(h.cfg.Dir, kinds, h.cfg.MachineVersion, wouldBeRecorded)
 	if err != nil {

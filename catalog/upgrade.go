@@ -15,9 +15,8 @@ import (
 // A node that cannot read a command takes its replica of group 0 out of service. So a command that
 // needs a higher level is proposed only after the level has been raised, and the level is raised
 // only once every node has confirmed that it knows it. There are two commands for that. Upgrade
-// takes the cluster to level 3 (level.LastAutomatic), when a feature of that level is first used.
-// RaiseLevel takes it to any higher level, when the operator asks for that or a new cluster is
-// founded.
+// takes the cluster to level 3, and only earlier releases propose it. RaiseLevel takes it to any
+// higher level.
 type Level = level.Level
 
 // Level returns the cluster's upgrade level, which never falls. The level is stored in two fields:
@@ -36,7 +35,7 @@ func (s *View) Level() Level {
 // setLevel is the inverse of Level.
 func (s *View) setLevel(l Level) {
 	s.Upgraded = l >= level.Tenants
-	if l > level.LastAutomatic {
+	if l > level.Tenants {
 		s.Finalized = l
 	}
 }
@@ -67,10 +66,10 @@ func validMachine(s *View) error {
 
 // Require checks that a feature may be used. needed is the feature's level, and what describes the
 // feature for the error. The error has CodeConflict, and names the command with which the operator
-// raises the level. Levels up to level.LastAutomatic are never refused here, since their first use
-// raises the cluster's level automatically.
+// raises the level. Levels up to level.Floor are never refused here, since a cluster reaches them
+// before it serves.
 func (s *View) Require(needed Level, what string) error {
-	if needed <= max(s.Level(), level.LastAutomatic) {
+	if needed <= max(s.Level(), level.Floor) {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeConflict, Detail: s.Level().TooLowFor(needed, what)}
@@ -116,6 +115,9 @@ func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 // and Result.Value is a node that has done neither.
 type Upgrade struct{ Seen []wire.NodeID }
 
+// Level returns the level to which c takes the cluster.
+func (Upgrade) Level() Level { return level.Tenants }
+
 // Append implements Change.
 func (c Upgrade) Append(dst []byte) []byte { return appendChange(dst, kindUpgrade, &c) }
 
@@ -156,7 +158,7 @@ func (c RaiseLevel) Append(dst []byte) []byte { return appendChange(dst, kindRai
 func (c RaiseLevel) apply(s *pendingView, _ wire.Term) Result {
 	machine := s.Machine().Max(c.Machine)
 	switch {
-	case c.To <= level.LastAutomatic || !c.hasValidMachine(s.View) || !c.hasValidFounding():
+	case c.To <= level.Tenants || !c.hasValidMachine(s.View) || !c.hasValidFounding():
 		return Result{RefusedInvalid, uint64(c.To)}
 	case c.To <= s.Level() && machine == s.Machine(), len(c.Founders) > 0 && s.AnyRegistered():
 		return Result{Unchanged, 0}

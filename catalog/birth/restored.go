@@ -6,7 +6,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/raft/wire"
@@ -120,7 +119,7 @@ func (r *Refounding) Groups() []catalog.Group {
 			// level allows.
 			restored := catalog.Group{Voters: plan.voters(firstVoterAt)}
 			property.Tenant.Carry(property.WholeCluster, &restored, g, nil)
-			if g.Name != "" && r.Old.Level() >= level.Version05 {
+			if g.Name != "" && storesTenantsAndMissing(r.Old) {
 				restored.Tenant = g.TenantID(r.OldID)
 			}
 			// Founded makes the new voters the group's initial membership.
@@ -146,7 +145,7 @@ func (r *Refounding) restoredGroup0() catalog.Group {
 			FirstFree:    f.FirstFree,
 		})
 	}
-	if r.Old.Level() >= level.Version05 {
+	if storesTenantsAndMissing(r.Old) {
 		// Record what the restore does not bring back, so that status can report it.
 		missing := slices.Concat(carry.ClusterMissing(property.WholeCluster, r.Old), r.Missing)
 		g.Missing = catalog.WithMissing(meta.Missing, missing...)

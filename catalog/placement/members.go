@@ -96,8 +96,8 @@ func (p *planner) bestCandidate(g *plannedGroup, members []wire.NodeID, without 
 		if !s.eligible || slices.Contains(members, s.id) {
 			continue
 		}
-		// Read replicas exist only in data groups, and from upgrade level 3 on (Upgraded).
-		isReadReplica := !g.isGroup0 && p.v.Upgraded && slices.Contains(g.learners, s.id)
+		// Read replicas exist only in data groups.
+		isReadReplica := !g.isGroup0 && slices.Contains(g.learners, s.id)
 		// The lowest rank wins. A node is full if it has no disk space for another replica. It is
 		// unstable if it keeps failing, or is back from an outage while other nodes of that outage
 		// are still down. Disk space does not count for group 0, which is on every node anyway.
@@ -219,15 +219,13 @@ func (p *planner) chooseVoters(g *plannedGroup) []wire.NodeID {
 
 // readReplicas returns the learners that the data group g should have besides the given voters.
 // Their number is the group's setting ReadReplicas. If that is 0, the learners that were placed by
-// hand stay. Below upgrade level 3 (not Upgraded) none stays, because the next leader of group 0
-// might run a version that removes them.
+// hand stay.
 func (p *planner) readReplicas(g *plannedGroup, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	// Keep the present learners where possible. One on a dead node is replaced only if a number is
 	// configured.
 	learners := filter(g.learners, func(n wire.NodeID) bool {
-		return p.v.Upgraded &&
-			p.nodeTable.eligible(n) &&
+		return p.nodeTable.eligible(n) &&
 			!slices.Contains(voters, n) &&
 			(want == 0 || !p.nodeTable.find(n).dead)
 	})

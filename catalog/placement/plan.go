@@ -257,14 +257,10 @@ func (p *planner) stalled(g *plannedGroup) bool {
 	return p.nodeTable.quorumMargin(g.Members.Voters) <= 0 || slices.ContainsFunc(g.voters, awaited)
 }
 
-// countReplicas adds delta to the counts of g's wanted members. Learners count only from upgrade
-// level 3 on (Upgraded). Below that level there are no read replicas, and the plan removes learners
-// (see readReplicas).
+// countReplicas adds delta to the counts of g's wanted members.
 func (p *planner) countReplicas(g *plannedGroup, delta int) {
 	p.nodeTable.count(g.voters, delta, g.Weight)
-	if p.v.Upgraded {
-		p.nodeTable.count(g.learners, delta, g.Weight)
-	}
+	p.nodeTable.count(g.learners, delta, g.Weight)
 }
 
 // mayChangeMore reports whether this Plan may change another group.

@@ -56,7 +56,7 @@ func TestPlan(t *testing.T) {
 
 		{"grow", clusterOf(3, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1})), "1: 1 2 3 by 1 @10"},
 		{"shrink to the replication factor", clusterOf(2, "1a 2a 3a", group(0, 0, ids{1, 2, 3}), group(1, 1, ids{1, 2, 3})), "1: 1 2 by 1 @10"},
-		{"learners of data groups go", clusterOf(1, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1}, 2)), "1: 1 by 1 @10"},
+		{"learners of data groups stay", clusterOf(1, "1a 2a", group(0, 0, ids{1, 2}), group(1, 1, ids{1}, 2)), ""},
 		{"drain", clusterOf(2, "1a 2d 3a", group(0, 0, ids{1, 3}, 2), group(1, 2, ids{1, 2})), "1: 1 3 by 1 @10"},
 		{"drain without replacement", clusterOf(3, "1a 2a 3d", group(0, 0, ids{1, 2}, 3), group(1, 3, ids{1, 2, 3})), "1: 1 2 by 1 @10"},
 		{"leave", clusterOf(1, "1a 2v", group(0, 0, ids{1}, 2), group(1, 2, ids{2})), "1: 1 by 1 @10"},

@@ -32,9 +32,6 @@ type Unmet struct {
 // because its replicas are still moving. AtRisk is different: it looks at the group's actual
 // voters, so it lists a group until the move that ends the risk is complete.
 func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
-	if !v.Upgraded { // a catalog in the format of version 0.2 has no zones or settings
-		return u
-	}
 	p := newPlanner(v, c)
 	// The planner's nodeTable describes every node. up are the nodes that are reachable, and may be
 	// given replicas (eligible).

@@ -348,14 +348,12 @@ func TestNewGroupsAvoidNodesThatAreDownOrFull(t *testing.T) {
 	}
 }
 
-func TestLearnersStayAtLevel3(t *testing.T) {
-	for upgraded, want := range map[bool]ids{true: {4}, false: nil} {
-		v := zonedCluster(3, "----", 0)
-		v.Upgraded, v.Groups = upgraded, append(v.Groups, group(1, 1, ids{1, 2, 3}, 4))
-		converge(t, v, placement.Conditions{})
-		if !slices.Equal(v.Groups[1].Learners, want) {
-			t.Errorf("upgraded %v: the learners are %v", upgraded, v.Groups[1].Learners)
-		}
+func TestPlacedLearnersStay(t *testing.T) {
+	v := zonedCluster(3, "----", 0)
+	v.Groups = append(v.Groups, group(1, 1, ids{1, 2, 3}, 4))
+	converge(t, v, placement.Conditions{})
+	if !slices.Equal(v.Groups[1].Learners, ids{4}) {
+		t.Errorf("the learners are %v", v.Groups[1].Learners)
 	}
 }
 

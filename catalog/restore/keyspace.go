@@ -56,7 +56,7 @@ func copyKeyspace(to io.Writer, from io.Reader, at level.Level, bumpOf func(revi
 		_, err := carry.Head(property.WholeCluster, h, nil, func(h *state.Head) error {
 			return h.Bump(bump)
 		})
-		if err != nil || at < level.Version08 {
+		if err != nil || !marksInheritedLinks(at) {
 			return err
 		}
 		return carry.MarkInherited(h)

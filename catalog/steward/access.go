@@ -32,9 +32,7 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 }
 
 // TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port.
-// pki.ParseAuthorities reads the CAs from a file. The call is safe to repeat. It is refused with
-// CodeConflict while a node may run version 0.2 or older, and after it such nodes cannot take part
-// in the cluster.
+// pki.ParseAuthorities reads the CAs from a file. The call is safe to repeat.
 //
 // Several keyspaces may trust one CA. A client that names no keyspace is served by the one that its
 // CA is bound to, which is the first that has trusted the CA. So this call takes no clients away
@@ -98,9 +96,8 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 
 // SetKeyspaceOpen sets whether callers without a certificate may use a keyspace. The setting
 // applies only while the keyspace has etcd's authentication (Auth) turned off, and only at ports
-// that accept such callers. Opening a keyspace is refused with CodeConflict while a node may run
-// version 0.2 or older. When a keyspace stops being open, each node closes the connections of such
-// callers as soon as it learns of the change.
+// that accept such callers. When a keyspace stops being open, each node closes the connections of
+// such callers as soon as it learns of the change.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {
@@ -113,9 +110,7 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 // changeAccess calls decide with the catalog's entry of the named keyspace, and proposes the change
 // that it returns to group 0.
 //
-// decide returns nil if there is nothing to change, and nothing is proposed then. That matters
-// because even a change without effect would raise the cluster's upgrade level, which shuts out
-// older versions.
+// decide returns nil if there is nothing to change, and nothing is proposed then.
 //
 // properties names the keyspace's properties that this call sets. If the keyspace was restored
 // without such a property, its status reports the property as missing (catalog.Missing). A

@@ -4,7 +4,6 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -20,32 +19,6 @@ import (
 // someKeyspaces stands for a program that has keyspaces. Changes of access call none of its
 // methods.
 type someKeyspaces struct{ KeyspaceHost }
-
-// A command that version 0.2 cannot read would stop group 0 at such a node.
-func TestAccessWaitsForLevel3(t *testing.T) {
-	s, m := newTestSteward(t)
-	s.cfg.Keyspaces = someKeyspaces{}
-	m.view.Topology.Nodes = []catalog.Node{{ID: 2, Addr: "a:1", Generation: 5, State: catalog.NodeActive}}
-	m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
-	m.view.Groups[1].Name = "a"
-	ca, err := pki.CreateCA("theirs")
-	must(t, err)
-	ctx, a := t.Context(), s.Admin()
-	for _, err := range []error{a.TrustAuthorities(ctx, "a", ca.Certificate), a.SetKeyspaceOpen(ctx, "a", true)} {
-		if !strings.Contains(fmt.Sprint(err), "remove node 2") {
-			t.Errorf("with an old node: %v", err)
-		}
-	}
-
-	for _, err := range []error{a.DistrustAuthorities(ctx, "a"), a.SetKeyspaceOpen(ctx, "a", false)} {
-		if err != nil {
-			t.Errorf("with nothing to take away: %v", err)
-		}
-	}
-	if m.count() != 0 {
-		t.Errorf("%d proposals", m.count())
-	}
-}
 
 func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	s, m := newTestSteward(t)
@@ -110,46 +83,27 @@ func TestBindingsLeaveRoomForEmergencies(t *testing.T) {
 	must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
 }
 
-// A cluster that has not finalized its upgrade has only the list of revocations. A later one has
-// the revoked names too.
 func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
-	crowded := make([]catalog.Revocation, catalog.MaxRevocations-reservedRevocations)
-	for i := range crowded {
-		crowded[i] = catalog.Revocation{
-			Kind:  catalog.RevokedKeyspace,
-			Name:  strconv.Itoa(100_000 + i),
-			Until: wire.MaxNumber,
-		}
-	}
-
-	packed := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Version05}
-	packed, _, err := packed.After(1, []catalog.Command{{
-		Index: 1,
-		Data:  catalog.Revoke{Revocation: crowded[0]}.Append(nil),
-	}})
+	one := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "100000", Until: wire.MaxNumber}
+	packed := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Floor}
+	packed, _, err := packed.After(1, []catalog.Command{{Index: 1, Data: catalog.Revoke{Revocation: one}.Append(nil)}})
 	must(t, err)
 	page := packed.ClusterAccess().RevokedNames
-	for at, access := range map[level.Level]catalog.Access{
-		level.Numbered:  {Revoked: crowded},
-		level.Version05: {RevokedNames: slices.Repeat(page, packed.Usage(time.Now()).RevokedNames.Limit/page.Bytes()+1)},
-	} {
-		testenv.Bubble(t, func(t *testing.T) {
-			s, m := newTestSteward(t)
-			s.cfg.Keyspaces = someKeyspaces{}
-			m.view.Upgraded = true
-			m.view.Finalized = at
-			m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
-			m.view.Groups[0].Access, m.view.Groups[1].Name = access, "a"
-			ctx, a := t.Context(), s.Admin()
-			err := a.DeleteKeyspaceAndRevoke(ctx, "a", Force)
-			if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") || m.count() != 0 {
-				t.Errorf("level %d: the deletion has made %d proposals: %v", at, m.count(), err)
-			}
-			if err := a.ForgetKeyspaceName(ctx, "100000"); (err != nil) != (at == level.Numbered) {
-				t.Errorf("level %d: forgetting a name: %v", at, err)
-			}
-			must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
-			must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}))
-		})
-	}
+	crowded := slices.Repeat(page, packed.Usage(time.Now()).RevokedNames.Limit/page.Bytes()+1)
+
+	testenv.Bubble(t, func(t *testing.T) {
+		s, m := newTestSteward(t)
+		s.cfg.Keyspaces = someKeyspaces{}
+		m.view.Upgraded, m.view.Finalized = true, level.Floor
+		m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
+		m.view.Groups[0].Access.RevokedNames, m.view.Groups[1].Name = crowded, "a"
+		ctx, a := t.Context(), s.Admin()
+		err := a.DeleteKeyspaceAndRevoke(ctx, "a", Force)
+		if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") || m.count() != 0 {
+			t.Errorf("the deletion has made %d proposals: %v", m.count(), err)
+		}
+		must(t, a.ForgetKeyspaceName(ctx, "100000"))
+		must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
+		must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}))
+	})
 }

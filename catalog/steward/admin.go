@@ -11,7 +11,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
@@ -248,8 +247,6 @@ func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) erro
 // at the replication factor, and spreads them over zones and nodes.
 //
 // The learners of any group but group 0 are read replicas: they stay, serve reads and never vote.
-// They are refused with CodeConflict while a node may run version 0.2 or older. Once read replicas
-// have been accepted, nodes of those versions cannot take part in the cluster.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
@@ -261,22 +258,6 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		}
 
 		return placementChange(v, id, voters, learners)
-	}
-	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		// Learners need upgrade level 3 (level.Tenants), and Upgraded is false, so the cluster has
-		// not reached that level. RequireLevel raises the cluster to it. That cannot be undone, so
-		// first check that the call is valid.
-		if err := a.dryRun(ctx, decide); err != nil {
-			return err
-		}
-		if err := a.RequireLevel(ctx, level.Tenants, "learners"); err != nil {
-			return err
-		}
-		// Raising the level has raised the topology's version by one. decide compares that with the
-		// caller's version, so raise the caller's too.
-		if version != 0 {
-			version++
-		}
 	}
 	return a.decideAndPropose(ctx, decide)
 }
@@ -314,23 +295,6 @@ func placementChange(v *catalog.View, id wire.GroupID, voters, learners []wire.N
 		Leader:    leader,
 		IfVersion: v.Topology.Version,
 	}, nil
-}
-
-// dryRun returns the error with which decideAndPropose would fail on the present catalog, and
-// changes nothing.
-func (a *Admin) dryRun(ctx context.Context, decide func(*catalog.View) (catalog.Change, error)) error {
-	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
-		change, err := decide(v)
-		if err != nil {
-			return nil, err
-		}
-		result, err := tryOn(v, change)
-		if result.Outcome.Refused() {
-			return nil, &wire.Error{Code: wire.CodeConflict, Detail: result.Outcome.String()}
-		}
-		return change, err
-	})
-	return err
 }
 
 // TransferLeader hands a group's leadership to another voter. It also records that voter in the

@@ -6,7 +6,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/raft/wire"
 )
 
@@ -22,8 +21,7 @@ type BackupLag struct {
 	// NoQuorum says that such a majority may exist, but has not answered. Unseen says that no
 	// replica in service has answered.
 	Electing, NoQuorum, Unseen bool
-	// Omitted says that the backup will never get the keyspace, because that was set aside before
-	// the backup began or moved. It is never set from upgrade level 9 on.
+	// Omitted says that the backup will never get the keyspace. It is never set from level 9 on.
 	Omitted bool
 	// Failing says that the uploads fail, so the backup will not catch up soon.
 	Failing bool
@@ -32,11 +30,10 @@ type BackupLag struct {
 // backupLag lets the backup upload what it lacks of group id, if that is quick, and returns what
 // remains.
 func (s *Steward) backupLag(ctx context.Context, id wire.GroupID) BackupLag {
-	keyspaces, ok := s.restorer.(stewardhooks.LagReporter[BackupLag])
-	if !ok || s.cfg.Meta.View().NameOf(id) == "" {
+	if s.restorer == nil || s.cfg.Meta.View().NameOf(id) == "" {
 		return BackupLag{}
 	}
-	return keyspaces.BackupLag(ctx, id)
+	return s.restorer.BackupLag(ctx, id)
 }
 
 // mayLack reports whether the backup lacks changes, or too few replicas have answered to tell.

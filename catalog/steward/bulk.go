@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -62,7 +61,8 @@ func (s *Steward) Vet(command []byte) error {
 	case catalog.BeginImport:
 		return s.vetNewKeyspace(c.Name)
 	case catalog.Upgrade:
-		return s.validateRaise(c, goal{level: level.Tenants})
+		// A node of version 0.9 may propose it while the cluster is below the floor.
+		return s.validateRaise(c, goal{level: c.Level()})
 	case catalog.RaiseLevel:
 		return s.validateRaise(c, goal{level: c.To, machine: c.Machine.Required})
 	case catalog.PlaceGroup:

@@ -163,7 +163,7 @@ func (s *Steward) finishAfterBackup(ctx context.Context, id wire.GroupID) (Backu
 	}
 	// A full disk takes no retirement, but has a reserve for the entry that closes a group. If the
 	// seal has failed too, a node with a stale catalog could get a write in before that entry. The
-	// backup would lack it, as below upgrade level 9.
+	// backup would lack it.
 	if !isRetired && s.cfg.Close != nil {
 		if err := s.closeGroup(ctx, id); err != nil {
 			return lag, err

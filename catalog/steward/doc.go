@@ -39,15 +39,16 @@
 //	seal.go                deciding between a deletion and a successor
 //	setaside.go            freeing a name without deleting; ending an expiry
 //	expiry.go              deleting a replaced keyspace after a day
-//	deletekeyspace.go      the two steps of a keyspace's deletion; delete_level8.go: below level 9
+//	deletekeyspace.go      the two steps of a keyspace's deletion
 //	backuplag.go           what the backup lacks of a keyspace
 //	reservation.go         who may have a name that is free
-//	resume.go              suspending and resuming; resume_level8.go: below level 9
+//	resume.go              suspending and resuming
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations
 //	binding.go             keeping clients with their keyspace when trust changes
 //	settings.go            reading and changing settings; dryrun.go: the checks of a change alone
 //	upgrade.go             raising the upgrade level
+//	floor.go               raising it without the operator, to the lowest at which a node serves
 //	machineversion.go      raising the version of the program's own machines
 //	levelcheck.go          refusing what needs a higher level
 //

@@ -6,7 +6,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -85,18 +84,12 @@ func (s *Steward) discardExpired(ctx context.Context) {
 	}
 }
 
-// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. Below upgrade
-// level 9, a keyspace that the backup will never get is kept for good, so that status reports it.
-// After an error, the next round tries again.
+// discardIfBackedUp proposes c, unless the backup may lack the keyspace's changes. After an
+// error, the next round tries again.
 func (s *Steward) discardIfBackedUp(ctx context.Context, c catalog.Discard) {
 	// The successor of an unfinished restore has no writes of its own.
-	if s.cfg.Meta.View().StageOf(c.ID) != stage.Building {
-		if lag := s.backupLag(ctx, c.ID); lag.Omitted {
-			_ = s.Admin().KeepKeyspace(ctx, c.ID)
-			return
-		} else if lag.mayLack() {
-			return
-		}
+	if s.cfg.Meta.View().StageOf(c.ID) != stage.Building && s.backupLag(ctx, c.ID).mayLack() {
+		return
 	}
 	_, _ = s.propose(ctx, c)
 }
@@ -111,8 +104,7 @@ func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) boo
 
 // isRetired reports whether the keyspace id confirms that it takes no more writes.
 func (s *Steward) isRetired(ctx context.Context, id wire.GroupID) bool {
-	keyspaces, ok := s.restorer.(stewardhooks.RetirementReporter)
-	return ok && keyspaces.Retired(ctx, id)
+	return s.restorer != nil && s.restorer.Retired(ctx, id)
 }
 
 // dueDiscards returns the commands that delete the keyspaces whose catalog.Group.Until has passed.

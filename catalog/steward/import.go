@@ -142,8 +142,8 @@ func (a *Admin) importStaged(
 	return i.ID, err
 }
 
-// hasSuccessor reports whether a keyspace of this tenant has name. Below upgrade level 5 there are
-// no tenant ids to compare, so tenant is 0, and any keyspace counts.
+// hasSuccessor reports whether a keyspace of this tenant has name. If tenant is 0, which stands for
+// an unknown one, any keyspace counts.
 func hasSuccessor(v *catalog.View, name string, tenant uint64) bool {
 	holder, isTaken := v.Keyspace(name)
 	return isTaken && (tenant == 0 || v.TenantOf(holder) == tenant)
@@ -233,7 +233,7 @@ func (s *Steward) makeFirstReplica(ctx context.Context, i *catalog.Import, state
 func (s *Steward) endImport(ctx context.Context, i *catalog.Import, until int64) error {
 	crashpoint.Here(crashpoint.ImportMade)
 	r, err := s.proposeUntilDone(ctx, catalog.EndImport{
-		At:    s.tenureTime(),
+		At:    time.Now().UnixMilli(),
 		ID:    i.ID,
 		Token: i.Token,
 		Made:  true,

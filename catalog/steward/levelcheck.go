@@ -22,56 +22,18 @@ var errOlderThanFloor = &wire.Error{
 	Detail: "the cluster takes no node older than flotilla " + level.Floor.Release() + ": upgrade this node's program, then join",
 }
 
-// reachLevelFor makes sure that the cluster has the upgrade level that the command c needs. Every
+// RequireLevel returns nil once this node knows that the cluster's level is at least needed. what
+// names the feature that needs it. The error has CodeConflict, and names the next step. Every
 // command that the steward proposes passes through here.
-//
-// Levels up to 3 (level.LastAutomatic) are reached automatically, so reachLevelFor raises the
-// cluster to level 3 if c needs that. A higher level is reached only when the operator finalizes an
-// upgrade, and until then reachLevelFor fails for a command that needs one. See upgrade.go.
-//
-// Raising the level cannot be undone, so a command that would fail or change nothing must not raise
-// it. For such a command, reachLevelFor returns the result that group 0 would give, and the caller
-// must not propose it. A zero result with a nil error means that the caller may propose c.
-func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
-	if deletion, ok := c.(catalog.DeleteGroup); ok {
-		s.raiseLevelForDelete(ctx, deletion.ID)
+func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what string) error {
+	if a.s.cfg.Meta.View().Require(needed, what) == nil {
+		return nil
 	}
-	needed, what := catalog.LevelOf(c)
-	if needed <= s.cfg.Meta.View().Level() {
-		return catalog.Result{}, nil
-	}
-	if needed <= level.LastAutomatic {
-		r, err := s.tryAtLevel3(ctx, c)
-		if err != nil || r.Outcome != catalog.Done {
-			return r, err
-		}
-	}
-	return catalog.Result{}, s.Admin().RequireLevel(ctx, needed, what)
-}
-
-// tryAtLevel3 returns the result that c would have if the cluster were at level 3. It brings the
-// local catalog up to date, and tries c on a copy of it.
-func (s *Steward) tryAtLevel3(ctx context.Context, c catalog.Change) (catalog.Result, error) {
-	if err := s.cfg.Meta.CatchUp(ctx); err != nil {
-		return catalog.Result{}, err
-	}
-	raised := *s.cfg.Meta.View()
-	raised.Upgraded = true
-	return tryOn(&raised, c)
-}
-
-// raiseLevelForDelete tries to take the cluster to level 3 before a keyspace is deleted. The
-// catalog remembers the names of deleted keyspaces only from that level on. The deletion goes ahead
-// even if the level cannot be raised within the peer timeout (cfg.Silence).
-//
-// It does nothing for a group without a name, which is no keyspace. It also does nothing in a
-// cluster that version 0.2 has bootstrapped, because its operator may still want to downgrade.
-func (s *Steward) raiseLevelForDelete(ctx context.Context, id wire.GroupID) {
-	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
-		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
-		defer cancel()
-		_ = s.Admin().RequireLevel(ctx, level.Tenants, "the list of deleted keyspaces")
-	}
+	// The operator may just have finalized the upgrade through another node.
+	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
+		return nil, v.Require(needed, what)
+	})
+	return err
 }
 
 // tryOn returns the result that c would have on v, and changes nothing.

@@ -155,8 +155,7 @@ func (s *Steward) pollLoad(ctx context.Context) {
 	}
 }
 
-// gatherReadings returns the readings of the nodes that are up, and whether all of them gave one. A
-// node of version 0.2 or older gives none.
+// gatherReadings returns the readings of the nodes that are up, and whether all of them gave one.
 func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]placement.Reading, complete bool) {
 	// Give up on silent nodes well before the next round.
 	ctx, cancel := context.WithTimeout(ctx, WeighEvery/2)

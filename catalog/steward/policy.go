@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
@@ -15,9 +14,6 @@ import (
 // each of its parts would. It stores the bindings of its CAs, which grant nothing by themselves. It
 // returns the policy without the settings that the present nodes cannot meet.
 func (a *Admin) admitPolicy(ctx context.Context, name string, p catalog.Policy) (*catalog.Policy, error) {
-	if err := a.RequireLevel(ctx, level.Version08, "restoring a keyspace together with its policy"); err != nil {
-		return nil, err
-	}
 	if err := checkIssuers(p.Access.Issuers); err != nil {
 		return nil, err
 	}

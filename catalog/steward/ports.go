@@ -38,6 +38,14 @@ type Engine interface {
 	Transfer(ctx context.Context, g wire.GroupID, to wire.NodeID) error
 }
 
+// ReplicaAsker is an Engine that can ask other nodes about their replicas, as that of a real node
+// can. With the simulator's Engine, a steward judges by the local replicas alone.
+type ReplicaAsker interface {
+	// ServesAt returns nil if the node at, which may be this one, answers that its replica of g is
+	// in service.
+	ServesAt(ctx context.Context, at wire.NodeID, g wire.GroupID) error
+}
+
 // Replica describes the state of one replica on this node.
 type Replica struct {
 	Group wire.GroupID

@@ -9,7 +9,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -118,7 +117,7 @@ func isReplicaGone(g *catalog.Group, n wire.NodeID) bool {
 // damage that is not reported yet. Nor is it enough that the members with a replica refuse, because
 // n goes on asking until one member agrees.
 func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID) map[replicaID]error {
-	engine, canAsk := s.cfg.Engine.(stewardhooks.ReplicaAsker)
+	engine, canAsk := s.cfg.Engine.(ReplicaAsker)
 	if !canAsk {
 		return nil
 	}
@@ -136,25 +135,20 @@ func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID)
 
 	ctx, cancel := context.WithTimeout(ctx, askVotersTimeout)
 	defer cancel()
-	// A voter's version is known only once it has connected. So one that connects during the calls
-	// must not be excused as a node of version 0.1. Nor can such a node be in an upgraded cluster.
-	wasAlive := s.alive()
 	unconfirmed := map[replicaID]error{}
 	var mu sync.Mutex
-	ask := func(voter catalog.Node, id wire.GroupID) {
-		err := engine.ServesAt(ctx, voter.ID, id)
-		excused := !v.Upgraded && wasAlive(voter.ID) && s.mayLackCalls(voter, err)
-		if err == nil || excused {
+	ask := func(voter wire.NodeID, id wire.GroupID) {
+		err := engine.ServesAt(ctx, voter, id)
+		if err == nil {
 			return
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		unconfirmed[replicaID{voter.ID, id}] = err
+		unconfirmed[replicaID{voter, id}] = err
 	}
 	// Each voter has batches of its own, so that a silent one does not use up the others' time.
 	var voters sync.WaitGroup
-	for x, groups := range groupsOf {
-		voter, _ := v.Topology.Find(x)
+	for voter, groups := range groupsOf {
 		voters.Go(func() {
 			for batch := range slices.Chunk(groups, maxAsking) {
 				var calls sync.WaitGroup
@@ -167,14 +161,6 @@ func (s *Steward) askVoters(ctx context.Context, v *catalog.View, n wire.NodeID)
 	}
 	voters.Wait()
 	return unconfirmed
-}
-
-// mayLackCalls reports whether err, the result of a call to n, may only mean that n runs version
-// 0.1, which knows no calls. Such a voter counts while it is connected, or no disk could be
-// replaced beside it. Version 0.2 looks the same, but is unreachable only while it is disconnected.
-func (s *Steward) mayLackCalls(n catalog.Node, err error) bool {
-	upgraded := s.cfg.Upgraded != nil && s.cfg.Upgraded(n)
-	return !upgraded && wire.CodeOf(err) == wire.CodeUnreachable
 }
 
 // canReplace returns an error if some group would lack a quorum without the replicas of node n. It

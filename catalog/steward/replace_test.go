@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -63,9 +62,6 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 		onDisk bool          // the asker's lost replica was reported as damaged, and is not deleted
 		groups wire.GroupID  // 1,000 if zero
 		trip   time.Duration // the time of one call, 100 ms if zero
-		old    bool          // no peer has said that it runs 0.3 or later
-		raised bool          // the cluster's level shuts out versions before 0.3
-		late   wire.NodeID   // connects only once it has been asked
 		kept   bool
 		names  wire.NodeID // the voter whose error the refusal quotes, if that is checked
 	}{
@@ -76,8 +72,6 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 		"one has no replica":     {voters: 3, says: codes{2: wire.CodeUnknownGroup}, kept: true},
 		"one is silent":          {voters: 3, says: codes{2: silent}, kept: true},
 		"one is unreachable":     {voters: 3, says: codes{2: wire.CodeUnreachable}, kept: true},
-		"0.1 lacks the call":     {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true},
-		"one of 0.2 is out":      {voters: 3, says: codes{2: out}, old: true, kept: true},
 		"nothing more to lose":   {voters: 3, says: codes{2: out}, lost: asker},
 		"one of five is out":     {voters: 5, says: codes{2: out}},
 		"one of five is silent":  {voters: 5, says: codes{2: silent}},
@@ -85,8 +79,6 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 
 		"the last two are out":  {voters: 5, says: codes{4: out, 5: out}, kept: true, names: 4},
 		"many groups, far away": {voters: 3, groups: 16384, trip: 400 * time.Millisecond},
-		"one connects too late": {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true, late: 2, kept: true},
-		"0.1 is shut out":       {voters: 3, says: codes{2: wire.CodeUnreachable}, old: true, raised: true, kept: true},
 
 		"damaged, like another":   {voters: 3, says: codes{2: out}, lost: asker, onDisk: true, kept: true, names: 2},
 		"damaged, but not needed": {voters: 3, lost: asker, onDisk: true},
@@ -96,7 +88,6 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
 				last := cmp.Or(c.groups, 1000) - 1
 				m := &fakeMeta{}
-				m.view.Upgraded = c.raised
 				peers := map[wire.NodeID]wire.Generation{}
 				for id := wire.NodeID(1); id <= 6; id++ {
 					peers[id] = 5
@@ -113,13 +104,6 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 				}
 
 				began := time.Now()
-				connected := func() map[wire.NodeID]wire.Generation {
-					now := maps.Clone(peers)
-					if time.Since(began) == 0 {
-						delete(now, c.late)
-					}
-					return now
-				}
 				answer := func(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
 					time.Sleep(cmp.Or(c.trip, 100*time.Millisecond))
 					switch code := c.says[at]; {
@@ -134,9 +118,8 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 					Self:          6,
 					Meta:          m,
 					Engine:        fakeVoters{answer: answer},
-					Peers:         connected,
+					Peers:         func() map[wire.NodeID]wire.Generation { return peers },
 					Administrable: func() error { return nil },
-					Upgraded:      func(catalog.Node) bool { return !c.old },
 				})
 
 				q := replaceRequest{Node: 1, Generation: 9, Addr: "n:1", Version: catalog.MarkVersion("v1")}

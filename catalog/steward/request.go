@@ -23,9 +23,8 @@ const (
 	kindAdmit   = 1
 	kindCertify = 2
 	kindReplace = 3
-	// kindAdmitWithKeyspaces is kindAdmit from a node whose program can host keyspaces. Members of
-	// older releases do not know this kind. So a joiner first sends kindAdmit, and uses this kind
-	// only after a member has refused that with errNeedsKeyspaces.
+	// kindAdmitWithKeyspaces is kindAdmit from a node whose program can host keyspaces. A joiner of
+	// version 0.9 uses it only after a member has refused kindAdmit with errNeedsKeyspaces.
 	kindAdmitWithKeyspaces = 4
 )
 

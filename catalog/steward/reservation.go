@@ -9,7 +9,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/remarks"
 	"flotilla/internal/format/level"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
@@ -152,7 +151,7 @@ func nameReserved(name string) error {
 // withPolicyOfNames returns p as it counts at this node. A cluster for development has one user,
 // who need not be kept from its own earlier keyspaces.
 func (s *Steward) withPolicyOfNames(p catalog.Provenance) catalog.Provenance {
-	if keyspaces, ok := s.restorer.(stewardhooks.NameReuser); ok && keyspaces.ReusesNames() {
+	if s.restorer != nil && s.restorer.ReusesNames() {
 		p.OtherTenant = true
 	}
 	return p
@@ -174,8 +173,8 @@ func (a *Admin) hostOfKeyspace(name string) string {
 		return "" // It has the clients that name no keyspace in any case.
 	}
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
-	if keyspaces, ok := a.s.restorer.(stewardhooks.HostLister); ok {
-		hosts = slices.Concat(hosts, keyspaces.Hosts())
+	if a.s.restorer != nil {
+		hosts = slices.Concat(hosts, a.s.restorer.Hosts())
 	}
 	for _, host := range hosts {
 		// A host selects the keyspace that its first label names: shop.example.com selects shop.

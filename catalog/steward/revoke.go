@@ -22,9 +22,9 @@ import (
 //
 // A revocation is an entry in the catalog. It covers either one certificate, or all certificates
 // that were issued for a keyspace's name up to its time At. The catalog has a list with a limited
-// number of places for revocations. From upgrade level 5 on, those of keyspaces' names are in a
-// separate, larger table. Package certauth also keeps records of its own in the list, such as the
-// names of deleted keyspaces. These take up places, but revoke nothing.
+// number of places for revocations. Those of keyspaces' names are in a separate, larger table.
+// Package certauth also keeps records of its own in the list, such as the names of deleted
+// keyspaces. These take up places, but revoke nothing.
 func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) error {
 	if c.IsCA {
 		return badRequest("%.100q is a CA: use `flotilla keyspace distrust`, or replace the cluster's CA", c.Subject)
@@ -38,8 +38,7 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 // cluster's CA. A certificate that is issued after the call has returned stays valid.
 //
 // If the certificate is known to be that of a node in the cluster, the call is refused with
-// CodeUnsafe, and the node must be removed first. The call is safe to repeat. It is refused with
-// CodeConflict while a node may run version 0.2 or older.
+// CodeUnsafe, and the node must be removed first. The call is safe to repeat.
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	if r.Kind == catalog.RevokedKeyspace {
 		// A live keyspace with a used name may have got it from another tenant, without a
@@ -169,8 +168,6 @@ func checkSpareRevocations(v *catalog.View) error {
 func checkRoomToRevokeName(v *catalog.View, name string) error {
 	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
 		return nil
-	} else if v.Level() < level.Version05 {
-		return checkSpareRevocations(v)
 	}
 	if f := v.Usage(time.Now()).RevokedNames; f.Used >= f.Limit {
 		return conflictError(
@@ -183,9 +180,7 @@ func checkRoomToRevokeName(v *catalog.View, name string) error {
 }
 
 // checkNotNodeCertificate returns an error if r revokes the certificate of a node in the cluster,
-// because that node's groups might lose their quorum. Below upgrade level 6 it also does so for a
-// node that the cluster does not know, because a peer of an older version would let that node in
-// despite the revocation.
+// because that node's groups might lose their quorum.
 func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocation) error {
 	id, isCopy := r.Node, r.Origin != 0
 	if isCopy {
@@ -203,7 +198,7 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 
 	v := a.s.cfg.Meta.View()
 	n, known := v.Topology.Find(id)
-	if n.State == catalog.NodeRemoved || (!known && v.Level() >= level.Version06) {
+	if n.State == catalog.NodeRemoved || !known {
 		return nil
 	}
 	if isCopy {
@@ -216,7 +211,7 @@ func (a *Admin) checkNotNodeCertificate(ctx context.Context, r catalog.Revocatio
 	return &wire.Error{
 		Code: wire.CodeUnsafe,
 		Detail: fmt.Sprintf("this is a certificate of node %d, which is not removed: "+
-			"run `flotilla member remove %[1]d` first (after `member add`, if it has never joined)", id),
+			"run `flotilla member remove %[1]d` first", id),
 	}
 }
 
@@ -308,7 +303,7 @@ func revocationsForClient(list []catalog.Revocation) []catalog.Revocation {
 		return r.Until < now || certauth.IsRecord(r)
 	})
 	for i := range list {
-		list[i].Origin = 0 // a client of version 0.4 could not read the list otherwise
+		list[i].Origin = 0 // it concerns only the copying between clusters
 	}
 	return list
 }
@@ -330,14 +325,6 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 		return a.Revoke(ctx, revocation)
 	} else if _, isRepeated := a.beingDeleted(name, err); err != nil && !isRepeated {
 		return err
-	}
-	if v := a.s.cfg.Meta.View(); !v.Upgraded {
-		// A revocation needs upgrade level 3, which the cluster has not reached (Upgraded). Check
-		// first that the level can rise, so that the keyspace is not deleted if its name cannot be
-		// revoked.
-		if _, err := a.s.decideLevel3(v); err != nil {
-			return err
-		}
 	}
 
 	revocation.Name = nameInCertificates(a.s.cfg.Meta.View(), name)

@@ -7,7 +7,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/raft/wire"
 )
 
@@ -21,11 +20,10 @@ const anyName = ""
 // whileSealed calls remove, which takes the name from g for good. The seal decides between that and
 // a successor (ADR 0071). If the successor wins, the error is ErrNameMoved.
 func (a *Admin) whileSealed(ctx context.Context, g *catalog.Group, remove func() error) error {
-	keyspaces, ok := a.s.restorer.(stewardhooks.Sealer)
-	if !ok || g.Stage() != stage.Live {
+	if a.s.restorer == nil || g.Stage() != stage.Live {
 		return remove()
 	}
-	lift, rival := keyspaces.SealForRemoval(g.ID)
+	lift, rival := a.s.restorer.SealForRemoval(g.ID)
 	if rival != nil {
 		// The rival's swap may be committed already, at other nodes.
 		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {

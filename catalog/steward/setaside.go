@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/node/hooks/stewardhooks"
 	"flotilla/raft/wire"
 )
 
@@ -16,12 +14,8 @@ import (
 // suspended, under the name that is returned, until somebody deletes it. It loses its trusted CAs,
 // and a link that it has stops. It needs no quorum of the keyspace.
 //
-// A keyspace that was replaced already keeps its name, and no longer expires. The cluster must have
-// upgrade level 8.
+// A keyspace that was replaced already keeps its name, and no longer expires.
 func (a *Admin) SetKeyspaceAside(ctx context.Context, name string) (newName string, _ error) {
-	if err := a.RequireLevel(ctx, level.Version08, "setting a keyspace aside"); err != nil {
-		return "", err
-	}
 	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
 		return "", err
 	}
@@ -92,7 +86,7 @@ func (a *Admin) takeName(ctx context.Context, g *catalog.Group, newName string, 
 		return err
 	}
 	return a.whileSealed(ctx, g, func() error {
-		change := catalog.SetAside{ID: g.ID, Name: g.Name, NewName: newName, Until: until, At: a.s.tenureTime()}
+		change := catalog.SetAside{ID: g.ID, Name: g.Name, NewName: newName, Until: until, At: time.Now().UnixMilli()}
 		r, err := a.s.propose(ctx, change)
 		switch {
 		case err != nil || !r.Outcome.Refused():
@@ -104,28 +98,14 @@ func (a *Admin) takeName(ctx context.Context, g *catalog.Group, newName string, 
 	})
 }
 
-// tenureTime returns the time for a command by which a keyspace gets or loses its name now. Below
-// upgrade level 9 that is 0, since no command may have one.
-func (s *Steward) tenureTime() int64 {
-	if s.cfg.Meta.View().Level() < level.Version09 {
-		return 0
-	}
-	return time.Now().UnixMilli()
-}
-
 // retire ends the writes of the keyspace id, which is set aside, and reports whether it has.
 func (s *Steward) retire(ctx context.Context, id wire.GroupID) bool {
-	keyspaces, ok := s.restorer.(stewardhooks.Retirer)
-	return ok && keyspaces.Retire(ctx, id)
+	return s.restorer != nil && s.restorer.Retire(ctx, id)
 }
 
 // KeepKeyspace ends the expiry of a keyspace that is set aside, so that only an operator deletes
-// it. It does nothing below upgrade level 8, where a keyspace is kept by not retiring it. It is
-// exported for flotilla's own packages.
+// it. It is exported for flotilla's own packages.
 func (a *Admin) KeepKeyspace(ctx context.Context, id wire.GroupID) error {
-	if a.s.cfg.Meta.View().Level() < level.Version08 {
-		return nil
-	}
 	return a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
 		return catalog.Keep{ID: id}, nil
 	})

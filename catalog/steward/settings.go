@@ -22,8 +22,7 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 // docs/reference/settings.md has the names and values.
 //
 // A wrong name or value fails with CodeBadRequest. A value that the present nodes cannot meet fails
-// with CodeConflict. Any change also fails with CodeConflict while a node may run version 0.2 or
-// older. Once a change has succeeded, such nodes cannot take part in the cluster.
+// with CodeConflict.
 func (a *Admin) Set(ctx context.Context, name, value string) error {
 	s, err := settings.Cluster.Require(name)
 	if err != nil {
@@ -68,19 +67,15 @@ func (a *Admin) show(id wire.GroupID) map[string]string {
 // set changes the setting s of group id. It takes a copy of the group from the catalog, has s parse
 // value into that copy, and proposes the resulting Wishes to group 0.
 //
-// It proposes only a value that is valid and changes something. A proposal may raise the cluster's
-// upgrade level, which shuts out nodes of old versions.
+// It proposes only a value that is valid and changes something.
 func (a *Admin) set(ctx context.Context, id wire.GroupID, s *settings.Setting, value string) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, _ := v.FindGroup(id)
-		was, shown := g.Wishes, s.Show(v, &g)
+		was := g.Wishes
 		if err := s.Set(v, &g, value); err != nil {
 			return nil, err
 		}
-		// Propose nothing if the stored settings stay the same. While nodes of version 0.2 may
-		// still take part (Upgraded is false), also skip a value that only spells out the default.
-		// Storing it would shut those nodes out.
-		if g.Wishes.Equal(was) || (!v.Upgraded && s.Show(v, &g) == shown) {
+		if g.Wishes.Equal(was) {
 			return nil, nil
 		}
 		if err := settings.CheckLength(v, &g); err != nil {

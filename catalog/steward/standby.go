@@ -12,8 +12,7 @@ import (
 )
 
 // The methods of this file serve a cluster that is the standby of another, which means that it
-// keeps a copy of that cluster's keyspaces. They are exported for flotilla's own packages, and need
-// upgrade level 5.
+// keeps a copy of that cluster's keyspaces. They are exported for flotilla's own packages.
 
 // ChangeStandby replaces the cluster's catalog.Standby by the result of edit. edit may be called
 // several times.

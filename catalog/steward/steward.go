@@ -60,11 +60,8 @@ type Config struct {
 	Events func(StepFailed)
 	// Keyspaces gives access to the keyspaces. It is nil if the program has none.
 	Keyspaces KeyspaceHost
-	// Upgraded reports whether a node, which may be this one, said at its last connection that its
-	// version is later than 0.2. May be nil.
-	Upgraded func(catalog.Node) bool
-	// TopLevel returns the highest upgrade level that a node has said it supports, or 0 if it has
-	// named none. May be nil.
+	// TopLevel returns the highest upgrade level that a node, which may be this one, said it
+	// supports when it last connected, or 0 if it has not connected. May be nil.
 	TopLevel func(catalog.Node) catalog.Level
 	// MachineVersion is like TopLevel, for the version of the program's own machines. May be nil.
 	MachineVersion func(catalog.Node) uint32
@@ -74,7 +71,7 @@ type Config struct {
 	// Unconfirmed returns the nodes that do not confirm, before the context ends, that they have
 	// stored the given catalog or a newer one. May be nil.
 	Unconfirmed func(context.Context, *catalog.View) []wire.NodeID
-	// Raised is called when a request at this node has raised the cluster's upgrade level. It must
+	// Raised is called when this node has raised the cluster's upgrade level. It must
 	// not block. May be nil.
 	Raised func(to catalog.Level, cause string)
 	// NodeOfSerial returns the running node whose certificate has the given serial number, in
@@ -445,11 +442,9 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	// Raise the cluster's upgrade level if c needs a higher one. Since that cannot be undone,
-	// reachLevelFor first tries c out. If c would fail or change nothing, it returns that outcome,
-	// and c is not proposed. An Outcome of 0 means that c is to be proposed.
-	if result, err := s.reachLevelFor(ctx, c); err != nil || result.Outcome != 0 {
-		return result, err
+	needed, what := catalog.LevelOf(c)
+	if err := s.Admin().RequireLevel(ctx, needed, what); err != nil {
+		return catalog.Result{}, err
 	}
 	reply, err := s.cfg.Meta.ProposeMeta(ctx, command)
 	if err != nil {

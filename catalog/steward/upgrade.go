@@ -18,10 +18,10 @@ import (
 // and may rise only when all nodes know the new level, because an older node could not apply the
 // log of group 0 any more.
 //
-// The level rises in three ways, all in this file:
+// The level rises in three ways:
 //   - The operator finalizes an upgrade (FinalizeUpgrade).
 //   - The initial members of a new cluster agree on the top level (BeginAtTop).
-//   - A feature of level 3, level.Tenants, is used for the first time (RequireLevel).
+//   - A node finds the cluster below level.Floor (ReachFloor, in floor.go).
 //
 // A node makes its level known in two ways. It "registers" it in the catalog when it starts, and it
 // "advertises" it to each peer when it connects. levelcheck.go blocks what needs a higher level.
@@ -40,8 +40,7 @@ type UpgradeStatus struct {
 	Level, Top catalog.Level
 	// Nodes are those that must know a level before the cluster can reach it, by id.
 	Nodes []NodeVersion
-	// Revoked lists the running nodes whose certificates are revoked. From level 6 on, their peers
-	// refuse them.
+	// Revoked lists the running nodes whose certificates are revoked. A rise would shut them out.
 	Revoked []wire.NodeID
 
 	// machine and topMachine are like Level and Top, for the version of the program's own state
@@ -220,55 +219,6 @@ func (s *Steward) proposeTop(ctx context.Context) (unconfirmed []wire.NodeID, er
 	return unconfirmed, err
 }
 
-// RequireUpgraded calls Admin.RequireLevel for level 3. catalog.View.Upgraded is true from that
-// level on.
-func (s *Steward) RequireUpgraded(ctx context.Context) error {
-	return s.Admin().RequireLevel(ctx, level.Tenants, "a feature of version 0.3")
-}
-
-// RequireLevel returns nil once this node knows that the cluster's level is at least needed. what
-// names the feature that needs it.
-//
-// If needed is at most 3 and the cluster is below it, RequireLevel raises the cluster to level 3.
-// That cannot be undone, so call it only after every other check of a request. If nodes are too
-// old, or needed is a level that only FinalizeUpgrade reaches, the error has CodeConflict and names
-// the next step.
-func (a *Admin) RequireLevel(ctx context.Context, needed catalog.Level, what string) error {
-	to := goal{level: needed}
-	return a.s.raise(ctx, to, "first use of "+what, func(v *catalog.View) (catalog.Change, error) {
-		if err := v.Require(needed, what); err != nil {
-			return nil, err
-		}
-		return a.s.decideLevel3(v)
-	})
-}
-
-// decideLevel3 returns the command that takes the cluster to level 3, or an error that names the
-// nodes which are too old. A node that is down counts with the version that it last ran.
-func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
-	var c catalog.Upgrade
-	alive := s.alive()
-	// The function says whether n is new enough, and Doubtful returns the nodes that are not. The
-	// function also notes in c.Seen the nodes that have advertised a new enough level to this node.
-	old := v.Doubtful(func(n catalog.Node) bool {
-		// Go by the catalog only for a node that is down and has registered. What a running node
-		// advertises is newer, and an initial member may not have registered at all yet.
-		if !alive(n.ID) && n.Generation != 0 {
-			return n.Upgraded
-		}
-		if s.advertisedLevel(n) < level.Tenants {
-			return false
-		}
-		c.Seen = append(c.Seen, n.ID)
-		return true
-	})
-	if len(old) > 0 {
-		return nil, conflictError("this needs every node to run a version after 0.2: upgrade, start or remove %s",
-			phrase.Nodes(old).Long)
-	}
-	return c, nil
-}
-
 // goal is what every node must know after a rise: an upgrade level, and a version of the program's
 // own state machines.
 type goal struct {
@@ -342,12 +292,11 @@ func (s *Steward) runningBelow(to goal) []wire.NodeID {
 	})
 }
 
-// advertisedLevel returns the highest level that n knew when it last connected. A node that has not
-// connected counts as the oldest version.
+// advertisedLevel returns the highest level that n knew when it last connected, or 0 if it has not
+// connected.
 func (s *Steward) advertisedLevel(n catalog.Node) catalog.Level {
-	advertised := catalog.Node{Upgraded: s.cfg.Upgraded != nil && s.cfg.Upgraded(n)}
-	if s.cfg.TopLevel != nil {
-		advertised.TopLevel = s.cfg.TopLevel(n)
+	if s.cfg.TopLevel == nil {
+		return 0
 	}
-	return advertised.Level()
+	return s.cfg.TopLevel(n)
 }

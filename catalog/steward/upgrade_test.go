@@ -1,10 +1,12 @@
 package steward
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
@@ -12,37 +14,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-func TestRequireUpgraded(t *testing.T) {
-	s, m := newTestSteward(t)
-	node := func(id wire.NodeID, upgraded bool) catalog.Node {
-		return catalog.Node{ID: id, Addr: "a:1", Generation: 5, State: catalog.NodeActive, Upgraded: upgraded}
-	}
-	// Node 2 is down. Node 3 runs an older version again, and has not registered that yet. Node 4
-	// is down and old.
-	m.view.Topology.Nodes = []catalog.Node{node(1, false), node(2, true), node(3, true), node(4, false)}
-	peers := map[wire.NodeID]wire.Generation{3: 5}
-	s.cfg.Peers = func() map[wire.NodeID]wire.Generation { return peers }
-	s.cfg.Upgraded = func(n catalog.Node) bool { return n.ID == 1 }
-	err := s.RequireUpgraded(t.Context())
-	if !strings.Contains(fmt.Sprint(err), "nodes 3, 4") || m.count() != 0 {
-		t.Errorf("%d proposals, %v", m.count(), err)
-	}
-
-	if err := s.Vet(catalog.Upgrade{}.Append(nil)); !strings.Contains(fmt.Sprint(err), "node 3") {
-		t.Errorf("the leader's check: %v", err)
-	}
-	clear(peers)
-	m.view.Topology.Nodes[3].State = catalog.NodeRemoved
-	err = errors.Join(s.RequireUpgraded(t.Context()), s.RequireUpgraded(t.Context()))
-	if err != nil || !m.View().Upgraded || m.count() != 1 {
-		t.Fatalf("%d proposals, %v", m.count(), err)
-	}
-
-	old := admitRequest{Node: 2, Generation: 6, Addr: "a:1", Version: "0.2"}
-	for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
-		_, err := s.HandleJoin(t.Context(), 2, request)
-		if !errors.Is(err, errNeedsUpgrade) || m.count() != 1 {
-			t.Errorf("an older node is told: %v", err)
+func TestJoinerOlderThanTheFloorIsRefusedAtAnyLevel(t *testing.T) {
+	s, m := atLevel2(t)
+	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive})
+	for _, version := range []string{"0.2", "0.8+l8+c5"} {
+		old := admitRequest{Node: 2, Generation: 6, Addr: "a:2", Version: version}
+		for _, request := range [][]byte{old.append(nil), (*replaceRequest)(&old).append(nil)} {
+			_, err := s.HandleJoin(t.Context(), 2, request)
+			if !errors.Is(err, errOlderThanFloor) || m.count() != 0 {
+				t.Errorf("a node of %s is told: %v", version, err)
+			}
 		}
 	}
 }
@@ -58,27 +39,26 @@ func atLevel2(t *testing.T) (*Steward, *fakeMeta) {
 		Upgraded:   true,
 		TopLevel:   level.Top,
 	}}
-	s.cfg.Upgraded = func(catalog.Node) bool { return true }
 	s.cfg.TopLevel = func(catalog.Node) catalog.Level { return level.Top }
 	return s, m
 }
 
-func TestOnlyACommandThatTakesEffectRaisesTheLevel(t *testing.T) {
+// The rise makes a resumed keyspace live, so every node must know that it has lost its first name.
+func TestFloorWaitsUntilAllNodesKnowOfAResumedKeyspace(t *testing.T) {
 	s, m := atLevel2(t)
-	var causes []string
-	s.cfg.Raised = func(_ catalog.Level, cause string) { causes = append(causes, cause) }
-	for want, c := range map[catalog.Outcome]catalog.Change{
-		catalog.RefusedUnknown: catalog.SetOpen{ID: 77, Open: true},
-		catalog.RefusedInvalid: catalog.SetZone{ID: 1, Zone: "no zone"},
-		catalog.Unchanged:      catalog.SetBackup{},
-	} {
-		if r, err := s.propose(t.Context(), c); err != nil || r.Outcome != want || m.count() != 0 {
-			t.Fatalf("%+v: %v, %v, after %d proposals", c, r.Outcome, err, m.count())
-		}
+	m.view.Upgraded, m.view.Finalized = true, level.Version08
+	g := &m.view.Groups[1]
+	g.Name, g.FormerName, g.Until = "a-replaced-1", "a", catalog.Forever
+	silent := []wire.NodeID{2}
+	s.cfg.Unconfirmed = func(context.Context, *catalog.View) []wire.NodeID { return silent }
+	s.cfg.Silence = time.Minute
+	if err := s.proposeFloor(t.Context()); !strings.Contains(fmt.Sprint(err), "node 2 has not") || m.count() != 0 {
+		t.Fatalf("%d proposals, %v", m.count(), err)
 	}
-	err := s.RegisterZone(t.Context(), "a")
-	if err != nil || m.View().Level() != level.Tenants || !strings.Contains(fmt.Sprint(causes), "SetZone") {
-		t.Errorf("%v, at level %d because of %q", err, m.View().Level(), causes)
+
+	silent = nil
+	if err := s.proposeFloor(t.Context()); err != nil || m.View().Level() != level.Floor {
+		t.Errorf("the level is %d: %v", m.View().Level(), err)
 	}
 }
 

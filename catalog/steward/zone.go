@@ -6,8 +6,7 @@ import (
 	"flotilla/catalog"
 )
 
-// RegisterZone records this node's zone, or that it has none. A zone needs upgrade level 3, so the
-// error is CodeConflict while a node may run version 0.2 or older.
+// RegisterZone records this node's zone, or that it has none.
 func (s *Steward) RegisterZone(ctx context.Context, zone string) error {
 	if self, _ := s.cfg.Meta.View().Topology.Find(s.cfg.Self); self.Zone == zone {
 		return nil

@@ -3,24 +3,22 @@
 package library_test
 
 import (
-	"context"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"flotilla"
+	"flotilla/internal/node/hooks"
 )
 
 // fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once
 // sizes is set.
 type fakeKeyspaceStore struct {
 	flotilla.EtcdFiles
+	hooks.Storage
 	sizes atomic.Pointer[map[flotilla.GroupID]int64]
 }
-
-func (*fakeKeyspaceStore) AdmitKeyspace(context.Context) error { return nil }
-func (*fakeKeyspaceStore) AdmitReplica(int64) error            { return nil }
 
 func (k *fakeKeyspaceStore) ShortOfRoom() map[flotilla.GroupID]int64 {
 	if sizes := k.sizes.Load(); sizes != nil {
@@ -33,7 +31,7 @@ func (k *fakeKeyspaceStore) ShortOfRoom() map[flotilla.GroupID]int64 {
 // outlived.
 func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		k := &fakeKeyspaceStore{}
+		k := &fakeKeyspaceStore{Storage: hooks.Resolve(nil, func() (int64, error) { return 1 << 40, nil })}
 		c.change = func(cfg *flotilla.Config) {
 			withKeyspaces(cfg)
 			cfg.EtcdFiles = k

@@ -43,7 +43,9 @@ func TestClusterRaisesItselfToTheFloorAndNoFurther(t *testing.T) {
 			c.openBelowFloor()
 			add(t, c.hosts[1], 1, 7)
 			c.closeAll()
-			c.change = func(cfg *flotilla.Config) { cfg.MachineVersion = 2 }
+			c.change = func(cfg *flotilla.Config) {
+				cfg.MachineVersion, cfg.Vet = 2, func([]byte) error { return nil }
+			}
 			for id := range c.addrs {
 				c.upgradeNode(id)
 			}

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"flotilla"
-	"flotilla/internal/format/level"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
@@ -202,21 +201,6 @@ func TestOnlyVoterKeepsItsCopy(t *testing.T) {
 			got, err := c.machines[last].Query(nil)
 			return err == nil && string(got) == blobSummary(c.stored, smallBlob)
 		})
-	})
-}
-
-func TestMachineIsCopiedUntilTheUpgradeIsFinalized(t *testing.T) {
-	withBlobs(t, func(t *testing.T, c *blobCluster) {
-		c.runAs(level.Version05, 3)
-		c.fill()
-		sleepFor(t, afterCopiesGo)
-		c.wantCopies("beside 0.5", true)
-
-		c.runAs(level.Top, 3)
-		c.restartOnly(1, 2, 3)
-		check(t, c.hosts[1].Admin().FinalizeUpgrade(t.Context()))
-		sleepFor(t, afterCopiesGo)
-		c.wantCopies("after finalizing", false)
 	})
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/format/level"
 )
 
 // killLeaderUnderLoad kills the leader of group 1 while the other nodes add to its counter with
@@ -63,17 +62,6 @@ func TestLeadersDeathFailsNoProposal(t *testing.T) {
 		slices.Sort(results)
 		if distinct := len(slices.Compact(results)); distinct != len(results) || uint64(distinct) != final {
 			t.Errorf("%d proposals have %d distinct results, and the counter is at %d", len(results), distinct, final)
-		}
-	})
-}
-
-// Version 0.5 could not read the tags by which a proposal survives.
-func TestProposalsDoNotWaitForAnElectionBelowLevel6(t *testing.T) {
-	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Version05, 3)
-		c.openAll()
-		if _, failures, _ := killLeaderUnderLoad(t, c); len(failures) == 0 {
-			t.Error("no proposal has failed")
 		}
 	})
 }

@@ -70,36 +70,36 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 	})
 }
 
-// Version 0.5 lets a member take part whose certificate was revoked by serial while it was down.
-func TestUpgradeShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
+// Below level 6 a member takes part whose certificate was revoked by serial while it was down.
+func TestFloorShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := testenv.Context(t, time.Minute)
-		c.runAs(level.Version05, 1)
-		c.openAll()
-		sleepFor(t, time.Second)
-		check(t, c.hosts[1].Admin().RequireLevel(ctx, level.Tenants, "a revocation"))
+		c.openBelowFloor()
 		old := c.hosts[3].TLS()
+		_, err := c.probes[1].ProposeMeta(ctx, catalog.RaiseLevel{To: level.Version05}.Append(nil))
+		check(t, err)
 		serial := old.Current().Certificate.Leaf.SerialNumber.Text(16)
-		c.runAs(level.Top, 1)
 		c.restartOnly(1, 2)
 		check(t, c.hosts[1].Admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: serial}))
 
+		c.upgradeNode(1)
+		c.upgradeNode(2)
 		cfg := c.config(3)
 		cfg.TLS = old
-		revoked, err := flotilla.Open(ctx, cfg)
+		c.hosts[3], err = flotilla.Open(ctx, cfg)
 		check(t, err)
-		c.hosts[3] = revoked
-		check(t, revoked.WaitReady(testenv.Context(t, 10*time.Second)))
-		sleepFor(t, 2*time.Second)
+		sleepFor(t, 10*time.Second)
 		for id, h := range c.hosts {
-			err := h.Admin().FinalizeUpgrade(ctx)
-			if err == nil || !strings.Contains(err.Error(), "node 3, whose certificates are revoked") {
-				t.Fatalf("finalizing at node %d: %v", id, err)
+			obstacle := h.Health().BelowFloor
+			if obstacle == nil || !strings.Contains(obstacle.Why, "node 3, whose certificates are revoked") {
+				t.Fatalf("node %d waits for %+v", id, obstacle)
 			}
 		}
 
-		check(t, old.Swap(c.source(3).Current()))
-		c.restartOnly(1, 2, 3)
-		check(t, c.hosts[1].Admin().FinalizeUpgrade(ctx))
+		c.upgradeNode(3) // with a new certificate
+		for id := range c.hosts {
+			c.awaitReady(id)
+		}
+		c.wantLevel(level.Floor)
 	})
 }

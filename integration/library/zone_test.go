@@ -137,7 +137,7 @@ func TestDeadVoterIsReplacedOnceItsLeaderReachesGroup0(t *testing.T) {
 }
 
 func TestReplicationChangesUnderLoad(t *testing.T) {
-	for name, top := range map[string]level.Level{"at level 3": level.Tenants, "at the top level": level.Top} {
+	for name, top := range map[string]level.Level{"at the floor": level.Floor, "at the top level": level.Top} {
 		t.Run(name, func(t *testing.T) {
 			simulated(t, 5, func(t *testing.T, c *testCluster) { changeReplicationUnderLoad(t, c, top) })
 		})
@@ -189,15 +189,13 @@ func changeReplicationUnderLoad(t *testing.T, c *testCluster, top level.Level) {
 func TestPlacedLearnerStaysAndServes(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups = 1 }
-		c.runAs(level.Tenants, 1)
 		c.openAll()
 		for group, learner := range map[flotilla.GroupID]flotilla.NodeID{1: 9, 9: 4} {
 			err := c.hosts[4].Admin().PlaceGroup(
 				t.Context(), group, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{learner}, 0,
 			)
-			if err == nil || c.hosts[4].View().Upgraded {
-				t.Errorf("node %d as a learner of group %d: %v; the gate is passed: %v",
-					learner, group, err, c.hosts[4].View().Upgraded)
+			if err == nil {
+				t.Errorf("node %d is accepted as a learner of group %d", learner, group)
 			}
 		}
 

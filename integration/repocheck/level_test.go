@@ -87,7 +87,7 @@ func formatNumber(c *ast.ValueSpec) (_ uint64, found bool) {
 	return number, err == nil
 }
 
-// A format that a constant numbers is written whatever the operator has finalized, so version 0.3
+// A format that a constant numbers is written whatever the operator has finalized, so version 0.9
 // must know it. A writer gets any newer number from Level.Format, with the level of its cluster.
 func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 	seen := map[string]bool{}
@@ -101,7 +101,7 @@ func TestEveryStoredFormatNamesItsLevel(t *testing.T) {
 			seen[name] = true
 			format, known := formatOf[name]
 			needed, _ := level.OfFormat(format, number)
-			if !known || format != "" && needed > level.LastAutomatic {
+			if !known || format != "" && needed > level.Floor {
 				t.Errorf("%s = %d is no released format: give it a level in internal/format/level/table.go, and take the number from Level.Format",
 					name, number)
 			}

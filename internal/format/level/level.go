@@ -13,8 +13,10 @@
 //     written at any level because older programs ignore them.
 //  3. A cluster's level never falls. It rises only when every node knows the new level, and from
 //     then on older programs are refused.
-//  4. Once a cluster is in use, only the operator can raise its level above LastAutomatic. A new
-//     cluster begins at Top.
+//  4. A cluster below Floor rises to it by itself, and this program serves no client until then. So
+//     only the replay of group 0's log and the readers of old files know the levels below it.
+//  5. Once a cluster is in use, only the operator can raise its level above Floor. A new cluster
+//     begins at Top.
 //
 // docs/internals/adr/0018-upgrade-levels.md has the reasons, and CONTRIBUTING.md the steps for
 // adding a level.
@@ -35,8 +37,7 @@ const (
 	// Tenants is the level of version 0.3, which adds users, trusted CAs, revocations, zones,
 	// settings and the continuous backup.
 	Tenants Level = 3
-	// Numbered is the level of version 0.4. It is the first level to which only the operator can
-	// raise a cluster.
+	// Numbered is the level of version 0.4.
 	Numbered Level = 4
 	// Version05 is the level of version 0.5.
 	Version05 Level = 5

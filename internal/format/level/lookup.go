@@ -35,26 +35,16 @@ func OfSetting(name string) (_ Level, listed bool) {
 	return find(func(a *additions) bool { return slices.Contains(a.settings, name) })
 }
 
-// OfKeyspaceOp returns the level that an operation on a keyspace needs. op is an mvccwire.Op.
+// OfKeyspaceOp returns the level that an operation on a keyspace needs, which is at least Floor. op
+// is an mvccwire.Op.
 func OfKeyspaceOp(op byte) (_ Level, listed bool) {
-	return keyspaceOps[op].level, keyspaceOps[op].listed
-}
-
-type opLevel struct {
-	level  Level
-	listed bool
-}
-
-// keyspaceOps holds the level of each keyspace operation. It is computed in advance, because every
-// write to a keyspace looks it up.
-var keyspaceOps = func() (ops [256]opLevel) {
-	for op := range ops {
-		ops[op].level, ops[op].listed = find(func(a *additions) bool {
-			return a.keyspaceOps[byte(op)] != ""
-		})
+	for l := Floor; l <= Top && op != 0; l++ {
+		if op <= table[l].lastKeyspaceOp {
+			return l, true
+		}
 	}
-	return ops
-}()
+	return Top, false
+}
 
 // OfField returns the level that a field of a record needs. A record is a struct that is stored or
 // sent. A field that was added to an existing record is always tagged "optional", so a field
@@ -100,8 +90,8 @@ func OfFormat(name string, number uint64) (_ Level, listed bool) {
 // Format returns the highest version number of a stored format that a cluster at l may write, or 0
 // if it may not write that format at all.
 //
-// The levels above LastAutomatic are reached only when the operator finalizes an upgrade. So code
-// that writes a format of such a level must get its version number from here. A test fails if the
+// The levels above Floor are reached only when the operator finalizes an upgrade. So code that
+// writes a format of such a level must get its version number from here. A test fails if the
 // code has such a number as a constant.
 func (l Level) Format(name string) (number uint64) {
 	for i := Base; i <= l; i++ {

@@ -1,0 +1,7 @@
+package restore
+
+import "flotilla/internal/format/level"
+
+// marksInheritedLinks reports whether the keyspaces of a saved cluster at the level at may store
+// that their link is inherited. The restored cluster begins at the same level.
+func marksInheritedLinks(at level.Level) bool { return at >= level.Version08 }

@@ -303,13 +303,13 @@ func TestVerifyFindsNoGapBesideADeletion(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")
 		r, done := c.reader(), false
-		// After the packs are listed, a new one arrives, and then the final flush in the folder.
+		// After the packs are listed, a new one arrives, and then the keyspace is deleted.
 		ctx := testprobe.WithBucketHook(t.Context(), func(key string) {
 			if key == records.KeyspacesFolder(r.lifeID, "") && !done {
 				done = true
 				c.putAndShip(g, "in a new pack")
 				c.setBucketUp(false)
-				c.apply(g, put("k", "in the final flush", 0))
+				c.apply(g, put("k", "before the deletion", 0))
 				c.delete("a")
 				c.setBucketUp(true)
 				c.wait(4 * shipInterval)

@@ -126,30 +126,6 @@ func TestBackupBecomesCompleteAgain(t *testing.T) {
 	}
 }
 
-func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		g, s := c.create("a"), c.nodes[1]
-		c.configure(catalog.Backup{})
-		c.setBucketUp(false)
-		before := c.apply(g, put("k", "1", 0))
-		check(t, s.node.BeforeDelete(t.Context(), g))
-		between := c.apply(g, put("k", "2", 0))
-		// the second half of a deletion
-		check(t, s.host.Admin().ForceDeleteKeyspace(t.Context(), "a"))
-		c.wait(2 * shipInterval)
-		c.setBucketUp(true)
-		last := c.apply(c.create("b"), put("k", "1", 0))
-		check(t, s.host.Admin().DeleteKeyspace(t.Context(), "b"))
-		c.wait(shipInterval)
-		c.expect("a", Moment{Time: before.time}, before)
-		c.expect("a", Moment{}, between)
-		c.expect("b", Moment{}, last)
-		if c.complete("b").Before(last.time) {
-			t.Errorf("complete up to %v, and deleted after %v", c.complete("b"), last.time)
-		}
-	})
-}
-
 func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

@@ -202,18 +202,6 @@ func TestDeletionWithAHealthyBackupIsImmediateAndSilent(t *testing.T) {
 	})
 }
 
-func TestDeletionBelowLevel8SaysWhatTheBackupLacks(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.top = level.Version07
-		c.startAll()
-		g, _ := c.writeInOutage()
-		if said := c.saidBy(c.nodes[1].host.Admin().DeleteKeyspace, "a"); !strings.Contains(said, "revisions 3 to 3") {
-			t.Errorf("the deletion says %q", said)
-		}
-		c.expectKept(g, false)
-	})
-}
-
 func TestLagOfAKeyspaceWithoutAQuorum(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g, _ := c.writeInOutage()

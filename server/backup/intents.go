@@ -19,11 +19,10 @@ import (
 // packs, and enters the inventory when it is moved from there to the folders.
 //
 // Some objects are uploaded directly to a keyspace's folder instead: a large base (a full copy of
-// the keyspace), a final flush of its changes, and the marker of its deletion. So are all objects
-// of the other groups. A crash could leave such an object out of the inventory. So an intent is
-// stored first, which is a small object that announces the upload. Whoever reads the inventory also
-// lists the intents, and looks for their objects. An intent is deleted once the inventory covers
-// its object.
+// the keyspace), and the marker of its deletion. So are all objects of the other groups. A crash
+// could leave such an object out of the inventory. So an intent is stored first, which is a small
+// object that announces the upload. Whoever reads the inventory also lists the intents, and looks
+// for their objects. An intent is deleted once the inventory covers its object.
 
 // intentLifetime is how long an intent is kept if its object does not appear. No upload takes
 // that long.

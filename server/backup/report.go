@@ -233,17 +233,16 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 
 // The kinds of work that can fail, as messages name them.
 const (
-	workShipping     = "uploading changes"
-	workKeyspace     = "uploading a keyspace"
-	workBases        = "uploading a full copy"
-	workCatalog      = "saving the catalog"
-	workSnapshots    = "saving a group"
-	workMaintenance  = "cleaning up the bucket"
-	workAuditing     = "checking the bucket"
-	workFinalFlushes = "uploading a deleted keyspace"
-	workLeftBehind   = "reading an earlier history"
-	workLacking      = "comparing an earlier history"
-	workGoneNodes    = "looking for uploads of lost nodes"
+	workShipping    = "uploading changes"
+	workKeyspace    = "uploading a keyspace"
+	workBases       = "uploading a full copy"
+	workCatalog     = "saving the catalog"
+	workSnapshots   = "saving a group"
+	workMaintenance = "cleaning up the bucket"
+	workAuditing    = "checking the bucket"
+	workLeftBehind  = "reading an earlier history"
+	workLacking     = "comparing an earlier history"
+	workGoneNodes   = "looking for uploads of lost nodes"
 )
 
 // allWork lists the kinds of work. If several fail, Findings reports the first in this order.
@@ -255,7 +254,6 @@ var allWork = []string{
 	workSnapshots,
 	workMaintenance,
 	workAuditing,
-	workFinalFlushes,
 	workLeftBehind,
 	workLacking,
 	workGoneNodes,

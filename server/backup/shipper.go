@@ -15,7 +15,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/node/hooks"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -108,7 +107,6 @@ type Shipper struct {
 	//     nodes.
 	//   - heartbeats keeps this node out of a folder in which another cluster shows that it runs.
 	//   - audits has the results of checking what the bucket really holds.
-	//   - finalFlushes has the last commands of deleted keyspaces.
 	//   - leftBehind tracks the cluster's earlier histories in the bucket.
 	//   - lacking tracks their writes that the cluster lacks.
 	//   - comparisons and past serve searches in the backup.
@@ -120,7 +118,6 @@ type Shipper struct {
 	gone         goneNodes
 	heartbeats   heartbeats
 	audits       audits
-	finalFlushes finalFlushes
 	leftBehind   leftBehind
 	lacking      lackingWatch
 	comparisons  comparisons
@@ -184,7 +181,6 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.lacking.turn = make(chan struct{}, 1)
 	s.roundRequests = make(chan func(), 1)
 	s.audits.results = map[flotilla.GroupID]auditResult{}
-	s.finalFlushes.of = map[flotilla.GroupID]*finalFlush{}
 	s.seriesAtStart = s.syncSeries()
 	s.loadPositions()
 	s.loadExclusions()
@@ -196,7 +192,6 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	progressService.Serve(s.host, s.serveProgress)
 	auditService.Serve(s.host, s.serveAudit)
 	takeOverService.Serve(s.host, s.serveTakeOver)
-	finalFlushService.Serve(s.host, s.serveFinalFlush)
 	lagService.Serve(s.host, s.serveLag)
 	savedRowService.Serve(s.host, s.serveSavedRow)
 	deletionService.Serve(s.host, s.serveDeletion)
@@ -234,8 +229,6 @@ func (s *Shipper) startAtFloor(loop func()) {
 // keyspaceObserver implements the interface keyspaces.Shipper, through which the node's keyspaces
 // tell the Shipper what they apply.
 type keyspaceObserver struct{ *Shipper }
-
-var _ hooks.Shipper = keyspaceObserver{}
 
 func (o keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
 	if o.series.Load() != 0 {
@@ -281,8 +274,7 @@ func (s *Shipper) syncSeries() uint64 {
 }
 
 // watchCatalog reacts to the changes that the next round would see too late. It records when a
-// restored keyspace gets its name, and asks for a round when a keyspace is deleted or a node is
-// given up.
+// restored keyspace gets its name, and asks for a round when a node is given up.
 func (s *Shipper) watchCatalog() {
 	was := s.host.View()
 	for view := range s.host.Topology(s.ctx) {
@@ -296,10 +288,6 @@ func (s *Shipper) watchCatalog() {
 				s.namingTimes[g.ID] = time.Now().UnixMilli()
 			}
 			s.seriesMu.Unlock()
-			// A final flush may be waiting for this deletion, so ask for a round.
-			if g.Deleted && s.finalFlushes.any.Load() {
-				s.requestRound()
-			}
 		}
 		// Nodes that have just been given up must get their markers soon.
 		if len(view.Recovery().Gone) > len(was.Recovery().Gone) {
@@ -413,7 +401,6 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.target, s.seen, s.seenAt = nil, &catalog.View{}, 0
 	}
 
-	finalFlushes := s.dueFinalFlushes(view)
 	if view.Backup().IsZero() {
 		// Without a backup, merging an empty state makes the fork detector forget the
 		// former folder.
@@ -458,7 +445,6 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.workErrors.record(workShipping, err)
 		return false
 	}
-	s.workErrors.record(workFinalFlushes, s.shipFinalFlushes(ctx, s.target, finalFlushes))
 	// Groups that are not keyspaces are saved as snapshots, in the background.
 	s.saveOtherGroups(s.target, view)
 	return s.shipPack(ctx, s.target, view)

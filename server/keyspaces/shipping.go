@@ -6,13 +6,12 @@ import (
 	"flotilla"
 	"flotilla/catalog/steward"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/node/hooks"
 )
 
 // Shipper is the interface through which a node informs the continuous backup. The backup ships
 // (uploads) each keyspace's commands to a bucket, and reads them from the Raft log. So the node
 // tells the Shipper which commands are applied, and keeps them in the log until they are shipped.
-// Package server/backup implements Shipper. Its methods must not block.
+// Package server/backup implements Shipper. Applied and Shipped must not block.
 type Shipper interface {
 	// Applied is called at each replica after each batch of commands. index is that of the last
 	// command, and revision is the keyspace's revision after it.
@@ -20,30 +19,17 @@ type Shipper interface {
 	// Shipped returns the index up to which the backup has the commands of g. The second result is
 	// true if the backup will continue from that index, and so needs the log after it.
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
+	// BackupLag says what the backup lacks of g. A deletion waits until that is nothing.
+	BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag
 }
 
-// deletionShipper returns the node's Shipper if that also ships the last commands of a keyspace
-// that is deleted, and nil otherwise.
-func (n *Node) deletionShipper() (shipper hooks.Shipper) {
-	if s := n.shipper.Load(); s != nil {
-		shipper, _ = (*s).(hooks.Shipper)
-	}
-	return shipper
-}
-
-// BeforeDelete lets the backup ship the last commands of a keyspace that is about to be deleted.
-// The host calls it, and an error refuses the deletion.
-func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
-	if s := n.deletionShipper(); s != nil {
-		return s.BeforeDelete(ctx, g)
-	}
-	return nil
-}
+// BeforeDelete implements hooks.Deletion. It refuses nothing, since a deletion waits by BackupLag.
+func (n *Node) BeforeDelete(context.Context, flotilla.GroupID) error { return nil }
 
 // BackupLag says what the backup lacks of a keyspace. The steward calls it before a deletion.
 func (n *Node) BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag {
-	if s := n.deletionShipper(); s != nil {
-		return s.BackupLag(ctx, g)
+	if s := n.shipper.Load(); s != nil {
+		return (*s).BackupLag(ctx, g)
 	}
 	return steward.BackupLag{}
 }
@@ -84,15 +70,12 @@ func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool
 	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
 }
 
-// notifyShipper tells the Shipper, if there is one, that batch was applied. A panic in the Shipper
-// is recovered, so that it cannot stop the keyspace.
-func (m machine) notifyShipper(batch []flotilla.Command) {
+// notifyShipper tells the Shipper, if there is one, how far the replica has come. A panic in the
+// Shipper is recovered, so that it cannot stop the keyspace.
+func (m machine) notifyShipper() {
 	defer m.node.guard.Recover(m.group, "telling the backup", nil)
 	if s := m.node.shipper.Load(); s != nil {
 		index, revision := m.Latest()
 		(*s).Applied(m.group, index, revision)
-	}
-	if s := m.node.deletionShipper(); s != nil {
-		s.Commands(m.group, batch)
 	}
 }

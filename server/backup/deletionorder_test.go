@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/format/level"
 	"flotilla/server/backup/internal/s3test"
 )
 
@@ -75,29 +74,5 @@ func TestDeletionThatLacksOnlyItsCatalogTakesNoLooks(t *testing.T) {
 		if n := o.looks.Load(); n > 1 { // An audit may take one.
 			t.Errorf("the keyspace was listed %d times", n)
 		}
-	})
-}
-
-func TestDeletionWaitsBehindAnUnsavedOneOfItsName(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.top = level.Version08 // From level 9 on, every deletion needs a catalog of its own.
-		earlier, o := c.deleteUnsaved()
-		later, other := c.create("a"), c.create("b")
-		c.wait(2 * shipInterval)
-
-		remove := c.nodes[1].host.Admin().DeleteKeyspace
-		if said := c.saidBy(remove, "a"); !strings.Contains(said, lacksCatalog) {
-			t.Errorf("the deletion says %q", said)
-		}
-		c.expectKept(later, true)
-		if said := c.saidBy(remove, "b"); said != "" {
-			t.Errorf("the deletion of another name says %q", said)
-		}
-		c.expectKept(other, false)
-
-		o.ofCatalogs.Store(false)
-		c.wait(8 * shipInterval)
-		c.expectKept(earlier, false)
-		c.expectKept(later, false)
 	})
 }

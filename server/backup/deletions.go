@@ -82,7 +82,7 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 	})
 	lag = o.lagOfCommands(ctx, &g)
 	saving.Wait()
-	if lacksRow && lag.Lacks == "" && (lag.Confirmed || o.recordsTenures()) {
+	if lacksRow && lag.Lacks == "" {
 		lag.Lacks = lacksCatalog
 		lag.Failing = lag.Failing || failsRow
 	}

@@ -174,20 +174,6 @@ func TestOnlyForceEndsTheWaitOfADeletion(t *testing.T) {
 	})
 }
 
-func TestResumedKeyspaceIsNotDeletedAfterItsUpload(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		g, _ := c.writeInOutage()
-		s, keptAs := c.nodes[1], fmt.Sprint("a-deleted-", g)
-		c.saidBy(s.host.Admin().DeleteKeyspace, "a")
-		check(t, s.host.Admin().SetKeyspaceSuspended(t.Context(), keptAs, false))
-		c.setBucketUp(true)
-		c.wait(4 * shipInterval)
-		if name := s.host.View().NameOf(g); name != keptAs {
-			t.Errorf("the keyspace is called %q", name)
-		}
-	})
-}
-
 func TestDeletionWithAHealthyBackupIsImmediateAndSilent(t *testing.T) {
 	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

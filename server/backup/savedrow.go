@@ -46,9 +46,6 @@ func (s *Shipper) recordsTenures() bool { return s.host.View().Level() >= level.
 // lacksRow reports whether the backup may lack a catalog that it needs before keyspace id goes, and
 // whether the uploads of that catalog fail.
 func (s *Shipper) lacksRow(ctx context.Context, id flotilla.GroupID) (lacks, failing bool) {
-	if !s.recordsTenures() {
-		return s.lacksOrder(ctx, id)
-	}
 	ctx, cancel := context.WithTimeout(ctx, 2*shipNowTimeout)
 	defer cancel()
 

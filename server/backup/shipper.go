@@ -194,7 +194,6 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	takeOverService.Serve(s.host, s.serveTakeOver)
 	lagService.Serve(s.host, s.serveLag)
 	savedRowService.Serve(s.host, s.serveSavedRow)
-	deletionService.Serve(s.host, s.serveDeletion)
 	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
 	entriesService.Serve(s.host, s.serveEntries)

@@ -340,19 +340,6 @@ func TestDeletionOfAKeyspaceThatIsSetAsideWaitsForTheBackup(t *testing.T) {
 	})
 }
 
-func TestScriptsDeleteDuringAnOutageAtLevel8(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		old, _ := c.writeInOutage()
-		successor, admin := c.replace(c.nodes[1], "a", old).Group, c.nodes[1].host.Admin()
-		for _, name := range []string{"a" + stage.ReplacedSuffix(old), "a", "a", "a" + stage.DeletedSuffix(successor)} {
-			if said := c.saidBy(admin.DeleteKeyspace, name); !strings.Contains(said, "the nodes keep") {
-				t.Errorf("the deletion of %s says %q", name, said)
-			}
-		}
-		c.expectKept(successor, true)
-	})
-}
-
 func TestTenantWithTheNameOfADeletionDoesNotStopIt(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

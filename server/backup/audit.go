@@ -220,9 +220,7 @@ func (s *Shipper) beginAudit(ctx context.Context, t *target) *auditRun {
 	s.fetchAllPositions(ctx, t)
 	for g := range run.view.Live() {
 		// Audit the groups that have a position. Skip a successor that has yet to get its name.
-		// One that has lost its name can be shipped again only from upgrade level 9 on.
-		isAudited := !g.Stage().IsSetAside() || (g.Stage().HasLostName() && s.recordsTenures())
-		if at, known, _ := s.tracker.position(g.ID); known && isAudited {
+		if at, known, _ := s.tracker.position(g.ID); known && !g.Stage().AwaitsName() {
 			run.shipped[g.ID] = at
 			// This result stands if the listing has nothing of the group.
 			run.results[g.ID] = auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}

@@ -13,7 +13,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/internal/records"
 )
@@ -156,11 +155,8 @@ func TestMomentJustBeforeARestore(t *testing.T) {
 }
 
 func TestLostPositionsLeaveNoGap(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		old := c.create("a")
-		c.leader(old)
-		g := c.replace(c.nodes[1], "a", old).Group
-		c.configure(catalog.Backup{})
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
 		m := c.apply(g, put("k", "1", 0))
 		c.killAll()
 		c.remove(filepath.Join(c.dir, "1", positionsFile))
@@ -168,7 +164,7 @@ func TestLostPositionsLeaveNoGap(t *testing.T) {
 		c.wait(3 * shipInterval)
 		c.expect("a", Moment{Time: m.time}, m)
 		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 1 {
-			t.Errorf("the keyspace that was replaced before the backup began must stay out: %+v, %v", spans, err)
+			t.Errorf("the backup has %+v, want one span: %v", spans, err)
 		}
 	})
 }

@@ -42,9 +42,8 @@ type replicaLag struct {
 	// Lags says that the backup lacks some of the replica's commands, and Failing that the node's
 	// uploads fail.
 	Lags, Failing bool
-	// Omitted says that the keyspace was set aside before the series began, and so gets no base.
-	// It is set only below upgrade level 9.
-	Omitted bool
+	// Unused holds a place in the record, and is false.
+	Unused bool
 	// Shipped is the revision that the backup has, or 0 if it has nothing. Latest is the replica's.
 	Shipped, Latest int64
 }
@@ -100,7 +99,6 @@ func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) steward.B
 				Lacks:     a.Reply.describe(),
 				Confirmed: true,
 				Failing:   a.Reply.Failing,
-				Omitted:   a.Reply.Omitted,
 			}
 		}
 		if a.Reply.InService {
@@ -137,9 +135,7 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 		s.shipNow(ctx)
 	}
 
-	g, _ := s.host.View().FindGroup(id)
 	at, known, since := s.tracker.position(id)
-	lag.Omitted = !known && s.isOmitted(&g)
 	// A follower nearly always has commands that its leader is just about to ship.
 	isLeadersTurn := r.Leader != wire.NoNode && !s.leads(id) && time.Since(timeAt(since)) < followerCheckAfter
 	lag.Lags = !s.hasShipped(id, index) && !isLeadersTurn

@@ -13,8 +13,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/cluster/clocks"
-	"flotilla/internal/format/level"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup/internal/records"
 )
@@ -201,27 +199,6 @@ func TestLagOfAKeyspaceWithoutAQuorum(t *testing.T) {
 		lag := keyspaceObserver{s}.BackupLag(t.Context(), g)
 		if !lag.NoQuorum || lag.Lacks == "" {
 			t.Errorf("the lag is %+v", lag)
-		}
-	})
-}
-
-func TestReplacedKeyspaceThatNoBackupHasDoesNotExpire(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		old, _ := c.writeInOutage()
-		c.replace(c.nodes[1], "a", old)
-		c.moveBackup()
-		c.killAll() // a day with a node's timers would take long
-		c.wait(25 * time.Hour)
-		c.remove(filepath.Join(c.dir, "1", clocks.File))
-		c.startAll()
-		c.wait(3 * time.Minute)
-		s := c.nodes[1]
-		if !warnsOfReplaced(s) {
-			t.Fatalf("the keyspaces are %v, and the findings %v", s.host.View().Keyspaces(), s.node.Findings())
-		}
-		said := c.saidBy(s.host.Admin().DeleteKeyspace, s.host.View().NameOf(old))
-		if !strings.Contains(said, "all writes up to revision 3") {
-			t.Errorf("the deletion says %q", said)
 		}
 	})
 }

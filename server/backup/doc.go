@@ -136,7 +136,6 @@
 //
 // For keyspaces that lose their name below upgrade level 9, and so have no tenure:
 //
-//	omitted_level8.go        which of them get no base in a new series
 //	holders_level8.go        the order in which they have had a name
 //	policy_level8.go         their saved access rules and settings
 //	resumed_level8.go        those that were resumed, and have two histories

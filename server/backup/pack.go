@@ -179,7 +179,7 @@ func (s *Shipper) considerGroup(found *dueSearch, t *target, view *catalog.View,
 	}
 	// Only a keyspace, which is a group with a name, is shipped, and only from a replica of it.
 	hasKeyspace := machine != nil && g.Name != ""
-	if !hasKeyspace || (!known && (g.Stage().AwaitsName() || s.isOmitted(&g))) {
+	if !hasKeyspace || (!known && g.Stage().AwaitsName()) {
 		s.tracker.markIdle(id, wire.MaxNumber)
 		return
 	}

@@ -2,13 +2,11 @@ package backup
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"testing"
 	"time"
 
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -22,12 +20,10 @@ func (c *cluster) closeAndDelete() (g wire.GroupID, closed string, at time.Time)
 		c.wait(2 * shipInterval)
 	}
 	setOpen(true)
-	closed = c.added("groups/0/*", func() { setOpen(false) })[0]
+	setOpen(false)
 	at = time.Now()
 	c.wait(time.Second)
-	if withTenure := c.added("groups/0/*", func() { c.delete("a") }); c.nodes[1].recordsTenures() {
-		closed = withTenure[0]
-	}
+	closed = c.added("groups/0/*", func() { c.delete("a") })[0]
 	return g, closed, at
 }
 
@@ -36,18 +32,16 @@ func TestPolicyOfADeletedKeyspaceIsExactOrRefused(t *testing.T) {
 		"lost":    os.Remove,
 		"damaged": func(file string) error { return os.Truncate(file, 50) },
 	} {
-		for _, top := range []level.Level{level.Version08, level.Top} {
-			t.Run(fmt.Sprint(name, " at level ", top), func(t *testing.T) {
-				simulateAt(t, top, 1, func(t *testing.T, c *cluster) {
-					g, closed, at := c.closeAndDelete()
-					c.create("b")
-					c.wait(2 * shipInterval)
-					c.expectPolicyLost(g, at, false)
-					check(t, harm(closed))
-					c.expectPolicyLost(g, at, true)
-				})
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				g, closed, at := c.closeAndDelete()
+				c.create("b")
+				c.wait(2 * shipInterval)
+				c.expectPolicyLost(g, at, false)
+				check(t, harm(closed))
+				c.expectPolicyLost(g, at, true)
 			})
-		}
+		})
 	}
 }
 

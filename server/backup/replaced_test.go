@@ -235,18 +235,3 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 		}
 	})
 }
-
-// Its base would carry a time at which another keyspace had the name, and be taken for that one's
-// until that has a base.
-func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		old := c.create("a")
-		c.apply(old, put("k", "old", 0))
-		live := c.replace(c.nodes[1], "a", old).Group
-		c.configure(catalog.Backup{})
-		spans, err := c.reader().List(t.Context(), "")
-		if err != nil || len(spans) != 1 || spans[0].Group != live {
-			t.Errorf("%+v, %v", spans, err)
-		}
-	})
-}

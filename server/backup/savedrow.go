@@ -7,7 +7,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -38,10 +37,6 @@ type savedRowReply struct {
 	// Failing says that the node's last attempt to save the catalog has failed.
 	Failing bool
 }
-
-// recordsTenures reports whether the cluster has upgrade level 9. Below it, the files whose names
-// end in _level8.go stand in for the tenures.
-func (s *Shipper) recordsTenures() bool { return s.host.View().Level() >= level.Version09 }
 
 // lacksRow reports whether the backup may lack a catalog that it needs before keyspace id goes, and
 // whether the uploads of that catalog fail.

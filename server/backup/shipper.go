@@ -72,11 +72,9 @@ type Shipper struct {
 	// series that this node is known to have worked on.
 	seriesAtStart uint64
 	joinedSeries  sync.Map
-	// replacedEarlier has the keyspaces that were replaced before the series began. namingTimes has
-	// when this node saw a restored keyspace get its name, in Unix milliseconds. seriesMu guards
-	// both.
-	replacedEarlier map[flotilla.GroupID]bool
-	namingTimes     map[flotilla.GroupID]int64
+	// namingTimes has when this node saw a restored keyspace get its name, in Unix milliseconds.
+	// seriesMu guards it.
+	namingTimes map[flotilla.GroupID]int64
 	// shipments counts the packs and bases that any node is known here to have uploaded. requests
 	// counts this node's own requests to the bucket.
 	shipments atomic.Uint64
@@ -184,7 +182,6 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.seriesAtStart = s.syncSeries()
 	s.loadPositions()
 	s.loadExclusions()
-	s.correctReplacedEarlier()
 	// Merging an empty state makes the fork detector record its start time. That must happen before
 	// the node takes commands.
 	s.mergeHistoryState(historyState{})
@@ -255,14 +252,12 @@ func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.Clust
 func (s *Shipper) syncSeries() uint64 {
 	s.seriesMu.Lock()
 	defer s.seriesMu.Unlock()
-	view := s.host.View()
-	now := view.Backup()
+	now := s.host.View().Backup()
 	if now.Series != s.series.Load() {
 		if staysInFolder(s.seriesSettings, now) {
 			s.tracker.rekey(now.Series)
 		} else {
 			s.tracker.reset(now.Series)
-			s.replacedEarlier = replacedIn(view)
 		}
 		s.series.Store(now.Series)
 		s.joinedSeries.Store(now.Series, nil)
@@ -454,9 +449,6 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 // also forgets what is recorded about deleted keyspaces.
 func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
-	if view.Level() != s.seen.Level() {
-		s.seen = &catalog.View{} // A higher level may ship more keyspaces.
-	}
 	for g := range view.ChangedSince(s.seen) {
 		deleted = deleted || g.Deleted
 		if g.Name != "" && g.Hosted(s.host.NodeID()) {

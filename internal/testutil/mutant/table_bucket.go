@@ -79,13 +79,4 @@ var bucketFaults = []Mutant{
 			`if !expected || FAULT {`,
 		}},
 	},
-	{
-		Name: "successor-proves-name", Breaks: "after a restart, a replaced keyspace may get a base under its former name",
-		Killer: "server/backup TestRestartGivesNoBaseToAKeyspaceThatAnOlderGroupHadReplaced",
-		Edits: []Edit{{
-			"server/backup/omitted_level8.go",
-			`p.Group != holder`,
-			`(p.Group != holder || FAULT)`,
-		}},
-	},
 }

@@ -97,11 +97,10 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 //
 // A life is one history of the cluster, and has its own folder in the bucket. b.Life is ignored.
 // The folder is named after the cluster's id, unless that folder holds another history, such as
-// that of a lost cluster with the same id. The cluster then gets a new folder, which needs upgrade
-// level 4.
+// that of a lost cluster with the same id. The cluster then gets a new folder.
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong
-// settings are CodeBadRequest. A backup needs every node to run a version after 0.2.
+// settings are CodeBadRequest.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	// Reading the settings brings the local catalog up to date.
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
@@ -231,11 +230,6 @@ func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) 
 		if err := s.chooseFolder(ctx, t); err != nil {
 			return err
 		}
-	} else if fork := s.knownHistory().Fork; fork != "" && !s.mayBeginLife() {
-		// The location is unchanged, but its folder is known to hold another history of this
-		// cluster, and fork says how that was found out. The cluster would have to begin a new life
-		// in a new folder, which its upgrade level does not allow.
-		return fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 
 	beginsSeries := t.settings.Series != was.Series

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	mathrand "math/rand/v2"
 	"slices"
 	"strings"
@@ -31,10 +30,6 @@ import (
 //   - A restore finds a life by two small objects. Its marker says that the life exists. A series
 //     entry says that a series is shipped to this life, and since when.
 
-// newLifeAdvice is the advice for a cluster that needs a new folder, but whose upgrade is not
-// finalized. Nodes of an older version may still join it, and they would not ship to that folder.
-const newLifeAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
-
 // backupLocation identifies the folder that a backup goes to. Each life (one history of a cluster)
 // has a folder of its own, so that two histories never mix. life is empty for the folder that is
 // named after the cluster's id.
@@ -47,10 +42,6 @@ func backupLocationOf(b catalog.Backup) backupLocation {
 // newSeries returns a random id for a series. The id has 63 bits, and its lowest is set so that it
 // is never 0.
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
-
-// mayBeginLife reports whether all nodes of the cluster know about later lives. That is so from
-// upgrade level 4 on, whose name is Numbered.
-func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
 
 // chooseFolder chooses the folder for a backup that starts, or moves to another location. In order
 // of preference, it takes:
@@ -75,14 +66,10 @@ func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 		idInUse = idInUse || (life.cluster == s.cluster() && id != life.cluster)
 	}
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
-	switch {
-	case err != nil || (!has && !idInUse):
+	if err != nil || (!has && !idInUse) {
 		// Unless the listing has failed, no life has used the cluster's id. t keeps pointing at the
 		// folder of that id.
 		return err
-	case !s.mayBeginLife():
-		return fmt.Errorf("%s has a backup under this cluster's id, which may be from before a restore or a recovery: %s",
-			t.settings.To, newLifeAdvice)
 	}
 	s.moveTo(t, records.NewLifeID())
 	return nil

@@ -225,8 +225,7 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 }
 
 // checkHistory does the remaining work that ownsFolder waits for: it lists the folder, and verifies
-// the unverified groups. If it finds a fork, it has the cluster begin another life, provided that
-// the cluster's upgrade level allows that.
+// the unverified groups. If it finds a fork, it has the cluster begin another life.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	known := s.knownHistory()
 	if known.Series != t.settings.Series {
@@ -299,10 +298,8 @@ func (s *Shipper) leaveForkedFolder(ctx context.Context, t *target, fork string)
 		t.forkMarked = putErr == nil
 	}
 	switch {
-	// No new life can begin now, because the upgrade level is too low or group 0 has no leader.
-	// Report the fork.
-	case !s.mayBeginLife() || !s.catalogHasLeader():
-		return err
+	case !s.catalogHasLeader():
+		return err // No life can begin without group 0, so report the fork.
 	case !s.leads(wire.MetadataGroup):
 		return nil // The leader of group 0 begins the life, or reports why it cannot.
 	}

@@ -255,9 +255,6 @@ func (s *Shipper) prepareRecoveryAt(
 		return false, refusal(err)
 	}
 	defer t.close()
-	if !s.mayBeginLife() {
-		return false, refusal("the upgrade is not finalized")
-	}
 
 	// beginLife may fail at the bucket after it has changed the catalog. That must not hold up the
 	// recovery, so only check whether the catalog has the new life.

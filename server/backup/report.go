@@ -170,14 +170,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	if text, next, found := s.describeLeftBehind(s.host.View()); found {
 		warn(findings.BackupLeftBehind, text, next)
 	}
-	// A fork means that the bucket holds another history of this cluster. The cluster then
-	// continues its backup in another folder, as a new "life", but only if its upgrade level allows
-	// that (mayBeginLife). Otherwise nothing is uploaded.
-	if fork := s.knownHistory().Fork; fork != "" && !s.mayBeginLife() {
-		reason := phrase.Of("nothing is uploaded, because the backup has another history of this cluster: %s", fork)
-		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(reason)),
-			phrase.Next("move_or_finalize", newLifeAdvice))
-	} else if why := s.workErrors.first(allWork...); why != "" {
+	if why := s.workErrors.first(allWork...); why != "" {
 		warn(findings.BackupFailing, phrase.Of("node %d: %s", self, phrase.Detail(why)),
 			phrase.Next("fix_or_move", "fix the cause, or choose another destination with `flotilla backup configure`; the nodes keep trying"))
 	}

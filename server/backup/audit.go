@@ -151,7 +151,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	// Readers rely on an inventory only if it is marked complete. They must still notice a mixture,
 	// but that shows only in the whole history, and an inventory omits the older objects. So with a
 	// mixture the inventory is not marked, and readers go on listing the folder.
-	nextInventory.complete = mayCompleteInventory(run.view) && len(mixed)+len(run.formerMixtures.result(ctx)) == 0
+	nextInventory.complete = len(mixed)+len(run.formerMixtures.result(ctx)) == 0
 
 	results, incomplete := run.advanceWatermarks(watermarks, mixed)
 	// A deleted keyspace is not judged, but its last changes may be in a pack, of which only a

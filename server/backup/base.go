@@ -12,7 +12,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/cluster/catalogsync"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
@@ -356,7 +355,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		tied.Parent = s.parentOfCatalog()
 		// A catalog has no revision, so the field carries its deletionMark. Readers find the
 		// deletions by that.
-		e.Revision = storedDeletionMark(s.host.View())
+		e.Revision = deletionMark(s.host.View())
 		e.To = s.catalogIndex(r.Applied)
 	}
 
@@ -378,12 +377,8 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	return e.Key(t.lifeID), nil
 }
 
-// parentOfCatalog returns the parent hash for the next catalog. Below level 7 there is none,
-// because the retention of an older coordinator may leave a gap that would then look like a loss.
+// parentOfCatalog returns the parent hash for the next catalog.
 func (s *Shipper) parentOfCatalog() records.ParentHash {
-	if s.host.View().Level() < level.Version07 {
-		return records.ParentHash{}
-	}
 	saved, _, _ := s.tracker.position(wire.MetadataGroup)
 	return records.ParentHashAfterCatalog(saved.Index)
 }

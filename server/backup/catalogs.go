@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
@@ -42,6 +41,11 @@ type savedCatalog struct {
 // without a successor. For the backup both are deletions: no later catalog has the keyspace under
 // its name, or its policy. If two catalogs give the same mark, neither has happened between them.
 // It also rises when a replaced keyspace is kept for good, which only keeps more catalogs.
+//
+// The name of the catalog's snapshot has the mark in the field Revision, so that a reader finds the
+// deletions without reading every catalog. The name is chosen before the snapshot is made, so its
+// mark may be too low. With the marks 4, 4, 6, the second snapshot may already reflect the
+// deletion. A catalog that was saved below upgrade level 8 has its deletionCount there.
 func deletionMark(v *catalog.View) int64 {
 	// A deleted group counts twice, so that the mark rises again when one that is set aside goes.
 	mark := 2 * deletionCount(v)
@@ -51,18 +55,6 @@ func deletionMark(v *catalog.View) int64 {
 		}
 	}
 	return mark
-}
-
-// storedDeletionMark returns what the name of the catalog's snapshot has in the field Revision, so
-// that a reader finds the deletions without reading every catalog. The name is chosen before the
-// snapshot is made, so its mark may be too low. With the marks 4, 4, 6, the second snapshot may
-// already reflect the deletion.
-func storedDeletionMark(v *catalog.View) int64 {
-	// Older versions store the plain count, and may take turns with this one below level 8.
-	if v.Level() < level.Version08 {
-		return deletionCount(v)
-	}
-	return deletionMark(v)
 }
 
 // deletionCount returns how many groups were ever deleted in the catalog v.

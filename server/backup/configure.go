@@ -14,7 +14,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -178,8 +177,7 @@ func completeSettings(b, was catalog.Backup) catalog.Backup {
 	if isAt(was, b.To, b.Endpoint) {
 		b.Life = was.Life
 	}
-	// Another spelling begins a series too. Older nodes take it for a move, and would note in the
-	// bucket that the present series has left.
+	// Another spelling begins a series too. takePlace lets it continue the present one.
 	isSpelledAlike := b.To == was.To && b.Endpoint == was.Endpoint
 	if b.Series == 0 && isSpelledAlike && slices.Equal(b.Recipients, was.Recipients) {
 		b.Series, b.Continues = was.Series, was.Continues
@@ -233,7 +231,7 @@ func (s *Shipper) takePlace(ctx context.Context, t *target, was catalog.Backup) 
 	}
 
 	beginsSeries := t.settings.Series != was.Series
-	if beginsSeries && s.host.View().Level() >= level.Version09 && s.isSameFolder(ctx, t, was) {
+	if beginsSeries && s.isSameFolder(ctx, t, was) {
 		t.settings.Continues = was.Series
 	}
 	return nil

@@ -17,7 +17,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/raft/wire"
@@ -116,20 +115,18 @@ func TestLastSettingsThatTheCatalogLacksComeFromThePlace(t *testing.T) {
 		"plain":     {nil, ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, GoesOn: true}},
 		"encrypted": {[]string{key.Recipient().String()}, ops.LastSettings{Encrypted: true, GoesOn: true}},
 	} {
-		for at, stops := range map[level.Level]int{level.Version08: 0, level.Version09: catalog.MaxFormerBackups} {
-			t.Run(fmt.Sprint(name, " at level ", at), func(t *testing.T) {
-				simulateAt(t, at, 1, func(t *testing.T, c *cluster) {
-					c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60, Recipients: tc.keys})
-					first := c.source.URL
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+				c.configure(catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60, Recipients: tc.keys})
+				first := c.source.URL
+				c.stopBackup()
+				for range catalog.MaxFormerBackups {
+					c.moveBackup()
 					c.stopBackup()
-					for range stops {
-						c.moveBackup()
-						c.stopBackup()
-					}
-					c.expectLastSettings(first, tc.want)
-				})
+				}
+				c.expectLastSettings(first, tc.want)
 			})
-		}
+		})
 	}
 }
 
@@ -181,32 +178,27 @@ func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
 		c.source.URL += "/"
 		c.configure(catalog.Backup{})
 	}
-	for name, tc := range map[string]struct {
-		at    level.Level
-		begin func(*cluster)
-	}{
-		"anew":             {level.Version09, anew},
-		"anew at level 8":  {level.Version08, anew},
-		"slash":            {level.Version09, slash},
-		"slash at level 8": {level.Version08, slash},
-		"link": {level.Version09, func(c *cluster) {
+	for name, begin := range map[string]func(*cluster){
+		"anew":  anew,
+		"slash": slash,
+		"link": func(c *cluster) {
 			c.source.URL = c.linkToBackup()
 			c.configure(catalog.Backup{})
-		}},
-		"anew and a crash": {level.Version09, func(c *cluster) {
+		},
+		"anew and a crash": func(c *cluster) {
 			check(c.t, c.nodes[1].Configure(c.t.Context(), catalog.Backup{To: c.source.URL, Series: 1}))
 			c.restartAll()
 			c.wait(3 * shipInterval)
-		}},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulateAt(t, tc.at, 1, func(t *testing.T, c *cluster) {
+			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				g := c.createBackedUp("a")
 				c.setBucketUp(false)
 				unshipped := c.apply(g, put("k", "1", 0))
 				last := c.apply(g, put("k", "2", 0))
 				c.setBucketUp(true)
-				tc.begin(c)
+				begin(c)
 
 				c.expect("a", Moment{Revision: unshipped.revision}, unshipped)
 				c.expect("a", Moment{}, last)
@@ -272,23 +264,21 @@ func TestCopyOfTheBackupIsAnotherPlace(t *testing.T) {
 
 // The positions that a new series keeps point at objects which are gone.
 func TestNewSeriesFillsADirectoryThatWasRemoved(t *testing.T) {
-	for _, at := range []level.Level{level.Version08, level.Version09} {
-		simulateAt(t, at, 1, func(t *testing.T, c *cluster) {
-			replaced := c.createBackedUp("a")
-			c.putAndShip(replaced, "old")
-			g := c.replace(c.nodes[1], "a", replaced).Group
-			c.putAndShip(g, "new")
-			c.remove(c.source.URL)
-			last := c.apply(g, put("k", "unshipped", 0))
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		replaced := c.createBackedUp("a")
+		c.putAndShip(replaced, "old")
+		g := c.replace(c.nodes[1], "a", replaced).Group
+		c.putAndShip(g, "new")
+		c.remove(c.source.URL)
+		last := c.apply(g, put("k", "unshipped", 0))
 
-			c.configure(catalog.Backup{Series: 1})
-			c.expect("a", Moment{}, last)
-			c.expect("a", Moment{Time: c.complete("a")}, last)
-			if _, faults := c.verify(); faults != nil {
-				t.Errorf("at level %d: %v", at, faults)
-			}
-		})
-	}
+		c.configure(catalog.Backup{Series: 1})
+		c.expect("a", Moment{}, last)
+		c.expect("a", Moment{Time: c.complete("a")}, last)
+		if _, faults := c.verify(); faults != nil {
+			t.Error(faults)
+		}
+	})
 }
 
 func TestRefusedSettingsLeaveABareMountPointBare(t *testing.T) {

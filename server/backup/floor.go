@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -32,8 +31,7 @@ const floorLag = time.Minute
 //  3. A node reads Announced after each upload. If the pack has an earlier time, the listing may
 //     have missed it, so the node uploads it again under a later key.
 //
-// Nodes of version 0.6 skip the third step, so a floor needs upgrade level 7. Sorting and purging
-// ignore the floor, and so also remove the packs that have strayed below it.
+// Sorting and purging ignore the floor, and so also remove the packs that have strayed below it.
 
 func (t *target) putFloor(ctx context.Context, f records.Floor) error {
 	return t.bucket.Put(ctx, records.FloorKey(t.lifeID), bytes.NewReader(f.Encode(t.lifeID)))
@@ -74,21 +72,15 @@ func (t *target) readAnnounced(ctx context.Context) (int64, error) {
 	return records.DecodeAnnounced(head), nil
 }
 
-// putPack stores a pack of the node self where readers find it, at or above the floor. view
-// returns the node's present catalog.
-func (t *target) putPack(ctx context.Context, self wire.NodeID, content []byte, view func() *catalog.View) error {
+// putPack stores a pack of the node self where readers find it, at or above the floor.
+func (t *target) putPack(ctx context.Context, self wire.NodeID, content []byte) error {
 	for {
 		createdAt := max(time.Now().UnixMilli(), t.announced)
 		err := t.bucket.Put(ctx, records.PackKey(t.lifeID, self, time.UnixMilli(createdAt)), bytes.NewReader(content))
 		if err != nil {
 			return err
 		}
-		// Below level 7 there is no floor, so a failure to read it means nothing. It is read all
-		// the same, because this node may be the last to learn that the level has risen.
 		t.announced, err = t.readAnnounced(ctx)
-		if err != nil && view().Level() < level.Version07 {
-			return nil
-		}
 		if err != nil || createdAt >= t.announced {
 			return err
 		}
@@ -98,9 +90,6 @@ func (t *target) putPack(ctx context.Context, self wire.NodeID, content []byte, 
 // raiseFloor stores the floor anew, after the packs were sorted. The floor falls if it was stored
 // by a clock that was ahead. view is the present catalog.
 func (t *target) raiseFloor(ctx context.Context, view *catalog.View) error {
-	if view.Level() < level.Version07 {
-		return nil
-	}
 	f := readFloor(ctx, t.bucket, t.lifeID)
 	f.Announced = time.Now().Add(-floorLag).UnixMilli()
 	f.Sorted = min(f.Sorted, f.Announced)

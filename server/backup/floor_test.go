@@ -14,9 +14,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -195,7 +193,7 @@ func TestLatePackIsNotSkipped(t *testing.T) {
 			healthy.ServeHTTP(w, r)
 		})
 		stored := make(chan error)
-		go func() { stored <- to.putPack(t.Context(), 7, []byte("late"), c.nodes[1].host.View) }()
+		go func() { stored <- to.putPack(t.Context(), 7, []byte("late")) }()
 		c.wait(time.Second)
 		// The floor passes the upload, as if that had been under way for over a minute.
 		passed := time.Now().UnixMilli()
@@ -223,23 +221,7 @@ func TestFloorStaysBelowAPackThatIsNotSorted(t *testing.T) {
 	})
 }
 
-// Version 0.6 does not read the floor after an upload, and may run until the upgrade is finalized.
-func TestNoFloorBesideVersion06(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.top = level.Version06
-		c.startAll()
-		_, err := c.probe.ProposeMeta(t.Context(), catalog.RaiseLevel{To: c.top}.Append(nil))
-		check(t, err)
-		g := c.createBackedUp("a")
-		c.sortLater()
-		c.writeAndExpect(g, "v")
-		if f := c.floor(); f.Announced != 0 {
-			t.Errorf("the folder has the floor %+v", f)
-		}
-	})
-}
-
-func TestUnreadableFloorFailsAPackOnlyIfThereMayBeOne(t *testing.T) {
+func TestUnreadableFloorFailsAPack(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		server, to, _ := c.backUpToS3()
 		server.Fail(func(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
@@ -249,8 +231,7 @@ func TestUnreadableFloorFailsAPackOnlyIfThereMayBeOne(t *testing.T) {
 				healthy.ServeHTTP(w, r)
 			}
 		})
-		check(t, to.putPack(t.Context(), 7, []byte("pack"), func() *catalog.View { return new(catalog.View) }))
-		if to.putPack(t.Context(), 7, []byte("pack"), c.nodes[1].host.View) == nil {
+		if to.putPack(t.Context(), 7, []byte("pack")) == nil {
 			t.Error("a pack counts as shipped, although it may lie below the floor")
 		}
 	})

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -86,9 +85,8 @@ func (s *Shipper) findOwnLife(ctx context.Context, lives map[wire.ClusterID]foun
 		}
 	}
 
-	// If the life has a later series, the disks were reverted while they had no backup there. Below
-	// upgrade level 8 the cluster forgets too much to tell.
-	wasUsedSince := !remembered[own.latest.Series] && s.host.View().Level() >= level.Version08
+	// If the life has a later series, the disks were reverted while they had no backup there.
+	wasUsedSince := !remembered[own.latest.Series]
 	return own, own.began != 0 && !wasUsedSince
 }
 

@@ -355,8 +355,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	}
 
 	// The inventory is a stored list of objects, which a Reader can use in place of a listing.
-	// mayComplete says that all nodes keep it up to date, so that it may be declared complete.
-	r, mayComplete := readerOf(t.bucket, t.lifeID), mayCompleteInventory(s.host.View())
+	r := readerOf(t.bucket, t.lifeID)
 	// A node that starts without its peers is often about to be recovered.
 	defer t.comparisons.share(r)()
 	visit := func(history *keyspaceHistory) error {
@@ -388,7 +387,7 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 
 	// An empty folder gets its inventory and its floor immediately. If that fails, the first audit
 	// and the first sorting store them.
-	if err == nil && mayComplete && len(state.Unverified) == 0 && !r.usedInventory {
+	if err == nil && len(state.Unverified) == 0 && !r.usedInventory {
 		ctx, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
 		_ = (&inventory{complete: true}).store(ctx, t.bucket, t.lifeID)

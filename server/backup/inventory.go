@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -40,10 +39,10 @@ import (
 //     old part.
 //  4. A reader looks at the packs and the intents first, and at the parts last.
 //
-// Nodes of version 0.5 follow none of these rules. So the inventory is used only if one of its
-// parts is marked complete. That mark says that the part derives from a listing of the folders that
-// began after all nodes were upgraded. Tools that copy a backup follow none of the rules either, so
-// the mark is a seal, which a copy breaks (see seal.go).
+// A folder may have objects from before its inventory, such as those of version 0.5. So the
+// inventory is used only if one of its parts is marked complete. That mark says that the part
+// derives from a listing of the folders. Tools that copy a backup follow none of the rules, so the
+// mark is a seal, which a copy breaks (see seal.go).
 //
 // The inventory goes on listing a lost object, which is how readers know of the loss (see uploads).
 // So a reader that meets any fault falls back on listing the folders.
@@ -83,10 +82,6 @@ func newInventory() *inventory {
 		disordered: map[records.HistoryID]bool{},
 	}
 }
-
-// mayCompleteInventory reports whether a part may be marked complete. That requires an upgrade
-// level at which every node follows the rules above.
-func mayCompleteInventory(view *catalog.View) bool { return view.Level() >= level.Version06 }
 
 // add records those of the pieces that are objects in the folder of a group. It skips sections of
 // packs, and the markers of records.KindBegan.

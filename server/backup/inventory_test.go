@@ -16,7 +16,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/raft/wire"
@@ -185,24 +184,6 @@ func dropInventory(t *testing.T, to *target) {
 	parts, err := listInventory(t.Context(), to.bucket, to.lifeID)
 	check(t, err)
 	check(t, (&inventory{replaces: parts}).deleteReplaced(t.Context(), to.bucket))
-}
-
-// Version 0.5 sorts without the inventory, and may run until the upgrade is finalized.
-func TestInventoryIsNotCompleteBesideVersion05(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.top = level.Version05
-		c.startAll()
-		// A new cluster rises by itself only to the top level of this program.
-		_, err := c.probe.ProposeMeta(t.Context(), catalog.RaiseLevel{To: c.top}.Append(nil))
-		check(t, err)
-		c.createBackedUp("a")
-		if got := c.nodes[1].host.View().Level(); got != level.Version05 {
-			t.Fatalf("the cluster is at level %d", got)
-		}
-		c.sort()
-		check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
-		c.expectSameEnd(false)
-	})
 }
 
 func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {

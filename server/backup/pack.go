@@ -103,7 +103,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 		defer cancel()
 		err = p.Close()
 		if err == nil {
-			err = t.putPack(bounded, s.host.NodeID(), p.bytes.Bytes(), s.host.View)
+			err = t.putPack(bounded, s.host.NodeID(), p.bytes.Bytes())
 		}
 		if err == nil {
 			s.announce(ctx, t, p.positions)

@@ -99,9 +99,7 @@ func (v *inventory) whyIncomplete() string {
 // if not, because only the listing of an audit justifies a new seal. It asks once until it sees a
 // seal again, so a store in which no seal holds is not listed after every sorting.
 func (s *Shipper) noteSeal(sealed bool) {
-	// An audit cannot seal the inventory before the upgrade is finalized, so ask only afterwards.
-	needsSeal := !sealed && mayCompleteInventory(s.host.View())
-	if hasAsked := s.audits.unsealed.Swap(needsSeal); needsSeal && !hasAsked {
+	if hasAsked := s.audits.unsealed.Swap(!sealed); !sealed && !hasAsked {
 		s.audits.wanted.Store(true)
 	}
 }
@@ -111,7 +109,7 @@ func (s *Shipper) noteSeal(sealed bool) {
 // cluster at rest has no sorting that would notice. A new coordinator audits anyway.
 func (s *Shipper) checkSealAfterStart(view *catalog.View) {
 	settings := view.Backup()
-	if settings.IsZero() || bucket.IsS3(settings.To) || s.isCoordinator() || !mayCompleteInventory(view) {
+	if settings.IsZero() || bucket.IsS3(settings.To) || s.isCoordinator() {
 		return
 	}
 	// An error is dropped. The sorting and the audit report a directory that cannot be read.

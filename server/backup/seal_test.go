@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/saved"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -152,17 +151,5 @@ func TestStartOfAnyNodeHasABrokenSealRenewed(t *testing.T) {
 		c.start(other)
 		c.wait(sealCheckDelay + 3*shipInterval)
 		c.expectSameEnd(true)
-	})
-}
-
-func TestSealIsAskedForOnceTheUpgradeIsFinalized(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.top = level.Version05
-		c.startAll()
-		s := c.nodes[1]
-		s.noteSeal(false)
-		if s.audits.wanted.Load() || s.audits.unsealed.Load() {
-			t.Error("an audit counts as asked for, although it could not seal the inventory")
-		}
 	})
 }

@@ -108,7 +108,7 @@ func (a *account) laterWithoutData(ctx context.Context, name string, last *saved
 
 // mayPrecedeDeletion reports whether catalogs[i] may be the last that has some group.
 func mayPrecedeDeletion(catalogs []piece, i int) bool {
-	// The deletionMark in a key may be one catalog late (see storedDeletionMark).
+	// The mark in a key may be one catalog late (see deletionMark).
 	return i == len(catalogs)-1 || catalogs[i].Revision != catalogs[min(i+2, len(catalogs)-1)].Revision
 }
 

@@ -5,9 +5,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// lackingFormat is the version of a stored Lacking. It is written at any upgrade level,
-// because older releases never look into its folder (ADR 0070).
-var lackingFormat = level.Version08.Format("backup lacking")
+// lackingFormat is the version of a stored Lacking.
+var lackingFormat = level.Floor.Format("backup lacking")
 
 // MaxLackingBytes bounds the object, which takes about 150 bytes for each entry.
 const MaxLackingBytes = 64 << 20

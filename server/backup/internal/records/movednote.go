@@ -7,8 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// movedFormat is the version of a MovedNote. Older releases never look into its folder.
-var movedFormat = level.Version08.Format("backup moved")
+// movedFormat is the version of a MovedNote.
+var movedFormat = level.Floor.Format("backup moved")
 
 // MovedNote says where the backup has gone on after the series Left.
 type MovedNote struct {

@@ -26,7 +26,7 @@ const (
 )
 
 // clockReading is the request and the reply of clockService, with which a node asks another for its
-// time. Nodes of release 0.4 do not answer.
+// time.
 type clockReading struct{ UnixMilli int64 }
 
 var clockService = peerrpc.NewService(
@@ -55,7 +55,7 @@ func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime,
 	readings := clockService.Gather(ctx, s.host, s.host.Reached(), clockReading{})
 	own := clock.Now()
 	for _, node := range slices.Sorted(maps.Keys(readings)) {
-		// Nodes before release 0.8 tell only their present time, so Slowest has not seen it.
+		// Slowest may have had no answer from this node.
 		theirs := timeAt(readings[node].UnixMilli)
 		if theirs.Before(now.slowest) {
 			now.slowest = theirs

@@ -84,9 +84,6 @@ type survivors struct {
 	group wire.GroupID
 	name  string
 	nodes []wire.NodeID
-	// keptUpTo is used for a node that cannot describe its log, such as one before version 0.5.
-	// Unless it is 0, that node's log is assumed to reach up to this index.
-	keptUpTo wire.Index
 	// revision is the highest that those replicas have, or 0 if that is not known.
 	revision int64
 }

@@ -64,9 +64,9 @@ func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 }
 
 // sortIfOverdue sorts the packs if the acting coordinator has not done so, for example because it
-// runs an older version or cannot reach the bucket. The age of the oldest pack shows whether
-// sorting is overdue. The node with the second lowest id steps in when that age reaches one
-// sortInterval, the third at two intervals, and so on.
+// cannot reach the bucket. The age of the oldest pack shows whether sorting is overdue. The node
+// with the second lowest id steps in when that age reaches one sortInterval, the third at two
+// intervals, and so on.
 func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 	rank := slices.Index(s.host.Reached(), s.host.NodeID())
 	// There is nothing to do if no backup is configured, if this node has the lowest id, if there

@@ -20,9 +20,9 @@ import (
 //
 //  1. Before the survivors compare the backup or ship anything, they store a marker for each gone
 //     node. A node that finds its marker changes nothing any more (see shutout.go).
-//  2. A running node of version 0.6 looks for no marker, and any node may have an upload under way.
-//     So the marker has the time of the node's last pack, and the survivors look for later ones.
-//     If they find one, the folder has a fork, and the cluster begins another life.
+//  2. A node may have an upload under way. So the marker has the time of the node's last pack, and
+//     the survivors look for later ones. If they find one, the folder has a fork, and the cluster
+//     begins another life.
 
 const (
 	// recentPacksAge is how far back the packs of gone nodes are looked for. It is longer than a

@@ -47,7 +47,7 @@ func (c *cluster) giveUpRunning() (flotilla.GroupID, *cluster) {
 	return g, &lost
 }
 
-// ignoreMarkers makes the nodes behave as those of version 0.6, which look only when they start.
+// ignoreMarkers keeps the nodes from looking for markers, as if their uploads were under way.
 func (c *cluster) ignoreMarkers() {
 	for _, s := range c.nodes {
 		s.shutOut.turn <- struct{}{}

@@ -94,7 +94,7 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target) error {
 			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
 				err = errors.New(e.Detail)
 			} else if ok && e.Code == wire.CodeUnreachable {
-				err = errors.New("it is unreachable, or its program has no continuous backup: upgrade it if it runs 0.2")
+				err = errors.New("it is unreachable")
 			}
 			if err != nil {
 				return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)

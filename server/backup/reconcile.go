@@ -236,7 +236,7 @@ func (s *Shipper) prepareRecoveryAt(
 		)}
 	}
 	g, _ := s.host.View().FindGroup(id)
-	left := survivors{group: id, name: g.Name, nodes: s.reachedMembers(&g), keptUpTo: keptUpTo}
+	left := survivors{group: id, name: g.Name, nodes: s.reachedMembers(&g)}
 	c, copies, err := s.compare(ctx, named, []survivors{left})
 	shipped, _, _ := s.tracker.position(id)
 	found := copies[id]

@@ -119,8 +119,7 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 
 	for node, entries := range asked {
 		for some := range slices.Chunk(entries, perGossip) {
-			// Only the recovery of a single group sets keptUpTo, so the first group's is enough.
-			logs, err := s.describeLogs(ctx, node, some, byGroup[some[0].Group].keptUpTo)
+			logs, err := s.describeLogs(ctx, node, some)
 			if err != nil {
 				return err
 			}
@@ -147,31 +146,18 @@ func (s *Shipper) findInSurvivorLogs(ctx context.Context, ends []*backupEnd) err
 	return checking.Wait()
 }
 
-// describeLogs asks a node to describe the given entries of its logs. keptUpTo, unless it is 0, is
-// the index that the log of the first entry's group is known to reach.
-func (s *Shipper) describeLogs(
-	ctx context.Context,
-	node flotilla.NodeID,
-	entries []logEntry,
-	keptUpTo flotilla.Index,
-) ([]logEntry, error) {
+// describeLogs asks a node to describe the given entries of its logs.
+func (s *Shipper) describeLogs(ctx context.Context, node flotilla.NodeID, entries []logEntry) ([]logEntry, error) {
 	reply, err := entriesService.Call(ctx, s.host, node, logEntries{entries})
 	// The error CodeStaleEpoch means that group 0 has just got a new leader, which has raised the
 	// cluster's epoch. Try again until this node has caught up with that.
 	for flotilla.CodeOf(err) == wire.CodeStaleEpoch && syncutil.Sleep(ctx, pollInterval) == nil {
 		reply, err = entriesService.Call(ctx, s.host, node, logEntries{entries})
 	}
-	if err == nil {
-		return reply.Of, nil
+	if err != nil {
+		return nil, fmt.Errorf("node %d does not say what its logs have: %w", node, err)
 	}
-	if keptUpTo == 0 {
-		return nil, fmt.Errorf("node %d, which must run flotilla 0.5 or later, does not say what its logs have: %w",
-			node, err)
-	}
-	// The node cannot describe its log, for example because it runs a version before 0.5. Make up
-	// an answer with a log that is committed up to keptUpTo. Give the log the highest possible
-	// term, which passes any comparison of terms.
-	return []logEntry{{Group: entries[0].Group, Commit: keptUpTo, Last: keptUpTo, LastTerm: wire.MaxNumber}}, nil
+	return reply.Of, nil
 }
 
 // isHeldBy reports whether a log is known to have every write that the backup has of its group.

@@ -134,9 +134,10 @@
 //	furthest.go        the furthest state of a keyspace that such a restore can get
 //	saved.go           the same groups one by one, for a restore of the whole cluster
 //
-// For keyspaces that lose their name below upgrade level 9, and so have no tenure:
+// Reading the backups of older releases:
 //
-//	holders_level8.go        the order in which they have had a name
-//	policy_level8.go         their saved access rules and settings
-//	resumed_level8.go        those that were resumed, and have two histories
+//	oldcatalogs.go     what a catalog of a lower upgrade level can tell
+//	holders_level8.go  the order of the keyspaces that have lost their name without a tenure
+//	policy_level8.go   their saved access rules and settings
+//	resumed_level8.go  those that were resumed, and have two histories
 package backup

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/server/backup/internal/records"
 )
@@ -133,7 +132,7 @@ func (a *account) baselessKeyspaces() (ids []records.HistoryID) {
 // mustBeStored reports whether the backup is incomplete without the group g of the catalog view.
 // Other keyspaces that are set aside get uploaded too, but they go soon, or may have no replica.
 func mustBeStored(view *catalog.View, g *catalog.Group) bool {
-	return !g.Stage().IsSetAside() || (g.Stage() == stage.Kept && view.Level() >= level.Version09)
+	return !g.Stage().IsSetAside() || (g.Stage() == stage.Kept && recordsTenures(view))
 }
 
 // inventoryEnds returns where the histories end for a restore that relies on the inventory, or nil

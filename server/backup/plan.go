@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/textutil"
@@ -284,7 +283,7 @@ func (p *plan) updateAccess(ctx context.Context, g *catalog.Group, revokedThen c
 	if !isRecorded {
 		g.Access = certauth.Restricted(g.Access, owner.Access)
 	}
-	if p.newest.Level() >= level.Version05 && owner.TenantID(p.Cluster()) != last.Tenant {
+	if passesTenantIDsOn(p.newest.View) && owner.TenantID(p.Cluster()) != last.Tenant {
 		p.revokeNextTenant(g, revokedThen)
 	}
 }
@@ -306,43 +305,6 @@ func (p *plan) revokeNextTenant(g *catalog.Group, revokedThen certauth.Revocatio
 
 // isPermanentKeyspace reports whether g is a keyspace whose name is not a temporary one.
 func isPermanentKeyspace(g *catalog.Group) bool { return g.Stage() == stage.Live }
-
-// fitAccessToLevel makes the catalog v valid again after it has received the access rules of
-// newest, which may date from after an upgrade. A catalog's upgrade level says which release's
-// features it may use. v keeps its level, so that the release of that moment can run the restored
-// cluster.
-//
-// Below level 10 it has no table of reservations, and no issuer with times.
-//
-// For a level before 0.5, the fields that 0.5 has added are cleared too: Origin, Issuers and
-// RevokedNames. All revocations go into the one list Access.Revoked of group 0. If they do not fit
-// there, v takes the level of newest (Finalized) instead.
-func fitAccessToLevel(v, newest *catalog.View) {
-	if v.Level() < level.Version10 {
-		v.Groups[wire.MetadataGroup].Access.Reservations = nil
-		for i := range v.Groups {
-			if access := &v.Groups[i].Access; slices.ContainsFunc(access.Issuers, catalog.Issuer.HasTimes) {
-				access.Issuers = slices.DeleteFunc(slices.Clone(access.Issuers), catalog.Issuer.HasTimes)
-			}
-		}
-	}
-	if v.Level() >= level.Version05 {
-		return
-	}
-	all := slices.Clone(v.Revocations())
-	if len(all) > catalog.MaxRevocations {
-		v.Finalized = newest.Finalized
-		return
-	}
-	for i := range all {
-		all[i].Origin = 0
-	}
-	for i := range v.Groups {
-		v.Groups[i].Access.Issuers = nil
-	}
-	meta := &v.Groups[wire.MetadataGroup].Access
-	meta.Revoked, meta.RevokedNames = all, nil
-}
 
 // groupByName groups the histories by the name of the keyspace that they may restore. It adds a
 // warning for each history that the catalog does not account for, and collects the later ones in
@@ -383,7 +345,7 @@ func (p *plan) groupByName(histories []*keyspaceHistory) map[string][]*keyspaceH
 // upgrade level 5 a restore does not pass the tenant id on, but only a restore takes a name.
 func (p *plan) isOfHoldersTenant(g *catalog.Group) bool {
 	holder, _ := p.catalog.Keyspace(g.FormerName)
-	return p.catalog.Level() < level.Version05 || p.catalog.TenantOf(holder) == p.catalog.TenantOf(g.ID)
+	return !passesTenantIDsOn(p.catalog.View) || p.catalog.TenantOf(holder) == p.catalog.TenantOf(g.ID)
 }
 
 // existedByMoment reports whether history has a piece from the moment or before.

@@ -5,7 +5,6 @@ import (
 	"context"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
@@ -57,7 +56,7 @@ func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ 
 
 // tenantOf returns the tenant id in a row, or 0. Below level 5 a restore does not pass it on.
 func (a *account) tenantOf(row *savedRow) uint64 {
-	if row.Name == "" || row.in.Level() < level.Version05 {
+	if row.Name == "" || !passesTenantIDsOn(row.in.View) {
 		return 0
 	}
 	return row.TenantID(a.Cluster())

@@ -6,7 +6,6 @@ import (
 	"sort"
 
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/server/backup/internal/records"
 )
@@ -33,7 +32,7 @@ type savedRow struct {
 
 // hasTenures reports whether the cluster had upgrade level 9 when it last saved its catalog.
 func (a *account) hasTenures() bool {
-	return a.newest.View != nil && a.newest.Level() >= level.Version09
+	return a.newest.View != nil && recordsTenures(a.newest.View)
 }
 
 // usableCatalogs returns the catalogs up to a.newest.
@@ -71,7 +70,7 @@ func (r *savedRow) rank() uint64 {
 	switch {
 	case r.Last.Order != 0:
 		return 2 * r.Last.Order
-	case r.Stage().HasLostName() || r.in.Level() < level.Version09 || r.isGoneInAll:
+	case r.Stage().HasLostName() || !recordsTenures(r.in.View) || r.isGoneInAll:
 		return 0
 	}
 	return 2*r.in.Topology.Version + 1
@@ -82,7 +81,7 @@ func (r *savedRow) hasNameStill() bool { return r.Stage() == stage.Live && r.nex
 
 // hasAccess reports whether the row says whom the keyspace has admitted, at upgrade level 9.
 func (r *savedRow) hasAccess() bool {
-	return r.Last.Order != 0 || (r.Stage() == stage.Live && r.in.Level() >= level.Version09)
+	return r.Last.Order != 0 || (r.Stage() == stage.Live && recordsTenures(r.in.View))
 }
 
 // asItWas returns the row as it was under its own name, and a catalog with that row in place of any

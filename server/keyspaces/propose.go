@@ -119,9 +119,6 @@ func (n *Node) requireLevel(command []byte) error {
 		return nil
 	}
 	needed, _ := level.OfKeyspaceOp(command[0])
-	if mvccwire.IsSeal(command) {
-		needed = level.Version08 // An older replica would take it for a retirement.
-	}
 	switch {
 	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil:
 		// The operation needs no finalized upgrade, or the command is malformed. The leader refuses

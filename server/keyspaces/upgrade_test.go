@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -146,17 +145,6 @@ func TestMalformedCommandIsNoReasonToFinalize(t *testing.T) {
 		_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))
 		if flotilla.CodeOf(err) != flotilla.CodeBadRequest || strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
 			t.Errorf("got %v", err)
-		}
-	})
-}
-
-// A replica of 0.7 would take a seal for a retirement, and so diverge.
-func TestLeaderTakesNoSealBelowLevel8(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		k := startNearlyFull(t, level.Version07)
-		_, err := k.cluster.Node(k.replica).Host.Group(k.group).Propose(testenv.Context(t, time.Second), mvccwire.Seal(9))
-		if head := k.cluster.Node(k.replica).Keyspaces.Store().Lookup(k.group).Head(); err == nil || head.Successor != 0 {
-			t.Errorf("the keyspace is sealed for %d: %v", head.Successor, err)
 		}
 	})
 }

@@ -15,7 +15,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/clocks"
-	"flotilla/internal/format/level"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -81,7 +80,7 @@ func TestLateOrderDiscardsNoReplacedKeyspaceThatHasAQuorum(t *testing.T) {
 }
 
 func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
-	simulateAt(t, level.Version08, 3, func(t *testing.T, c *cluster) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
 		old, s, stale := c.create("a"), c.nodes[1], c.nodes[3]
 		c.apply(old, put("k", "saved", 0))
 		c.lead(0, 1)
@@ -94,7 +93,6 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 			t.Errorf("the notes: %s", notes)
 		}
 
-		check(t, c.nodes[2].host.Admin().SetKeyspaceSuspended(t.Context(), s.host.View().NameOf(old), false))
 		if name := stale.host.View().NameOf(old); name != "a" {
 			t.Fatalf("node 3 knows it as %s", name)
 		}
@@ -108,9 +106,6 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 			err := c.write(stale, old, command)
 			if err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
 				t.Errorf("op %d at the node that is cut off: %v", command[0], err)
-			}
-			if err := c.write(c.nodes[2], old, command); err != nil {
-				t.Errorf("op %d in the resumed keyspace: %v", command[0], err)
 			}
 		}
 	})

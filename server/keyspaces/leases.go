@@ -325,9 +325,9 @@ func (l *leases) updateLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Ter
 
 // renewableLocked reports whether clients can renew the leases of g. Leases expire only then.
 // Clients cannot renew while the keyspace follows a source, is being imported, is suspended, is
-// sealed and not resumed, or is held after the start of its only voter.
+// sealed, or is held after the start of its only voter.
 func (l *leases) renewableLocked(g flotilla.GroupID) bool {
-	isStopped := (l.sealed[g] && !l.node.isResumed(g)) || l.node.host.Group(g).Held()
+	isStopped := l.sealed[g] || l.node.host.Group(g).Held()
 	return !l.following[g] && !isStopped && !l.importing(g) && !l.node.host.View().IsSuspended(g)
 }
 

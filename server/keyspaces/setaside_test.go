@@ -3,21 +3,14 @@
 package keyspaces_test
 
 import (
-	"bytes"
-	"context"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla"
-	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -85,63 +78,4 @@ func TestKeyspaceThatIsSetAsideFreesItsNameAndKeepsItsKeys(t *testing.T) {
 		}
 		c.wantKept(kept.Name, "only here")
 	})
-}
-
-// In each case, the keyspace idle is treated like used but never resumed, and so must expire.
-func TestKeyspaceThatWasResumedNeverExpires(t *testing.T) {
-	for name, x := range map[string]struct {
-		top level.Level
-		// replace sets a keyspace aside with an expiry, and pass lets that time go by.
-		replace func(c oneNode, name string, id flotilla.GroupID)
-		pass    func(c oneNode)
-	}{
-		"at level 8": {level.Version08, setAsideForAMinute, func(oneNode) {}},
-		"below level 8": {level.Version07, restoreOver, func(c oneNode) {
-			c.Kill(1) // a day with a node's timers would take long
-			time.Sleep(25 * time.Hour)
-			c.Restart(1)
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
-				c := oneNode{etcdtest.Simulate(withTopLevel{t, x.top}, etcdtest.Options{}), t}
-				time.Sleep(5 * time.Second) // until the node has registered its level
-				if x.top == level.Version08 {
-					raise := catalog.RaiseLevel{To: x.top}
-					c.ok(c.Node(1).Host.Group(wire.MetadataGroup).Propose(t.Context(), raise.Append(nil)))
-				}
-				used, idle := c.Create("used"), c.Create("idle")
-				x.replace(c, "used", used)
-				x.replace(c, "idle", idle)
-
-				admin, kept := c.Node(1).Host.Admin(), c.Node(1).Host.View().NameOf(used)
-				c.ok(nil, admin.SetKeyspaceSuspended(t.Context(), kept, false))
-				c.put(kept, "written after the replacement")
-				c.ok(nil, admin.SetKeyspaceSuspended(t.Context(), kept, true))
-
-				x.pass(c)
-				time.Sleep(3 * time.Minute)
-				if name := c.Node(1).Host.View().NameOf(idle); name != "" {
-					t.Errorf("%s has not expired", name)
-				}
-				c.wantKept(kept, "written after the replacement")
-			})
-		})
-	}
-}
-
-func setAsideForAMinute(c oneNode, name string, id flotilla.GroupID) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
-	defer cancel()
-	until := time.Now().Add(time.Minute).Unix()
-	change := catalog.SetAside{ID: id, Name: name, NewName: name + catalog.ReplacedSuffix(id), Until: until}
-	c.ok(c.Node(1).Host.Group(wire.MetadataGroup).Propose(ctx, change.Append(nil)))
-	c.Node(1).Keyspaces.Retire(ctx, id)
-}
-
-func restoreOver(c oneNode, name string, id flotilla.GroupID) {
-	var saved bytes.Buffer
-	c.ok(nil, c.Node(1).Keyspaces.Store().Lookup(id).WriteState(&saved))
-	options := flotilla.RestoreOptions{State: true, Replace: true}
-	c.ok(c.Node(1).Host.Admin().RestoreKeyspace(c.t.Context(), name, &saved, options))
 }

@@ -82,7 +82,6 @@ func findRefusals(
 	view *catalog.View,
 	reports map[flotilla.NodeID]diskReport,
 ) (refused map[flotilla.GroupID]string, short map[flotilla.NodeID]diskReport) {
-	upgraded := view.AfterVersion02()
 	refused = map[flotilla.GroupID]string{}
 	short = map[flotilla.NodeID]diskReport{}
 	for _, k := range view.Keyspaces() {
@@ -93,9 +92,8 @@ func findRefusals(
 		// Report a shortage only if a majority of the voters has answered the survey. This node
 		// gets no answers if it is cut off. It also gets none if its disk is too full to store the
 		// cluster's new epoch, because peers refuse a node with an old epoch. It then knows only
-		// its own space, and leaves the report to the others. The rule applies only once the
-		// cluster is upgraded beyond version 0.2, whose nodes never answer.
-		if upgraded && !majorityAnswered(reports, entry.Members.Voters) {
+		// its own space, and leaves the report to the others.
+		if !majorityAnswered(reports, entry.Members.Voters) {
 			continue
 		}
 		refused[k.Group] = k.Name

@@ -97,14 +97,6 @@ func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
 		}
 
 		node := c.Node(1)
-		for deadline := time.Now().Add(
-			time.Minute,
-		); !node.Host.View().AfterVersion02(); time.Sleep(50 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatal("the cluster counts as one of 0.2")
-			}
-		}
-
 		node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 			return binary.AppendVarint(nil, 0), nil
 		})

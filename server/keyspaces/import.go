@@ -13,7 +13,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
@@ -170,9 +169,9 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 }
 
 // produceAndCheck has produce write its state to w. It then checks that the nodes have the disk
-// space and the upgrade level for that state.
+// space for that state.
 //
-// The checks need the whole state, so they come after it is written. That is early enough, because
+// The check needs the whole state, so it comes after it is written. That is early enough, because
 // the keyspace's group is not made before the caller has closed the stream.
 func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Writer) (etcdfile.Summary, error) {
 	buffered := bufio.NewWriterSize(w, pipeBufferBytes)
@@ -181,13 +180,7 @@ func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Write
 	if err != nil {
 		return summary, err
 	}
-	if err := buffered.Flush(); err != nil {
-		return summary, err
-	}
-	if summary.HasAuth { // a node of version 0.2 cannot restore users
-		return summary, n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
-	}
-	return summary, nil
+	return summary, buffered.Flush()
 }
 
 // install makes a keyspace from the state in r. If an error occurs after the group was made, the

@@ -22,10 +22,8 @@ import (
 //
 // Both checks are made before the command enters the log, because replicas of all versions must
 // compute the same state from the log. But the check of the quota misses concurrent commands, and a
-// node without a replica cannot measure the existing values. So if the cluster has reached upgrade
-// level 3 (level.Tenants), the command also tells the state machine to measure them
-// (mvccwire.Exact). At a lower level the command goes as it is: unlike the first use of some
-// features, a put does not make the cluster raise its level.
+// node without a replica cannot measure the existing values. So the command also tells the state
+// machine to measure them (mvccwire.Exact).
 //
 // A command that does not grow the keyspace is refused only if the voters could not log or apply it
 // for lack of space (diskfit.go).
@@ -69,9 +67,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		}
 	}
 
-	// Tell the state machine to count the existing values against the quota, if every replica can
-	// do so.
-	if len(demand.Kept) > 0 && n.host.View().Level() >= level.Tenants {
+	// Tell the state machine to count the existing values against the quota.
+	if len(demand.Kept) > 0 {
 		command = mvccwire.Exact(command)
 	}
 	// If a restore has replaced the keyspace, the error is nil, and the result holds the refusal
@@ -111,16 +108,16 @@ func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 }
 
 // requireLevel refuses a command whose operation needs a higher upgrade level than the cluster has.
-// An older replica would skip such a command while the others apply it. The cluster reaches the
-// levels up to level.LastAutomatic automatically, and higher ones only when the operator finalizes
-// an upgrade. Both the proposer and the keyspace's leader make this check.
+// An older replica would skip such a command while the others apply it. The cluster reaches a level
+// above level.Floor only when the operator finalizes an upgrade. Both the proposer and the
+// keyspace's leader make this check.
 func (n *Node) requireLevel(command []byte) error {
 	if len(command) == 0 {
 		return nil
 	}
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
-	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil:
+	case needed <= level.Floor, mvcc.Vet(command) != nil:
 		// The operation needs no finalized upgrade, or the command is malformed. The leader refuses
 		// a malformed one.
 		return nil

@@ -5,7 +5,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/server/internal/dryrun"
 )
 
@@ -19,26 +18,20 @@ func (n *Node) serveSizes(_ context.Context, _ flotilla.NodeID, ids []flotilla.G
 		if here && machine != nil && replica.Err == nil && replica.Condition.HasState() {
 			applied, _ := machine.Latest()
 			s := machine.Summary()
-			size := dryrun.Size{
+			sizes = append(sizes, dryrun.Size{
 				Group:   id,
 				Applied: applied,
 				Quota:   s.Quota,
 				Bytes:   s.Size,
 				Leads:   replica.Leader == n.host.NodeID(),
-			}
-			if n.host.View().Level() >= level.Version05 {
-				// Also report whether the keyspace follows a source, whether an alarm has stopped
-				// its writes (Fenced), and whether it is empty. A keyspace that was never written
-				// to has revision 1.
-				empty := s.Revision <= 1 && s.Leases == 0 && s.AuthRevision == 0
-				size.Tenant = ops.Tenant{
+				Tenant: ops.Tenant{
 					Known:  true,
 					Link:   machine.Link().Append(nil),
 					Fenced: machine.Fenced(),
-					Empty:  empty,
-				}
-			}
-			sizes = append(sizes, size)
+					// A keyspace that was never written to has revision 1.
+					Empty: s.Revision <= 1 && s.Leases == 0 && s.AuthRevision == 0,
+				},
+			})
 		}
 	}
 	return sizes, nil

@@ -108,14 +108,14 @@ func (f *timelineFile) read() (all []keyspaceAges, err error) {
 
 // isIntact reports whether the file has the known format number and the right checksum.
 func (file *storedAges) isIntact() bool {
-	return file.Format == level.Numbered.Format(agesFile) && file.CRC == crc32.ChecksumIEEE(file.Ages)
+	return file.Format == level.Floor.Format(agesFile) && file.CRC == crc32.ChecksumIEEE(file.Ages)
 }
 
 func (f *timelineFile) write(all []keyspaceAges) error {
 	ages := agesCodec.Marshal(&all)
 	f.savedAt, f.bytes = time.Now(), len(ages)
 	file := storedAges{
-		Format:  level.Numbered.Format(agesFile),
+		Format:  level.Floor.Format(agesFile),
 		Cluster: f.cluster,
 		Ages:    ages,
 		CRC:     crc32.ChecksumIEEE(ages),
@@ -139,9 +139,7 @@ func (c *compactor) load() {
 // save stores the timelines, unless writing the file again would gain nothing. An outdated file
 // does no harm, because it only understates ages.
 func (c *compactor) save() {
-	// The file is written only once the cluster has reached level.Numbered, which is upgrade
-	// level 4.
-	if !c.fileIsOutdated() || c.node.host.View().Level() < level.Numbered {
+	if !c.fileIsOutdated() {
 		return
 	}
 	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.timelines))))

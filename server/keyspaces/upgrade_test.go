@@ -13,7 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/protobuf/proto"
 
 	"flotilla"
 	"flotilla/internal/format/level"
@@ -29,7 +28,6 @@ const (
 )
 
 // withTopLevel makes the nodes of a test tell each other that they know only the levels up to top.
-// Below level.Top, their cluster begins at level 2.
 type withTopLevel struct {
 	testing.TB
 	top level.Level
@@ -95,51 +93,9 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 	})
 }
 
-// A replica of version 0.2 would apply the put, so the others must too. Nor may a tenant's put end
-// the way back to that version.
-func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		k := startNearlyFull(t, level.Tenants)
-		message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
-		n := k.cluster.Node(k.noReplica)
-		for range 2 {
-			_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(mvccwire.OpPut, message))
-			must(t, err)
-		}
-		if k.size() < 3*keptValue {
-			t.Errorf("the keyspace has %d bytes, and a replica of version 0.2 has three values", k.size())
-		}
-	})
-}
-
-func TestOnlyAChangeOfUsersRaisesTheLevel(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		k := startNearlyFull(t, level.Tenants)
-		ctx, host, auth := t.Context(), k.cluster.Node(k.noReplica).Host, pb.NewAuthClient(
-			k.cluster.Dial(k.noReplica, "default"),
-		)
-		refused := func(want error) func(any, error) {
-			return func(_ any, err error) {
-				t.Helper()
-				if !errors.Is(err, want) || host.View().Level() != level.Keyspaces {
-					t.Fatalf("got %v at level %d, want %v at level 2", err, host.View().Level(), want)
-				}
-			}
-		}
-		refused(rpctypes.ErrGRPCRootUserNotExist)(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-		refused(rpctypes.ErrGRPCUserNotFound)(auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "nobody"}))
-		refused(rpctypes.ErrGRPCRoleEmpty)(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{}))
-		refused(nil)(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-		_, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"})
-		if err != nil || host.View().Level() != level.Tenants {
-			t.Errorf("the first role: %v, at level %d", err, host.View().Level())
-		}
-	})
-}
-
 func TestMalformedCommandIsNoReasonToFinalize(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		k := startNearlyFull(t, level.Tenants)
+		k := startNearlyFull(t, level.Floor)
 		const unlisted = 200 // so it counts as one of the top level
 		n := k.cluster.Node(k.noReplica)
 		_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))

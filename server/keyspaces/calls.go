@@ -47,8 +47,7 @@ var (
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
 	// agesService asks a node what it knows about when the revisions of some keyspaces were made.
-	// Automatic compaction needs that to find the revisions that are old enough. Versions before
-	// 0.4 lack this service and flagsService.
+	// Automatic compaction needs that to find the revisions that are old enough.
 	agesService = peerrpc.NewService(
 		"keyspace.ages",
 		peerrpc.Record[agesRequest](&agesCodec),
@@ -57,14 +56,12 @@ var (
 	// flagsService asks which automatic compaction a node's command-line flags specify.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
 	// limitsService answers with the limits of a node's etcd port, or with nil if it has none.
-	// Versions before 0.5 lack it.
 	limitsService = peerrpc.NewService("keyspace.limits", peerrpc.Empty, peerrpc.Optional(recordOf[RequestLimits]()))
 	// hostsService answers with the host names by which clients reach a node's etcd port. Versions
 	// before 0.10 lack it.
 	hostsService = peerrpc.NewService("keyspace.hosts", peerrpc.Empty, recordOf[hostsReply]())
 
-	// creditService asks a keyspace's leader for credit of its write rate. Versions before 0.9 lack
-	// it.
+	// creditService asks a keyspace's leader for credit of its write rate.
 	creditService = peerrpc.NewService("keyspace.credit", recordOf[creditRequest](), recordOf[pace.Grant]())
 
 	// renewService renews leases (keep-alives) at the keyspace's leader.
@@ -91,9 +88,9 @@ var (
 	// progressService asks how far a replica has applied its log. It needs no quorum.
 	progressService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[replicaProgress]())
 	// headService asks for the head of a replica, which is its state apart from keys, leases, users
-	// and roles. It needs no quorum. Versions before 0.5 lack it.
+	// and roles. It needs no quorum.
 	headService = peerrpc.NewService("keyspace.head", peerrpc.GroupID, recordOf[replicaHead]())
-	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.
+	// logEndService asks where the log of a replica ends.
 	logEndService = peerrpc.NewService("keyspace.log-end", peerrpc.GroupID, recordOf[logEnd]())
 
 	// copyService asks a node to make a new keyspace as a copy of one of its replicas.

@@ -18,7 +18,7 @@ import (
 // in memory.
 const replicaTimeout = time.Second
 
-var errNoReplicaAnswers = errors.New("no replica has answered: their nodes are down, are starting, or run a version before 0.4")
+var errNoReplicaAnswers = errors.New("no replica has answered: their nodes are down, or are starting")
 
 // spaceRequest is the request of spaceService, a call between nodes. It asks a replica how much of
 // the keyspace's size is live data and how much is history. With Prefixes, the replica also finds

@@ -97,8 +97,7 @@ const (
 // quorumHasSpace reports whether keyspace g may grow on the voters ids: a majority has space, or no
 // voter is known to lack it. The function suffices decides whether one voter's headroom is enough.
 //
-// A voter without a report is down or of an earlier version. It blocks no write, but does not count
-// towards the majority.
+// A voter without a report is down. It blocks no write, but does not count towards the majority.
 func quorumHasSpace(
 	reports map[flotilla.NodeID]diskReport,
 	g flotilla.GroupID,

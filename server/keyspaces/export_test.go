@@ -5,7 +5,6 @@ import (
 
 	"flotilla"
 	"flotilla/mvcc"
-	"flotilla/mvcc/watch"
 )
 
 // UseUpPolls acts as if all the waiting calls that n may have were in progress.
@@ -26,34 +25,6 @@ func (n *Node) AfterSlices(f func(mvcc.Slice)) {
 		f(s)
 		return s, err
 	}
-}
-
-// ServeWithoutLeaps has n answer requests for history as version 0.4 does, which ignores
-// their ranges.
-func (n *Node) ServeWithoutLeaps() {
-	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
-		q.ranges = ""
-		return n.serveHistory(ctx, from, q)
-	})
-}
-
-// ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their
-// size, skip and ranges.
-func (n *Node) ServeWholeRevisions() {
-	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
-		q.maxBytes, q.skip, q.ranges = 0, 0, ""
-		return n.serveHistory(ctx, from, q)
-	})
-}
-
-// ReadAfter returns the events of a revision that follow its first skip changes.
-func (n *Node) ReadAfter(ctx context.Context, g flotilla.GroupID, revision, skip int64) ([]watch.Event, error) {
-	h, err := (&historySource{node: n, group: g}).read(ctx, historyRequest{
-		from:     revision,
-		skip:     skip,
-		maxBytes: historyBytes,
-	})
-	return h.Events, err
 }
 
 // CompactedInSlice returns the compact revision that comes with the first slice of a revision.

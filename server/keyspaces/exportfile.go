@@ -42,8 +42,7 @@ type exportHandle struct {
 }
 
 // chunkRequest asks for the bytes of an export from an offset on. A request for the last byte alone
-// is a reminder: the client has paused, and still wants the file. A holder of 0.7 takes it for a
-// read, and so keeps the file too.
+// is a reminder: the client has paused, and still wants the file.
 type chunkRequest struct {
 	Ticket uint64
 	Offset int64

@@ -188,18 +188,11 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 // If the memory for a full batch is not free, it begins with a small batch of minBatch bytes, and
 // grows it only if the first revision does not fit. So a read that finds little does not wait
 // for memory.
-//
-// A node of version 0.2 sends a q.maxBytes of 0, and cannot take a revision in slices. For such a
-// node the batch may grow up to maxResponse.
 func (n *Node) readForPeer(
 	ctx context.Context,
 	q historyRequest,
 ) (h history, reservation *budget.Reservation, err error) {
 	maxBytes, memory := q.maxBytes, n.Tenant(q.group).Memory
-	if maxBytes == 0 {
-		maxBytes = maxResponse
-	}
-
 	reservation = memory.Reservation()
 	q.maxBytes = min(maxBytes, historyBytes)
 	if q.maxBytes > minBatch && !reservation.TryTakeOptional(batchCopies*int64(q.maxBytes)) {

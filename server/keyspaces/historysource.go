@@ -179,20 +179,5 @@ func (s *historySource) ask(ctx context.Context, member flotilla.NodeID, q histo
 	h, err := decodeHistory(q.from, reply)
 	syncutil.StoreMax(&s.term, uint64(h.term))
 	h.NoPrev = q.noPrev
-	// A large revision is read in several parts. q.skip is the number of its events that earlier
-	// parts have delivered, and h.skip is the number that the member has left out. The response can
-	// be used as it is if the two agree, or if it has no events for q.from.
-	if err != nil || h.skip == q.skip || h.Through < q.from {
-		return h, err
-	}
-
-	// The member runs version 0.2, which cannot continue within a revision, and has sent all of it.
-	// Skip the first q.skip events here. That is only right if no compaction has removed any
-	// of them.
-	events := h.firstRevision()
-	if h.Compacted >= q.from || int64(len(events)) < q.skip {
-		return history{}, notServing(s.group)
-	}
-	h.skip, h.Through, h.Events = q.skip, q.from, events[q.skip:]
-	return h, nil
+	return h, err
 }

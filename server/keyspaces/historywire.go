@@ -24,12 +24,12 @@ type historyRequest struct {
 	// noPrev leaves out of each event the key's previous version.
 	noPrev bool
 	// maxBytes limits the size of the response. skip is how many changes of the first revision to
-	// leave out. Version 0.2 knows neither field, and sends whole revisions.
+	// leave out.
 	maxBytes int
 	skip     int64
 	// ranges are the key ranges that are watched. If there are any, the response may leave out the
-	// events of other keys, which is called a leap. Versions before 0.5 ignore the ranges. They are
-	// kept as the string that encodeRanges returns, so that requests can be compared with ==.
+	// events of other keys, which is called a leap. They are kept as the string that encodeRanges
+	// returns, so that requests can be compared with ==.
 	ranges string
 }
 
@@ -126,7 +126,7 @@ func decodeRanges(encoded string) (ranges []mvcc.KeyRange, err error) {
 type history struct {
 	watch.Batch
 	// revision and term are the replica's current ones. The term is set only in responses to other
-	// nodes, and version 0.2 does not send it.
+	// nodes.
 	revision int64
 	term     flotilla.Term
 	// skip is copied from the request. nextSkip is the skip for the next request if the response

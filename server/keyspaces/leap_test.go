@@ -56,8 +56,6 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 			resume("watches of the same keys", node, 2*20, func(int) int { return keys - 20 })
 			resume("watches of many changes", node, 2*keys, func(i int) int { return i })
 		}
-		w.Node(replica).Keyspaces.ServeWithoutLeaps()
-		resume("watches beside version 0.4", 3-replica, streams*keys, func(int) int { return keys - 30 })
 	})
 }
 

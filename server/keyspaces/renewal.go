@@ -47,7 +47,7 @@ type renewReply struct{ Answers [][]byte }
 //
 // Whatever goes wrong, the response is empty, which means "use the log": the caller then proposes
 // the keep-alive as an ordinary command. That is always right. The log orders the keep-alive
-// against an expiry, gives the proper error, and works with a leader of version 0.2.
+// against an expiry, and gives the proper error.
 type renewals struct {
 	mu sync.Mutex
 	// waiting has the queued keep-alives of each keyspace. A keyspace has an entry, perhaps an

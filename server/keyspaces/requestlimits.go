@@ -43,8 +43,7 @@ func (n *Node) serveRequestLimits(context.Context, flotilla.NodeID, peerrpc.None
 }
 
 // LowestRequestLimits returns the limits within which every node accepts a request. It leaves out
-// the nodes that are down, and those before version 0.5, which do not answer the call. If no node
-// has an etcd port, it returns the defaults.
+// the nodes that are down. If no node has an etcd port, it returns the defaults.
 func (n *Node) LowestRequestLimits(ctx context.Context) (RequestLimits, error) {
 	return n.requestLimits.lowest.get(ctx, n, n.askForLowestLimits)
 }

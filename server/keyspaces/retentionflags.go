@@ -49,7 +49,7 @@ func (c *compactor) flagsApply() bool {
 }
 
 // compareFlags asks the nodes for the retention in their flags, and stores a finding if they
-// differ. It leaves out the nodes that are down, and those before version 0.4, which do not answer.
+// differ. It leaves out the nodes that are down.
 func (c *compactor) compareFlags() {
 	var flags map[flotilla.NodeID]retention.Policy
 	n := c.node

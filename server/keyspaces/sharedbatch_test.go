@@ -204,21 +204,6 @@ func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
 	})
 }
 
-// Version 0.2 cannot begin within a revision, and sends all of it.
-func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		w := startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-		leader := w.Leader(etcd.DefaultKeyspace)
-		w.fill(3, 1)
-		w.Node(leader).Keyspaces.ServeWholeRevisions()
-		events, err := w.Node(3-leader).Keyspaces.ReadAfter(w.ctx, w.group, 2, 2)
-		w.check(err)
-		if len(events) != 1 || !bytes.Equal(events[0].Key, numbered(2)) {
-			t.Errorf("after two of three changes come %v", events)
-		}
-	})
-}
-
 // A walk counts the events of a slice to know its position, unless the slice reports a compaction
 // that may have removed some.
 func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {

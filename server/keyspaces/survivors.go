@@ -211,9 +211,8 @@ func (search *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID
 }
 
 // best returns the nodes whose exports would have the newest state, sorted. Those are the nodes
-// with the newest log. A node before version 0.4 does not report the end of its log, and exports
-// only what it has applied. Such a node is among the best only if it has applied at least as far as
-// the newest log reaches.
+// with the newest log. A node that has reported its progress, but not the end of its log, is among
+// the best only if it has applied at least as far as the newest log reaches.
 func (search *survivorSearch) best() []flotilla.NodeID {
 	var newest logEnd
 	for node := range search.progress {
@@ -224,8 +223,8 @@ func (search *survivorSearch) best() []flotilla.NodeID {
 	candidates := map[flotilla.NodeID]replicaProgress{}
 	for node, s := range search.progress {
 		if end, reported := search.logEnds[node]; !reported || end == newest {
-			// The index that the node's export would reach: the end of its log, or for an old node
-			// its applied index.
+			// The index that the node's export would reach: the end of its log, or at least its
+			// applied index.
 			candidates[node] = replicaProgress{Index: max(s.Index, end.Index)}
 		}
 	}

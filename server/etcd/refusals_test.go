@@ -79,7 +79,7 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 		})
 		events := fmt.Sprint(node.Keyspaces.Recent(ctx, "busy").Events)
 		for _, want := range []string{
-			"created as group", "node 1 leads", "the quota is now 4 KiB", "NOSPACE raised",
+			"created as group", "node 1 leads", "the quota is now 4.0 KiB", "NOSPACE raised",
 			"limit on watches at node 1: 2",
 		} {
 			if strings.Count(events, want) != 1 {

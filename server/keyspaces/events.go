@@ -3,7 +3,6 @@ package keyspaces
 import (
 	"fmt"
 	"maps"
-	"math/bits"
 	"reflect"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/tenant/settings"
+	"flotilla/internal/util/phrase"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -293,7 +293,8 @@ func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 		return
 	}
 	if was.Quota != now.Quota {
-		n.events.record(name, "quota", "the quota is now %s, and was %s", sizeText(now.Quota), sizeText(was.Quota))
+		n.events.record(name, "quota", "the quota is now %s, and was %s",
+			phrase.Size(now.Quota), phrase.Size(was.Quota))
 	}
 	if was.Compacted != now.Compacted {
 		n.events.record(name, "compacted", "history compacted up to revision %d", now.Compacted)
@@ -304,13 +305,6 @@ func (n *Node) recordApplied(g flotilla.GroupID, was, now mvccwire.Summary) {
 	if was.AuthEnabled != now.AuthEnabled {
 		n.events.record(name, "auth", "Auth switched %s", ifElse(now.AuthEnabled, "on", "off"))
 	}
-}
-
-func sizeText(bytes int64) string {
-	// power is the exponent of the largest power of 1024 that fits in bytes, up to TiB.
-	power := min(max(bits.Len64(uint64(bytes))-1, 0)/10, 4)
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	return fmt.Sprintf("%.4g %s", float64(bytes)/float64(int64(1)<<(10*power)), units[power])
 }
 
 // idList formats ids as "1, 2, 3".

@@ -59,7 +59,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 			t.Errorf("an export before the first copy: %v", err)
 		}
 
-		imported, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
+		imported, err := n.CopyAgain(first, empty.Group, snapshot(), 7, nil)
 		check(nil, err)
 		g, second := imported.Group, <-runs
 		change := func(c linkwire.Change) {
@@ -94,7 +94,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		// as a leader leaves it that dies while it copies
 		change(linkwire.Change{Step: linkwire.Seal, Successor: 999})
 		promote := atEOF(func() { change(linkwire.Change{Step: linkwire.Promote, Attempt: 1, Bump: 10}) })
-		_, err = n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7)
+		_, err = n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7, nil)
 		if !errors.Is(err, mvccwire.ErrLinkChanged) {
 			t.Errorf("a copy that a promotion overtakes: %v", err)
 		}
@@ -133,7 +133,7 @@ func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		made, err := n.CopyAgain(ctx, empty.Group, io.MultiReader(&saved, setQuota), 7)
+		made, err := n.CopyAgain(ctx, empty.Group, io.MultiReader(&saved, setQuota), 7, nil)
 		testenv.NoError(t, err)
 		if got := n.Store().Lookup(made.Group).Summary().Quota; got != quota {
 			t.Errorf("the new copy has the quota %d, want %d", got, quota)

@@ -8,7 +8,6 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/byname"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
@@ -73,11 +72,6 @@ func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) 
 	}
 	return g.ID(), nil
 }
-
-// linksAllowed reports whether the cluster's upgrade level is at least that of version 0.4, which
-// is named Numbered. Below that level there are no links, and replicas of an earlier release may
-// not know the query that reads one.
-func (a Admin) linksAllowed() bool { return a.host().View().Level() >= level.Numbered }
 
 // Follow implements ops.Links.
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
@@ -173,7 +167,7 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		PauseUS:  result.Pause.Microseconds(),
 		Leases:   result.Leases,
 		Notes:    result.Notes,
-		Group:    a.groupForOrders(id),
+		Group:    id,
 	}
 	for _, c := range result.Checks {
 		reply.Checks = append(reply.Checks, ops.Check{
@@ -193,15 +187,6 @@ func (a Admin) findPlanned(ctx context.Context, name string, planned flotilla.Gr
 		return 0, conflictf("a newer copy has replaced the keyspace since it was checked: try again")
 	}
 	return id, err
-}
-
-// groupForOrders returns id, for the client to name in its next order. It returns 0 while some node
-// might refuse an order that names a group.
-func (a Admin) groupForOrders(id flotilla.GroupID) flotilla.GroupID {
-	if a.host().View().Level() < level.Version06 {
-		return 0
-	}
-	return id
 }
 
 // Finish implements ops.Links. It also succeeds if the keyspace has no link, so that it can be
@@ -248,13 +233,13 @@ func (a Admin) finishSuccessor(ctx context.Context, id flotilla.GroupID, q ops.F
 // Show implements ops.Links.
 func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error) {
 	id, err := a.find(ctx, q.Keyspace)
-	if err != nil || !a.linksAllowed() {
+	if err != nil {
 		return ops.Link{}, err
 	}
 
 	l, _, err := a.Keyspaces.ReadLink(ctx, id)
 	if err != nil || l.State == linkwire.None {
-		return ops.Link{Group: a.groupForOrders(id)}, err
+		return ops.Link{Group: id}, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -270,7 +255,7 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 		Reason:       l.Reason,
 		CopiedBytes:  r.CopiedBytes,
 		ComparedKeys: r.ComparedKeys,
-		Group:        a.groupForOrders(id),
+		Group:        id,
 	}, nil
 }
 
@@ -308,7 +293,7 @@ func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
 // that. It takes at most half of the time left in ctx, so that this operation has the rest.
 func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error) {
 	id, known := a.host().View().Keyspace(name)
-	if !known || !a.linksAllowed() {
+	if !known {
 		return 0, nil
 	}
 	ctx, cancel := withHalfTheTime(ctx)

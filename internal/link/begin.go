@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"flotilla"
@@ -14,7 +13,6 @@ import (
 	"flotilla/internal/admin/byname"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/util/syncutil"
@@ -87,13 +85,6 @@ func (m *Manager) follow(
 		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
 	}
 	settings.Endpoints = m.withKeyspaceOfLink(ctx, name, settings, o)
-	namesKeyspace := func(url string) bool { return strings.Contains(url, source.KeyspacePath) }
-	if slices.ContainsFunc(settings.Endpoints, namesKeyspace) {
-		// A leader of version 0.4 could not dial such a URL, and the link would make no progress.
-		if err := m.host.View().Require(level.Version05, "a URL that names a keyspace"); err != nil {
-			return none, err
-		}
-	}
 
 	// Ask the source for its identity. If that fails, two things are tried before the error is
 	// returned. First, another node may reach the source, and then runs the command instead.
@@ -358,8 +349,7 @@ func checkIsSuccessor(name string, l linkwire.Link, copyRevision int64, info sou
 }
 
 // copyAnew replaces the follower id by an empty keyspace that copies the source from the beginning.
-// The old follower is kept until an operator deletes it. Below upgrade level 8, the runner of the
-// new copy lets it expire if it has no write that the source lacks (replaced.go).
+// The old follower is kept until an operator deletes it.
 func (m *Manager) copyAnew(
 	ctx context.Context,
 	name string,
@@ -406,13 +396,8 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (pe
 
 // tenantOf returns the condition that name stands only for the tenant of group id. If a copy has
 // replaced that group already, and it is deleted, the name's holder has its tenant id.
-//
-// Below upgrade level 5 each copy has a tenant id of its own, so any holder counts.
 func (m *Manager) tenantOf(name string, id flotilla.GroupID) ops.Seen {
 	view := m.host.View()
-	if view.Level() < level.Version05 {
-		return ops.Seen{}
-	}
 	if view.NameOf(id) == "" {
 		id, _ = view.Keyspace(name)
 	}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 )
@@ -138,10 +137,6 @@ func (r *runner) knownCoverage(s surveyResult) coverage {
 	return s.rememberedCoverage()
 }
 
-// storesCoverage reports whether links may store a coverage. They may not until the cluster's
-// upgrade to version 0.5 is finalized, because nodes of version 0.4 could not read it.
-func (m *Manager) storesCoverage() bool { return m.host.View().Level() >= level.Version05 }
-
 // initialCoverage probes the source from this node, and returns the coverage that a new link
 // stores. The link needs it if its source is lost before the first survey.
 func (m *Manager) initialCoverage(ctx context.Context, s linkwire.Source, clusterID uint64) coverage {
@@ -154,7 +149,7 @@ func (m *Manager) initialCoverage(ctx context.Context, s linkwire.Source, cluste
 		Dial:        m.dial,
 	}
 	view, err := m.prober.Probe(ctx, cfg, q)
-	if err != nil || !m.storesCoverage() {
+	if err != nil {
 		return coverage{}
 	}
 	return surveyResult{endpoints: s.Endpoints, views: []voterView{{View: view}}}.rememberedCoverage()
@@ -169,7 +164,7 @@ func (r *runner) storeCoverage(ctx context.Context, c coverage) {
 	// Any change of the link's settings would discard a new copy of the source that is about to
 	// replace the keyspace (Successor), or that is still being made.
 	newCopyUnderWay := l.Successor != 0 || r.copying.active.Load()
-	if newCopyUnderWay || !r.m.storesCoverage() {
+	if newCopyUnderWay {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

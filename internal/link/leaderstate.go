@@ -18,8 +18,7 @@ import (
 // this record in the link, which is part of the keyspace's replicated state (configure). It lies in
 // linkwire.Source.Options, which the keyspace's machine does not interpret.
 //
-// A runner of version 0.4 refuses a record with more fields than it knows. So the optional fields
-// are set only from upgrade level 5 (level.Version05) on.
+// A record that was stored below upgrade level 5 lacks the optional fields.
 type leaderState struct {
 	// Restored is not empty if the source seems to have been restored from a backup. The text
 	// describes how the source's history has contradicted the copy. It is stored because later
@@ -53,13 +52,12 @@ func leaderStateOf(l linkwire.Link) (state leaderState) {
 }
 
 // initialLeaderState returns the encoded leaderState with which a new link begins. s holds the
-// link's settings, and info is what the source has said about itself. Coverage and Tenant stay zero
-// below upgrade level 5.
+// link's settings, and info is what the source has said about itself.
 func (m *Manager) initialLeaderState(ctx context.Context, s linkwire.Source, info source.Info) []byte {
 	return leaderStateCodec.Marshal(&leaderState{
 		Flotilla: info.Flotilla,
 		Coverage: m.initialCoverage(ctx, s, info.ClusterID),
-		Tenant:   m.storableTenant(info.Tenant),
+		Tenant:   info.Tenant,
 	})
 }
 
@@ -92,8 +90,7 @@ type deletedRequest struct{ Deleted bool }
 // keyspace's leader. serveDeleted handles it.
 var deletedService = newLeaderService[deletedRequest, peerrpc.None]("link.deleted")
 
-// SetSourceDeleted stores in the link of keyspace id whether its source was deleted. The cluster
-// must be at upgrade level 5 or higher.
+// SetSourceDeleted stores in the link of keyspace id whether its source was deleted.
 func (m *Manager) SetSourceDeleted(ctx context.Context, id flotilla.GroupID, deleted bool) error {
 	_, err := deletedService.call(ctx, m, id, deletedRequest{deleted})
 	return err

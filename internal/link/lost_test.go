@@ -62,7 +62,7 @@ func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 	}
 }
 
-// Version 0.4 refuses options with a further field.
+// A link that version 0.4 has made keeps such options until its runner learns more.
 func TestOptionsWithoutCoverageAreThoseOfVersion04(t *testing.T) {
 	const stored = "\x93\xa0\x00\xc3"
 	state := leaderStateOf(linkwire.Link{Source: linkwire.Source{Options: []byte(stored)}})

@@ -63,19 +63,16 @@ func (w *testCluster) missing() (texts string) {
 }
 
 func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
-	for _, top := range []level.Level{level.Numbered, level.Top} {
+	for _, reportsHead := range []bool{true, false} {
 		testenv.Bubble(t, func(t *testing.T) {
-			w := newTestClusterOf(t, clusterAtLevel(t, top, 3), 3)
+			w := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), 3)
 			w.follow(link.Options{})
 			saved, n := w.saved("default"), w.Node(1)
 			time.Sleep(5 * time.Second) // until all nodes have a replica
 			w.Kill(2)
 			w.Kill(3)
 			time.Sleep(5 * time.Second)
-			if got := n.Host.View().Level(); got != top {
-				t.Fatalf("the level is %d, want %d", got, top)
-			}
-			if top == level.Numbered { // version 0.4 lacks this service
+			if !reportsHead {
 				n.Host.Handle("keyspace.head", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 					return nil, &flotilla.Error{Code: flotilla.CodeUnreachable}
 				})

@@ -245,7 +245,7 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 			next := leaderState{
 				Flotilla: true,
 				Coverage: leaderStateOf(*l).Coverage,
-				Tenant:   r.m.storableTenant(a.Tenant),
+				Tenant:   a.Tenant,
 			}
 			l.ClusterID, l.Options = a.ClusterID, leaderStateCodec.Marshal(&next)
 		})

@@ -27,7 +27,6 @@ import (
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/crashpoint"
-	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup"
@@ -316,30 +315,29 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 	})
 }
 
-// Below level 5 neither side stores a tenant id, so the link and its source are as version 0.4
-// leaves them.
+// The link gets the options that version 0.4 has stored, which have no tenant id.
 func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		tb := &withTopLevel{TB: t, top: level.Numbered}
-		w := newTestClusterOf(t, etcdtest.Simulate(tb, etcdtest.Options{}), 1)
-		raise := func(to level.Level) {
-			time.Sleep(5 * time.Second) // until the node has registered its level
-			last := slices.DeleteFunc(slices.Clone(tb.probes), func(p *probe.Node) bool { return p.ProposeMeta == nil })
-			w.ok(last[len(last)-1].ProposeMeta(t.Context(), catalog.RaiseLevel{To: to}.Append(nil)))
-		}
-		raise(level.Numbered)
+		w := newTestClusterOf(t, clusterAtLevel(t, level.Floor, 1), 1)
 		w.put("k", "saved")
 		saved := w.saved("default")
-		_, err := w.tryFollow("copy", link.Options{Endpoints: []string{w.endpoints()[0] + "/keyspace/default"}})
-		w.wantErrorWith("a URL that names a keyspace", err)
 		w.follow(link.Options{})
 		w.put("k", "mistake")
 		w.awaitValue("mistake")
 		w.setProxies(refuse) // so the link cannot learn the tenant id
 		w.Kill(1)
-		tb.top = level.Top
 		w.Restart(1)
-		raise(level.Top)
+
+		id, _ := w.Node(1).Host.View().Keyspace("copy")
+		l, _, err := w.Node(1).Keyspaces.ReadLink(t.Context(), id)
+		w.ok(l, err)
+		l.Options = []byte("\x93\xa0\x00\xc3")
+		asOf04 := linkwire.Change{Step: linkwire.Configure, Source: l.Source}
+		l, _, err = w.Node(1).Keyspaces.ChangeLink(t.Context(), id, 0, asOf04)
+		w.ok(l, err)
+		w.Kill(1)
+		w.Restart(1)
+
 		w.restore("default", saved, false)
 		w.setProxies(pass)
 		w.awaitValue("saved")

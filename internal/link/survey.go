@@ -28,8 +28,7 @@ import (
 // The runner does this work at the leader. r.link returns the keyspace's link, which has the
 // source's endpoints and credentials.
 
-// probeService asks another node to try reading from a source. A node of version 0.4 lacks the
-// service, and counts as a voter that does not answer.
+// probeService asks another node to try reading from a source.
 var probeService = peerrpc.NewService(
 	"link.probe",
 	peerrpc.Record[probeRequest](&leaderCodec),

@@ -7,7 +7,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/server/keyspaces"
@@ -86,28 +85,18 @@ func PinsTenant(l linkwire.Link, tenant uint64) bool {
 	return sameTenant(tenant, leaderStateOf(l).Tenant, l.ClusterID)
 }
 
-// storableTenant returns tenant if it may be stored in the leaderState, and otherwise 0. It may not
-// be stored while a node of version 0.4 can become the leader, because that node could not read
-// the field.
-func (m *Manager) storableTenant(tenant uint64) uint64 {
-	if m.host.View().Level() < level.Version05 {
-		return 0
-	}
-	return tenant
-}
-
 // learnTenant pins the tenant id that the source has reported in s. The link lacks that id if
-// either side was at version 0.4 when the link was made. It also stores the source's lineage, which
-// a copy from below upgrade level 10 lacks. The caller must have checked that the source's history
-// continues the copy's.
+// either side was below upgrade level 5 when the link was made. It also stores the source's
+// lineage, which a copy from below upgrade level 10 lacks. The caller must have checked that the
+// source's history continues the copy's.
 func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant == 0 {
 		return nil
 	}
 	// From now on, the client of the source refuses answers with other ids.
 	r.source.Accept(s.ClusterID, s.Tenant)
-	if tenant := r.m.storableTenant(s.Tenant); tenant != leaderStateOf(r.link()).Tenant {
-		return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Tenant = tenant })
+	if s.Tenant != leaderStateOf(r.link()).Tenant {
+		return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Tenant = s.Tenant })
 	}
 	return r.m.host.Admin().SetLineage(ctx, r.id, lineageOf(s.Identity))
 }

@@ -11,7 +11,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/link/source"
 	"flotilla/internal/replica/guard"
@@ -195,11 +194,6 @@ func (r *runner) limitLeaders(s surveyResult) {
 			allowed = append(allowed, v.node)
 		}
 	}
-	// A voter that has not replied is normally excluded. But the cluster may still have nodes of
-	// version 0.4 until its upgrade level is that of version 0.5.
-	if r.m.host.View().Level() < level.Version05 { // nodes of version 0.4 never answer
-		allowed = append(allowed, s.silent...)
-	}
 
 	r.group.LimitLeaders(allowed)
 	// If this leader is cut off and another voter could lead, wake the goroutine that hands over
@@ -311,7 +305,7 @@ func (s surveyResult) warningTexts(warnings []warning) (list []string) {
 		list = append(
 			list,
 			"no answer has come from "+survey.Names("node", s.silent)+
-				", which may be down or of an earlier version, and may see the source differently",
+				", which may be down, and may see the source differently",
 		)
 	}
 	return list

@@ -109,8 +109,7 @@ func simulateAt(t *testing.T, top level.Level, nodes int, f func(*testing.T, *cl
 	})
 }
 
-// raiseTo takes the cluster to an upgrade level. Nodes that know less than this program would stay
-// at level 3 by themselves.
+// raiseTo takes the cluster to an upgrade level.
 func (c *cluster) raiseTo(to level.Level) {
 	c.retry(func(ctx context.Context, s *Shipper) error {
 		_, err := s.host.Group(0).Propose(ctx, catalog.RaiseLevel{To: to}.Append(nil))
@@ -167,7 +166,7 @@ func (c *cluster) startAll() {
 	for _, s := range c.nodes {
 		<-s.host.Ready()
 	}
-	if c.top >= level.Version08 {
+	if c.top != 0 {
 		c.raiseTo(c.top)
 	}
 }

@@ -89,7 +89,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 	// Reading the catalogs around each deletion costs less than a search for each keyspace.
 	for i := 1; i < len(a.catalogs) && !x.latest; i++ {
 		before, after := a.catalogs[i-1], a.catalogs[i]
-		// The deletionMark in a key may be one catalog late (see deletionMark).
+		// The deletionMark in a key may be one catalog late.
 		if before.Revision == a.catalogs[min(i+1, len(a.catalogs)-1)].Revision {
 			continue
 		}

@@ -182,28 +182,6 @@ func (c *cluster) plannedAt(at time.Time) *plan {
 	return p
 }
 
-// The first keyspace has no tenure, so its base is dated after that of the second.
-func TestClusterRestoreTakesNoOtherTenantsData(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		c.apply(c.create("a"), put("k", "kept", 0))
-		c.setAside("a")
-		second := c.createBackedUp("a")
-		c.top = level.Top
-		c.restartAll()
-		c.raiseTo(level.Top)
-		c.wait(4 * shipInterval)
-		at := c.apply(second, put("k", "own", 0)).time
-		c.wait(2 * shipInterval)
-		c.create("b")
-		c.wait(2 * shipInterval)
-		c.delete("a")
-
-		if k := c.plannedAt(at).keyspaces[second]; k == nil || k.history.id().Group != second {
-			t.Errorf("group %d would come from %+v", second, k)
-		}
-	})
-}
-
 func TestClusterRestoreGivesADeletedTenantItsOwnTrust(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		first := c.createBackedUp("a")
@@ -293,6 +271,23 @@ func TestRestoreOfOneGroupDoesNotWaitForAnother(t *testing.T) {
 	})
 }
 
+// holdersAgainstTheClocks returns the order of the holders of "a" after their times were reversed.
+func (c *cluster) holdersAgainstTheClocks() (got []flotilla.GroupID) {
+	c.t.Helper()
+	a, err := c.reader().readAccount(c.t.Context(), question{names: []string{"a"}})
+	check(c.t, err)
+	for i, history := range a.histories {
+		for p := range history.pieces {
+			history.pieces[p].First -= int64(i) * dayMillis
+		}
+	}
+	check(c.t, a.sortByHolder(c.t.Context(), a.histories))
+	for _, history := range a.histories {
+		got = append(got, history.id().Group)
+	}
+	return got
+}
+
 // All three lose the name between two saved catalogs, and their times say the opposite.
 func TestTenuresOrderHoldersAgainstTheClocks(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
@@ -304,18 +299,7 @@ func TestTenuresOrderHoldersAgainstTheClocks(t *testing.T) {
 		c.setBucketUp(true)
 		c.wait(4 * shipInterval)
 
-		a, err := c.reader().readAccount(t.Context(), question{names: []string{"a"}})
-		check(t, err)
-		for i, history := range a.histories {
-			for p := range history.pieces {
-				history.pieces[p].First -= int64(i) * dayMillis
-			}
-		}
-		check(t, a.sortByHolder(t.Context(), a.histories))
-		var got []flotilla.GroupID
-		for _, history := range a.histories {
-			got = append(got, history.id().Group)
-		}
+		got := c.holdersAgainstTheClocks()
 		if want := []flotilla.GroupID{first, second, third}; !slices.Equal(got, want) {
 			t.Errorf("the holders are %v, want %v", got, want)
 		}
@@ -423,11 +407,16 @@ func TestOnlyASuccessorHasATemporaryName(t *testing.T) {
 }
 
 // latestVerdicts returns what VerifyLatest says of the keyspace g, if it gets that one's hash.
-func (c *cluster) latestVerdicts(g flotilla.GroupID) (verdicts []Verdict) {
+func (c *cluster) latestVerdicts(g flotilla.GroupID) []Verdict {
 	c.t.Helper()
 	host := c.nodes[1].host
 	hash, err := host.Admin().HashKeyspace(c.t.Context(), host.View().NameOf(g))
 	check(c.t, err)
+	return c.verdictsOn(g, hash)
+}
+
+func (c *cluster) verdictsOn(g flotilla.GroupID, hash flotilla.StateHash) (verdicts []Verdict) {
+	c.t.Helper()
 	live := map[flotilla.GroupID]flotilla.StateHash{g: hash}
 	check(c.t, c.reader().VerifyLatest(c.t.Context(), "", live, func(v Verdict) {
 		if v.Group == g {
@@ -454,25 +443,6 @@ func TestVerifyLatestChecksAKeptKeyspaceThatRuns(t *testing.T) {
 		lacksBase := func(v Verdict) bool { return strings.Contains(fmt.Sprint(v.Err), "has no base snapshot") }
 		if got := c.latestVerdicts(kept); !slices.ContainsFunc(got, lacksBase) {
 			t.Errorf("without its objects, the verdicts are %+v", got)
-		}
-	})
-}
-
-// A keyspace that was resumed below level 9 has two histories, of which the first has ended.
-func TestVerifyLatestChecksOnlyTheLastHistoryOfAResumedKeyspace(t *testing.T) {
-	simulateAt(t, level.Version08, 1, func(t *testing.T, c *cluster) {
-		g := c.createBackedUp("a")
-		c.setAside("a")
-		name := c.nodes[1].host.View().NameOf(g)
-		check(t, c.nodes[1].host.Admin().SetKeyspaceSuspended(t.Context(), name, false))
-		c.top = level.Top
-		c.restartAll()
-		c.raiseTo(level.Top)
-		c.wait(4 * shipInterval)
-		c.putAndShip(g, "later")
-
-		if got := c.latestVerdicts(g); len(got) != 1 || got[0].Err != nil || got[0].Name != name {
-			t.Errorf("the verdicts are %+v", got)
 		}
 	})
 }

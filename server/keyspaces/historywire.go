@@ -129,8 +129,8 @@ type history struct {
 	// nodes.
 	revision int64
 	term     flotilla.Term
-	// skip is copied from the request. nextSkip is the skip for the next request if the response
-	// ends within revision From, and otherwise 0.
+	// skip is copied from the request, and a node of version 0.9 checks that. nextSkip is the skip
+	// for the next request if the response ends within revision From, and otherwise 0.
 	skip, nextSkip int64
 	// neededBytes is the size of the first event if that alone exceeds maxBytes, and otherwise 0.
 	neededBytes int

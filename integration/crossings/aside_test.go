@@ -24,15 +24,7 @@ import (
 const clearFolder = "aside save and discard"
 
 var asideSteps = []crossingStep{
-	{"set aside", rows(ops.SetAside.Op), onTenant(2, (*crossing).works), func(w *crossing, k *tenant) {
-		if w.view().Level() < ops.SetAside.Level {
-			if w.give(call(ops.SetAside, k.request())) == nil {
-				w.failf("%s is set aside at upgrade level %d", k.name, w.view().Level())
-			}
-			return
-		}
-		w.setAside(k)
-	}},
+	{"set aside", rows(ops.SetAside.Op), onTenant(2, (*crossing).works), (*crossing).setAside},
 	{
 		clearFolder,
 		rows(ops.ListAside.Op, ops.SaveAside.Op, ops.ReadAside.Op, ops.DiscardAside.Op),
@@ -46,7 +38,7 @@ var asideSteps = []crossingStep{
 
 // setAside frees a name. For the model that is a deletion, but the ledger gives up no key.
 func (w *crossing) setAside(k *tenant) {
-	isSaved := w.recordsTenures() && w.savesLastPolicy(k, false)
+	isSaved := w.savesLastPolicy(false)
 	w.must(w.give(call(ops.SetAside, k.request())))
 	w.freed(k, isSaved)
 }

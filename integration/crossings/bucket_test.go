@@ -42,9 +42,6 @@ type bucketModel struct {
 	objects map[string][]byte
 	// purged has the groups that were purged from any life.
 	purged []flotilla.GroupID
-	// belowLevel7 is the last time at which a check has found an upgrade level below 7. The
-	// catalogs saved until then do not name their predecessors.
-	belowLevel7 time.Time
 	// restoredTLS is the certificate for the readers that restore the whole cluster.
 	restoredTLS *pki.Source
 }

@@ -19,7 +19,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/status/findings"
@@ -74,11 +73,6 @@ func (w *crossing) check() {
 		atEach(func(w *crossing) { w.eventually(shipRound, w.checkBackup) })
 	}
 	atEach(func(w *crossing) { w.declared = w.view().Standby() })
-	atEach(func(w *crossing) {
-		if w.view().Level() < level.Version07 {
-			w.belowLevel7 = time.Now()
-		}
-	})
 }
 
 // checkNodes checks the service of one node on each side of a partition.

@@ -111,7 +111,7 @@ func (l loggingClient) Command(ctx context.Context, name string, request []byte)
 	case ops.Finish.Name:
 		l.w.logFinish(mustValue(ops.Finish.DecodeRequest(request)))
 	case ops.RaiseRevision.Name:
-		// After a refusal, as at a low upgrade level, the order is still due and so is never late.
+		// After a refusal, the order is still due and so is never late.
 		if err == nil {
 			l.w.logRaise(mustValue(ops.RaiseRevision.DecodeRequest(request)))
 		}
@@ -137,8 +137,8 @@ func (w *crossing) logRaise(lost ops.LostSuccessor) {
 	})
 }
 
-// logFinish logs an order to end a link. Below level 6 it names no group, and means whatever
-// keyspace has the name when it arrives.
+// logFinish logs an order to end a link. One that names no group means whatever keyspace has
+// the name when it arrives.
 func (w *crossing) logFinish(q ops.FinishRequest) {
 	if q.For == 0 {
 		return
@@ -156,8 +156,8 @@ func (w *crossing) logFinish(q ops.FinishRequest) {
 	})
 }
 
-// logSwitch logs an order to switch. One that follows no dry run at level 6 was planned for no
-// state, and means whatever keyspace has the name when it arrives.
+// logSwitch logs an order to switch. One that follows no dry run was planned for no state,
+// and means whatever keyspace has the name when it arrives.
 func (w *crossing) logSwitch(command string, request []byte) {
 	q := mustValue(ops.Switch.DecodeRequest(request))
 	if q.For == 0 {

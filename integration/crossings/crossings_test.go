@@ -154,7 +154,7 @@ func isFullRun(seeds uint64) bool { return seeds >= 1000 && *crossingSites == 0 
 
 // The model gives each client one keyspace name when the client is made. What the client may do
 // follows from that keyspace alone, so any influence of another keyspace fails the test. Only
-// --move-clients may give a client another name. Odd seeds run at the upgrade level of version 0.3.
+// --move-clients may give a client another name. Odd seeds run at the level of the last release.
 func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 	eachSeed(t, 1, 5, func(t *testing.T, seed uint64) {
 		w := newCrossing(t, seed, 1, true)

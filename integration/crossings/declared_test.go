@@ -13,7 +13,6 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/link/failover"
 	"flotilla/internal/link/linkwire"
@@ -26,8 +25,7 @@ const mirrorRound = 3500 * time.Millisecond
 
 // canDeclare reports whether the site could be declared the standby of the other one now.
 func (w *crossing) canDeclare() bool {
-	return w.other != nil && w.administrable() && w.other.administrable() && !w.wan.isCut() &&
-		min(w.view().Level(), w.other.view().Level()) >= level.Version05
+	return w.other != nil && w.administrable() && w.other.administrable() && !w.wan.isCut()
 }
 
 // mustMirror reports whether nothing keeps the site from doing what its declaration says.
@@ -165,8 +163,7 @@ func switchSite(
 // canFailOver reports whether only the checks of its standbys can refuse a planned failover.
 func (w *crossing) canFailOver() bool {
 	if w.declared.IsZero() {
-		// or else the writes of the model refuse it
-		return w.other.view().Level() >= level.Version05
+		return true
 	}
 	return w.mustMirror() && w.acceptsSource() && !w.other.lacksQuorum() &&
 		!slices.ContainsFunc(w.tenants, func(k *tenant) bool {
@@ -250,7 +247,7 @@ func (w *crossing) checkDeclaration() error {
 		switch {
 		case !k.exists() && w.rulingOnCopy(k) != mustPass && w.reportsReserved(k):
 			w.reused[byDeclaration+refusedSuffix] += weightIf(w.rulingOnCopy(k) == mustRefuse, 1)
-		case !k.exists(), k.fence == fenced && twin.bond == sameTenant && w.knowsTenants,
+		case !k.exists(), k.fence == fenced && twin.bond == sameTenant,
 			k.follows && k.bond == sameTenant && w.stored(k.group).link.State == linkwire.Copying:
 			mayPass = errors.Join(mayPass, fmt.Errorf("%s is declared a standby, and has no copy", k.name))
 		case !k.follows || k.bond != sameTenant || !w.acceptsSource():

@@ -213,12 +213,6 @@ func (v damageVerdict) lostCatalogBesideDeletion() bool {
 	return deletions(catalogs[max(i-1, 0)]) != deletions(catalogs[min(i+1, len(catalogs)-1)])
 }
 
-// lostCatalogWithoutTrace reports whether the lost object is a catalog that the next one cannot
-// name, because the upgrade was not finalized. A deleted keyspace may then get older terms.
-func (v damageVerdict) lostCatalogWithoutTrace() bool {
-	return v.lostCatalogBesideDeletion() && timeOfObject(v.lost).Before(v.w.belowLevel7)
-}
-
 // checkVerifications fails if a verification or a dry run disagrees with the restores of the latest
 // state. refusals joins the errors of those.
 func checkVerifications(o outcome, refusals error) (err error) {
@@ -244,9 +238,6 @@ func (v damageVerdict) compare(want, got reading) (err error) {
 	names := slices.Concat(slices.Collect(maps.Keys(want.keyspaces)), slices.Collect(maps.Keys(got.keyspaces)))
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		was, is := want.keyspaces[name], got.keyspaces[name]
-		if _, exists := v.w.lastView.Keyspace(name); !exists && v.lostCatalogWithoutTrace() {
-			is.terms = was.terms
-		}
 		if was.String() != is.String() && !(v.mayEndEarly(name) && isEarlier(is, was)) {
 			err = errors.Join(err, fmt.Errorf("gives %s as %v, want %v", name, is, was))
 		}

@@ -224,8 +224,7 @@ func (w *crossing) follow(k *tenant) {
 
 // canFollowAnew reports whether a standby could be copied again, or else be set aside.
 func (w *crossing) canFollowAnew(k *tenant) bool {
-	return k.follows && w.works(k) && w.canFollow(k) && w.reachesSource(k) &&
-		(w.view().Level() >= ops.SetAside.Level || w.whole())
+	return k.follows && w.works(k) && w.canFollow(k) && w.reachesSource(k)
 }
 
 // followAnew is `keyspace follow --anew`. If the source is another tenant, the operator does what
@@ -263,7 +262,7 @@ func (w *crossing) goBack(k *tenant) {
 	w.ask(k, property.Link, property.Alarms, property.Quota, usersProperty)
 	forward := oneOf(w, false, true)
 	made, err := w.callFollow(k, forward)
-	if w.knowsTenants && w.twin(k).bond == sameTenant {
+	if w.twin(k).bond == sameTenant {
 		w.must(err)
 	}
 	if w.unlessRefused(err, protocol.ClassPrecondition) {
@@ -382,8 +381,8 @@ func (w *crossing) noteSwitch(k *tenant, e expectedSwitch, refusal error) (switc
 // noteReplaced records at the twin that a keyspace has got another state, by a restore or a
 // recovery. recognizable says that it is still the same tenant.
 func (w *crossing) noteReplaced(k *tenant, recognizable bool) {
-	if twin := w.twin(k); !recognizable || !w.knowsTenants && twin.bond == sameTenant {
-		twin.bond = unknownBond
+	if !recognizable {
+		w.twin(k).bond = unknownBond
 	}
 }
 

@@ -28,7 +28,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
 	"flotilla/internal/testutil/etcdcaller"
@@ -233,9 +232,6 @@ type crossingRun struct {
 	wan   wan
 	// credentials is the directory under which the links have theirs.
 	credentials string
-	// knowsTenants says that the sites have begun at the upgrade level at which a link recognizes a
-	// source that was restored.
-	knowsTenants bool
 
 	disturbances
 	ownership
@@ -339,19 +335,19 @@ func newCrossing(t *testing.T, seed uint64, sites int, rightsOnly bool) *crossin
 	w := newRun(t, seed).newSite("")
 	w.rightsOnly = rightsOnly
 	nodes := oneOf(w, 3, 3, 3, 5)
-	w.program = oneOf(w, level.Top, level.Top, level.Top, level.Tenants)
+	w.program = oneOf(w, level.Top, level.Top, level.Top, level.Floor)
 	if rightsOnly {
-		nodes, w.program = 2, []level.Level{level.Top, level.Tenants}[seed%2]
+		nodes, w.program = 2, []level.Level{level.Top, level.Floor}[seed%2]
 	} else if sites == 2 {
-		nodes, w.program = 3, max(w.program, ops.Follow.Level)
+		nodes = 3
 	}
 
 	begins := fmt.Sprintf("%d nodes of level %d", nodes, w.program)
-	w.history, w.knowsTenants = []string{begins}, w.program >= level.Version05
+	w.history = []string{begins}
 	w.adopt(etcdtest.Simulate(programContext{t, w}, w.options(nodes, nil)))
 	w.wan.connect = w.cluster.DialTCP
+	w.reachLevel()
 	if sites == 2 {
-		w.reachLevel()
 		w.addSite()
 		w.other.reachLevel()
 	}

@@ -184,7 +184,7 @@ func (w *crossing) noteStays() {
 	source := w.backupSource()
 	w.forgetStays(func(s *stay) bool { return s.source.URL == source.URL && s.source.Life != source.Life })
 	for _, k := range filtered(w.tenants, w.works) {
-		if k.occupant == nil || !w.recordsTenures() || w.other != nil {
+		if k.occupant == nil || w.other != nil {
 			continue
 		}
 		w.forgetStays(func(s *stay) bool { return s.group == k.group })

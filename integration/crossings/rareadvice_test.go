@@ -12,10 +12,6 @@ var rareAdvice = []story{
 		"west: cluster restore --from directories", "west: delete", "west: create",
 		"east: source_replaced/declare_or_copy_anew",
 	)},
-	{"restored source at level 4", beginning{7200113, 2, "3 nodes of level 4, [east follows prod"}, steps(
-		"east: cluster restore --from directories", "west: restore from the backup", "east: wait",
-		"east: source_replaced/source_replaced",
-	)},
 	{"name that is reserved at the standby", twoCAs, steps(
 		"west: delete", "east: delete", "west: create", "east: wait", "east: "+nameReserved,
 	)},

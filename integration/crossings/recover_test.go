@@ -22,7 +22,6 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
 	"flotilla/internal/recovery/clusterrestore"
@@ -165,13 +164,6 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		w.note("--without-backup")
 		result, err = run(disaster.Request{WithoutBackup: true})
 	}
-	if _, isIncomplete := errors.AsType[*disaster.IncompleteError](err); isIncomplete && w.needsLevelForNewLife(result, kv) {
-		w.listen(&said, result, kv)
-		w.note("finalize")
-		w.ask(nil, levelProperty)
-		w.must(errOf(ops.FinalizeUpgrade.Call(w.ctx(), w.nativeClient(), ops.None{})))
-		result, err = run(disaster.Request{WithoutBackup: w.bucketAway})
-	}
 	if slices.ContainsFunc(result.Groups, isLeftToTheOperator) {
 		w.listen(&said, result, kv)
 		w.note("--without-backup, for a replaced keyspace")
@@ -212,14 +204,6 @@ func isLeftToTheOperator(g ops.GroupRecovery) bool {
 	return !g.Done && strings.Contains(g.Problem, "the lost nodes had replaced it")
 }
 
-// needsLevelForNewLife reports whether a recovery has left the group of kv because the backup may
-// be ahead of it, and cannot begin a new life at the present level. The recovery finalizes an
-// upgrade only for group 0 or a keyspace, so the operator must.
-func (w *crossing) needsLevelForNewLife(result disaster.Result, kv flotilla.GroupID) bool {
-	isLeft := slices.ContainsFunc(result.Groups, func(g ops.GroupRecovery) bool { return g.Group == kv && !g.Done })
-	return isLeft && !w.view().Backup().IsZero() && w.view().Level() < level.Numbered
-}
-
 // callRecover is `cluster recover --accept-empty`.
 func (w *crossing) callRecover(ctx context.Context, c *client.Client, q disaster.Request) (disaster.Result, error) {
 	bucket := disaster.NewBackup(c, disaster.BackupOptions{
@@ -258,9 +242,6 @@ func (w *crossing) listen(said *announcement, result disaster.Result, kv flotill
 		if isLeftToTheOperator(g) {
 			said.leftToOperator = append(said.leftToOperator, g.Keyspace)
 		}
-	}
-	if result.Finalizes {
-		w.ask(nil, levelProperty)
 	}
 }
 
@@ -319,10 +300,6 @@ func (w *crossing) restoreCluster(fromDirectories bool) {
 		said.notes = append(result.Notes, result.Restored.Notes)
 	})))
 	w.shutOut = nil
-	if said.says("the upgrade level rises") {
-		w.ask(nil, levelProperty)
-	}
-
 	if said.says("not carried over: the " + property.Backup) {
 		w.ask(nil, property.Backup)
 	}
@@ -522,14 +499,13 @@ func (w *crossing) awaitLeftBehind() {
 }
 
 // accountLostSuccessor is for a name that has gone back to an earlier keyspace, which has kept its
-// quorum. The revision may fall in two cases only, in which the operator is told to restart the
-// clients. The manual says so for a successor that no readable backup has: nothing that is left
-// tells it from a restore that never happened. The command says so if the cluster is too old.
+// quorum. The revision may fall only for a successor that no readable backup has, since nothing
+// that is left tells it from a restore that never happened. The manual then tells the operator to
+// restart the clients.
 func (w *crossing) accountLostSuccessor(k *tenant, left remains, said announcement) {
 	notSaved := !left.readsBucket || k.exists() && k.heldIn != w.life
 	leftNoTrace := notSaved && !said.says("keyspace "+k.name+" has kept its quorum")
-	tooOld := w.view().Level() < ops.RaiseRevision.Level && said.says("restart the clients of keyspace "+k.name)
-	if leftNoTrace || tooOld {
+	if leftNoTrace {
 		w.note("(the clients of %s restart)", k.name)
 		k.revision = 0
 	}

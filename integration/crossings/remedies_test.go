@@ -120,17 +120,7 @@ var clusterRemedies = []remedy{
 		},
 		func(w *crossing, a advised) {
 			w.releaseReplaced(a.keyspace)
-			if w.recordsTenures() {
-				w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace))
-				return
-			}
-			// Below level 9, the deletion of a kept keyspace is refused while the backup lags.
-			w.eventually(shipRound, func() error {
-				if _, isKept := w.view().Keyspace(a.keyspace); !isKept {
-					return nil
-				}
-				return w.operator().DeleteKeyspace(w.ctx(), a.keyspace)
-			})
+			w.must(w.operator().DeleteKeyspace(w.ctx(), a.keyspace))
 		},
 	},
 	{
@@ -232,7 +222,7 @@ var linkRemedies = []remedy{
 	{steps("keyspace_fenced/move_clients"), occasional, ifKeyspace(func(w *crossing, k *tenant) bool {
 		return k.fence == fenced && w.canFollow(k)
 	}), func(w *crossing, a advised) {
-		mayDeclare := w.declared.IsZero() && canDeclareAll(w) && w.twin(a.tenant).bond == sameTenant && w.knowsTenants
+		mayDeclare := w.declared.IsZero() && canDeclareAll(w) && w.twin(a.tenant).bond == sameTenant
 		if mayDeclare {
 			w.declareExcept(nil)
 		} else {
@@ -282,7 +272,7 @@ var siteRemedies = []remedy{
 		steps("standby_orphan/deleted_there", "standby_conflict/own_data"),
 		occasional,
 		// The finding is as old as the last comparison with the source.
-		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() && w.view().Level() >= ops.SetAside.Level }),
+		ifKeyspace(func(w *crossing, _ *tenant) bool { return w.mustMirror() }),
 		func(w *crossing, a advised) { w.setAside(a.tenant) },
 	},
 	{

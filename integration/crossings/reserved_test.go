@@ -104,9 +104,9 @@ func (w *crossing) rulingOnLast(k *tenant) ruling {
 func (w *crossing) rulingOnCopy(k *tenant) ruling {
 	original := w.twin(k).occupant
 	switch {
-	case !k.exists() && (w.knowsTenants || w.reserved[k.name].holder != original):
+	case !k.exists():
 		return w.rulingOn(k, original)
-	case !w.knowsTenants || k.occupant == nil || original == nil:
+	case k.occupant == nil || original == nil:
 		return eitherWay
 	case k.occupant == original:
 		return mustPass
@@ -244,12 +244,6 @@ func (w *crossing) unrevoke(k *tenant) {
 
 // copyNextTenant sets a keyspace aside, so that its name gets a copy of the twin.
 func (w *crossing) copyNextTenant(k *tenant) {
-	if w.view().Level() < ops.SetAside.Level { // the refusal of set-aside advises this
-		w.note("(finalize)")
-		w.ask(nil, levelProperty)
-		w.must(w.give(call(ops.FinalizeUpgrade, ops.None{})))
-		w.awaitCatalog()
-	}
 	w.setAside(k)
 	if !w.covers(k.name) {
 		w.follow(k)

@@ -59,7 +59,7 @@ var reuseSteps = []crossingStep{
 		return w.other == nil && canBeMade(w, k) && len(w.immutableOf(k)) > 0
 	}), (*crossing).copyImmutable},
 	{"resume what is set aside", rows(ops.Resume), onTenant(4, func(w *crossing, k *tenant) bool {
-		return w.other == nil && w.recordsTenures() && w.takesGroups() && len(w.immutableOf(k)) > 0
+		return w.other == nil && w.takesGroups() && len(w.immutableOf(k)) > 0
 	}), (*crossing).resumeImmutable},
 	{moveBackup, rows(ops.ConfigureBackup), func(w *crossing, _ *tenant) int {
 		return weightIf(w.other == nil && !w.backup.IsZero() && w.isWell(), 2+weightIf(w.bucketAway, 8))
@@ -73,15 +73,7 @@ func (w *crossing) leave(k *tenant) {
 		w.note("(distrust CA %d)", ca)
 		w.distrust(k, ca)
 	}
-	ways := steps("delete", "delete", "delete --revoke", "delete --unsafe-force")
-	if w.view().Level() >= ops.SetAside.Level {
-		ways = append(ways, "set aside", "set aside")
-	}
-	// A deletion that is refused would leave the name taken.
-	if w.bucketAway && !w.recordsTenures() {
-		ways = steps("delete --unsafe-force")
-	}
-	way := oneOf(w, ways...)
+	way := oneOf(w, "delete", "delete", "delete --revoke", "delete --unsafe-force", "set aside", "set aside")
 	w.note("(%s)", way)
 	stepIn(slices.Concat(keyspaceSteps, asideSteps), way).do(w, k)
 }
@@ -270,8 +262,8 @@ func (w *crossing) awaitInBackup(name string, want map[string]int64) {
 	})
 }
 
-// moveBackup gives the backup a new place, also during an outage. From level 9 on, that must get
-// the keyspaces which have lost their name and still exist.
+// moveBackup gives the backup a new place, also during an outage. That must get the keyspaces
+// which have lost their name and still exist.
 func (w *crossing) moveBackup(*tenant) {
 	// The former place knows the last policy only of the tenants that have left for good.
 	isSaved := w.isSaved()
@@ -279,7 +271,7 @@ func (w *crossing) moveBackup(*tenant) {
 	immutableKeys := map[*tenant]map[string]int64{}
 	for _, k := range w.tenants {
 		k.saved = nil
-		if k.previous != nil && w.recordsTenures() && w.view().NameOf(k.former) != "" {
+		if k.previous != nil && w.view().NameOf(k.former) != "" {
 			immutableKeys[k] = w.stored(k.former).keys
 		}
 	}

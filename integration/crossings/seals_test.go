@@ -12,7 +12,6 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/format/level"
 	"flotilla/internal/status/findings"
 )
 
@@ -48,7 +47,7 @@ const outlastsSeal = 8 * time.Second
 // Otherwise it returns 0.
 func (w *crossing) sealed(name string) flotilla.GroupID {
 	group, exists := w.view().Keyspace(name)
-	if !exists || w.view().Level() < level.Version08 || !w.hasQuorum(group) {
+	if !exists || !w.hasQuorum(group) {
 		return 0
 	}
 	return group

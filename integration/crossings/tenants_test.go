@@ -166,16 +166,8 @@ func deletion(
 ) crossingStep {
 	return crossingStep{name, rows(op), onTenant(1, applies), func(w *crossing, k *tenant) {
 		isForced := strings.Contains(name, "--unsafe-force")
-		isSaved := w.savesLastPolicy(k, isForced)
-		// Below level 9, a leader that cannot keep the last changes for the bucket refuses, unless
-		// it is forced.
-		var refusals []client.Class
-		if w.bucketAway && !w.recordsTenures() && !isForced {
-			refusals = append(refusals, protocol.ClassPrecondition)
-		}
-		if !w.unlessRefused(w.give(callFor(remove, k.name)), refusals...) {
-			return
-		}
+		isSaved := w.savesLastPolicy(isForced)
+		w.must(w.give(callFor(remove, k.name)))
 		w.release(k.group)
 		w.freed(k, isSaved)
 		if strings.Contains(name, "--revoke") {
@@ -185,19 +177,13 @@ func deletion(
 }
 
 // savesLastPolicy reports whether the backup must get the present policy of a keyspace that loses
-// its name now. From level 9 on its row waits for that, unless the deletion is forced.
-func (w *crossing) savesLastPolicy(k *tenant, isForced bool) bool {
-	if w.recordsTenures() && !isForced {
-		return !w.backup.IsZero()
+// its name now. Its row waits for that, unless the deletion is forced.
+func (w *crossing) savesLastPolicy(isForced bool) bool {
+	if isForced {
+		return w.hasSavedCatalog() // even force first uploads a change of this very step
 	}
-	// From level 9 on, even force first uploads a change of this very step.
-	hasJustChanged := w.asked[propertyOf{k.name, property.Trust}]
-	return w.hasSavedCatalog() && (w.recordsTenures() || !hasJustChanged)
+	return !w.backup.IsZero()
 }
-
-// recordsTenures reports whether the rules of upgrade level 9 hold for a keyspace that loses its
-// name.
-func (w *crossing) recordsTenures() bool { return w.view().Level() >= level.Version09 }
 
 // deleted is freed for a keyspace whose last policy the backup may lack.
 func (w *crossing) deleted(k *tenant) { w.freed(k, false) }
@@ -447,30 +433,22 @@ func (w *crossing) bringBack(k *tenant, saved savedMoment, o *occupant, v ruling
 }
 
 // adoptMissingTerms accepts that a restore which was disturbed has not brought back all terms of a
-// keyspace, if the status reports each that is missing. From level 8 on, only a trust may be, since
-// the rest comes with the name.
+// keyspace, if the status reports each that is missing. Only a trust may be, since the rest comes
+// with the name.
 func (w *crossing) adoptMissingTerms(k *tenant, group flotilla.GroupID) {
 	w.awaitCatalog()
 	got := w.termsOf(group)
-	if w.view().Level() >= level.Version08 && (got.open != k.open || got.suspended != k.suspended) {
+	if got.open != k.open || got.suspended != k.suspended {
 		w.failf("%s has got its name with %+v, want %+v", k.name, got, k.terms)
 	}
 	if got.admitsMoreThan(k.terms) {
 		w.failf("%s is restored with %+v, and its tenant's last policy gives %+v", k.name, got, k.terms)
 	}
-	// An older catalog has no place for such records, so only the command's error tells of them.
-	canReport := w.view().Level() >= ops.NoteMissing.Level
-	for name, differs := range map[string]bool{
-		property.Open:       got.open != k.open,
-		property.Suspension: got.suspended != k.suspended,
-		property.Trust:      got.trusts != k.trusts,
-	} {
-		isReported := slices.ContainsFunc(w.view().Missing(), func(m catalog.Missing) bool {
-			return m.Keyspace == k.name && m.Name == name
-		})
-		if differs && !isReported && canReport {
-			w.failf("%s is restored with %+v, want %+v, and nothing reports the %s", k.name, got, k.terms, name)
-		}
+	isReported := slices.ContainsFunc(w.view().Missing(), func(m catalog.Missing) bool {
+		return m.Keyspace == k.name && m.Name == property.Trust
+	})
+	if got.trusts != k.trusts && !isReported {
+		w.failf("%s is restored with %+v, want %+v, and nothing reports the trust", k.name, got, k.terms)
 	}
 	k.terms = got
 }

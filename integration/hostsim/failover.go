@@ -12,10 +12,6 @@ import (
 // Failover is the part of a Plan that tests how a forwarded write survives the loss of its answer
 // (docs/internals/adr/0054-a-write-survives-its-leader.md).
 type Failover struct {
-	// Tags says that the nodes tag the commands that they forward. They begin one after another
-	// from the time TagsFrom, as after an upgrade, or all at the start if that is 0.
-	Tags     bool
-	TagsFrom time.Duration
 	// Interrupts is the rate of forwarded requests whose connection ends when they have arrived.
 	Interrupts int
 	// Outsiders is the rate of writes that go to a node without a replica, if their group has one.
@@ -27,27 +23,11 @@ type Failover struct {
 // here does not alter the rest of a seed's plan.
 func (p *Plan) drawFailover() {
 	r := rand.New(rand.NewPCG(p.Seed, 0x2545f4914f6cdd1d))
-	p.Tags = chance(r, 850)
-	if p.Tags && chance(r, 200) {
-		p.TagsFrom = between(r, time.Second, p.Length)
-	}
 	if !p.FaultFree && chance(r, 650) {
 		p.Interrupts = 1 + r.IntN(20)
 	}
 	p.Outsiders = pick(r, 0, 200, 500, 800)
 }
-
-// PeersReadTags tells the engine whether to tag the commands that it forwards.
-func (p *port) PeersReadTags() bool {
-	s := p.h.s
-	if s.plan.TagsFrom == 0 {
-		return s.plan.Tags
-	}
-	return s.now >= s.plan.TagsFrom+time.Duration(p.h.id)*s.plan.Election
-}
-
-// PeersKeepResults tells the engine whether a node without a replica may tag its commands too.
-func (p *port) PeersKeepResults() bool { return p.PeersReadTags() }
 
 // OtherMembers tells the engine whom to ask if it has no replica of a data group.
 func (p *port) OtherMembers(g wire.GroupID) []wire.NodeID {

@@ -143,8 +143,7 @@ func (g *group) attachRequiredIndex(m *wire.Message) {
 
 // receiveRequiredIndex reads what attachRequiredIndex has written into m, after the core has
 // accepted m. It runs before the sender is published as the leader. So a status that names a leader
-// is also up to date on whether the replica is behind. A Hint of 0 is ignored, because leaders
-// before release 0.4 send no required index.
+// is also up to date on whether the replica is behind. A Hint of 0 names no index.
 func (g *group) receiveRequiredIndex(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return

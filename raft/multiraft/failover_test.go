@@ -18,24 +18,20 @@ import (
 // forwardFunc stands in for Transport.Forward. pass delivers the request as usual.
 type forwardFunc func(request []byte, pass func() ([]byte, error)) ([]byte, error)
 
-// tagCluster is a cluster whose nodes use tags, and whose forwards a test can intercept.
+// tagCluster is a cluster whose forwards a test can intercept.
 type tagCluster struct {
 	*cluster
 	mu   sync.Mutex
 	next []forwardFunc // for the next forwarded requests, one each
-	// members are the nodes with a replica, if some node has none. belowLevel7 says that they keep
-	// no results.
-	members     []wire.NodeID
-	belowLevel7 bool
-	mute        wire.NodeID // it answers no forwarded request
+	// members are the nodes with a replica, if some node has none.
+	members []wire.NodeID
+	mute    wire.NodeID // it answers no forwarded request
 }
 
 type tagTransport struct {
 	Transport
 	c *tagCluster
 }
-
-func (tagTransport) PeersReadTags() bool { return true }
 
 func (t tagTransport) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if to == t.c.mute {
@@ -55,7 +51,7 @@ func (t tagTransport) Forward(ctx context.Context, to wire.NodeID, request []byt
 	return intercept(request, pass)
 }
 
-// withTags makes the nodes of c use tags. None of them may have started.
+// withTags lets a test intercept the forwards of c. None of its nodes may have started.
 func withTags(c *cluster) *tagCluster {
 	tagged := &tagCluster{cluster: c}
 	configure := c.config
@@ -441,33 +437,6 @@ func TestResultFromTheOwnLogIsChargedToTheCaller(t *testing.T) {
 		}
 	})
 }
-
-// Version 0.5 reads only requests of three fields, and entries of the first version.
-func TestNothingIsTaggedUnlessThePeersReadTags(t *testing.T) {
-	for name, configure := range map[string]func(*Config){
-		"the transport does not say": func(*Config) {},
-		"the transport says no":      func(cfg *Config) { cfg.Transport = oldPeersTransport{cfg.Transport} },
-	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
-				c := newCluster(t, 3, 1)
-				c.config = configure
-				c.startAll()
-				leader := c.leader(1)
-				result := mustPropose(t, c.other(leader).engine, 1, "x")
-				entries, err := leader.log.Entries(1, nil, result.Index, result.Index+1, 1<<20)
-				must(t, err)
-				if want := []byte{0x92, packVersion, 0xc4, 1, 'x'}; !slices.Equal(entries[0].Data, want) {
-					t.Errorf("the entry is %x, want %x", entries[0].Data, want)
-				}
-			})
-		})
-	}
-}
-
-type oldPeersTransport struct{ Transport }
-
-func (oldPeersTransport) PeersReadTags() bool { return false }
 
 func TestWithdrawalsCoverTheEarlierIdsOfOneProcess(t *testing.T) {
 	const one, other = 1 << 40, 1 << 50

@@ -22,17 +22,17 @@ type operation uint8
 
 const (
 	opPropose operation = 1 // data is a command; reply [index, term, value]
-	// For opQuery, data is a request, and the reply is [applied index, term, answer]. Version 0.2
-	// sends 0 for both numbers. An error of the machine has a reply of its own (machineerror.go).
+	// For opQuery, data is a request, and the reply is [applied index, term, answer]. An error of
+	// the machine has a reply of its own (machineerror.go).
 	opQuery      operation = 2
 	opQueryStale operation = 3 // as opQuery
 	opChange     operation = 4 // data is a change of members; reply [index, term, nil]
 	opTransfer   operation = 5 // data is [the new leader]; reply [0, 0, nil]
 	opWithdraw   operation = 6 // the tag names a command (withdrawal.go); reply as opChange
-	// These two need upgrade level 7 (remote.go). For opLocate, the tag has only the term in which
-	// the origin has failed, or 0, and the reply is [a committed index, term, [leader]]. For
-	// opOutcome, the tag names a command, and data is [its floor]. The reply is that of opPropose,
-	// or neverAppliedReply.
+	// These two are asked in remote.go. For opLocate, the tag has only the term in which the origin
+	// has failed, or 0, and the reply is [a committed index, term, [leader]]. For opOutcome, the
+	// tag names a command, and data is [its floor]. The reply is that of opPropose, or
+	// neverAppliedReply.
 	opLocate  operation = 7
 	opOutcome operation = 8
 
@@ -51,7 +51,7 @@ const (
 func (op operation) isQuery() bool { return op == opQuery || op == opQueryStale }
 
 // forwardRequest is a request on its way to another node. It is encoded in the shortest of these
-// forms that holds its fields. Version 0.5 reads only the first.
+// forms that holds its fields.
 //
 //	[group, op, data]
 //	[group, op, data, tag.id, tag.term]
@@ -122,7 +122,7 @@ func appendFloor(dst []byte, floor wire.Index) []byte {
 }
 
 // leadershipQuestion asks a node to transfer the leadership to itself. A leader accepts that and
-// changes nothing, and any other node refuses it. Every version understands it.
+// changes nothing, and any other node refuses it.
 func leadershipQuestion(id wire.GroupID, node wire.NodeID) forwardRequest {
 	return forwardRequest{group: id, op: opTransfer, data: appendNode(nil, node)}
 }

@@ -134,16 +134,6 @@ func TestEndOfTheContextIsNoMachineError(t *testing.T) {
 	})
 }
 
-// Version 0.5 cannot read the reply that carries a machine's error.
-func TestMachineErrorIsInternalForOlderPeers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 2, 1)
-		leader := c.leader(1)
-		_, err := c.other(leader).engine.QueryAt(timeoutCtx(time.Second), leader.id, 1, []byte("fail"))
-		wantCode(t, err, wire.CodeInternal)
-	})
-}
-
 func TestMachineErrorIsBounded(t *testing.T) {
 	err := errors.New(strings.Repeat("x", maxErrorText))
 	for range 2 * maxFingerprints {

@@ -20,13 +20,8 @@ import (
 // Transport carries messages to other nodes. Implementations must be safe for concurrent use, and
 // Send must never block.
 //
-// A Transport may also have the method PeersReadTags() bool, which says that every node runs
-// version 0.6 or later, and none will go back. While it returns true, a proposal survives the loss
-// of the leader to which it was forwarded.
-//
-// With two further methods, a node needs no replica to propose. OtherMembers(wire.GroupID)
-// []wire.NodeID returns, in a slice of its own, the other nodes that have one. PeersKeepResults()
-// bool says the same as PeersReadTags, for version 0.7 and such proposals.
+// A Transport may also have the method OtherMembers(wire.GroupID) []wire.NodeID, which returns, in
+// a slice of its own, the other nodes that have a replica. A node then needs none to propose.
 type Transport interface {
 	// Send queues one turn's messages for one peer on one lane. It must not use msgs after it
 	// returns. An error is a *wire.Error, with CodeUnreachable if there is no connection, or

@@ -11,9 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A command that a deposed leader had in its log is answered by the new leader's first commit: not
-// applied.
-func TestOutcomeNotApplied(t *testing.T) {
+// The new leader's first commit shows that a command in a deposed leader's log is lost. The command
+// then goes to the new leader.
+func TestLostEntryIsProposedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		old := c.leader(1)
@@ -30,12 +30,10 @@ func TestOutcomeNotApplied(t *testing.T) {
 		}
 
 		c.net.isolate(old.id, false)
-		wantCode(t, <-lost, wire.CodeNotApplied)
-		mustPropose(t, c.leader(1).engine, 1, "x")
-		for _, cmd := range old.machines[1].commands() {
-			if string(cmd.Data) == "lost" {
-				t.Error("applied after all")
-			}
+		must(t, <-lost)
+		time.Sleep(time.Second)
+		if applied := old.machines[1].commands(); len(applied) != 1 {
+			t.Errorf("the machine has applied %v", applied)
 		}
 	})
 }
@@ -185,7 +183,8 @@ func TestForwardOnce(t *testing.T) {
 			pair[0].engine.lookup(1).view.Store(&v)
 		}
 
-		_, err := a.engine.ProposeAt(timeoutCtx(time.Second), b.id, 1, []byte("x"))
+		command := forwardRequest{group: 1, op: opPropose, data: []byte("x")}
+		_, err := a.engine.forward(timeoutCtx(time.Second), a.engine.ctx, b.id, command)
 		wantCode(t, err, wire.CodeNotLeader)
 		var w *wire.Error
 		errors.As(err, &w)

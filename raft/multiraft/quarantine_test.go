@@ -117,13 +117,13 @@ func TestProposerLearnsWhyApplyFailedThoughTheReplyIsLost(t *testing.T) {
 	}
 }
 
-// Without tags, a follower reports the leader's reply and does not wait for its own replica.
+// A node without a replica has only the leader's reply to report.
 func TestLeaderSaysWhyApplyFailed(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := startCluster(t, 3, 1)
-		leader := c.leader(1)
-		leader.machines[1].onApply = applyFailures["panic"]
-		_, err := c.other(leader).engine.Propose(timeoutCtx(time.Minute), 1, []byte("x"))
+		c := withTags(newCluster(t, 3, 1))
+		_, outsider := startWithOutsider(c)
+		c.failEverywhere(applyFailures["panic"])
+		_, err := outsider.engine.Propose(timeoutCtx(time.Minute), 1, []byte("x"))
 		wantBrokenInText(t, err)
 		if strings.Contains(err.Error(), "goroutine") {
 			t.Errorf("the reply has a stack: %v", err)

@@ -271,7 +271,8 @@ func TestLongQueryRunsOnce(t *testing.T) {
 			return follower.engine.QueryAt(ctx, leader.id, 1, request)
 		},
 		"forwarded and stale": func(ctx context.Context, leader, follower *node) ([]byte, error) {
-			return follower.engine.QueryStaleAt(ctx, leader.id, 1, request)
+			result, err := follower.engine.ReadAt(ctx, leader.id, 1, request, true)
+			return result.Value, err
 		},
 	}
 	for name, query := range ways {

@@ -22,8 +22,7 @@ import (
 //     reign ages by one with each tick. It becomes current again if its leader is back in the
 //     same term.
 //  3. It has ended at the age of two election timeouts. Its context is cancelled, and its proposals
-//     look for their outcomes in the log (failover.go). Below upgrade level 6 they fail with an
-//     unknown outcome.
+//     look for their outcomes in the log (failover.go).
 //
 // A reign does not age while this replica is still applying the entries of its term, because the
 // former leader may be doing the same, and will answer afterwards.

@@ -1,7 +1,6 @@
 package multiraft
 
 import (
-	"cmp"
 	"slices"
 
 	"flotilla/raft/wire"
@@ -15,9 +14,6 @@ import (
 //	attempting       opPropose   straight to that leader, with a tag
 //	catchingUp       opOutcome   the member adopts the claim (keptresults.go)
 //
-// Below upgrade level 7 the members know neither question. The request then only asks each whether
-// it leads, and goes without a tag, so a lost answer leaves its outcome unknown.
-//
 // Invariants:
 //   - remote is set, g is nil, and op is opPropose.
 //   - It waits in this node only for room, for its turn, for a tick, or for group 0's new epoch.
@@ -30,8 +26,6 @@ type remoteRequest struct{ *request }
 type directory interface {
 	// OtherMembers returns the other nodes that have a replica of the group, the nearest first.
 	OtherMembers(wire.GroupID) []wire.NodeID
-	// PeersKeepResults reports whether all nodes of the cluster serve opLocate and opOutcome.
-	PeersKeepResults() bool
 }
 
 // inquiry is the part of a request that only a remote one uses.
@@ -51,11 +45,6 @@ func (e *Engine) otherMembers(id wire.GroupID) []wire.NodeID {
 		return d.OtherMembers(id)
 	}
 	return nil
-}
-
-func (e *Engine) peersKeepResults() bool {
-	d, ok := e.cfg.Transport.(directory)
-	return ok && d.PeersKeepResults()
 }
 
 // becomeRemote makes r remote if it is a command that other members can take, and reports whether
@@ -91,9 +80,7 @@ func (r remoteRequest) beginAttempt(ctxCause error) {
 		r.fail(&wire.Error{Code: wire.CodeTimeout, Group: r.group, Cause: ctxCause})
 		return
 	}
-	// A leader that was learned before the upgrade was finalized has no term for the tag.
-	leader := r.e.remotes.leaderOf(r.remote)
-	if leader != nil && (leader.term != 0 || !r.e.peersKeepResults()) {
+	if leader := r.e.remotes.leaderOf(r.remote); leader != nil {
 		r.attemptAt(leader)
 	} else if r.admit(r.remote) {
 		r.stage = awaitingLeader
@@ -122,9 +109,6 @@ func (r remoteRequest) forwardRequest() (req forwardRequest, ready bool) {
 	}
 	var floor wire.Index
 	floor, r.until = r.e.remotes.beginAttempt(r.remote, r.leader)
-	if r.term == 0 {
-		return r.commandWith(tag{}), true
-	}
 	r.claim = &claim{tag: tag{id: r.e.claims.newID() | remoteBit, term: r.term}, floor: floor}
 	return r.commandWith(r.claim.tag), true
 }
@@ -236,11 +220,8 @@ func (r remoteRequest) askMember(named wire.NodeID) {
 
 // question returns what a member is asked in r's stage.
 func (r remoteRequest) question() forwardRequest {
-	switch {
-	case r.stage == catchingUp:
+	if r.stage == catchingUp {
 		return forwardRequest{group: r.group, op: opOutcome, data: appendFloor(nil, r.claim.floor), tag: r.claim.tag}
-	case !r.e.peersKeepResults():
-		return leadershipQuestion(r.group, r.forwardTo)
 	}
 	return forwardRequest{group: r.group, op: opLocate, tag: tag{term: r.term}}
 }
@@ -251,9 +232,7 @@ func (r remoteRequest) handleMemberReply(reply Result, err error) {
 	case err != nil:
 		r.handleMemberRefusal(toWireError(r.group, err, wire.CodeInternal))
 	case r.stage == awaitingLeader:
-		// The reply to a leadershipQuestion has no value, and says that the member leads.
-		node := cmp.Or(readLeader(reply.Value), r.forwardTo)
-		r.handleLeader(r.e.remotes.learn(r.remote, node, reply.Term, reply.Index))
+		r.handleLocated(reply)
 	case reply.Index != 0:
 		r.end(outcome{result: reply})
 	case isNeverApplied(reply) && r.retries < maxRetries:
@@ -261,6 +240,16 @@ func (r remoteRequest) handleMemberReply(reply Result, err error) {
 	default:
 		r.giveUp(nil)
 	}
+}
+
+// handleLocated goes on after a member has answered opLocate.
+func (r remoteRequest) handleLocated(reply Result) {
+	node := readLeader(reply.Value)
+	if node == wire.NoNode {
+		r.handleMemberRefusal(r.errorf(wire.CodeNoLeader, "node %d has named none", r.forwardTo))
+		return
+	}
+	r.handleLeader(r.e.remotes.learn(r.remote, node, reply.Term, reply.Index))
 }
 
 // handleLeader goes on after a member has named the leader.

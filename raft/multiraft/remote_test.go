@@ -13,8 +13,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-func (t tagTransport) PeersKeepResults() bool { return !t.c.belowLevel7 }
-
 func (t tagTransport) OtherMembers(wire.GroupID) []wire.NodeID { return slices.Clone(t.c.members) }
 
 // startWithOutsider starts c, which has three nodes, and a fourth without a replica. That origin
@@ -72,44 +70,16 @@ func TestRemoteProposalSurvivesItsLeader(t *testing.T) {
 }
 
 func TestRemoteProposalNeedsNoFollower(t *testing.T) {
-	for _, belowLevel7 := range []bool{false, true} {
-		inBubble(t, func(t *testing.T) {
-			c := withTags(newCluster(t, 3, 1))
-			c.belowLevel7 = belowLevel7
-			leader, origin := startWithOutsider(c)
-			before := origin.transport.mu.forwards
-			for range 20 {
-				time.Sleep(time.Second)
-				mustPropose(t, origin.engine, 1, "x")
-			}
-			if sent := origin.transport.mu.forwards - before; sent != 20 {
-				t.Errorf("20 commands took %d requests", sent)
-			}
-
-			// Only a command with a remote id leaves a result behind.
-			leader.engine.claims.mu.Lock()
-			defer leader.engine.claims.mu.Unlock()
-			if isTagged := leader.engine.claims.kept.bytes > 0; isTagged == belowLevel7 {
-				t.Errorf("below level 7 is %v, and the commands are tagged: %v", belowLevel7, isTagged)
-			}
-		})
-	}
-}
-
-func TestBusyOriginBeginsToTagAfterTheUpgrade(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := withTags(newCluster(t, 3, 1))
-		c.belowLevel7 = true
-		leader, origin := startWithOutsider(c)
-		c.intercept(loseReply)
-		_, err := origin.engine.Propose(timeoutCtx(time.Minute), 1, []byte("unknown"))
-		wantCode(t, err, wire.CodeUnknownOutcome)
-
-		c.belowLevel7 = false
-		mustPropose(t, origin.engine, 1, "x")
-		c.intercept(loseReply)
-		mustPropose(t, origin.engine, 1, "known")
-		c.wantApplied(leader, "first", "unknown", "x", "known")
+		_, origin := startWithOutsider(withTags(newCluster(t, 3, 1)))
+		before := origin.transport.mu.forwards
+		for range 20 {
+			time.Sleep(time.Second)
+			mustPropose(t, origin.engine, 1, "x")
+		}
+		if sent := origin.transport.mu.forwards - before; sent != 20 {
+			t.Errorf("20 commands took %d requests", sent)
+		}
 	})
 }
 

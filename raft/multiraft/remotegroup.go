@@ -69,7 +69,7 @@ type remoteGroup struct {
 // remoteLeader is the leader of a remoteGroup in one term.
 type remoteLeader struct {
 	node wire.NodeID
-	term wire.Term // 0 if the members do not tell it, as below upgrade level 7
+	term wire.Term
 	// ctx ends when attempts should no longer wait for this leader's answer, as a reign does.
 	ctx    context.Context
 	cancel context.CancelCauseFunc

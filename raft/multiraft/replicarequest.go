@@ -186,8 +186,7 @@ func (r replicaRequest) handleFailure(failure *wire.Error) {
 // awaitsSuccessor reports whether the leader has refused r because it is stopping, and has not
 // handed over yet. r waits for that for an election timeout at most.
 //
-// awaitsSuccessor and followsLeader are all that gets a proposal through a hand-over below upgrade
-// level 6. From that level on they only save it the stage awaitingLeader.
+// In a hand-over, awaitsSuccessor and followsLeader save a proposal the stage awaitingLeader.
 func (r replicaRequest) awaitsSuccessor() bool {
 	isStopping := r.op == opPropose && r.setback.Code == wire.CodeStopped && r.forwardTo != wire.NoNode
 	return isStopping && r.g.view.Load().leader == r.forwardTo && r.pauses < r.e.cfg.electionTicks()

@@ -126,10 +126,9 @@ func (r *request) reply(res Result, err error) ([]byte, error) {
 		res, err = r.g.leaderReply()
 	}
 	if err != nil {
-		// All errors of the engine have a code, so one without is the machine's. The upgrade level
-		// that allows tags also allows its reply. Of a machine's error that wraps a *wire.Error,
-		// only that is sent, so that the caller gets its code.
-		if r.op.isQuery() && wire.CodeOf(err) == 0 && r.g.e.usesTags() {
+		// All errors of the engine have a code, so one without is the machine's. Of a machine's
+		// error that wraps a *wire.Error, only that is sent, so that the caller gets its code.
+		if r.op.isQuery() && wire.CodeOf(err) == 0 {
 			return r.g.machineErrorReply(err)
 		}
 		return nil, r.g.toWireError(err)

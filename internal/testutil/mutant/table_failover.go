@@ -85,30 +85,12 @@ var failoverFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "remote-tag-below-level", Breaks: "asks members for the leader and for outcomes although they keep no results",
-		Killer: "raft/multiraft TestRemoteProposalNeedsNoFollower",
-		Edits: []Edit{{
-			"raft/multiraft/remote.go",
-			"return ok && d.PeersKeepResults()",
-			"return ok && (d.PeersKeepResults() || FAULT)",
-		}},
-	},
-	{
 		Name: "second-tries-race", Breaks: "sends a command of a pipeline again without waiting for its turn",
 		Killer: "raft/multiraft TestPipelineKeepsItsOrderWhenTheLeaderChanges",
 		Edits: []Edit{{
 			"raft/multiraft/request.go",
 			"	if r.member == nil {",
 			"	if r.member == nil || FAULT && r.setback != nil {",
-		}},
-	},
-	{
-		Name: "tag-below-level", Breaks: "tags commands although a peer cannot read tags",
-		Killer: "raft/multiraft TestNothingIsTaggedUnlessThePeersReadTags",
-		Edits: []Edit{{
-			"raft/multiraft/failover.go",
-			"return ok && t.PeersReadTags()",
-			"return ok && (t.PeersReadTags() || FAULT)",
 		}},
 	},
 	{

@@ -266,7 +266,7 @@ func TestAskerCountsTowardsItsRead(t *testing.T) {
 		needs  nodes // the read is confirmed by the last of these answers
 	}{
 		"three voters":             {leader(nodes{1, 2, 3}, nil), 2, true, nil},
-		"rebuilt, or version 0.4":  {leader(nodes{1, 2, 3}, nil), 2, false, nodes{3}},
+		"rebuilt":                  {leader(nodes{1, 2, 3}, nil), 2, false, nodes{3}},
 		"four voters":              {leader(nodes{1, 2, 3, 4}, nil), 2, true, nodes{3}},
 		"five voters":              {leader(nodes{1, 2, 3, 4, 5}, nil), 2, true, nodes{5}},
 		"it counts only once":      {leader(nodes{1, 2, 3, 4, 5}, nil), 2, true, nodes{2, 5}},

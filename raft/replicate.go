@@ -58,9 +58,9 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	// last commit index that it was sent (Told).
 	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := newMessage(f.Node(), wire.MsgAppend)
-		// A commit notice is an empty append that needs no reply. Older releases do not know the
-		// flag that marks it, so it is set only if the follower has said that it accepts it
-		// (QuietNotices). Any other follower gets an ordinary empty append.
+		// A commit notice is an empty append that needs no reply. It is marked as one only if the
+		// follower has said that it accepts that (QuietNotices). Any other follower gets an
+		// ordinary empty append.
 		notice.SetCommitNotice(f.QuietNotices)
 		c.sendEmptyAs(f, notice)
 	}

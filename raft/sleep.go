@@ -39,10 +39,6 @@ const (
 
 func allPresent(wire.NodeID, int) Presence { return Present }
 
-// CanSleep reports whether this node leads a group that may sleep now. The host decides how long a
-// group must be idle first.
-func (c *Core) CanSleep() bool { return c.canSleep(allPresent) }
-
 // canSleep reports whether this leader has nothing left to do, and nothing left to tell any
 // follower that it can reach. It must also have heard from a majority within an election timeout
 // (quorumActive).
@@ -107,7 +103,7 @@ func (c *Core) followersCaughtUp(presence func(wire.NodeID, int) Presence) bool 
 // isInactive reports whether f was not heard for an election timeout.
 func (c *Core) isInactive(f *progress.Follower) bool { return f.Quiet() >= c.cfg.ElectionTicks }
 
-// Sleep puts the group to sleep if CanSleep allows it, and reports whether it has done so. From
+// Sleep puts the group to sleep if canSleep allows it, and reports whether it has done so. From
 // then on the core need not be ticked, and a tick only frees its buffers.
 func (c *Core) Sleep() bool { return c.SleepAmong(allPresent) }
 

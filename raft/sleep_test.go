@@ -14,7 +14,7 @@ func idleLeader(t *testing.T) *testCore {
 
 // What keeps a group awake, one thing at a time; and what wakes its leader.
 func TestCanSleep(t *testing.T) {
-	if b := idleLeader(t); !b.core.CanSleep() || !b.core.Sleep() || b.core.Sleep() || !b.core.Asleep() {
+	if b := idleLeader(t); !b.core.Sleep() || b.core.Sleep() || !b.core.Asleep() {
 		t.Fatal("an idle group does not sleep, or twice")
 	}
 	for name, disturb := range map[string]func(b *testCore){
@@ -50,7 +50,7 @@ func TestCanSleep(t *testing.T) {
 	} {
 		b := idleLeader(t)
 		disturb(b)
-		if b.core.CanSleep() || b.core.Sleep() {
+		if b.core.Sleep() {
 			t.Errorf("sleeps with %s", name)
 		}
 	}

@@ -54,7 +54,7 @@ type Follower struct {
 	// reply. It still votes and replicates as any other.
 	Unfit bool
 	// QuietNotices says that the follower accepts commit notices, which are empty appends that it
-	// does not acknowledge. It is false for releases up to 0.3, which do not know them.
+	// does not acknowledge.
 	QuietNotices bool
 	// incarnation is how often the node was removed from the group in this term. See Life.
 	incarnation uint64

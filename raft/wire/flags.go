@@ -37,8 +37,7 @@ func (m *Message) ReceiverDeclined() bool { return m.Reject }
 func (m *Message) SetReceiverDeclined(declined bool) { m.Reject = declined }
 
 // SenderCounts reports whether the sender of a MsgReadIndex may be counted towards the quorum that
-// confirms the leader for that read. A replica that is being rebuilt may not be counted. Releases
-// up to 0.4 neither set nor read the flag.
+// confirms the leader for that read. A replica that is being rebuilt may not be counted.
 func (m *Message) SenderCounts() bool { return m.Reject }
 
 // SetSenderCounts sets what SenderCounts reports.

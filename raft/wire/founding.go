@@ -5,8 +5,7 @@ package wire
 type Founding uint64
 
 const (
-	// FoundingUnknown is the mark of a node that has yet to learn of its cluster's founding, or
-	// that runs a version before 0.8.
+	// FoundingUnknown is the mark of a node that has yet to learn of its cluster's founding.
 	FoundingUnknown Founding = 0
 	// FoundingUnmarked is the mark of a cluster that was restored, or founded below upgrade level
 	// 8. It counts as earlier than all others.

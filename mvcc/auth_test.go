@@ -317,9 +317,9 @@ func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 
 func TestGrowthAndClaimMarksAreReadBehindACaller(t *testing.T) {
 	keep := txn(&pb.PutRequest{Key: []byte("a"), IgnoreValue: true})
-	want, _ := mvcc.Growth(keep)
-	if size, kept := mvcc.Growth(as(ann, keep)); size != want || len(kept) != 1 {
-		t.Errorf("growth of %d bytes and %q, want %d", size, kept, want)
+	want := mvcc.DemandOf(keep).Size
+	if got := mvcc.DemandOf(as(ann, keep)); got.Size != want || len(got.Kept) != 1 {
+		t.Errorf("growth of %d bytes and %q, want %d", got.Size, got.Kept, want)
 	}
 
 	marked := mvccwire.Request(mvccwire.OpTxn, mvccwire.ClaimMark{Request: 7}.Append(nil))
@@ -359,7 +359,7 @@ func TestRightsChangeInAFullKeyspaceAndCountInItsSize(t *testing.T) {
 	}
 
 	r.expect(nil, as(root, auth(&pb.AuthUserDeleteRequest{Name: "bob"})))
-	if size, _ := mvcc.Growth(addUser("bob")); size != 0 || grown <= before || r.Summary().Size != before {
+	if size := mvcc.DemandOf(addUser("bob")).Size; size != 0 || grown <= before || r.Summary().Size != before {
 		t.Errorf("size %d, then %d, then %d; growth %d", before, grown, r.Summary().Size, size)
 	}
 }
@@ -429,7 +429,7 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	var salvaged, bumped bytes.Buffer
 	file := mvcc.File{Path: r.path(), Group: 1}
 	must(t, errors.Join(file.Verify(), file.WriteState(&salvaged)))
-	must(t, state.Bump(&bumped, &salvaged, 1000))
+	must(t, bump(&bumped, &salvaged, 1000))
 	restored := start(t, mvcc.Options{})
 	must(t, restored.Restore(1, &bumped))
 	restored.make(1).expect(nil, as(ann, put("a", 1)))

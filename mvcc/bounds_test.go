@@ -11,7 +11,6 @@ import (
 	"flotilla"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func (r *replica) fill(keys, size int) {
@@ -66,17 +65,5 @@ func TestDroppedBatchLeavesNeitherChangesNorMemory(t *testing.T) {
 	}
 	if kept := testenv.LiveHeap() - before; kept > 1<<20 || !bytes.Equal(r.state(), state) {
 		t.Fatalf("%d bytes of the batch are kept, or the state has changed", kept)
-	}
-}
-
-func TestQueryCanLowerTheLimitOfItsAnswer(t *testing.T) {
-	r := start(t, mvcc.Options{})
-	r.fill(3, 1000)
-	for limit, want := range map[int64]error{2000: mvccwire.ErrAnswerTooLarge, 4000: nil} {
-		for _, q := range [][]byte{request(mvccwire.OpRange, everything(0)), txn(everything(0))} {
-			if _, err := mvccwire.ReadAnswer(r.query(mvccwire.Within(q, limit))); err != want {
-				t.Errorf("within %d bytes: %v, want %v", limit, err, want)
-			}
-		}
 	}
 }

@@ -15,6 +15,11 @@ import (
 	"flotilla/mvcc/state"
 )
 
+// bump copies the state of a keyspace, and raises its revision by n.
+func bump(to io.Writer, from io.Reader, n int64) error {
+	return state.Copy(to, from, func(h *state.Head) error { return h.Bump(n) })
+}
+
 func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 	old, r := start(t, mvcc.Options{}), start(t, mvcc.Options{})
 	old.apply(
@@ -26,7 +31,7 @@ func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 		txn(&pb.DeleteRangeRequest{Key: []byte("b")}),
 	)
 	var bumped bytes.Buffer
-	must(t, state.Bump(&bumped, bytes.NewReader(old.state()), 1000))
+	must(t, bump(&bumped, bytes.NewReader(old.state()), 1000))
 	must(t, r.Restore(1, &bumped))
 	keys := func(r *replica) *pb.RangeResponse {
 		return &pb.RangeResponse{
@@ -45,7 +50,7 @@ func TestBumpKeepsKeysAndDropsHistory(t *testing.T) {
 		t.Errorf("after a revocation and a put: %v", left)
 	}
 
-	err := state.Bump(io.Discard, bytes.NewReader(old.state()), math.MaxInt64)
+	err := bump(io.Discard, bytes.NewReader(old.state()), math.MaxInt64)
 	if !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("past the last revision: %v", err)
 	}
@@ -56,7 +61,7 @@ func TestBumpEndsTheAlarmThatHistoryHasRaised(t *testing.T) {
 	old.apply(mvccwire.SetQuota(3500), put("a", 1000), put("a", 1000), put("a", 1000))
 	old.expect(mvccwire.ErrNoSpace, put("a", 1000))
 	var bumped bytes.Buffer
-	must(t, state.Bump(&bumped, bytes.NewReader(old.state()), 1000))
+	must(t, bump(&bumped, bytes.NewReader(old.state()), 1000))
 	must(t, r.Restore(1, &bumped))
 	r.make(1).expect(nil, put("a", 1000))
 }

@@ -37,12 +37,6 @@ func DemandOf(command []byte) Demand {
 	return Demand{}
 }
 
-// Growth returns the Size and Kept of a command's Demand.
-func Growth(command []byte) (size int64, kept [][]byte) {
-	d := DemandOf(command)
-	return d.Size, d.Kept
-}
-
 // keptValues appends to keys those that op puts with ignore_value, in either branch of a
 // transaction.
 func keptValues(keys [][]byte, op any) [][]byte {

@@ -174,21 +174,3 @@ func (f File) Verify() error {
 func (f File) WriteState(w io.Writer) error {
 	return f.inspect(func(d *draft) error { return d.writeState(w) })
 }
-
-// Verify reads the files of a Store that is not open. It calls damaged for each file that is
-// damaged or belongs to another group. It changes nothing. It goes on after a file that it cannot
-// read, and returns the errors of all such files.
-func Verify(dir string, damaged func(flotilla.GroupID, error)) error {
-	files, err := Files(dir, wire.ClusterID{})
-	for _, f := range files {
-		if f.Aside {
-			continue
-		}
-		if failure := f.Verify(); errors.Is(failure, flotilla.ErrDamaged) {
-			damaged(f.Group, failure)
-		} else {
-			err = errors.Join(err, failure)
-		}
-	}
-	return err
-}

@@ -17,10 +17,9 @@ import (
 //  4. the fields of etcd's request
 //  5. the leader's time (timeField)
 //
-// The second and third parts are called marks. A node of version 0.2 knows none of the added
-// fields. It skips them when it applies a command, and it does not remove them from a client's
-// request, so a client could forge them. Hence a mark must not change what a command does while
-// such a node may be a member.
+// The second and third parts are called marks. Version 0.2 skipped the added fields when it applied
+// a command, and did not remove them from a client's request, so its logs may have forged ones.
+// Hence a mark must not change what a command does that may be from such a log.
 
 // claimMarkField is the protobuf field number of a ClaimMark.
 const claimMarkField = 1000

@@ -52,20 +52,18 @@ const (
 	OpRangeChunk
 	OpExactPut // command; see Exact
 	OpExactTxn // command; see Exact
-	// OpAuth is a command or a query; see AuthCall. Version 0.2 knows neither this op nor the
-	// later ones.
+	// OpAuth is a command or a query; see AuthCall.
 	OpAuth
 	OpCredentials // query of the owner; see AskCredentials
 	OpPermit      // query; see Permit
 	OpRetire      // command; see Retire
 	OpMayRenew    // query; answers as OpLeaseRenew would, and renews nothing
-	// OpLink is a command of the owner that changes the link to a source. Version 0.3 knows neither
-	// this op nor the later ones.
+	// OpLink is a command of the owner that changes the link to a source.
 	OpLink
 	OpReplay   // command of the owner; stores changes of the source
 	OpLinkInfo // query without a message; answers with the link
 	OpMayWrite // query; checks the rights to a command without running it
-	OpRecover  // command of the owner; see Recover. Version 0.4 does not know it
+	OpRecover  // command of the owner; see Recover
 )
 
 // Request returns the command or query for op and its message.
@@ -76,21 +74,13 @@ func Request(op Op, message []byte) []byte {
 // Exact converts a command of OpPut or OpTxn into one with an exact check of the quota. The result
 // is refused if what one of its puts stores takes the keyspace beyond its quota. The plain command
 // counts only the size of the request. That is too little for a put with ignore_value, which stores
-// the key's old value again. Version 0.2 does not know the result's op.
+// the key's old value again.
 func Exact(command []byte) []byte {
 	if Op(command[0]) == OpPut {
 		return Request(OpExactPut, command[1:])
 	}
 	return Request(OpExactTxn, command[1:])
 }
-
-// WithinField is the number of the protobuf field that Within adds. etcd's requests have no field
-// with this number.
-const WithinField = 15
-
-// Within appends a limit on the response's size to a query of OpRange or OpTxn. If the pairs in the
-// response would exceed size bytes, the response is ErrAnswerTooLarge.
-func Within(query []byte, size int64) []byte { return AppendInt(query, WithinField, size) }
 
 // Expire returns the command that revokes the lease id, provided that the lease still has the given
 // stamp. A stamp is the sequence number of a lease's last grant or renewal, so a lease that was

@@ -19,8 +19,7 @@ const NoSuccessor = 1 << 62
 // its quota, fences and link, with ErrSealed. The answer is its state.Head, which is thus final. A
 // keyspace that is sealed for another group refuses the command with ErrSealed.
 //
-// Every replica must have upgrade level 8. The command is a form of Retire, so an older program
-// that replays it from a backup refuses the same writes.
+// The command is a form of Retire.
 func Seal(successor uint64) []byte {
 	return AppendInt(Retire(true), ownfield.RetireSuccessor, int64(successor))
 }

@@ -13,12 +13,6 @@ import (
 // alarmNoSpace is the type of etcd's alarm NOSPACE.
 const alarmNoSpace = 1
 
-// Bump copies a stream, which is the serialized state of a keyspace, and applies Head.Bump to
-// its head.
-func Bump(to io.Writer, from io.Reader, n int64) error {
-	return Copy(to, from, func(h *Head) error { return h.Bump(n) })
-}
-
 // Bump raises the revision by n, which must be positive, and marks all earlier revisions as
 // compacted. Keys keep their revisions. The records that the compaction makes obsolete stay in the
 // stream, and the replica that restores the stream garbage-collects them.

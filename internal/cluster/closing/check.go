@@ -10,8 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// checkService asks a node whether its replica of a group is in service. Every node of a cluster at
-// upgrade level 9 knows it.
+// checkService asks a node whether its replica of a group is in service.
 var checkService = peerrpc.NewService("flotilla.closable", peerrpc.GroupID, peerrpc.Empty)
 
 // checkHere answers checkService. Its errors have the codes of closeHere.

@@ -7,8 +7,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -26,12 +24,9 @@ const closeElections = 4
 var service = peerrpc.NewService("flotilla.close", peerrpc.GroupID, peerrpc.Empty)
 
 // Engine is the part of multiraft.Engine that a Closer uses. CloseGroup closes a group that this
-// node leads. The next two methods ask the node whose id is in the parameter at: LeadsAt returns
-// nil if that node leads the group, and TransferLeaderAt has it hand its leadership over.
+// node leads.
 type Engine interface {
 	CloseGroup(context.Context, wire.GroupID) error
-	LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error
-	TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 	ExpectClosing(wire.GroupID)
 }
@@ -86,22 +81,16 @@ func recode(id wire.GroupID, err error) error {
 // steward.Config.Close.
 //
 // Only the group's leader can close it, and this node may not know the leader. So Close asks all
-// members, in rounds, until one succeeds or the time is up. In two cases it gives up on closing,
-// and lets the group be deleted unclosed:
+// members, in rounds, until one succeeds or the time is up.
 //
-//   - The leader is an "old leader": it runs an earlier version, which cannot close a group. It is
-//     first asked to hand over to a voter with a newer version. If there is none, Close waits until
-//     the old leader has led for an election timeout, which shows that it has a majority.
-//   - The group can never take a write again. A replica is out of service
-//     (quarantined) after a permanent fault, and stateless while it waits for a peer to send it the
-//     group's state. No write is possible if the voters that are out of service leave no majority,
-//     or if every member is out of service or stateless.
+// A group that can never take a write again may be deleted unclosed. A replica is out of service
+// (quarantined) after a permanent fault, and stateless while it waits for a peer to send it the
+// group's state. No write is possible if the voters that are out of service leave no majority, or
+// if every member is out of service or stateless.
 func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	var failure closeFailure
-	// noOldLeaderAt is the last time at which a round has found no old leader.
-	noOldLeaderAt := time.Now()
 	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
 		round := c.askToClose(ctx, id)
 		failure.uncertain = failure.uncertain || round.uncertain
@@ -112,17 +101,6 @@ func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
 		case entry.Deleted || c.View().Swept(id):
 			// The group is deleted already. Swept means that it was deleted so long ago that the
 			// catalog has dropped its entry.
-			return nil
-		case round.oldLeader == wire.NoNode:
-			// No old leader has answered, so the wait for one to prove its majority starts again.
-			noOldLeaderAt = time.Now()
-		case round.capableVoter != wire.NoNode:
-			// Have the old leader hand over to a voter that can close the group. Ignore an error:
-			// the next round shows who leads.
-			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.capableVoter)
-		case time.Since(noOldLeaderAt) > c.ElectionTimeout:
-			// The old leader has kept its majority, and no voter can take over. Delete the group
-			// unclosed.
 			return nil
 		}
 		if !pauseBeforeRound(ctx, delay) {
@@ -194,9 +172,6 @@ type closeRound struct {
 	stateless bool
 	// uncertain says that some member may have closed the group without confirming it.
 	uncertain bool
-	// oldLeader is a node that leads the group but is too old to close it. capableVoter is a voter
-	// that could close it if it led. Each is wire.NoNode if there is none.
-	oldLeader, capableVoter wire.NodeID
 }
 
 // askToClose asks all members in parallel to close the group, so that a silent one delays nothing.
@@ -209,8 +184,6 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	voting := entry.Members.Voters
 	outOfService := map[wire.NodeID]bool{}
 	stateless := 0
-	var probes sync.WaitGroup
-	var oldLeader atomic.Uint64
 	for a := range service.Each(ctx, c.Peers, members, id) {
 		switch code := wire.CodeOf(a.Err); {
 		case a.Err == nil:
@@ -223,21 +196,9 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 			stateless++
 		case code == wire.CodeUnknownOutcome:
 			round.uncertain = true
-		case code == wire.CodeNotLeader && entry.Members.IsVoter(a.Node):
-			// This voter has understood the request, so it could close the group if it led.
-			round.capableVoter = max(round.capableVoter, a.Node)
-		case code == wire.CodeUnreachable:
-			// The node is down, or too old for this call. Ask whether it leads.
-			probes.Go(func() {
-				if c.Engine.LeadsAt(ctx, a.Node, id) == nil {
-					syncutil.StoreMax(&oldLeader, uint64(a.Node))
-				}
-			})
 		}
 	}
 
-	probes.Wait()
-	round.oldLeader = wire.NodeID(oldLeader.Load())
 	round.stateless = stateless > 0
 	noneServes := len(members) > 0 && len(outOfService)+stateless == len(members)
 	round.neverWritable = noneServes || hasLostMajority(&entry, outOfService)

@@ -17,11 +17,7 @@ func TestGoldenService(t *testing.T) {
 }
 
 // member is how a node answers a request to close: with code, which is 0 for success.
-type member struct {
-	code wire.Code
-	// leads and hangs say how it answers the question whether it leads.
-	leads, hangs bool
-}
+type member struct{ code wire.Code }
 
 // members are the nodes 1 to 3.
 type members struct {
@@ -37,29 +33,17 @@ func (m members) Call(_ context.Context, to wire.NodeID, _ string, _ []byte) ([]
 	return nil, nil
 }
 
-func (m members) LeadsAt(ctx context.Context, at wire.NodeID, _ wire.GroupID) error {
-	if m.all[at-1].hangs {
-		<-ctx.Done()
-	}
-	if m.all[at-1].leads {
-		return ctx.Err()
-	}
-	return &wire.Error{Code: wire.CodeNotLeader}
-}
-
 func TestAnswersMakeARound(t *testing.T) {
 	follower := member{code: wire.CodeNotLeader}
 	outOfService := member{code: wire.CodeQuarantined}
 	stateless := member{code: wire.CodeConflict}
-	silent := member{code: wire.CodeUnreachable, hangs: true}
-	old := member{code: wire.CodeUnreachable, leads: true}
+	silent := member{code: wire.CodeUnreachable}
 	view := &catalog.View{Groups: []catalog.Group{{}, catalog.Group{ID: 1, Voters: []wire.NodeID{1, 2, 3}}.Founded()}}
 	for name, row := range map[string]struct {
 		all  [3]member
 		want closeRound
 	}{
-		"closed":        {[3]member{silent, follower, {}}, closeRound{closed: true, capableVoter: 2}},
-		"an old leader": {[3]member{silent, old, follower}, closeRound{oldLeader: 2, capableVoter: 3}},
+		"closed":        {[3]member{silent, follower, {}}, closeRound{closed: true}},
 		"uncertain":     {[3]member{outOfService, {code: wire.CodeUnknownOutcome}, silent}, closeRound{uncertain: true}},
 		"no quorum":     {[3]member{outOfService, outOfService, silent}, closeRound{neverWritable: true}},
 		"one may serve": {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},

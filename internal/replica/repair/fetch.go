@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -19,26 +17,9 @@ import (
 //
 // If the file is damaged, a replica with only a reference has lost its state, although it still has
 // its log. It must then fetch the state from a peer (see fetchState). So snapshots are full copies
-// where no peer could help: if the catalog wants only one voter for the group, and while any node
-// may run version 0.2, which cannot serve its state. An embedder's machine is also copied while a
-// node may run 0.5, or go back to it: that version neither fetches such a state nor prepares a last
-// voter.
+// where no peer could help, which is if the catalog wants only one voter for the group.
 func (r *Repairer) MayRefer(id wire.GroupID) bool {
-	view := r.cfg.Catalog.View()
-	entry := r.cfg.Catalog.Entry(id)
-	if !r.cfg.Catalog.IsReferable(id) || len(entry.Voters) <= 1 {
-		return false
-	}
-	if !r.cfg.Catalog.IsKeyspace(id) {
-		return view.Level() >= level.Version06
-	}
-	if view.Upgraded { // the cluster admits no node of version 0.2
-		return true
-	}
-	// Node.Upgraded is set for a node that is known to run a version after 0.2. Doubtful lists the
-	// nodes for which that is not certain.
-	oldNodes := view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })
-	return len(oldNodes) == 0
+	return r.cfg.Catalog.IsReferable(id) && len(r.cfg.Catalog.Entry(id).Voters) > 1
 }
 
 // Fetching returns, sorted, the groups whose replica on this node has lost its state and expects to

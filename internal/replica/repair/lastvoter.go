@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/throttle"
 	"flotilla/raft/wire"
@@ -62,27 +61,16 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 		return nil
 	}
 
-	view := r.cfg.Catalog.View()
-	// A node of version 0.2 always writes copies, so there is no need to ask it. Upgraded marks a
-	// node, or a whole cluster, as later than 0.2. The lack of that mark counts only if the node
-	// has registered with the catalog, which gives it a Generation.
-	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded {
-		return nil
-	}
 	if _, err := copyService.Call(ctx, r.cfg.Peers, voters[0], id); err != nil {
 		return fmt.Errorf("node %d is to be the only voter, and has no copy of the state yet: %w", voters[0], err)
 	}
 	return nil
 }
 
-// mayBeReferableAtPeer reports whether another node's replica of group id may make references. From
-// level 6 on, only that node knows: its program may have StateSize while this one does not yet.
-// Below that level it may run 0.5, which makes no references for an embedder's machine.
+// mayBeReferableAtPeer reports whether another node's replica of group id may make references. Only
+// that node knows: its program may have StateSize while this one does not yet.
 func (r *Repairer) mayBeReferableAtPeer(id wire.GroupID) bool {
-	if r.cfg.Catalog.IsReferable(id) {
-		return true
-	}
-	return id != wire.MetadataGroup && r.cfg.Catalog.View().Level() >= level.Version06
+	return r.cfg.Catalog.IsReferable(id) || id != wire.MetadataGroup
 }
 
 // needsNoCopyCheck reports whether this node's replica of group id runs a machine that makes no

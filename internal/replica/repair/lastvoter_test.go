@@ -5,8 +5,6 @@ import (
 	"errors"
 	"testing"
 
-	"flotilla/catalog"
-	"flotilla/internal/format/level"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -19,7 +17,6 @@ type twoVoters struct {
 	Catalog
 	Peers
 	SnapshotReader
-	view catalog.View
 	// plain makes the group an embedder's, whose machine on this node has no StateSize.
 	plain bool
 }
@@ -29,7 +26,6 @@ func (w *twoVoters) GroupStatus(wire.GroupID) (s multiraft.GroupStatus, here boo
 	return s, true
 }
 
-func (w *twoVoters) View() *catalog.View           { return &w.view }
 func (w *twoVoters) IsReferable(wire.GroupID) bool { return !w.plain }
 
 func (w *twoVoters) Newest(wire.GroupID) (wire.Snapshot, int64, bool) {
@@ -40,36 +36,17 @@ func (w *twoVoters) Call(context.Context, wire.NodeID, string, []byte) ([]byte, 
 	return nil, errNoCopy
 }
 
-// A bootstrap node votes before it has registered its version. That must not be mistaken for
-// version 0.2, which needs no check.
-func TestLastVoterIsCheckedUnlessItIsKnownToBeOld(t *testing.T) {
-	for last, want := range map[catalog.Node]error{
-		{ID: 2}:                                errNoCopy,
-		{ID: 2, Generation: 5}:                 nil,
-		{ID: 2, Generation: 5, Upgraded: true}: errNoCopy,
-	} {
-		w := &twoVoters{view: catalog.View{Topology: catalog.Topology{Nodes: []catalog.Node{last}}}}
-		r := &Repairer{cfg: Config{Replicas: w, Catalog: w, Peers: w}}
-		err := r.PrepareLastVoter(t.Context(), 3, wire.ChangeSet{
-			Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 1}},
-		})
-		if !errors.Is(err, want) {
-			t.Errorf("%+v: got %v, want %v", last, err, want)
-		}
-	}
-}
-
 // While a program that adds StateSize is rolled out, the leader's machine says nothing about that
 // of the last voter.
-func TestLeaderWithoutStateSizeAsksTheLastVoter(t *testing.T) {
-	for finalized, want := range map[level.Level]error{level.Version05: nil, level.Version06: errNoCopy} {
-		w := &twoVoters{plain: true, view: catalog.View{Upgraded: true, Finalized: finalized}}
+func TestLeaderAsksTheLastVoterWhateverItsOwnMachine(t *testing.T) {
+	for _, plain := range []bool{false, true} {
+		w := &twoVoters{plain: plain}
 		r := &Repairer{cfg: Config{Replicas: w, Catalog: w, Peers: w}}
 		err := r.PrepareLastVoter(t.Context(), 3, wire.ChangeSet{
 			Changes: []wire.Change{{Kind: wire.ChangeRemove, Node: 1}},
 		})
-		if !errors.Is(err, want) {
-			t.Errorf("level %d: got %v, want %v", finalized, err, want)
+		if !errors.Is(err, errNoCopy) {
+			t.Errorf("without StateSize: %t: got %v", plain, err)
 		}
 	}
 }

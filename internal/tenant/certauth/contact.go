@@ -36,8 +36,7 @@ const (
 // succeeds again. A nil Contact never returns an error.
 type Contact struct {
 	// Limit is how long the node serves without a confirmation. A negative value means forever.
-	// Zero means DefaultLimit, except in a cluster that may still go back to version 0.2, where it
-	// means forever too.
+	// Zero means DefaultLimit.
 	Limit time.Duration
 	// View returns the node's catalog. CatchUp returns nil once the catalog has all changes that
 	// were acknowledged before the call.
@@ -73,9 +72,7 @@ func (c *Contact) Err() error {
 	if c.Limit > 0 && c.Provisional != nil && c.Provisional() {
 		return errors.New("this node has had no contact with the cluster since its start, so it cannot authorize clients: use another node")
 	}
-	// The node may serve if a probe has succeeded within the limit. It also may if Limit is not set
-	// and the cluster can still go back to version 0.2.
-	if !c.overdue.Load() || (c.Limit == 0 && !c.View().AfterVersion02()) {
+	if !c.overdue.Load() {
 		return nil
 	}
 	return fmt.Errorf("this node has had no contact with the cluster for %v, so it cannot authorize clients: use another node",

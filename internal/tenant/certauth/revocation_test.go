@@ -164,10 +164,9 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 
 func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var cut, upgraded atomic.Bool
+		var cut atomic.Bool
 		var losses atomic.Int32
 		c := &Contact{
-			View:   func() *catalog.View { return &catalog.View{Upgraded: upgraded.Load()} },
 			OnLoss: func() { losses.Add(1) },
 			CatchUp: func(ctx context.Context) error {
 				if !cut.Load() {
@@ -186,15 +185,11 @@ func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
 				t.Fatalf("after %v: %v, and %d losses", d, c.Err(), losses.Load())
 			}
 		}
-		upgraded.Store(true)
 		after(time.Hour, true, 0)
 		cut.Store(true)
 		after(DefaultLimit*3/4, true, 0)
 		after(DefaultLimit/4, false, 1)
 		cut.Store(false)
 		after(probeTimeout+retryBackoff, true, 1)
-		upgraded.Store(false) // as under version 0.2
-		cut.Store(true)
-		after(time.Hour, true, 1)
 	})
 }

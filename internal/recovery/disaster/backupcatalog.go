@@ -11,7 +11,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/recovery/saved"
@@ -146,8 +145,7 @@ func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, 
 }
 
 // catalogWait is how long liveCatalog keeps asking while the survivors refuse because group 0 has
-// no leader. The wait is short, because it may be in vain: a lone survivor that runs version 0.5
-// refuses until group 0 is recovered.
+// no leader. The wait is short, because no leader may come until group 0 is recovered.
 const catalogWait = 3 * time.Second
 
 // liveCatalog returns the newest catalog that a reachable node has.
@@ -176,11 +174,7 @@ func (b *Bucket) lostRevocations(live, later *catalog.View) (changes []lostChang
 			lost.keyspace = c.Revocation.Name
 		}
 		lost.repeat = func(ctx context.Context) error {
-			// The first result of RepeatRevocation has warnings about nodes that are too old for
-			// the revocation. Nodes that can review a backup are never that old, so the warnings
-			// are dropped.
-			_, err := keyspacerestore.RepeatRevocation(ctx, b.cluster, c.Revocation)
-			return err
+			return keyspacerestore.RepeatRevocation(ctx, b.cluster, c.Revocation)
 		}
 		changes = append(changes, lost)
 	}
@@ -204,7 +198,7 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 		case g.ID == wire.MetadataGroup:
 			changes = append(changes, lostClusterSettings(g, sameID)...)
 		case g.Expires() && sameID.IsKept():
-			changes = append(changes, b.lostKeeping(live, g))
+			changes = append(changes, b.lostKeeping(g))
 		case g.Stage() != stage.Live:
 			// There is nothing to compare. The group is not a keyspace, or it is set aside.
 		case exists:
@@ -236,13 +230,9 @@ func (b *Bucket) lostGroupChanges(live, later *catalog.View) (changes []lostChan
 
 // lostKeeping returns the change by which an operator has ended the expiry of g. It is repeated,
 // because g may be removed within seconds of its recovery, before the operator could do that.
-func (b *Bucket) lostKeeping(live *catalog.View, g *catalog.Group) lostChange {
+func (b *Bucket) lostKeeping(g *catalog.Group) lostChange {
 	name := g.Name
 	lost := lostChange{what: "the end of the expiry of keyspace " + name, keyspace: name, kept: g.ID}
-	if live.Level() < level.Version08 {
-		lost.what += fmt.Sprintf("; `flotilla keyspace resume %s` keeps it", name)
-		return lost
-	}
 	lost.repeat = func(ctx context.Context) error {
 		_, err := ops.SetAside.Call(ctx, b.cluster, ops.KeyspaceRequest{Keyspace: name})
 		return err
@@ -339,16 +329,11 @@ func planRestrictions(changes []lostChange) (plan BackupPlan) {
 // Restore would delete it, since it has lost its name, and the backup's copy would then expire.
 func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 	for _, g := range groups {
-		i := slices.IndexFunc(changes, func(c lostChange) bool { return c.kept == g.Group })
-		if i < 0 || g.Keyspace == g.Backup.Name {
-			continue
+		wasKept := slices.ContainsFunc(changes, func(c lostChange) bool { return c.kept == g.Group })
+		if wasKept && g.Keyspace != g.Backup.Name {
+			g.Problem = "only the gone nodes knew that it is kept: " +
+				"this command sets it aside again, and recovers it when you repeat the command"
 		}
-		advice := "this command sets it aside again, and recovers it when you repeat the command"
-		if changes[i].repeat == nil {
-			advice = g.Backup.CopyCommand() + " gets what the backup has of it, with any --from of this command; " +
-				"once all other groups are back, repeat the command with --without-backup"
-		}
-		g.Problem = "only the gone nodes knew that it is kept: " + advice
 	}
 }
 

@@ -3,13 +3,10 @@ package keyspacerestore
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/status/selection"
 	"flotilla/raft/wire"
 )
@@ -50,8 +47,7 @@ func (a *applier) findHolder(ctx context.Context) (holder wire.GroupID, _ error)
 	return holder, err
 }
 
-// completeOptions adds to o what was confirmed, the provenance and the policy, as far as the nodes
-// know those options.
+// completeOptions adds to o what was confirmed, the provenance and the policy.
 func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions) error {
 	if o.Recover && a.isTaken {
 		return nil
@@ -61,8 +57,7 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 		upgrade, err = ops.ShowUpgrade.Call(ctx, a.cluster, ops.None{})
 		return err
 	})
-	// ErrUsage comes from a node that knows no upgrade levels.
-	if err != nil && !errors.Is(err, client.ErrUsage) {
+	if err != nil {
 		return err
 	}
 	a.addProvenance(o, upgrade.Level)
@@ -70,29 +65,13 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 		return nil
 	}
 
-	isOlder := func(n ops.UpgradeNode) bool { return n.Level < level.Version08 }
-	switch {
-	case o.Recover: // Its plan says what it expects.
-	case upgrade.Level >= level.Version08 || (err == nil && !slices.ContainsFunc(upgrade.Nodes, isOlder)):
+	if !o.Recover { // The plan of a recovery says what it expects.
 		o.Free, o.Over = !a.isTaken, a.holder
-	default:
-		return a.checkHolder(ctx)
 	}
-	if upgrade.Level >= level.Version08 && !a.isTaken {
+	if !a.isTaken {
 		o.Policy = a.policyForSwap(ctx)
 	}
 	return nil
-}
-
-// checkHolder stands in for the check of a node before 0.8. It covers the wait at the question, but
-// not the transfer.
-func (a *applier) checkHolder(ctx context.Context) error {
-	holder, err := a.findHolder(ctx)
-	if err != nil || holder == a.holder {
-		return err
-	}
-	return fmt.Errorf("%w: nothing was replaced, because the name %s has passed to another keyspace since the restore was confirmed: "+
-		"look at it, and repeat the command if you still want to", client.ErrPrecondition, a.name)
 }
 
 // policyForSwap returns the part of the saved policy that comes together with the name, or nil. It

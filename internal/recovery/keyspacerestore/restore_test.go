@@ -4,7 +4,6 @@ package keyspacerestore
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -32,10 +31,6 @@ type fake struct {
 	live    int64
 	revoked []catalog.Revocation
 	bound   bool
-	// old says that the nodes lack ops.RepeatRevocation.
-	old bool
-	// level is the cluster's upgrade level, and the highest that its node knows.
-	level level.Level
 	// options are those of the restore.
 	options client.RestoreOptions
 	// refused is the change that fails.
@@ -76,9 +71,6 @@ func (f *fake) missingNames() (names []string) {
 
 func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, error) {
 	if name == ops.RepeatRevocation.Name {
-		if f.old {
-			return nil, client.ErrUsage
-		}
 		q, _ := ops.RepeatRevocation.DecodeRequest(request)
 		reply, _ := ops.RepeatRevocation.EncodeReply(ops.None{})
 		return reply, f.change(fmt.Sprintf("keyspace:%s@%d", q.Keyspace, q.At))
@@ -93,7 +85,7 @@ func (f *fake) Command(_ context.Context, name string, request []byte) ([]byte, 
 		return reply, err
 	}
 	if name == ops.ShowUpgrade.Name {
-		return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Nodes: []ops.UpgradeNode{{ID: 1, Level: f.level}}})
+		return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: level.Top})
 	}
 	if name == ops.Describe.Name {
 		return ops.Describe.EncodeReply(ops.Description{Keyspaces: []ops.DescribedKeyspace{f.present}})
@@ -129,7 +121,20 @@ func (f *fake) RestoreKeyspace(
 	o client.RestoreOptions,
 ) (client.Imported, error) {
 	f.bump, f.missingAtData, f.options = o.Bump, f.missingNames(), o
-	return client.Imported{}, f.change("data")
+	if err := f.change("data"); err != nil || o.Policy == nil {
+		return client.Imported{}, err
+	}
+	// The access comes together with the name.
+	if o.Policy.Access.Suspended {
+		_ = f.settle(property.Suspension, f.change("suspend"))
+	}
+	if len(o.Policy.Access.Authorities) > 0 {
+		_ = f.settle(property.Trust, f.change("trust"))
+	}
+	if o.Policy.Access.Open {
+		_ = f.settle(property.Open, f.change("open"))
+	}
+	return client.Imported{}, nil
 }
 
 func (f *fake) Revocations(context.Context) ([]catalog.Revocation, error) { return f.revoked, nil }
@@ -140,18 +145,6 @@ func (f *fake) SetKeyspace(_ context.Context, _, name, value string) error {
 		return errors.New("no such setting")
 	}
 	return f.settle(name, f.change(name))
-}
-
-func (f *fake) SetKeyspaceSuspended(context.Context, string, bool) error {
-	return f.settle(property.Suspension, f.change("suspend"))
-}
-
-func (f *fake) SetKeyspaceOpen(context.Context, string, bool) error {
-	return f.settle(property.Open, f.change("open"))
-}
-
-func (f *fake) TrustAuthorities(context.Context, string, ...*x509.Certificate) error {
-	return f.settle(property.Trust, f.change("trust"))
 }
 
 func (f *fake) Terms(context.Context, string, wire.GroupID) (backup.Terms, error) {
@@ -202,8 +195,9 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 	}
 	serial := revocation(catalog.RevokedSerial, "1f", now-100)
 	routes := map[catalog.Authority][]catalog.Revocation{trusted[0]: {{Kind: catalog.RevokedForeign, Name: "62"}}}
-	const all = "serial:1f data suspend audit-writes trust open"
+	const all = "serial:1f data suspend trust open audit-writes"
 	const restricting = "serial:1f data suspend audit-writes"
+	const untrusted = "serial:1f data suspend open audit-writes"
 	for name, c := range map[string]struct {
 		arrange  func(*fake, *Request)
 		changes  string
@@ -226,14 +220,13 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		},
 		"a revocation fails":  {func(f *fake, _ *Request) { f.refused = "serial:1f" }, "serial:1f", 1, true},
 		"the data is refused": {func(f *fake, _ *Request) { f.refused = "data" }, "serial:1f data", 0, true},
-		"suspending fails":    {func(f *fake, _ *Request) { f.refused = "suspend" }, restricting, 3, false},
-		"a shared CA":         {func(f *fake, _ *Request) { f.policy.Shared = trusted }, restricting + " open", 1, false},
+		"a shared CA":         {func(f *fake, _ *Request) { f.policy.Shared = trusted }, untrusted, 1, false},
 		"a shared CA with routes": {func(f *fake, _ *Request) {
 			f.policy.Shared, f.policy.Routes = trusted, routes
-		}, restricting + " foreign:62 trust open", 0, false},
+		}, strings.Replace(all, "data", "foreign:62 data", 1), 0, false},
 		"a route fails": {func(f *fake, _ *Request) {
 			f.policy.Shared, f.policy.Routes, f.refused = trusted, routes, "foreign:62"
-		}, restricting + " foreign:62 open", 1, false},
+		}, strings.Replace(untrusted, "data", "foreign:62 data", 1), 1, false},
 		"a shared, bound CA": {func(f *fake, _ *Request) { f.policy.Shared, f.bound = trusted, true }, all, 0, false},
 		"certificates revoked since": {func(f *fake, _ *Request) {
 			f.revoked = []catalog.Revocation{revocation(catalog.RevokedKeyspace, "a", now)}
@@ -241,9 +234,6 @@ func TestWhichSavedTermsReturn(t *testing.T) {
 		"an old revocation of the keyspace": {func(f *fake, _ *Request) {
 			f.policy.Revoked = append(f.policy.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
 		}, strings.Replace(all, "data", "keyspace:a@7 data", 1), 0, false},
-		"the same at old nodes": {func(f *fake, _ *Request) {
-			f.old, f.policy.Revoked = true, append(f.policy.Revoked, revocation(catalog.RevokedKeyspace, "a", 7))
-		}, strings.Replace(all, "data", "keyspace:a data", 1), 0, false},
 		"the cluster's own backup": {func(f *fake, q *Request) {
 			q.Source = FromBackup(f, "a", &backup.State{}, true)
 		}, strings.TrimPrefix(all, "serial:1f "), 0, false},
@@ -317,12 +307,6 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 	}{
 		"all comes back":  {func(*fake, *Request) {}, all, nil, "replication=5"},
 		"a setting fails": {func(f *fake, _ *Request) { f.refused = "replication" }, all, []string{"replication"}, "not restored: replication=5"},
-		"suspending fails": {
-			func(f *fake, _ *Request) { f.refused = "suspend" },
-			all,
-			[]string{property.Open, property.Suspension, property.Trust},
-			"suspension",
-		},
 		"one of two CAs fails": {
 			func(f *fake, _ *Request) {
 				f.policy.Access.Authorities = append([]catalog.Authority{"bad"}, policy.Access.Authorities...)
@@ -360,7 +344,7 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 	}
 }
 
-func TestFromLevel8ThePolicyComesWithTheName(t *testing.T) {
+func TestThePolicyComesWithTheName(t *testing.T) {
 	ca, err := pki.CreateCA("tenant")
 	if err != nil {
 		t.Fatal(err)
@@ -368,7 +352,7 @@ func TestFromLevel8ThePolicyComesWithTheName(t *testing.T) {
 	trusted := []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}
 	saved := catalog.Access{Suspended: true, Open: true, Authorities: trusted}
 	for refusal, want := range map[error]catalog.Access{nil: saved, errors.New("declined"): {Suspended: true}} {
-		f := &fake{level: level.Version08}
+		f := &fake{}
 		f.policy = backup.Terms{Access: saved, Tenant: 7, Shared: trusted}
 		f.policy.Routes = map[catalog.Authority][]catalog.Revocation{trusted[0]: {{Kind: catalog.RevokedForeign, Name: "62"}}}
 		q := f.request()
@@ -378,23 +362,11 @@ func TestFromLevel8ThePolicyComesWithTheName(t *testing.T) {
 			t.Fatalf("the options are %+v: %v", f.options, err)
 		}
 		// Only the routes of the shared CA are set apart from the swap, and before it.
-		if f.changes[len(f.changes)-1] != "data" || (len(f.changes) == 2) != (refusal == nil) {
+		if (slices.Index(f.changes, "data") == 1) != (refusal == nil) {
 			t.Errorf("the changes are %q", f.changes)
 		}
 		if len(result.Applied)+len(result.Withheld) != 3 || (len(result.Withheld) == 0) != (refusal == nil) {
 			t.Errorf("it reports %+v", result)
 		}
-	}
-}
-
-func TestNodesBefore08GetNoRestoreOverANameThatWasTakenAtTheQuestion(t *testing.T) {
-	f := &fake{level: level.Version07}
-	q := f.request()
-	q.Confirm = func(bool) error {
-		f.live = 7
-		return nil
-	}
-	if _, err := Keyspace(t.Context(), f, q); !errors.Is(err, client.ErrPrecondition) || len(f.changes) > 0 {
-		t.Errorf("the changes are %q: %v", f.changes, err)
 	}
 }

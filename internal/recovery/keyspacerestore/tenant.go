@@ -56,7 +56,7 @@ func (a *applier) readProvenance(ctx context.Context, q *Request) (unread, err e
 }
 
 // checkLiveTenant returns an *OtherTenantError if the live keyspace is another tenant's than the
-// saved state. It passes if the source or the cluster knows no tenants.
+// saved state. It passes if either has no tenant id.
 func (a *applier) checkLiveTenant(ctx context.Context, q *Request) error {
 	if q.Source.ownGroup != 0 && q.Source.ownGroup == a.holder {
 		return nil
@@ -89,7 +89,7 @@ func (a *applier) checkFreeName(ctx context.Context, q *Request) error {
 	a.hasCheckedName = err == nil
 	switch {
 	case errors.Is(err, client.ErrUsage):
-		// The nodes are of an earlier release, and reserve no names.
+		// The nodes run version 0.9, and reserve no names.
 		return nil
 	case wire.CodeOf(err) == wire.CodeUnsafe:
 		return &OtherTenantError{Name: a.name, IsFree: true, Unread: unread}
@@ -122,20 +122,10 @@ func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOpti
 	return imported, err
 }
 
-// readLive describes the keyspace that has the name. Its Tenant is 0 if the cluster does not tell
-// tenants apart.
+// readLive describes the keyspace that has the name.
 func (a *applier) readLive(ctx context.Context) (live ops.DescribedKeyspace, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	upgrade, err := ops.ShowUpgrade.Call(ctx, a.cluster, ops.None{})
-	// ErrUsage comes from a node that knows no upgrade levels. Below level 5, each restore gives a
-	// keyspace another tenant id.
-	if errors.Is(err, client.ErrUsage) || (err == nil && upgrade.Level < level.Version05) {
-		return live, nil
-	} else if err != nil {
-		return live, err
-	}
-
 	d, err := ops.Describe.Call(ctx, a.cluster, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: a.name}}})
 	if err != nil || len(d.Keyspaces) != 1 {
 		return live, err

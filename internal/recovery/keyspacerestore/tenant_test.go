@@ -8,7 +8,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/server/backup"
 )
 
@@ -27,10 +26,9 @@ func TestRestoreInPlaceTakesOnlyTheSameTenantsState(t *testing.T) {
 			f.policy, f.policyErr = backup.Terms{}, backup.ErrNoMoment
 		}, true},
 		"a snapshot of etcd": {func(_ *fake, q *Request) { q.Source = Source{} }, false},
-		"below level 5":      {func(f *fake, _ *Request) { f.level = level.Numbered }, false},
 		"meant":              {func(_ *fake, q *Request) { q.OtherTenant = true }, false},
 	} {
-		f := &fake{live: 7, level: level.Top, present: ops.DescribedKeyspace{Tenant: 2, Lineage: 2}}
+		f := &fake{live: 7, present: ops.DescribedKeyspace{Tenant: 2, Lineage: 2}}
 		f.policy = backup.Terms{Tenant: 1, Provenance: catalog.Provenance{Tenant: 1, Lineage: 10}}
 		q := f.request()
 		q.Source = FromBackup(f, "a", &backup.State{Group: 3}, true)

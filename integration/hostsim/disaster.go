@@ -223,16 +223,6 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// logEndOrZero returns the LogEnd to put into an order. An order names the end of the log for which
-// it was planned. In one case in five, logEndOrZero returns the zero value instead, like version
-// 0.5, whose orders have none.
-func (s *Sim) logEndOrZero(planned recovery.LogEnd) recovery.LogEnd {
-	if chance(s.rng, 200) {
-		return recovery.LogEnd{}
-	}
-	return planned
-}
-
 // callSurvivor runs do on node n after a delay, unless the call is lost. Sometimes a survivor
 // crashes soon afterwards, so that every step of the recovery gets interrupted in some run.
 //
@@ -287,7 +277,6 @@ func (s *Sim) recoverCatalog(answering []*host) bool {
 			other := pick(s.rng, reports...)
 			step.Leader, step.Order.For = other.Node, other.LogEnd()
 		}
-		step.Order.For = s.logEndOrZero(step.Order.For)
 		s.callSurvivor(step.Leader, func(h *host) error { return h.survivor().Lead(step.Order) })
 	}
 
@@ -338,7 +327,7 @@ func (s *Sim) recoverGroup(id wire.GroupID, answering []*host) bool {
 			Group:     id,
 			Survivors: step.Survivors,
 			First:     firstCommand,
-			For:       s.logEndOrZero(source.LogEnd()),
+			For:       source.LogEnd(),
 		}
 		s.callSurvivor(step.Source, func(h *host) error { return h.survivor().LeadGroup(order) })
 	}

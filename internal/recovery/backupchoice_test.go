@@ -44,7 +44,6 @@ func TestBackupDoesNotReplaceABrokenReplicaThatMayHaveMore(t *testing.T) {
 			v.Routing.Shards[0] = 1
 			p := planGroup(v, 1, ids{1}, map[wire.NodeID]ReplicaReport{1: {
 				HasReplica:  true,
-				Top:         keyspaceLevel,
 				LastCommand: last,
 				Report:      Report{Node: 1, Last: last, Removed: ids{2, 3}, Fault: "it is not running"},
 			}})

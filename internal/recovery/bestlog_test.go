@@ -153,7 +153,8 @@ func TestTermRuns(t *testing.T) {
 	}
 }
 
-// Nodes before level 7 report no terms. Such a log refutes none, and is not refuted.
+// A report has no terms if the log has changed meanwhile. Such a log refutes none, and is not
+// refuted.
 func TestLogWithoutTermsIsJudgedByItsEnd(t *testing.T) {
 	reports := []Report{
 		{Node: 1, LastTerm: 1, Last: 2, Terms: []TermRun{{1, 2}}},

@@ -14,7 +14,6 @@ import (
 	"flotilla/internal/recovery/revisions"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/mvccwire"
-	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -32,9 +31,6 @@ import (
 // Lost, which means that the replica's disk was lost. Lists of nodes are treated as sets:
 // without(a, b) is the nodes of a that are not in b.
 
-// keyspaceLevel is the upgrade level that the command of FirstOfKeyspace needs.
-const keyspaceLevel = level.Version05
-
 // ReplicaReport describes a node's replica of a data group, if it has one.
 type ReplicaReport struct {
 	HasReplica bool
@@ -44,8 +40,7 @@ type ReplicaReport struct {
 	// and Connected are set. Removed has the nodes that the node knows to be removed, and Connected
 	// those to which it is connected.
 	Report Report
-	// Top is the highest upgrade level that the node knows. A node that runs version 0.4 leaves it
-	// and the following fields zero.
+	// Top is the highest upgrade level that the node knows. Only a node of version 0.9 reads it.
 	Top     level.Level `record:",optional"`
 	Applied wire.Index  `record:",optional"`
 	// Closed says that the group has committed its end, as the first step of a deletion.
@@ -61,8 +56,7 @@ type ReplicaReport struct {
 	// one. It is filled in only for a plan.
 	HasUnusedFiles bool `record:",optional"`
 	// HasLeft says that the group has removed the node, which keeps its replica because no member
-	// shows a quorum. That replica is no survivor. A node before version 0.9 takes it for one, and
-	// so may fail to recover the group, but never advises giving it up.
+	// shows a quorum. That replica is no survivor.
 	HasLeft bool `record:",optional"`
 }
 
@@ -114,13 +108,8 @@ func (s *Survivor) LeadGroup(o GroupOrder) error {
 	if isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
 		return nil
 	}
-	v := s.View()
-	g, _ := v.FindGroup(o.Group)
-	r := Report{Removed: removedNodes(v)}
 	defer crashpoint.Here(crashpoint.RescueOrdered)
-	return s.Engine.RescueIf(o.Group, o.Survivors, o.First, func(now raft.Status) bool {
-		return !o.isLate(r.withReplica(&now), &g)
-	})
+	return s.Engine.RescueIf(o.Group, o.Survivors, o.First, o.For.isCurrent)
 }
 
 // FirstOfKeyspace returns the command that begins the new term of a recovered keyspace, and raises
@@ -230,9 +219,9 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 			return refusal("node %d does not refuse %s yet: stop what still runs, and repeat the command",
 				r.Node, ops.NodePhrase(notRefused))
 		}
-		if g.Name != "" && r.Level < keyspaceLevel {
-			return refusal("a keyspace is recovered in place only once every node runs flotilla %s: upgrade them and repeat the command, or %s",
-				level.Top.Release(), advice)
+		if g.Name != "" && r.Level < level.Floor {
+			return refusal("node %d is not at upgrade level %d yet: do what `flotilla status` advises, and repeat the command",
+				r.Node, level.Floor)
 		}
 	}
 
@@ -247,6 +236,6 @@ func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []w
 }
 
 func noAnswerError(nodes []wire.NodeID) error {
-	return refusal("no answer from %s, which may have a replica: start what can come back, with flotilla 0.4 or later, "+
+	return refusal("no answer from %s, which may have a replica: start what can come back, "+
 		"and name in `flotilla cluster recover --gone` what is gone for good"+orLostDisk, ops.NodePhrase(nodes))
 }

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -40,13 +39,14 @@ var (
 		peerrpc.Record[replicasRequest](&codec),
 		peerrpc.Record[replicaReports](&codec),
 	)
-	// replicaService is the call that returns a node's report on its replica of one group.
+	// replicaService is the call that returns a node's report on its replica of one group. Only a
+	// node of version 0.9 makes it, after replicasService has failed.
 	replicaService = peerrpc.NewService(
 		"flotilla.recovery.replica", peerrpc.GroupID, peerrpc.Record[ReplicaReport](&codec),
 	)
 	// queryService has a node's replica answer a query from whatever state it is in. An ordinary
 	// stale read will not do for a recovery: a restarted replica refuses that until it has replayed
-	// its log, which it cannot finish without a leader. Nodes before version 0.7 lack this call.
+	// its log, which it cannot finish without a leader.
 	queryService = peerrpc.NewService("flotilla.recovery.query", peerrpc.Record[replicaQuery](&codec), peerrpc.Bytes)
 	// leadGroupService orders a node to make itself the leader of a group.
 	leadGroupService = peerrpc.NewService(
@@ -147,27 +147,16 @@ func askReplicas(ctx context.Context, local Node, nodes []wire.NodeID, q replica
 		answers[i] = map[wire.NodeID]ReplicaReport{}
 	}
 
-	// Ask each node about all groups in one call. The nodes that give no complete reply stay
-	// in rest.
-	rest := slices.Clone(nodes)
-	for n, reply := range gather(ctx, local, replicasService, nodes, q) {
-		if len(reply.Reports) == len(answers) {
-			rest = without(rest, []wire.NodeID{n})
-			for i, r := range reply.Reports {
-				answers[i][n] = r
+	// A node that gives no complete reply is asked once more, since one silence refuses the plan.
+	rest := nodes
+	for range 2 {
+		for n, reply := range gather(ctx, local, replicasService, rest, q) {
+			if len(reply.Reports) == len(answers) {
+				rest = without(rest, []wire.NodeID{n})
+				for i, r := range reply.Reports {
+					answers[i][n] = r
+				}
 			}
-		}
-	}
-
-	// Ask the nodes in rest about one group per call, because they may run release 0.4, which has
-	// only replicaService. A node that fails once is not asked again.
-	for i := 0; i < len(answers) && len(rest) > 0; i++ {
-		replies := gather(ctx, local, replicaService, rest, q.Groups[i])
-		// Keep only the nodes that have replied.
-		rest = rest[:0]
-		for n, r := range replies {
-			answers[i][n] = r
-			rest = append(rest, n)
 		}
 	}
 	return answers

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -34,15 +33,13 @@ type CatalogNode interface {
 //  4. groupPlan.choose decides where the group comes back from: the surviving replica ("in place"),
 //     the backup, an empty state, or nowhere.
 //
-// A group is a keyspace if its plan has a Keyspace name. The upgrade level says which features all
-// nodes may use. To recover a keyspace, the cluster must be at keyspaceLevel, and the recovery may
-// have to raise it to that level, which is called finalizing the upgrade.
+// A group is a keyspace if its plan has a Keyspace name. A plan may be made below level.Floor, but
+// a keyspace is recovered only once the cluster has reached it.
 type Groups struct {
 	At CatalogNode
 	// FirstOfKV is the first command that a recovered group of package kv gets. It changes no key.
 	// A group with another state machine could be taken out of service by that command, so CheckKV,
 	// unless nil, returns an error for such a group. askSource queries the most up-to-date replica.
-	// It fails with a transient error if that replica's node is too old for this.
 	FirstOfKV []byte
 	CheckKV   func(ctx context.Context, group wire.GroupID, askSource Query) error
 	// CompareBackup compares the surviving replicas with the backup. PrepareBackup keeps a
@@ -166,8 +163,8 @@ func tagWithGroup(id wire.GroupID, err error) error {
 	return err
 }
 
-// plan plans q.Groups as if the lost nodes were already removed and the upgrade finalized. It fills
-// in all of the reply except Groups.
+// plan plans q.Groups as if the lost nodes were already removed, and the cluster at level.Floor.
+// It fills in all of the reply except Groups.
 func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan, reply ops.GroupPlans, _ error) {
 	v := withLostDisks(gs.At.View(), q.Disks)
 	gone := union(q.Gone, removedNodes(v))
@@ -179,17 +176,10 @@ func (gs Groups) plan(ctx context.Context, q ops.LostGroups) (plans []*groupPlan
 			return nil, reply, noAnswerError(unanswered)
 		}
 
-		commonLevel := reachableLevel(answers)
-		anticipateRemoval(answers, gone, commonLevel)
+		anticipateRemoval(answers, gone)
 		p := planGroup(v, q.Groups[i], nodes, answers)
 		p.willBeKept = willBeKept(v, q.Groups[i], nodes)
 		plans = append(plans, p)
-		// The recovery of a keyspace needs keyspaceLevel. If the cluster is below that level and
-		// can reach it, tell the operator that the recovery will finalize the upgrade.
-		isLostKeyspace := !p.Done && p.Keyspace != ""
-		if isLostKeyspace && v.Level() < commonLevel && commonLevel == keyspaceLevel {
-			reply.Finalizes = true
-		}
 	}
 
 	lost := slices.DeleteFunc(slices.Clone(plans), func(p *groupPlan) bool { return p.Done })
@@ -236,10 +226,10 @@ func nodesWithoutAnswer(nodes []wire.NodeID, answers map[wire.NodeID]ReplicaRepo
 }
 
 // anticipateRemoval changes the reports in answers to what they will be once the nodes in gone are
-// removed, and the cluster has reached commonLevel.
-func anticipateRemoval(answers map[wire.NodeID]ReplicaReport, gone []wire.NodeID, commonLevel level.Level) {
+// removed, and the cluster has reached level.Floor.
+func anticipateRemoval(answers map[wire.NodeID]ReplicaReport, gone []wire.NodeID) {
 	for n, a := range answers {
-		a.Report.Level = max(a.Report.Level, commonLevel)
+		a.Report.Level = max(a.Report.Level, level.Floor)
 		a.Report.Removed = gone
 		a.Report.Connected = nil
 		answers[n] = a
@@ -287,29 +277,12 @@ func planGroup(
 	return p
 }
 
-// reachableLevel returns the upgrade level, up to keyspaceLevel, to which a recovery can take the
-// nodes that gave these answers. An answer's Top is the highest level that its node knows.
-// keyspaceLevel is reached by finalizing the upgrade, which the cluster refuses while its nodes run
-// different versions.
-func reachableLevel(answers map[wire.NodeID]ReplicaReport) level.Level {
-	lowest, highest := level.Level(math.MaxUint8), level.Level(0)
-	for _, a := range answers {
-		lowest = min(lowest, a.Top)
-		highest = max(highest, a.Top)
-	}
-	if lowest < highest {
-		return min(lowest, keyspaceLevel-1)
-	}
-	return min(lowest, keyspaceLevel)
-}
-
 // lastCommand returns an index after which none of the survivors has a command. It returns 0 if a
-// survivor cannot tell, because its version does not report that index, or because its replica is
-// faulty and has reported none.
+// survivor cannot tell, because its replica is faulty and has reported none.
 func lastCommand(survivors []wire.NodeID, answers map[wire.NodeID]ReplicaReport) (last wire.Index) {
 	for _, n := range survivors {
 		a := answers[n]
-		if a.Top < keyspaceLevel || (a.LastCommand == 0 && a.Report.Fault != "") {
+		if a.LastCommand == 0 && a.Report.Fault != "" {
 			return 0
 		}
 		last = max(last, a.LastCommand)
@@ -449,9 +422,11 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	isRouted := slices.Contains(v.Routing.Shards[:], p.Group)
 	canBeRestored := p.Keyspace != "" || isRouted
 	// A keyspace that has lost its name is not restored, but deleted in favor of the backup's copy.
-	// Only an operator may do that to one that is kept, so it goes on from its survivors too.
+	// Only an operator may do that to one that is kept, so it goes on from its survivors too. So does
+	// one that was resumed, and that the rise to the floor has made live under its temporary name.
 	g, _ := v.FindGroup(p.Group)
-	staysBesideCopy := (g.IsKept() || p.willBeKept) && p.Backup.Name != "" && p.Backup.Name != p.Keyspace
+	mustStay := g.IsKept() || p.willBeKept || g.WasResumed()
+	staysBesideCopy := mustStay && p.Backup.Name != "" && p.Backup.Name != p.Keyspace
 	withoutBackup = withoutBackup || staysBesideCopy
 	switch {
 	case canBeRestored && p.prefersBackup() && !withoutBackup:

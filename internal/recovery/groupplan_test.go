@@ -54,7 +54,7 @@ func (n *lastNode) report(id wire.GroupID) ReplicaReport {
 	return r
 }
 
-func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaReport)) *lastNode {
+func newLastNode(groups int, edit func(wire.GroupID, *ReplicaReport)) *lastNode {
 	n := &lastNode{
 		Exchange: peerrpc.New(1, nil),
 		view:     new(catalog.View),
@@ -73,20 +73,11 @@ func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaRepor
 		n.view.Groups = append(n.view.Groups, g)
 	}
 
-	if batches {
-		replicasService.Serve(
-			n,
-			func(_ context.Context, _ wire.NodeID, q replicasRequest) (reply replicaReports, _ error) {
-				for _, id := range q.Groups {
-					reply.Reports = append(reply.Reports, n.report(id))
-				}
-				return reply, nil
-			},
-		)
-	}
-
-	replicaService.Serve(n, func(_ context.Context, _ wire.NodeID, id wire.GroupID) (ReplicaReport, error) {
-		return n.report(id), nil
+	replicasService.Serve(n, func(_ context.Context, _ wire.NodeID, q replicasRequest) (reply replicaReports, _ error) {
+		for _, id := range q.Groups {
+			reply.Reports = append(reply.Reports, n.report(id))
+		}
+		return reply, nil
 	})
 	keepService.Serve(n, func(context.Context, wire.NodeID, keepOrder) (keepReply, error) {
 		return n.keepReply, nil
@@ -105,7 +96,7 @@ func newLastNode(groups int, batches bool, edit func(wire.GroupID, *ReplicaRepor
 
 func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T) {
 	for shipped, want := range map[wire.Index]string{6: ops.FromNothing, 7: ops.FromBackup} {
-		n := newLastNode(2, true, func(_ wire.GroupID, r *ReplicaReport) { r.LastCommand = 7 })
+		n := newLastNode(2, func(_ wire.GroupID, r *ReplicaReport) { r.LastCommand = 7 })
 		n.view.Groups[2].Members.Index = 30
 		page, err := Groups{At: n, CompareBackup: func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
 			return ops.BackupComparison{
@@ -120,7 +111,7 @@ func TestAKeyspaceThatCannotBeElectedComesFromABackupThatHasAsMuch(t *testing.T)
 
 // The backup has nothing under the temporary name, so a restore of that name would be no help.
 func TestALostUnfinishedRestoreIsNamed(t *testing.T) {
-	n := newLastNode(3, true, func(_ wire.GroupID, r *ReplicaReport) { r.HasReplica = false })
+	n := newLastNode(3, func(_ wire.GroupID, r *ReplicaReport) { r.HasReplica = false })
 	n.view.Groups[2].Name, n.view.Groups[2].Until = "shop-restoring-abcdef", 1
 	n.view.Groups[3].Name = "shop-restoring-backup"
 	page, err := Groups{At: n}.Plan(t.Context(), ops.LostGroups{})
@@ -160,7 +151,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 	type groups = []wire.GroupID
 	for name, c := range map[string]struct {
 		edit                      func(wire.GroupID, *ReplicaReport)
-		old, ahead, unreadable    bool
+		ahead, unreadable         bool
 		ownMachine, withoutBackup bool
 		elected, done             groups
 		problem                   string
@@ -196,20 +187,16 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 		"given up":          {edit: none, ahead: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
 		"unreadable":        {edit: none, unreadable: true, problem: "cannot be read"},
 		"unreadable, known": {edit: none, unreadable: true, withoutBackup: true, elected: groups{1, 2, 3}, done: groups{1, 2, 3}, newLives: 1},
-		"not finalized": {
-			edit:    func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.Numbered },
+		"below the floor": {
+			edit:    func(_ wire.GroupID, r *ReplicaReport) { r.Report.Level = level.Floor - 1 },
 			elected: groups{1},
 			done:    groups{1},
-			problem: "every node runs",
-		},
-		"version 0.4": {
-			edit: func(_ wire.GroupID, r *ReplicaReport) { r.Top, r.Report.Level = 0, level.Numbered }, old: true,
-			elected: groups{1}, done: groups{1}, problem: "every node runs",
+			problem: "not at upgrade level",
 		},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			const shipped = 5e12 // ahead of the bubble's clock
-			n, newLives := newLastNode(3, !c.old, c.edit), 0
+			n, newLives := newLastNode(3, c.edit), 0
 			d := Groups{At: n, FirstOfKV: []byte("kv")}
 			d.CompareBackup = func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
 				if c.unreadable {
@@ -255,24 +242,23 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 	}
 }
 
-// A plan must not count on finalizing an upgrade that the cluster would refuse.
-func TestOnlyEqualVersionsCanBeFinalized(t *testing.T) {
-	for _, c := range []struct{ first, second, want level.Level }{
-		{level.Version06, level.Version06, keyspaceLevel},
-		{level.Version05, level.Version05, keyspaceLevel},
-		{level.Version05, level.Version06, level.Numbered},
-		{0, level.Version06, 0}, // version 0.4 reports no level
-	} {
-		answers := map[wire.NodeID]ReplicaReport{1: {Top: c.first}, 2: {Top: c.second}}
-		if got := reachableLevel(answers); got != c.want {
-			t.Errorf("nodes with the levels %d and %d reach %d, want %d", c.first, c.second, got, c.want)
-		}
+// The backup has the keyspace under the name that it had before it was set aside and resumed. To
+// prefer that copy would delete a keyspace that is in use.
+func TestAKeyspaceThatWasResumedBelowTheFloorStays(t *testing.T) {
+	n := newLastNode(2, func(wire.GroupID, *ReplicaReport) {})
+	n.view.Groups[2].Name, n.view.Groups[2].FormerName = "shop"+catalog.ReplacedSuffix(2), "shop"
+	page, err := Groups{At: n, CompareBackup: func(context.Context, []ops.Remains) (ops.BackupComparison, error) {
+		saved := ops.BackupCopy{Group: 2, Name: "shop", Index: 20, Ahead: true}
+		return ops.BackupComparison{Copies: map[wire.GroupID]ops.BackupCopy{2: saved}}, nil
+	}}.Plan(t.Context(), ops.LostGroups{})
+	if err != nil || page.Groups[1].From != ops.FromSurvivor {
+		t.Errorf("%+v, %v", page.Groups, err)
 	}
 }
 
 func TestTheLastFilesOfAGroupAreNotGivenUp(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		n := newLastNode(1, true, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = "damaged" })
+		n := newLastNode(1, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = "damaged" })
 		n.view.Groups[1].Lost = ids{1}
 		n.keepReply = keepReply{Failed: []wire.GroupID{1}, Why: "the disk is full"}
 		ctx, gs := testenv.Context(t, time.Minute), Groups{At: n}
@@ -291,18 +277,16 @@ func TestTheLastFilesOfAGroupAreNotGivenUp(t *testing.T) {
 func TestAForcedReplacementWaitsOnlyForWhatCanBeMended(t *testing.T) {
 	failed := []wire.GroupID{1}
 	for name, c := range map[string]struct {
-		top    level.Level
 		reply  keepReply
 		unkept ids
 		fails  bool
 	}{
-		"kept":           {top: level.Top, unkept: ids{2}},
-		"own files":      {top: level.Top, reply: keepReply{Failed: failed, OwnFiles: true}, unkept: ids{1, 2}},
-		"an old version": {top: level.Version06, unkept: ids{1, 2}},
-		"a full disk":    {top: level.Top, reply: keepReply{Failed: failed}, fails: true},
+		"kept":        {unkept: ids{2}},
+		"own files":   {reply: keepReply{Failed: failed, OwnFiles: true}, unkept: ids{1, 2}},
+		"a full disk": {reply: keepReply{Failed: failed}, fails: true},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
-			n := newLastNode(1, true, func(_ wire.GroupID, r *ReplicaReport) { r.Top = c.top })
+			n := newLastNode(1, func(wire.GroupID, *ReplicaReport) {})
 			n.view.Topology.Nodes[1].State = catalog.NodeActive // node 2 is only down
 			n.keepReply = c.reply
 			unkept, err := KeepWherePossible(testenv.Context(t, time.Minute), n, 1, ids{1})

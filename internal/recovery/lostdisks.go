@@ -25,16 +25,17 @@ import (
 //
 // The catalog then lists the node's replicas as lost, and the data groups are recovered as usual.
 
-// diskLevel is the upgrade level that step 1 needs. Below it, a directory is given up only if group
-// 0 has its quorum, and so has only one history.
-const diskLevel = level.Version08
+// diskLevel is the upgrade level that step 1 needs. A cluster that has lost its quorum below the
+// floor may lack it. A directory is then given up only if group 0 has its quorum, and so has only
+// one history.
+var diskLevel, _ = level.OfFormat(givenUpFile, 1)
 
 // maxGivenUp bounds the directories that a survivor refuses. Beyond it the oldest are forgotten,
 // which the catalog still refuses as replaced.
 const maxGivenUp = 1024
 
-// diskReport is what a survivor knows of lost disks. It is not a part of Report on the wire,
-// because earlier versions answer that call too.
+// diskReport is what a survivor knows of lost disks. It has a call of its own, because most
+// recoveries do not need it.
 type diskReport struct {
 	// Waiting has the admissions that the survivor has refused to the nodes that wait.
 	Waiting []catalog.AdmitNode `max:"nodes"`
@@ -137,8 +138,7 @@ func notGivenUp(admissions []catalog.AdmitNode, givenUp []wire.Directory) (missi
 	return missing
 }
 
-// addDiskReports completes reports with what their nodes know of lost disks. A node of an earlier
-// version does not answer, and knows of none.
+// addDiskReports completes reports with what their nodes know of lost disks.
 func addDiskReports(ctx context.Context, director Node, reports []Report) {
 	_, survivors := merge(reports)
 	answers := gather(ctx, director, disksService, survivors, peerrpc.None{})

@@ -210,7 +210,7 @@ func checkCanGiveUp(gone, survivors []wire.NodeID, merged *Report, reports []Rep
 
 	unanswered := without(requiredNodes(gone, merged), survivors)
 	if unreachable := intersection(unanswered, merged.Connected); len(unreachable) > 0 {
-		return refusal("a connection but no answer from %s: every survivor needs flotilla 0.4 or later, and must reach all others",
+		return refusal("a connection but no answer from %s: every survivor must reach all others",
 			ops.NodePhrase(unreachable))
 	} else if len(unanswered) > 0 {
 		return refusal("no answer from %s, which may have later changes: start what can come back, and name in --gone what is gone for good"+

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/format/level"
+	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
@@ -42,7 +42,7 @@ func TestRefusals(t *testing.T) {
 		"node 3, which answered":  {ids{1, 2, 3}, running(3, 4, 5)},
 		"node 5, which answered":  {ids{1, 2, 5}, running(3, 4, 5)[:2]},
 		"no answer from node 5":   {ids{1, 2}, running(3, 4)},
-		"needs flotilla 0.4":      {ids{1, 2}, running(3, 4, 5)[:2]},
+		"must reach all others":   {ids{1, 2}, running(3, 4, 5)[:2]},
 		"no answer from node 6":   {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Expected = append(r.Expected, 6) })},
 		"has shut out node 5":     {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.ShutOut = ids{1, 2, 5} })},
 		"cannot work at node 2":   {ids{1}, first(running(2, 3, 4, 5), func(r *Report) { r.Fault = "damaged" })},
@@ -94,15 +94,16 @@ func TestGoneFile(t *testing.T) {
 
 func TestGroup0WithAQuorumRemovesOnceAllHaveShutOut(t *testing.T) {
 	gone, reports := ids{1}, running(2, 3, 4, 5)
+	listsGone, _ := catalog.LevelOf(catalog.ShutOut{})
 	for _, stage := range []struct {
 		edit func(*Report)
 		want Step
 	}{
 		{func(*Report) {}, Step{ShutOutAt: ids{2, 3, 4, 5}}},
-		{func(r *Report) { r.ShutOut, r.Voters, r.Level = gone, ids{1, 2, 3}, level.Numbered }, Step{Remove: true}},
+		{func(r *Report) { r.ShutOut, r.Voters, r.Level = gone, ids{1, 2, 3}, listsGone-1 }, Step{Remove: true}},
 		{func(r *Report) { r.Removed = gone }, Step{}},
 		{func(r *Report) { r.Voters = ids{2, 3} }, Step{Done: true}},
-		{func(r *Report) { r.Level = level.Version05 }, Step{Remove: true}},
+		{func(r *Report) { r.Level = listsGone }, Step{Remove: true}},
 		{func(r *Report) { r.Recovery.Gone, r.ShutOut = gone, nil }, Step{Done: true}},
 	} {
 		for i := range reports {

@@ -3,6 +3,7 @@ package recovery
 import (
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/raft"
 	"flotilla/raft/wire"
 )
 
@@ -13,21 +14,19 @@ import (
 // An order can arrive at any time after it was planned, and more than once. By then the group may
 // have new members that commit without the order's survivors, or the lost nodes may have returned.
 // Such an order is late, and must have no effect. So each order names the state of its receiver
-// that it was planned for, and the receiver ignores it in any other state (isLate). The sender need
-// not be told: the next reports show what is left to do. An order to lead is judged in the
-// same step of the replica in which it takes effect (multiraft.Engine.RescueIf).
+// that it was planned for, and the receiver ignores it in any other state. The sender need not be
+// told: the next reports show what is left to do. An order to lead is judged in the same step
+// of the replica in which it takes effect (multiraft.Engine.RescueIf).
 //
-// Versions 0.4 and 0.5 name no state in their orders, and skip the fields that name one. For their
-// orders, the receiver judges from its own membership whether the recovery is over. An order to
-// commit a barrier names no state either, because a barrier is an empty entry, which is harmless in
-// every state.
+// An order to commit a barrier names no state, because a barrier is an empty entry, which is
+// harmless in every state.
 
 // LogEnd is the end of a survivor's log. An order to become the leader names it as the state that
 // the order was planned for.
 //
 // The end of the log suits that purpose for two reasons. The group can get other voters than the
 // survivors only through further entries, which move the end. And the log is durable, while the
-// membership in effect can go back in a crash. The zero value names no state.
+// membership in effect can go back in a crash. No log has the zero value as its end.
 type LogEnd struct {
 	// Term is the term of the last entry, and Next is the index after that entry.
 	Term wire.Term
@@ -37,15 +36,8 @@ type LogEnd struct {
 // LogEnd returns the end of the log that r describes.
 func (r *Report) LogEnd() LogEnd { return LogEnd{r.LastTerm, r.Last + 1} }
 
-// isLate reports whether an order that was planned for e is late at the survivor that r describes.
-// That is so if the survivor's log ends elsewhere. If e is zero, the result is isOver, the caller's
-// own judgment of whether the recovery is over.
-func (e LogEnd) isLate(r *Report, isOver bool) bool {
-	if e == (LogEnd{}) {
-		return isOver
-	}
-	return e != r.LogEnd()
-}
+// isCurrent reports whether a replica is in the state e, so that an order for e is not late.
+func (e LogEnd) isCurrent(now raft.Status) bool { return e == LogEnd{now.LastTerm, now.Last + 1} }
 
 // Order instructs a survivor to become the leader of group 0, and to commit Command. Command.Gone
 // lists the lost nodes. All Survivors have shut those out, which means that they refuse their
@@ -54,16 +46,6 @@ type Order struct {
 	Survivors []wire.NodeID
 	Command   catalog.Recover
 	For       LogEnd `record:",optional"`
-}
-
-// isLate reports whether the survivor that r describes must ignore o.
-func (o *Order) isLate(r *Report) bool {
-	// These conditions matter only if o names no state. hasGrown says that the lost nodes are
-	// removed, and that the survivors and the nodes that should be running (r.Expected) form a
-	// majority. An epoch above Command.Observed shows that group 0 has had a new leader since o was
-	// planned.
-	hasGrown := r.isRecovered(o.Command.Gone, union(o.Survivors, r.Expected))
-	return o.For.isLate(r, hasGrown || r.Epoch > o.Command.Observed)
 }
 
 // GroupOrder instructs a survivor to become the leader of a data group, and to begin its term with
@@ -75,21 +57,14 @@ type GroupOrder struct {
 	For       LogEnd `record:",optional"`
 }
 
-// isLate reports whether the survivor that r describes must ignore o. If o names no state, it is
-// late if the group g has a quorum without the removed nodes.
-func (o *GroupOrder) isLate(r *Report, g *catalog.Group) bool {
-	return o.For.isLate(r, keepsQuorum(g, &r.Members, r.Removed))
-}
-
 // NodesOrder instructs a survivor to shut out the lost nodes, or to remove them from the cluster.
 // The state that it names is the epoch. The end of the log would not do, because the log grows all
 // the time in a group 0 that has kept its quorum.
 type NodesOrder struct {
 	Nodes []wire.NodeID
-	// WithQuorum is never set. It keeps the place of a field that earlier versions send.
+	// WithQuorum is never set. It keeps the place of a field in the encoding.
 	WithQuorum bool `record:",optional"`
-	// Expires is the first epoch in which the order is ignored. If it is 0, the order never
-	// expires.
+	// Expires is the first epoch in which the order is ignored.
 	Expires epoch.Epoch `record:",optional"`
 }
 
@@ -99,4 +74,4 @@ func (s *Step) NodesOrder(gone []wire.NodeID) NodesOrder {
 	return NodesOrder{Nodes: gone, Expires: s.Epoch + 1}
 }
 
-func (o *NodesOrder) isLate(v *catalog.View) bool { return o.Expires != 0 && v.Epoch >= o.Expires }
+func (o *NodesOrder) isLate(v *catalog.View) bool { return v.Epoch >= o.Expires }

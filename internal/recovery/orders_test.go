@@ -2,67 +2,45 @@ package recovery
 
 import (
 	"context"
-	"reflect"
 	"slices"
 	"testing"
 
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/raft/wire"
+	"flotilla/raft"
 )
 
-// Node 1 has survived nodes 2 and 3. Its log ended with entry 9 of term 1, in epoch 4.
+// The survivor's log ended with entry 9 of term 1.
 func TestElectionIsIgnoredInALaterState(t *testing.T) {
-	founders := wire.Membership{Voters: ids{1, 2, 3}}
-	joint := wire.Membership{Index: 11, Voters: ids{1}, Outgoing: ids{1, 2, 3}}
-	grown := wire.Membership{Index: 20, Voters: ids{1, 4, 5}}
+	planned := (&Report{LastTerm: 1, Last: 9}).LogEnd()
 	for name, c := range map[string]struct {
-		members  wire.Membership
-		removed  ids
-		lastTerm wire.Term
-		last     wire.Index
-		// late is for an order that names its state, and lateUnnamed for one of version 0.5.
-		late, lateUnnamed bool
+		now       raft.Status
+		isCurrent bool
 	}{
-		"as planned":          {founders, ids{2, 3}, 1, 9, false, false},
-		"another log":         {founders, ids{2, 3}, 2, 9, true, false},
-		"interrupted":         {joint, ids{2, 3}, 2, 12, true, false},
-		"with new voters":     {grown, ids{2, 3}, 2, 20, true, true},
-		"in another disaster": {grown, ids{2, 3, 4, 5}, 2, 20, true, false},
+		"as planned":      {raft.Status{LastTerm: 1, Last: 9}, true},
+		"another log":     {raft.Status{LastTerm: 2, Last: 9}, false},
+		"further entries": {raft.Status{LastTerm: 1, Last: 12}, false},
 	} {
-		r := Report{Node: 1, Members: c.members, Removed: c.removed, LastTerm: c.lastTerm, Last: c.last, Epoch: 4}
-		r.Expected = without(c.members.Members(), c.removed)
-		for state, want := range map[LogEnd]bool{{1, 10}: c.late, {}: c.lateUnnamed} {
-			ofGroup := GroupOrder{Group: 1, Survivors: ids{1}, For: state}
-			if got := ofGroup.isLate(&r, &catalog.Group{Members: c.members}); got != want {
-				t.Errorf("%s: the order for a data group at %v is late: %t", name, state, got)
-			}
-			order := Order{ids{1}, catalog.Recover{Gone: ids{2, 3}, Observed: 4}, state}
-			if got := order.isLate(&r); got != want {
-				t.Errorf("%s: the order for group 0 at %v is late: %t", name, state, got)
-			}
+		if got := planned.isCurrent(c.now); got != c.isCurrent {
+			t.Errorf("%s: the order is carried out: %t", name, got)
 		}
 	}
-
-	unnamed := Order{Survivors: ids{1}, Command: catalog.Recover{Gone: ids{2, 3}, Observed: 4}}
-	if !unnamed.isLate(&Report{Members: grown, Epoch: 5}) {
-		t.Error("an order of version 0.5 outlives the epoch that it has observed")
+	if (LogEnd{}).isCurrent(raft.Status{}) {
+		t.Error("an order that names no state is carried out")
 	}
 }
 
 func TestNodesAreGivenUpOnlyInThePlannedEpoch(t *testing.T) {
 	planned := (&Step{Epoch: 4}).NodesOrder(ids{2})
-	unnamed := NodesOrder{Nodes: planned.Nodes}
 	for name, c := range map[string]struct {
 		order             NodesOrder
 		epoch             epoch.Epoch
 		shutsOut, removes bool
 	}{
-		"as planned":     {planned, 4, true, true},
-		"behind":         {planned, 3, true, true},
-		"later":          {planned, 5, false, false},
-		"of version 0.5": {unnamed, 5, true, true},
+		"as planned": {planned, 4, true, true},
+		"behind":     {planned, 3, true, true},
+		"later":      {planned, 5, false, false},
 	} {
 		removed := false
 		s := Survivor{
@@ -88,40 +66,5 @@ func TestNodesAreGivenUpOnlyInThePlannedEpoch(t *testing.T) {
 		if removed != c.removes {
 			t.Errorf("%s: the node is removed: %t", name, removed)
 		}
-	}
-}
-
-func TestOrdersAreReadBesideVersion05(t *testing.T) {
-	type oldOrder struct {
-		Survivors ids
-		Command   catalog.Recover
-	}
-	type oldGroupOrder struct {
-		Group     wire.GroupID
-		Survivors ids
-		First     []byte
-	}
-	wantRead := func(sent, want any) {
-		t.Helper()
-		got := reflect.New(reflect.TypeOf(want).Elem()).Interface()
-		if err := codec.Unmarshal(codec.Marshal(sent), got); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%+v is read as %+v: %v", sent, got, err)
-		}
-	}
-	command := catalog.Recover{Gone: ids{2}, Applied: 7}
-	first, end := []byte("x"), LogEnd{0, 1}
-	type oldNodesOrder struct {
-		Nodes      ids
-		WithQuorum bool `record:",optional"`
-	}
-	lost := oldNodesOrder{Nodes: ids{2}}
-	for _, c := range []struct{ named, unnamed, old any }{
-		{&Order{ids{1}, command, end}, &Order{ids{1}, command, LogEnd{}}, &oldOrder{ids{1}, command}},
-		{&GroupOrder{3, ids{1}, first, end}, &GroupOrder{3, ids{1}, first, LogEnd{}}, &oldGroupOrder{3, ids{1}, first}},
-		{&NodesOrder{lost.Nodes, false, 5}, &NodesOrder{lost.Nodes, false, 0}, &lost},
-	} {
-		wantRead(c.named, c.named)
-		wantRead(c.named, c.old)
-		wantRead(c.old, c.unnamed)
 	}
 }

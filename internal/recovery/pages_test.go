@@ -13,7 +13,7 @@ import (
 
 func TestEachPageOfAPlanFitsAReply(t *testing.T) {
 	const groups = 2*ops.MaxGroupsPerRequest + 1
-	n := newLastNode(groups, true, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = strings.Repeat("x", 300) })
+	n := newLastNode(groups, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = strings.Repeat("x", 300) })
 	var seen wire.GroupID
 	for q, more := (ops.LostGroups{}), true; more; more = q.After != 0 {
 		page, err := Groups{At: n}.Plan(t.Context(), q)

@@ -11,7 +11,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/passedover"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -23,7 +22,7 @@ import (
 //
 // The command first names all its groups in one request, so that each node makes one folder. Each
 // step that destroys something then asks again for its own groups, which normally changes nothing.
-// So no data depends on the command, which may be of an earlier version.
+// So no data depends on the command.
 
 // keepOrder tells a node what becomes of its replicas.
 type keepOrder struct{ Replicas []passedover.Replica }
@@ -36,7 +35,7 @@ type keepReply struct {
 	OwnFiles bool
 }
 
-// keepService is the call that has a node set replicas aside. Nodes before version 0.8 lack it.
+// keepService is the call that has a node set replicas aside.
 var keepService = peerrpc.NewService(
 	"flotilla.recovery.keep", peerrpc.Record[keepOrder](&codec), peerrpc.Record[keepReply](&codec),
 )
@@ -98,11 +97,6 @@ func (p *passing) isPassedOver(n wire.NodeID) bool {
 	return a.HasUnusedFiles || (hasData && p.fateAt(n) != passedover.Continues)
 }
 
-// wasCompared reports whether the plan has compared the replica of node n with the backup.
-func (p *passing) wasCompared(n wire.NodeID) bool {
-	return p.source == wire.NoNode && p.answers[n].Report.Fault == "" && !slices.Contains(p.group.Lost, n)
-}
-
 // passing returns what the plan passes over.
 func (p *groupPlan) passing(v *catalog.View) *passing {
 	g, _ := v.FindGroup(p.Group)
@@ -156,13 +150,9 @@ func keepPassedOver(ctx context.Context, at Node, groups []*passing) map[wire.Gr
 	failures := map[wire.GroupID]error{}
 	orders := map[wire.NodeID][]passedover.Replica{}
 	for _, p := range groups {
-		for n, a := range p.answers {
-			if a.Top >= level.Version08 {
-				// The node knows best whether it has anything.
-				orders[n] = append(orders[n], passedover.Replica{Group: p.group.ID, Fate: p.fateAt(n)})
-			} else if p.isPassedOver(n) && !p.wasCompared(n) {
-				failures[p.group.ID] = notKeptError(n, "it runs a version before 0.8")
-			}
+		for n := range p.answers {
+			// The node knows best whether it has anything.
+			orders[n] = append(orders[n], passedover.Replica{Group: p.group.ID, Fate: p.fateAt(n)})
 		}
 	}
 
@@ -271,9 +261,9 @@ func KeepReplaced(ctx context.Context, at CatalogNode, id wire.GroupID) error {
 
 // KeepWherePossible is KeepReplaced for a replacement that a program forces, which must also work
 // while nodes are away. It asks only the nodes reached, and passes by those that can never set the
-// replica aside: nodes before version 0.8, and those where only the program's machine has the
-// state. It returns the nodes that have a replica, or may have one, and have not set it aside. Any
-// other failure, such as a full disk, is an error.
+// replica aside, because only the program's machine has the state. It returns the nodes that have a
+// replica, or may have one, and have not set it aside. Any other failure, such as a full disk, is
+// an error.
 func KeepWherePossible(
 	ctx context.Context,
 	at CatalogNode,
@@ -286,9 +276,8 @@ func KeepWherePossible(
 	}
 	answers := askReplicas(ctx, at, reached, replicasRequest{Groups: []wire.GroupID{id}})[0]
 	for _, n := range remainingNodes(at.View(), nil) {
-		a, answered := answers[n]
-		if !answered || a.Top < level.Version08 {
-			if a.HasReplica || (!answered && g.Members.Contains(n)) {
+		if _, answered := answers[n]; !answered {
+			if g.Members.Contains(n) {
 				unkept = append(unkept, n)
 			}
 			continue

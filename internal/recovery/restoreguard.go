@@ -18,8 +18,8 @@ type RestoreGuard struct {
 }
 
 // GuardRestore returns the guard of an order to replace the group id. It fails if the group has a
-// quorum, or is not in the planned state. An order that names no state, as those of version 0.5, is
-// held to the state in which it arrives.
+// quorum, or is not in the planned state. An order that names no state is held to the state in
+// which it arrives.
 func GuardRestore(ctx context.Context, at CatalogNode, id wire.GroupID, planned ops.LostState) (RestoreGuard, error) {
 	planned.Tenant = 0
 	now, err := lostStateOf(ctx, at, id)

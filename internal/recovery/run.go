@@ -10,6 +10,7 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/record"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/syncutil"
@@ -24,6 +25,8 @@ const (
 	// refusalTimeout is how long a reason to refuse the recovery must persist before it is
 	// reported. For example, a node that has just died still looks connected for a moment.
 	refusalTimeout = 2 * time.Second
+	// floorTimeout is how long Run waits for a cluster to rise to level.Floor.
+	floorTimeout = 10 * time.Second
 )
 
 var codec = record.Codec{Limits: record.Limits{"nodes": 4096, "spent": 1 << 62}, SkipUnknown: true}
@@ -98,12 +101,17 @@ func Plan(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, er
 //     has its quorum, it removes them by ordinary commits instead (Step.Remove).
 //
 // It also gives up the directories of the nodes q.Disks, and returns once those nodes have joined.
+//
+// A cluster below level.Floor rises to it by itself once the lost nodes are removed. Run waits a
+// while for that, so that the data groups are planned by the rules under which they are recovered,
+// and so that the catalog can list the lost nodes (canListGone).
 func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, error) {
 	// Sort the nodes, and drop duplicates.
 	q.Nodes, q.Disks = union(q.Nodes), union(q.Disks)
 	begun := false           // a step has been carried out
 	removedByCommit := false // some step was a Step.Remove, so group 0 has kept its quorum
 	forced := false          // some step was a forced election
+	var floorDue time.Time   // until when Run waits for the floor, once it has begun to
 	for {
 		step, reports, err := decide(ctx, director, q)
 		removedByCommit = removedByCommit || step.Remove
@@ -114,7 +122,11 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 		if err != nil && !begun {
 			return ops.Recovery{}, err // nothing has been changed
 		}
-		if step.Done {
+		if step.Done && floorDue.IsZero() {
+			floorDue = floorDeadline(ctx)
+		}
+		awaitsFloor := slices.ContainsFunc(reports, isBelowFloor) && time.Now().Before(floorDue)
+		if step.Done && !awaitsFloor {
 			// Tests can crash the process at this point.
 			crashpoint.Here(crashpoint.RecoveryCatalogBack)
 			q.WithQuorum = q.WithQuorum && !forced
@@ -133,6 +145,18 @@ func Run(ctx context.Context, director Node, q ops.LostNodes) (ops.Recovery, err
 		}
 		begun = true
 	}
+}
+
+func isBelowFloor(r Report) bool { return r.Level < level.Floor }
+
+// floorDeadline returns when a wait for the floor ends that begins now. It leaves half of the time
+// of ctx for the summary.
+func floorDeadline(ctx context.Context) time.Time {
+	wait := floorTimeout
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)/2)
+	}
+	return time.Now().Add(wait)
 }
 
 // begunError tells the operator that cause has interrupted a recovery, which must be continued.

@@ -64,9 +64,8 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 	// earlier recovery has listed all of q.Nodes as Gone.
 	assumeForced := merged.Recovery.Index > 0 && len(q.Nodes) > 0 && includesAll(merged.Recovery.Gone, q.Nodes)
 	keptQuorum := q.WithQuorum && isMajority(survivors, &merged.Members) && !assumeForced
-	// A forced election needs at least the upgrade level of version 0.4, which is named Numbered.
-	// Finalizes warns that the recovery must raise the cluster to that level. Unknown lists the
-	// groups of which a survivor has a replica although the catalog does not know them.
+	// Finalizes warns that the cluster rises to the floor once the lost nodes are removed. Unknown
+	// lists the groups of which a survivor has a replica although the catalog does not know them.
 	summary := ops.Recovery{
 		Done:       done,
 		Gone:       q.Nodes,
@@ -74,7 +73,7 @@ func summarize(ctx context.Context, at Node, q ops.LostNodes, reports []Report, 
 		Source:     source.Node,
 		KeptUpTo:   source.Last,
 		Epoch:      uint64(merged.Epoch),
-		Finalizes:  !keptQuorum && merged.Level < level.Numbered,
+		Finalizes:  merged.Level < level.Floor,
 		Unknown:    merged.Unknown,
 		KeptQuorum: keptQuorum,
 		ShutOut:    union(merged.ShutOut, merged.Recovery.Gone),

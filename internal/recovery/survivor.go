@@ -10,7 +10,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/passedover"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft"
@@ -101,8 +100,7 @@ type Report struct {
 	Connected, ShutOut []wire.NodeID `max:"nodes"`
 	// Unknown lists the groups that have a replica there, although its catalog does not know them.
 	Unknown []wire.GroupID
-	// Terms has the terms of the log's entries from the applied one on (termRuns). It is set from
-	// level 7 on, because an earlier version refuses a report with this field.
+	// Terms has the terms of the log's entries from the applied one on (termRuns).
 	Terms []TermRun `record:",optional" max:"nodes"`
 
 	// disks is fetched by a call of its own, and only if the operator has named a lost disk.
@@ -148,7 +146,7 @@ func (s *Survivor) Report() Report {
 	return r
 }
 
-// describeReplica sets the fields of r that are about the replica of a group. r.Level must be set.
+// describeReplica sets the fields of r that are about the replica of a group.
 func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multiraft.GroupStatus) {
 	log, _ := s.Log.State(group)
 	r.Leads = status.Role == raft.Leader
@@ -163,9 +161,7 @@ func (s *Survivor) describeReplica(r *Report, group wire.GroupID, status *multir
 	if err != nil {
 		r.Fault = err.Error()
 	}
-	if r.Level >= level.Version07 {
-		r.Terms = termRuns(s.Log, group, status.Applied, log.Last)
-	}
+	r.Terms = termRuns(s.Log, group, status.Applied, log.Last)
 }
 
 func removedNodes(v *catalog.View) (removed []wire.NodeID) {
@@ -226,23 +222,14 @@ func (s *Survivor) Lead(o Order) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	defer crashpoint.Here(crashpoint.RecoveryOrdered)
-	return s.Engine.RescueIf(wire.MetadataGroup, o.Survivors, command, func(now raft.Status) bool {
-		return !o.isLate(r.withReplica(&now))
-	})
-}
-
-// withReplica returns a copy of r that has the log and the membership of a replica's Raft core.
-func (r Report) withReplica(core *raft.Status) *Report {
-	r.Members = core.Membership
-	r.LastTerm, r.Last = core.LastTerm, core.Last
-	return &r
+	return s.Engine.RescueIf(wire.MetadataGroup, o.Survivors, command, o.For.isCurrent)
 }
 
 // remove takes the nodes of o out of a cluster whose group 0 has its quorum. It does nothing if o
 // is late, or if one of the nodes is not yet shut out, by this node or by the catalog.
 //
-// At a low upgrade level, the catalog cannot list nodes as shut out. remove then only marks them as
-// removed.
+// Below the floor, the catalog may be unable to list nodes as shut out. remove then only marks them
+// as removed, which lets the cluster rise.
 func (s *Survivor) remove(ctx context.Context, o NodesOrder) error {
 	v, gone := s.View(), o.Nodes
 	if o.isLate(v) || !includesAll(union(s.shutOutNodes(), v.Recovery().Gone), gone) {

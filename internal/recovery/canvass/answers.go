@@ -123,7 +123,7 @@ func (a Answer) knowsRemoved(id wire.NodeID) bool {
 // reaches reports whether the node is connected to node id, or is that node.
 func (a Answer) reaches(id wire.NodeID) bool {
 	n := a.node(id)
-	// A node before version 0.2 gives only its plain status, which has no field Reached.
+	// Only an active node has the state "up".
 	return id == a.Node || n.Reached || n.State == "up"
 }
 

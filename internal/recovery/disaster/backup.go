@@ -12,7 +12,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/recovery/keyspacerestore"
 	"flotilla/internal/recovery/saved"
@@ -64,12 +63,6 @@ type Bucket struct {
 	hasLostChanges bool
 	// lostKeyspaces has the keyspaces among those changes.
 	lostKeyspaces []ops.BackupCopy
-	// nodesCheckPlans says that an order to replace or delete a group may say how the plan found
-	// that group (ops.LostState). The node then refuses the order if the group has changed since.
-	// It is false while a node runs version 0.5, which cannot decode such an order.
-	nodesCheckPlans bool
-	// nodesTakeTenants says that such an order may also name a tenant id, as from version 0.7 on.
-	nodesTakeTenants bool
 }
 
 // NewBackup returns the Bucket for the cluster that c is connected to. The backup is not opened
@@ -253,12 +246,6 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	b.holdBackUnrestricted(groups)
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
-		if err == nil {
-			var known level.Level
-			known, err = b.levelOfAllNodes(ctx)
-			b.nodesCheckPlans = known >= level.Version06
-			b.nodesTakeTenants = known >= level.Version07
-		}
 		if err != nil {
 			for _, g := range keyspaces {
 				b.noteOutcome(g, err)
@@ -293,35 +280,11 @@ func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (note
 	return notes
 }
 
-// levelOfAllNodes returns the highest upgrade level that the programs of all nodes know.
-func (b *Bucket) levelOfAllNodes(ctx context.Context) (level.Level, error) {
-	var upgrade ops.Upgrade
-	err := b.call(ctx, func(ctx context.Context) (err error) {
-		upgrade, err = ops.ShowUpgrade.Call(ctx, b.cluster, ops.None{})
-		return err
-	})
-	known := level.Top
-	for _, n := range upgrade.Nodes {
-		known = min(known, n.Level)
-	}
-	return known, err
-}
-
 // restoreKVGroup asks a node to restore a group of kv from the backup. If the backup is encrypted,
 // the node needs the key of the group's snapshot (FileKey), which only this command can decrypt. An
 // unencrypted backup needs no key, so the node is asked even if the command cannot read the backup.
 func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
-	known, err := b.levelOfAllNodes(ctx)
-	if err != nil {
-		b.noteOutcome(g, err)
-		setBackupProblem(g, err)
-		return
-	}
-	q := ops.SavedGroup{Group: g.Group, From: b.place}
-	if known >= level.Version06 {
-		q.For = g.LostState()
-	}
-
+	q := ops.SavedGroup{Group: g.Group, From: b.place, For: g.LostState()}
 	r, readErr := b.reader(ctx, g.Backup.Life)
 	if readErr == nil {
 		q.FileKey, readErr = r.GroupKey(ctx, g.Group)
@@ -372,11 +335,9 @@ func (b *Bucket) restoreKeyspace(
 		State:   true, // The upload is in flotilla's own format, and not a snapshot file of etcd.
 		Replace: true,
 		Recover: true,
+		For:     g.LostState(),
 	}
-	if b.nodesCheckPlans {
-		options.For = g.LostState()
-	}
-	if b.nodesTakeTenants && !g.Backup.Only && replayed.Group != g.Group {
+	if !g.Backup.Only && replayed.Group != g.Group {
 		// The catalog has lost the change that gave the name to the saved keyspace, which may be
 		// another tenant. If no saved catalog has that change either, the name keeps its id.
 		terms, err := stored.Terms(ctx, g.Keyspace, replayed.Group)
@@ -418,12 +379,8 @@ func (b *Bucket) restoreKeyspace(
 }
 
 // discardReplaced deletes the group g, which has lost its name. Since g was planned, it may have
-// come back and taken writes that the backup lacks. The node then refuses, but version 0.5 has no
-// such check.
+// come back and taken writes that the backup lacks. The node then refuses.
 func (b *Bucket) discardReplaced(ctx context.Context, g *ops.GroupRecovery) error {
-	if !b.nodesCheckPlans {
-		return b.cluster.ForceDeleteKeyspace(ctx, g.Keyspace)
-	}
 	_, err := ops.DiscardLost.Call(ctx, b.cluster, g.LostState())
 	return err
 }

@@ -3,7 +3,6 @@
 package disaster_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -136,36 +135,6 @@ func TestARecoveryDeletesNoKeyspaceThatTheLostNodesHadKept(t *testing.T) {
 				t.Errorf("the notes are %q", result.Notes)
 			}
 			s.restoreFromLife(name, life)
-			s.expectKey(survivor, "new", "resumed")
-		})
-	})
-
-	t.Run("resumed in place at level 8", func(t *testing.T) {
-		onSite(t, 3, level.Version08, func(t *testing.T, s *site) {
-			s.until("level 8", func(ctx context.Context) error {
-				_, err := s.Node(1).Host.Group(0).Propose(ctx, catalog.RaiseLevel{To: level.Version08}.Append(nil))
-				if reached := s.Node(1).Host.View().Level(); err == nil && reached != level.Version08 {
-					err = fmt.Errorf("the cluster is at level %d", reached)
-				}
-				return err
-			})
-			shop := s.Create("shop")
-			name := "shop" + catalog.DeletedSuffix(shop)
-			survivor, q := s.deleteShopInOutage(func(at flotilla.NodeID, operator *client.Client) {
-				testenv.Must(t, operator.SetKeyspaceSuspended(s.ctx, name, false))
-				s.put(at, name, "resumed")
-			})
-
-			_, err := s.recoverWithBucket(q)
-			s.expectKept(survivor, shop)
-			if err == nil || !strings.Contains(err.Error(), "only the gone nodes knew that it is kept") {
-				t.Fatalf("the recovery ends with %v", err)
-			}
-
-			result, err := s.recoverWithBucket(q)
-			testenv.Must(t, err)
-			s.expectKept(survivor, shop)
-			s.restoreFromLife("shop", result.Groups[0].Backup.Life)
 			s.expectKey(survivor, "new", "resumed")
 		})
 	})

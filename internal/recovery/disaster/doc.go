@@ -8,7 +8,7 @@
 //
 //  1. The whole recovery is planned. If it has to be refused, nothing has been changed yet.
 //  2. The survivors shut the lost nodes out, and group 0 removes them.
-//  3. The cluster's upgrade level is raised, if the recovery of a keyspace needs that.
+//  3. A cluster below level.Floor rises to that level.
 //  4. Revocations and other limits on access are repeated, if only the backup still has them.
 //  5. A keyspace that has kept its quorum gets a higher revision, if lost nodes had replaced it.
 //  6. The other groups are recovered concurrently: each from a surviving replica ("in place"), or
@@ -23,6 +23,7 @@
 //	heartbeat.go  refusing to give up nodes whose heartbeat in the backup goes on (ADR 0082)
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
+//	floor.go    step 3
 //	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)
 //	backup.go   restoring the groups whose backup is newer than their survivors
 //	namedplace.go  having the nodes compare the place that --from names

@@ -61,19 +61,13 @@ func (r *run) checkStillGone(ctx context.Context) error {
 
 // givenUp describes whom the plan gives up.
 func (r *run) givenUp() canvass.Recovery {
-	given := canvass.Recovery{
+	return canvass.Recovery{
 		Gone:      r.lostRequest.Nodes,
 		LostDisks: r.lostRequest.Disks,
 		Survivors: r.Survivors,
 		Groups:    pendingGroups(r.Groups),
 		ShutOut:   r.ShutOut,
 	}
-	// Nodes before version 0.7 do not list whom they have shut out. They say only that they are
-	// done with it.
-	if r.Done {
-		given.ShutOut = slices.Concat(given.ShutOut, given.Gone)
-	}
-	return given
 }
 
 // pendingGroups returns the groups of those plans that are still to be carried out.

@@ -19,7 +19,6 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
@@ -282,27 +281,5 @@ func TestOnlyANodeThatWaitsLosesItsDisk(t *testing.T) {
 		s.Restart(3)
 		s.awaitWhole(1)
 		testenv.Must(t, s.Node(3).Host.Reverted())
-	})
-}
-
-func TestGroup0IsNotRecoveredWithoutDisksBelowLevel8(t *testing.T) {
-	onSite(t, 3, level.Version07, func(t *testing.T, s *site) {
-		s.withKey()
-		s.top = 0 // the nodes are upgraded, but that is not finalized
-		s.Kill(1)
-		s.Restart(1)
-		s.unmount(2, 3)
-		time.Sleep(15 * time.Second)
-		st, err := s.surveyAt(s.ctx, 1)
-		testenv.Must(t, err)
-		if !strings.HasSuffix(st.Findings[0].Next, "`flotilla cluster recover --gone 2,3`") {
-			t.Errorf("the findings are %+v", st.Findings)
-		}
-		_, err = disaster.Recover(s.ctx, s.Client(), disaster.Request{LostDisks: nodeIDs{2, 3}})
-		if err == nil || !strings.Contains(err.Error(), "not finalized") {
-			t.Errorf("the recovery ends with: %v", err)
-		}
-		s.recover(disaster.Request{Gone: nodeIDs{2, 3}})
-		s.expectKey(1, "default", "kept")
 	})
 }

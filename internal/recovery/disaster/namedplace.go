@@ -29,19 +29,6 @@ func (r *run) locateBackup(ctx context.Context) (err error) {
 	return err
 }
 
-// planBesideOldNode is called if a node does not understand r.place. It would compare another
-// place, so the recovery is refused unless the operator does without the backup.
-func (r *run) planBesideOldNode(ctx context.Context) error {
-	why := "a node before version 0.8 compares only the place in its own settings, and not " + r.place.URL
-	if !r.request.WithoutBackup {
-		return fmt.Errorf("%w: %s: upgrade the survivors, or make the backup available at their place, "+
-			"also for this command", ErrBackupUnreadable, why)
-	}
-	r.note(why)
-	r.place = ops.BackupPlace{}
-	return r.planGroups(ctx)
-}
-
 // Locate implements Backup.
 func (b *Bucket) Locate(ctx context.Context) (ops.BackupPlace, error) {
 	named := b.options.Source.Location
@@ -61,7 +48,7 @@ func (b *Bucket) Locate(ctx context.Context) (ops.BackupPlace, error) {
 		return ops.BackupPlace{}, err
 	}
 	if named.URL == own.To && named.Endpoint == own.Endpoint {
-		return ops.BackupPlace{}, nil // Nodes of every version compare this place.
+		return ops.BackupPlace{}, nil // The nodes compare their own place anyway.
 	}
 
 	seen, err := b.ownLives(ctx, status.ClusterID)

@@ -166,7 +166,7 @@ func TestARestoreOfOneDisasterSparesTheKeyspaceInTheNext(t *testing.T) {
 		shop := slices.IndexFunc(plan.Groups, func(g ops.GroupRecovery) bool { return g.Keyspace == "shop" })
 		planned := plan.Groups[shop].LostState()
 
-		// The slow order names no state, like those of version 0.5.
+		// The slow order names no state.
 		order := flotilla.RestoreOptions{State: true, Replace: true, Recover: true}
 		from, to := io.Pipe()
 		defer from.Close()

@@ -2,12 +2,10 @@ package disaster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/saved"
 	"flotilla/raft/wire"
@@ -22,7 +20,7 @@ import (
 //   - r.Groups has an entry for each data group that must be recovered. Its From says from where:
 //     the survivors, the backup, or nowhere. Its Problem, if not empty, says why that is
 //     impossible. Its Done says that the group is back.
-//   - r.Finalizes says that the recovery must raise the cluster's upgrade level.
+//   - r.Finalizes says that the cluster's upgrade level rises to level.Floor (floor.go).
 //   - r.note adds a remark for the operator.
 //
 // The nodes compute most of the plan. The functions here ask for it and complete it.
@@ -42,52 +40,20 @@ func (r *run) plan(ctx context.Context) (err error) {
 	if len(r.lostRequest.Nodes)+len(r.lostRequest.Disks) == 0 {
 		// Nothing is to be given up, so group 0 needs no recovery. Data groups may still need one.
 		r.Done, r.KeptQuorum = true, true
-		return r.planGroups(ctx)
-	}
-
-	r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest)
-	// The field WithQuorum asks the nodes to plan a recovery even if group 0 has its quorum. Nodes
-	// of version 0.4 reject that field with a usage error, so try again without it. If the error
-	// had another cause, the second call returns it too.
-	if errors.Is(err, client.ErrUsage) {
-		r.lostRequest.WithQuorum = false
-		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest)
-		if err == nil {
-			r.markGroupsUnsupported()
-		}
-		return err
-	} else if err != nil {
+	} else if r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest); err != nil {
 		return err
 	}
-	return r.planGroups(ctx)
-}
-
-// markGroupsUnsupported lists each data group without a quorum as one that this run cannot recover,
-// with a Problem that says what to do instead. It is used if the nodes run version 0.4, which can
-// recover only group 0.
-func (r *run) markGroupsUnsupported() {
-	r.Groups = nil
-	for _, g := range r.WithoutQuorum {
-		problem := "the nodes run flotilla 0.4, which recovers only group 0 by this command: upgrade them and repeat it"
-		if g.Keyspace != "" {
-			problem += ", or use `flotilla keyspace restore " + g.Keyspace +
-				"`, from the backup or from `flotilla keyspace export --stale`"
-		}
-		r.Groups = append(r.Groups, ops.GroupRecovery{
-			Group:     g.ID,
-			Keyspace:  g.Keyspace,
-			Survivors: g.Survivors,
-			From:      ops.FromNothing,
-			Problem:   problem,
-		})
+	if err := r.planGroups(ctx); err != nil {
+		return err
 	}
+	return r.planFloor(ctx)
 }
 
 // planGroups asks a node for all pages of the plan for the data groups, and sets r.Groups. It then
 // checks that the groups which are to come from the backup can be restored.
 func (r *run) planGroups(ctx context.Context) error {
 	var groups []ops.GroupRecovery
-	r.BackupError, r.mustRaiseLevel = "", false
+	r.BackupError = ""
 	q := ops.LostGroups{Gone: r.lostRequest.Nodes, WithoutBackup: r.request.WithoutBackup, From: r.place}
 	for {
 		if !r.Done {
@@ -98,9 +64,7 @@ func (r *run) planGroups(ctx context.Context) error {
 			page, err = call(ctx, r, ops.PlanGroups, q)
 			return page.Listed, err
 		})
-		if errors.Is(err, client.ErrUsage) && r.place.URL != "" {
-			return r.planBesideOldNode(ctx)
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 
@@ -118,7 +82,6 @@ func (r *run) planGroups(ctx context.Context) error {
 			r.BackupError = page.BackupError
 		}
 
-		r.mustRaiseLevel = r.mustRaiseLevel || page.Finalizes
 		q.After = page.Next
 		if page.Next == 0 {
 			break
@@ -126,7 +89,6 @@ func (r *run) planGroups(ctx context.Context) error {
 	}
 
 	r.Groups = groups
-	r.Finalizes = r.Finalizes || r.mustRaiseLevel
 	if err := r.requireOldMachinesOff(ctx); err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 // remaining nodes are the survivors. A run first makes a plan, has the operator confirm it, and
 // then carries it out:
 //  1. recoverCatalog gives group 0 a quorum among the survivors, and removes the lost nodes.
-//  2. finalize raises the cluster's upgrade level, if the recovery of a keyspace needs that.
+//  2. reachFloor takes a cluster that is below level.Floor to that level.
 //  3. Backup.Restrict repeats restrictions. A restriction is a revocation, or another limit on
 //     access, that the backup has and the recovered catalog has lost.
 //  4. raiseRevisions takes keyspaces that have kept their quorum past a lost successor's revisions.
@@ -36,14 +36,12 @@ type run struct {
 	cluster Cluster
 	request Request
 	// lostRequest names the lost nodes. Its field WithQuorum asks the nodes to go on with the
-	// recovery even if group 0 still has its quorum. Nodes of version 0.4 do not know that field,
-	// and can recover only group 0. So planning clears the field for them (nodesRunVersion04).
+	// recovery even if group 0 still has its quorum.
 	lostRequest ops.LostNodes
 	// place is the result of Backup.Locate, which every request about the backup carries.
 	place ops.BackupPlace
-	// mustRaiseLevel is true if some keyspace can be recovered only after the upgrade level is
-	// raised.
-	mustRaiseLevel bool
+	// mustReachFloor says that the cluster is below level.Floor, and rises after group 0 is back.
+	mustReachFloor bool
 	// hasRestrictions says that the latest plan has found a restriction to repeat.
 	hasRestrictions bool
 	// mayLackDirectories says that nodes refuse each other's data directories as replaced.
@@ -93,7 +91,7 @@ func Recover(ctx context.Context, c *client.Client, q Request) (Result, error) {
 
 	err := r.carryOut(ctx)
 	if _, incomplete := errors.AsType[*IncompleteError](err); err != nil && !incomplete {
-		// A node before version 0.7 reports a recovery that it has begun as a refusal.
+		// The error may be the refusal of a later step, which would say that nothing has changed.
 		ops.NoteChange(ctx)
 		err = &BegunError{err}
 	}
@@ -115,17 +113,16 @@ func (r *run) confirm(ctx context.Context) error {
 }
 
 // changesSomething reports whether the plan changes the cluster, and so needs the operator's
-// consent. That is so if it recovers group 0, raises the upgrade level, repeats a restriction,
-// raises a revision, or has a data group that can be recovered. A restriction counts because it may
-// undo what the operator has allowed since the last run.
-func (r *run) changesSomething() bool {
-	return !r.Done || r.mustRaiseLevel || r.hasRestrictions || len(r.keptButReplaced()) > 0 ||
+// consent.
+func (r *run) changesSomething() bool { return !r.Done || r.changesMoreThanGroup0() }
+
+// changesMoreThanGroup0 reports whether the plan repeats a restriction, raises a revision, or has a
+// data group that can be recovered. A restriction counts because it may undo what the operator has
+// allowed since the last run.
+func (r *run) changesMoreThanGroup0() bool {
+	return r.hasRestrictions || len(r.keptButReplaced()) > 0 ||
 		slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.Problem == "" })
 }
-
-// nodesRunVersion04 reports whether planning has found nodes of version 0.4, which can recover only
-// group 0.
-func (r *run) nodesRunVersion04() bool { return !r.lostRequest.WithQuorum }
 
 func (r *run) withRequestTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, r.request.Timeout, protocol.NoAnswer(r.request.Timeout))
@@ -153,27 +150,16 @@ func (r *run) noteFailure(text string) {
 	}
 }
 
-// carryOut executes the plan: it recovers group 0, finalizes the upgrade if necessary, repeats the
+// carryOut executes the plan: it recovers group 0, reaches the floor if necessary, repeats the
 // restrictions that only the backup has, and then recovers the other groups.
 func (r *run) carryOut(ctx context.Context) error {
-	if !r.Done {
+	if !r.Done || r.mustReachFloor {
 		if err := r.recoverCatalog(ctx); err != nil {
 			return err
 		}
 	}
 
 	crashpoint.Here(crashpoint.RecoverCatalog)
-	if r.nodesRunVersion04() {
-		return r.incompleteError()
-	}
-	if r.mustRaiseLevel {
-		// Go on after a failure. Groups of kv do not need the new level, and the nodes refuse to
-		// recover the keyspaces without it.
-		if err := r.finalize(ctx); err != nil {
-			r.note("finalizing the upgrade has failed: " + err.Error())
-		}
-	}
-
 	r.undrain(ctx)
 	backup := r.request.Backup
 	var restrictErr error
@@ -194,11 +180,28 @@ func (r *run) carryOut(ctx context.Context) error {
 	return err
 }
 
-// recoverCatalog recovers group 0: it makes the survivors refuse the lost nodes, and removes those
-// from the cluster. It then plans the data groups again, because the first plan may be outdated for
-// two reasons. Group 0 has only now applied the end of its log. And until now, a lost node that was
-// still running could add to the backup; from here on the survivors ignore such additions.
+// recoverCatalog recovers group 0, and takes the cluster to the floor. It then plans the data
+// groups again, because the first plan may be outdated for three reasons. Group 0 has only now
+// applied the end of its log. The rise converts the keyspaces that have lost their name. And until
+// now, a lost node that was still running could add to the backup, which the survivors ignore from
+// here on.
 func (r *run) recoverCatalog(ctx context.Context) error {
+	if !r.Done {
+		if err := r.removeLost(ctx); err != nil {
+			return err
+		}
+	}
+	if r.mustReachFloor {
+		r.reachFloor(ctx)
+	}
+	if err := r.planGroups(ctx); err != nil {
+		return err
+	}
+	return r.checkReadable()
+}
+
+// removeLost makes the survivors refuse the lost nodes, and removes those from the cluster.
+func (r *run) removeLost(ctx context.Context) error {
 	reply, err := call(ctx, r, ops.Recover, r.lostRequest)
 	if err != nil {
 		return err
@@ -209,26 +212,7 @@ func (r *run) recoverCatalog(ctx context.Context) error {
 	reply.Finalizes = r.Finalizes
 	reply.KeptQuorum = r.KeptQuorum && reply.KeptQuorum
 	r.Recovery = reply
-	if r.nodesRunVersion04() {
-		// Version 0.4 cannot recover the data groups, so each is given a Problem that says so.
-		r.markGroupsUnsupported()
-		return nil
-	}
-	if err := r.planGroups(ctx); err != nil {
-		return err
-	}
-	return r.checkReadable()
-}
-
-// finalize raises the upgrade level. If group 0 has kept its quorum, it then repeats the recovery:
-// only at the new level can the catalog list the lost nodes, so that nodes which join later refuse
-// them too.
-func (r *run) finalize(ctx context.Context) error {
-	_, err := call(ctx, r, ops.FinalizeUpgrade, ops.None{})
-	if err == nil && r.KeptQuorum && len(r.lostRequest.Nodes) > 0 {
-		_, err = call(ctx, r, ops.Recover, r.lostRequest)
-	}
-	return err
+	return nil
 }
 
 // undrain ends the drains of the nodes in r.toUndrain. A failure is only noted. The recovery then

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -17,7 +16,6 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
@@ -357,35 +355,6 @@ func (s *site) writeWithoutFailure(keyspaces []string) (stop func()) {
 	}
 }
 
-func TestAHalfUpgradedClusterGetsWhatItCanAndTheRestLater(t *testing.T) {
-	onSite(t, 3, level.Numbered, func(t *testing.T, s *site) {
-		s.put(1, "default", "kept")
-		q := s.lose(2, 3)
-		r, err := disaster.Recover(s.ctx, s.Client(), q)
-		e, _ := errors.AsType[*disaster.IncompleteError](err)
-		if e == nil || !r.Done || len(e.Groups) != 1 || !strings.Contains(e.Error(), "keyspace default") ||
-			!strings.Contains(e.Error(), "upgrade them") {
-			t.Fatalf("%v: %+v", err, r)
-		}
-
-		_, err = s.Client().Put(s.ctx, []byte("kv"), nil)
-		testenv.Must(t, err)
-
-		s.Kill(1)
-		s.top = 0
-		s.Restart(1)
-		q.Confirm = func(plan *disaster.Result) error {
-			if !plan.Finalizes || s.Node(1).Host.View().Level() != level.Numbered {
-				t.Errorf("the plan does not announce the upgrade: %+v", plan)
-			}
-			return nil
-		}
-		s.recover(q)
-		s.expectKey(1, "default", "kept")
-		s.put(1, "default", "new")
-	})
-}
-
 func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		place := t.TempDir()
@@ -438,32 +407,6 @@ func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
 		r := s.recover(q)
 		if r.Groups[1].From != ops.FromBackup || s.expectKey(1, "default", "kept") <= before {
 			t.Errorf("%+v", r)
-		}
-	})
-}
-
-// oldNodes answers as nodes of version 0.4 do.
-type oldNodes struct{ disaster.Cluster }
-
-func (o oldNodes) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
-	q, _ := ops.Recover.DecodeRequest(request)
-	if q.WithQuorum || name != ops.Recover.Name && name != ops.PlanRecovery.Name {
-		return nil, fmt.Errorf("the nodes are too old: %w", client.ErrUsage)
-	}
-	return o.Cluster.Command(ctx, name, request)
-}
-
-func TestOldNodesRecoverGroup0AndTheRestIsNamed(t *testing.T) {
-	onSite(t, 3, 0, func(t *testing.T, s *site) {
-		q := s.lose(2, 3)
-		q.Intercept = func(c *client.Client) disaster.Cluster { return oldNodes{c} }
-		r, err := disaster.Recover(s.ctx, s.Client(), q)
-		e, _ := errors.AsType[*disaster.IncompleteError](err)
-		if e == nil || !r.Done || len(e.Groups) != 2 || !strings.Contains(e.Error(), "upgrade them and repeat it") {
-			t.Fatalf("%v: %+v", err, r)
-		}
-		if r := s.recover(disaster.Request{}); len(r.Groups) != 2 {
-			t.Errorf("the repetition has recovered %+v", r.Groups)
 		}
 	})
 }

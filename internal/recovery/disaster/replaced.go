@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 )
 
@@ -50,21 +49,13 @@ func (r *run) raiseRevisions(ctx context.Context) (failures error) {
 	for _, k := range r.keptButReplaced() {
 		lost := ops.LostSuccessor{Keyspace: k.Name, Group: k.Group, Revision: k.Revision}
 		reply, err := call(ctx, r, ops.RaiseRevision, lost)
-		// A node before version 0.6 does not know the command, and a low upgrade level forbids it.
-		tooOld := errors.Is(err, client.ErrUsage) || errors.Is(err, client.ErrPrecondition)
 		switch {
-		case tooOld:
-			r.note(notRaisedNote(k, err.Error()))
 		case err != nil:
 			failures = errors.Join(failures, fmt.Errorf("keyspace %s: %w", k.Name, err))
 		case reply.StillBelow:
-			r.note(notRaisedNote(k, "that has more than 14 digits"))
+			r.note(fmt.Sprintf("restart the clients of keyspace %s, which cannot be raised above revision %d: "+
+				"that has more than 14 digits", k.Name, k.Revision))
 		}
 	}
 	return failures
-}
-
-func notRaisedNote(k ops.BackupCopy, why string) string {
-	return fmt.Sprintf("restart the clients of keyspace %s, which cannot be raised above revision %d: %s",
-		k.Name, k.Revision, why)
 }

@@ -3,13 +3,11 @@
 package disaster_test
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"flotilla"
-	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/disaster"
@@ -60,35 +58,4 @@ func TestAKeyspaceWithAQuorumPassesItsLostSuccessor(t *testing.T) {
 			t.Errorf("a late order has taken the revision from %d to %d", raised, revision-1)
 		}
 	})
-}
-
-// olderNode is a cluster whose node does not know RaiseRevision.
-type olderNode struct{ disaster.Cluster }
-
-func (c olderNode) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
-	if name == ops.RaiseRevision.Name {
-		name = "a command of a later version"
-	}
-	return c.Cluster.Command(ctx, name, request)
-}
-
-func TestARevisionThatCannotBeRaisedIsWarnedOf(t *testing.T) {
-	for name, top := range map[string]level.Level{"older node": level.Top, "low level": level.Numbered} {
-		t.Run(name, func(t *testing.T) {
-			onSite(t, 3, top, func(t *testing.T, s *site) {
-				_, gone, _ := s.loseSuccessor()
-				admin := s.Client()
-				b := disaster.NewBackup(admin, disaster.BackupOptions{})
-				defer b.Close()
-				q := disaster.Request{Gone: gone, Backup: b}
-				if top == level.Top {
-					q.Intercept = func(c *client.Client) disaster.Cluster { return olderNode{c} }
-				}
-				result, err := disaster.Recover(s.ctx, admin, q)
-				if !strings.Contains(strings.Join(result.Notes, "\n"), "restart the clients of keyspace shop") {
-					t.Errorf("the notes are %q: %v", result.Notes, err)
-				}
-			})
-		})
-	}
 }

@@ -129,9 +129,6 @@ func (s *scene) recover() outcome {
 // standby has another cluster follow all keyspaces.
 func (s *scene) standby() outcome {
 	other := s.OtherSite(etcdtest.Options{TLS: true})
-	if s.older != nil {
-		s.older.raiseLevel()
-	}
 	operator := other.Client()
 	source := strings.TrimPrefix(s.URL(1), "https://")
 	text := fmt.Sprintf("standby: {of: [%s], credentials: %q}", source, s.StandbyCredentials())
@@ -263,8 +260,7 @@ func (s *scene) expectAllKeys() {
 	if !got.isRestoredFrom(s.last) {
 		s.t.Errorf("the keyspace has %+v, and had %+v", got, s.last)
 	}
-	isImmutable := s.stageNow().IsSetAside() && s.stageNow() != stage.Resumed
-	if isImmutable && s.tryPut(s.name, "intruder") == nil {
+	if s.stageNow().IsSetAside() && s.tryPut(s.name, "intruder") == nil {
 		s.t.Errorf("it takes a write at the stage %q", s.stageNow())
 	}
 }

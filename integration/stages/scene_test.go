@@ -19,9 +19,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/clocks"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -50,8 +48,6 @@ type scene struct {
 	t     *testing.T
 	ctx   context.Context
 	admin *client.Client
-	// older is nil unless the nodes are held at upgrade level 8.
-	older *atLevel8
 	// place is the directory of the backup. It has another name during an outage.
 	place    string
 	inOutage bool
@@ -68,28 +64,6 @@ type scene struct {
 	provenance catalog.Provenance
 	// names counts the keyspaces that the checks have made.
 	names int
-}
-
-// atLevel8 makes the nodes of a test know only the upgrade levels up to 8.
-type atLevel8 struct {
-	testing.TB
-	probes []*probe.Node
-}
-
-func (tb *atLevel8) Context() context.Context {
-	p := &probe.Node{TopLevel: level.Version08}
-	tb.probes = append(tb.probes, p)
-	return probe.With(tb.TB.Context(), p)
-}
-
-// raiseLevel takes the cluster that was started last to level 8, as founders of version 0.8 do.
-func (tb *atLevel8) raiseLevel() {
-	time.Sleep(5 * time.Second) // The nodes register what they know.
-	ofNodes := slices.DeleteFunc(tb.probes, func(p *probe.Node) bool { return p.ProposeMeta == nil })
-	node := ofNodes[len(ofNodes)-1]
-	tb.probes = nil
-	_, err := node.ProposeMeta(tb.TB.Context(), catalog.RaiseLevel{To: level.Version08}.Append(nil))
-	testenv.Must(tb, err)
 }
 
 // play sets a scene on simulated time, and runs act in it.
@@ -111,13 +85,7 @@ func (s *scene) start() {
 		s.nodes = 3
 	}
 	options := etcdtest.Options{Nodes: s.nodes, TLS: true, Validity: 100 * time.Hour, Host: slowDown}
-	if s.stage == stage.Resumed {
-		s.older = &atLevel8{TB: s.t}
-		s.Cluster = etcdtest.Simulate(s.older, options)
-		s.older.raiseLevel()
-	} else {
-		s.Cluster = etcdtest.Simulate(s.t, options)
-	}
+	s.Cluster = etcdtest.Simulate(s.t, options)
 	s.admin = s.Client()
 	s.place = filepath.Join(s.t.TempDir(), "backup")
 	s.must(s.admin.ConfigureBackup(s.ctx, catalog.Backup{To: s.place, KeepSeconds: int64(keep.Seconds())}))
@@ -164,10 +132,6 @@ func (s *scene) reachStage() {
 	case stage.Kept:
 		s.writeLast()
 		s.setAside()
-	case stage.Resumed:
-		s.setAside()
-		s.must(s.admin.SetKeyspaceSuspended(s.ctx, s.name, false))
-		s.writeLast()
 	case stage.Deleting:
 		s.beginOutage()
 		s.writeLast()

@@ -69,7 +69,6 @@ var operations = [...]struct {
 //   - none: no keyspace has ever had the name.
 //   - importing: the node that imports has died. A recovery counts it among the lost.
 //   - building, abandoned: a restore in place has stopped before its swap.
-//   - resumed: the cluster is at upgrade level 8.
 //   - deleting: the backup has an outage, and lacks the last write.
 var table = map[stage.Stage][len(operations)]outcome{
 	// delete, resume, restore over it, restore from it, copy, recover, standby, retention
@@ -80,16 +79,17 @@ var table = map[stage.Stage][len(operations)]outcome{
 	stage.Live:      {gone, same, swapped, allKeys, allKeys, same, hasCopy, same},
 	stage.Replaced:  {gone, revived, refused, allKeys, allKeys, kept, noCopy, erased},
 	stage.Kept:      {gone, revived, refused, allKeys, allKeys, same, noCopy, same},
-	stage.Resumed:   {gone, same, swapped, allKeys, allKeys, same, noCopy, same},
 	stage.Deleting:  {waits, revived, refused, oldKeys, allKeys, kept, noCopy, waits},
 	stage.Deleted:   {unknown, unknown, created, allKeys, unknown, same, noCopy, erased},
 }
 
-// allStages returns the stages that this version knows.
+// allStages returns the stages that a keyspace can have in a cluster that serves.
 func allStages() []stage.Stage {
 	all := []stage.Stage{stage.None}
 	for n := uint64(1); stage.OfNumber(n) != stage.None; n++ {
-		all = append(all, stage.OfNumber(n))
+		if at := stage.OfNumber(n); at != stage.Resumed {
+			all = append(all, at)
+		}
 	}
 	return all
 }

@@ -48,7 +48,7 @@ const (
 
 // testDayOfWrites loses two nodes of three, which have taken a day of writes for every tenant
 // since its base. The survivor has none of those, so all come from the backup, which is in a
-// versioned bucket with a month of history. It works with the program of release 0.6 too.
+// versioned bucket with a month of history.
 //
 // No test can wait for a day, so this one puts the writes into the bucket itself, as the nodes
 // would have stored them. The nodes then make their inventory from that.

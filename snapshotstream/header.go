@@ -28,9 +28,8 @@ const (
 	machineSize = 4
 )
 
-// formatWithMachine is the version of the format whose header has a MachineVersion. Only a cluster
-// at level 7 has such a version, and a release that would overlook it refuses the format.
-var formatWithMachine = uint32(level.Version07.Format("snapshot"))
+// formatWithMachine is the version of the format whose header has a MachineVersion.
+var formatWithMachine = uint32(level.Floor.Format("snapshot"))
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 

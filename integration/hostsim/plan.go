@@ -74,8 +74,7 @@ type Plan struct {
 	// DrawDataDisaster set it, together with the other fields that a disaster needs.
 	Lost int
 
-	// NoBeacons is a node that does not support sleeping groups and their beacons, like a node of
-	// an older version, or NoNode.
+	// NoBeacons is a node that lets no group sleep, and sends no beacons, or NoNode.
 	NoBeacons wire.NodeID
 
 	// The intervals of crashes, graceful stops, pauses, partitions, disk faults, transfers of

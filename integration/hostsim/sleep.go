@@ -37,7 +37,7 @@ type sleepWatch struct {
 // In half of the runs, drawSleep lengthens the clients' pauses in the idle phases (ThinkIdle), so
 // that these phases are nearly silent. Otherwise the clients' requests would wake the groups, and
 // hide a bug that keeps a group from waking up automatically. In 8 % of the runs, one node sends no
-// beacons, like a node of an older version.
+// beacons, as with multiraft.Config.NoSleep.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6

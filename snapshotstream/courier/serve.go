@@ -309,8 +309,7 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 
 	// The receiver verifies the whole body before it answers the trailer. If the body is complete
 	// already, the sender of an earlier session has timed out while it waited for that answer.
-	// Senders of older releases wait only briefly. So drop the Duty, whose pauses would slow the
-	// verification down again.
+	// So drop the Duty, whose pauses would slow the verification down again.
 	if r.Offset() == h.BodyLength {
 		s.cfg.Duty = nil
 	}

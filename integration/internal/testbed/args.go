@@ -85,8 +85,7 @@ func (n *Node) identityArgs() []string {
 }
 
 // flotillaArgs returns the command line of a flotilla node. The caller holds n.mu. The result lacks
-// --etcd-listen, because not every test wants that flag, and version 0.1 does not know it. A test
-// that needs the flag adds it.
+// --etcd-listen, because not every test wants that flag. A test that needs it adds it.
 func (n *Node) flotillaArgs() []string {
 	c := n.cluster
 	args := append([]string{"serve", "--listen", n.Peer, "--http", n.HTTP}, n.identityArgs()...)

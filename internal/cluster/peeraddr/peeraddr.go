@@ -42,9 +42,8 @@ const (
 )
 
 var (
-	// fileFormat is the version number of the file's format, which came with the upgrade level
-	// level.Numbered. The file is written at lower levels too, because older versions ignore it.
-	fileFormat = level.Numbered.Format(File)
+	// fileFormat is the version number of the file's format.
+	fileFormat = level.Floor.Format(File)
 
 	codec = record.Codec{Limits: record.Limits{"addr": 1024}}
 	// service is the call between nodes that returns a node's cache entries for the peers that it

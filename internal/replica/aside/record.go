@@ -52,9 +52,8 @@ type storedRecord struct {
 
 var codec = record.Codec{Limits: record.Limits{"text": 64}}
 
-// recordFormat returns the number of the file's format. Earlier versions never look into a folder,
-// so it is written at every upgrade level.
-func recordFormat() uint64 { return level.Version08.Format("aside") }
+// recordFormat returns the number of the file's format. It is written at every upgrade level.
+func recordFormat() uint64 { return level.Floor.Format("aside") }
 
 func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 

@@ -219,11 +219,10 @@ func TestLongListComesInSeveralReplies(t *testing.T) {
 	}
 }
 
-// lonelyHost is a node whose calls all fail as they do at a node that is down or lacks the service.
+// lonelyHost is a node whose calls all fail as they do at a node that is down.
 type lonelyHost struct{ view *catalog.View }
 
-func (h lonelyHost) View() *catalog.View  { return h.view }
-func (lonelyHost) Reached() []wire.NodeID { return []wire.NodeID{1, 2} }
+func (h lonelyHost) View() *catalog.View { return h.view }
 
 func (lonelyHost) Call(context.Context, wire.NodeID, string, []byte) ([]byte, error) {
 	return nil, &wire.Error{Code: wire.CodeUnreachable}
@@ -231,12 +230,10 @@ func (lonelyHost) Call(context.Context, wire.NodeID, string, []byte) ([]byte, er
 
 func TestSurveySaysWhyANodeWasNotAsked(t *testing.T) {
 	view := threeNodes()
-	view.Topology.Nodes[1].TopLevel = 7
 	found, err := AskAll(t.Context(), Relay{lonelyHost{view}}, ops.AsideQuery{})
 	must(t, err)
 	if len(found.Unasked) != 3 {
 		t.Fatalf("got %v", found.Unasked)
 	}
-	wantRefusal(t, found.Unasked[1].Err, "node 2 runs a version before 0.8")
 	wantRefusal(t, found.Unasked[2].Err, "node 3 is not connected")
 }

@@ -8,7 +8,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
@@ -57,7 +56,6 @@ func serve[Request, Reply any](
 type Host interface {
 	peerrpc.Caller
 	View() *catalog.View
-	Reached() []wire.NodeID
 }
 
 // Relay passes each request on to the node that it names, which may be Host itself.
@@ -113,19 +111,16 @@ func (r Relay) Discard(ctx context.Context, q ops.AsideRequest) (ops.None, error
 	return none, r.explain(q.Node, err)
 }
 
-// explain turns CodeUnreachable into a refusal that says why. A node that is down and one that is
-// too old for the call both give that code, and a client would try again until its timeout.
+// explain turns CodeUnreachable into a refusal that says why. With that code, a client would try
+// again until its timeout.
 func (r Relay) explain(id wire.NodeID, err error) error {
 	if wire.CodeOf(err) != wire.CodeUnreachable {
 		return err
 	}
 	view := r.Host.View()
 	node, found := view.Topology.Find(id)
-	switch {
-	case !found || node.State == catalog.NodeRemoved:
+	if !found || node.State == catalog.NodeRemoved {
 		return refusal("node %d is not a member: read its data directory with --data", id)
-	case slices.Contains(r.Host.Reached(), id) && node.Level() < level.Version08:
-		return refusal("node %d runs a version before 0.8, which does not know `flotilla aside`: upgrade it", id)
 	}
 	return refusal("node %d is not connected to node %d: start it, or read its data directory with --data",
 		id, view.Identity.NodeID)

@@ -19,9 +19,8 @@ import (
 // the data is set aside.
 const kindsFile = "kinds"
 
-// kindsFormat returns the number of the file's format. The file is written below its level too,
-// because older releases never read it.
-func kindsFormat() uint64 { return level.Version08.Format(kindsFile) }
+// kindsFormat returns the number of the file's format. It is written at every upgrade level.
+func kindsFormat() uint64 { return level.Floor.Format(kindsFile) }
 
 // kindsRecord is the content of kindsFile after the format number.
 type kindsRecord struct {

@@ -169,7 +169,8 @@ func Text(scope Scope, values map[string]string) string {
 	if scope == Keyspace {
 		unset.ID = wire.MetadataGroup + 1
 	}
-	for l := level.Top; l > level.Version07; l-- {
+	firstLater, _ := level.OfSetting("detours")
+	for l := level.Top; l >= firstLater; l-- {
 		for _, s := range scope.All() {
 			if len(text) > protocol.MaxTextBytes && s.Level() == l {
 				text = strings.Replace(text, s.Name+"="+s.Show(new(catalog.View), &unset)+"\n", "", 1)

@@ -18,13 +18,10 @@ func TestContract(t *testing.T) {
 			return AppendCommand(nil, &c)
 		},
 		Query: func(rng *rand.Rand) []byte {
-			switch g := (&traffic{rng: rng}).next(); rng.IntN(3) {
-			case 0:
-				return AppendGet(nil, g.Key)
-			case 1:
-				return AppendScan(nil, Scan{Prefix: []byte("k1"), Limit: 20})
+			if rng.IntN(2) == 0 {
+				return AppendGet(nil, (&traffic{rng: rng}).next().Key)
 			}
-			return AppendStats(nil)
+			return AppendScan(nil, Scan{Prefix: []byte("k1"), Limit: 20})
 		},
 	})
 }

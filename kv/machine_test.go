@@ -57,17 +57,15 @@ func get(t testing.TB, m *Machine, key string) (Item, bool) {
 	return it, ok
 }
 
-func stats(t testing.TB, m *Machine) Stats {
-	t.Helper()
-	raw, err := m.Query(AppendStats(nil))
-	if err != nil {
-		t.Fatalf("Query stats: %v", err)
-	}
-	s, err := DecodeStats(raw)
-	if err != nil {
-		t.Fatalf("DecodeStats: %v", err)
-	}
-	return s
+// counters describes the size of a machine. Results counts the slots of all sessions.
+type counters struct {
+	Keys, Bytes       uint64
+	Revision          Revision
+	Sessions, Results uint64
+}
+
+func stats(m *Machine) counters {
+	return counters{uint64(m.tree.Len()), m.bytes, m.revision, uint64(len(m.sessions.byID)), uint64(m.sessions.totalSlots)}
 }
 
 // scanAll pages through prefix with pages of limit items.
@@ -153,7 +151,7 @@ func TestMachineAgainstMap(t *testing.T) {
 	for key, e := range model {
 		size += len(key) + len(e.value)
 	}
-	if s := stats(t, m); s.Keys != uint64(len(model)) || s.Bytes != uint64(size) || s.Revision != revision {
+	if s := stats(m); s.Keys != uint64(len(model)) || s.Bytes != uint64(size) || s.Revision != revision {
 		t.Fatalf("stats %+v, want %d keys, %d bytes, revision %d", s, len(model), size, revision)
 	}
 }

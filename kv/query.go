@@ -13,9 +13,9 @@ import (
 // client reads the answer with the matching Decode function. The numbers are part of the wire
 // format, and never change.
 const (
-	queryGet   = 1
-	queryScan  = 2
-	queryStats = 3
+	queryGet  = 1
+	queryScan = 2
+	// The number 3 is retired.
 )
 
 // Scan asks for a page of the keys that start with Prefix, in order.
@@ -36,17 +36,6 @@ type Page struct {
 	More bool
 }
 
-// Stats holds the counters of one Machine.
-type Stats struct {
-	Keys     uint64
-	Bytes    uint64
-	Revision Revision
-	Sessions uint64
-	// Results is the number of slots for results in all sessions together. A session keeps the
-	// results of its client's recent writes, to answer a write that is sent again.
-	Results uint64
-}
-
 // AppendGet appends a query for one key.
 func AppendGet(dst, key []byte) []byte {
 	return wire.AppendBytes(appendHead(wire.AppendArray(dst, 3), queryGet), key)
@@ -58,9 +47,6 @@ func AppendScan(dst []byte, s Scan) []byte {
 	dst = wire.AppendBytes(wire.AppendBytes(dst, s.Prefix), s.After)
 	return wire.AppendUint(dst, uint64(max(s.Limit, 0)))
 }
-
-// AppendStats appends a query for Stats.
-func AppendStats(dst []byte) []byte { return appendHead(wire.AppendArray(dst, 2), queryStats) }
 
 // Query implements multiraft.StateMachine. Errors are *wire.Error of CodeBadRequest.
 func (m *Machine) Query(request []byte) ([]byte, error) {
@@ -83,8 +69,6 @@ func (m *Machine) Query(request []byte) ([]byte, error) {
 		if r.Done() == nil {
 			return m.scan(s), nil
 		}
-	case op == queryStats && n == 2 && r.Done() == nil:
-		return m.stats(), nil
 	}
 
 	r.Fail("query", wire.ErrInvalid) // keeps r's earlier error, if it has one
@@ -140,16 +124,6 @@ func (m *Machine) scan(s Scan) []byte {
 	return append(dst, body...)
 }
 
-// stats returns the answer to a query for Stats, which is the array [keys, bytes, revision,
-// sessions, results].
-func (m *Machine) stats() []byte {
-	dst := wire.AppendUint(wire.AppendArray(nil, 5), uint64(m.tree.Len()))
-	dst = wire.AppendUint(dst, m.bytes)
-	dst = wire.AppendUint(dst, uint64(m.revision))
-	dst = wire.AppendUint(dst, uint64(len(m.sessions.byID)))
-	return wire.AppendUint(dst, uint64(m.sessions.totalSlots))
-}
-
 // appendText appends s, encoded as a byte string. The conversion to []byte makes no copy, because
 // the compiler sees that nothing writes to the slice.
 func appendText(dst []byte, s string) []byte { return wire.AppendBytes(dst, []byte(s)) }
@@ -194,22 +168,4 @@ func DecodePage(b []byte) (Page, error) {
 		return Page{}, err
 	}
 	return p, nil
-}
-
-// DecodeStats reads the answer to a query for Stats. Errors are *wire.DecodeError.
-func DecodeStats(b []byte) (Stats, error) {
-	var r wire.Reader
-	r.Reset(b)
-	r.Array(5)
-	s := Stats{
-		Keys:     r.Uint(),
-		Bytes:    r.Uint(),
-		Revision: Revision(r.Uint()),
-		Sessions: r.Uint(),
-		Results:  r.Uint(),
-	}
-	if err := r.Done(); err != nil {
-		return Stats{}, err
-	}
-	return s, nil
 }

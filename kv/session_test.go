@@ -61,7 +61,7 @@ func TestSessionRefusals(t *testing.T) {
 	apply(t, m, in(put("a", "1"), s, 5, 5))
 	closed := open(t, m)
 	apply(t, m, Command{Op: OpClose, Session: closed})
-	before := stats(t, m).Revision
+	before := stats(m).Revision
 	for name, c := range map[string]struct {
 		command Command
 		want    Status
@@ -79,7 +79,7 @@ func TestSessionRefusals(t *testing.T) {
 		}
 	}
 
-	if got := stats(t, m).Revision; got != before {
+	if got := stats(m).Revision; got != before {
 		t.Errorf("refused commands raised the revision from %d to %d", before, got)
 	}
 	if got := apply(t, m, in(put("x", "1"), s, 4+MaxWindow, 5))[0]; got.Status != StatusOK {
@@ -111,7 +111,7 @@ func TestSessionsAreBounded(t *testing.T) {
 			t.Errorf("session %d: %+v", s, got)
 		}
 	}
-	if n := stats(t, m).Sessions; n != MaxSessions {
+	if n := stats(m).Sessions; n != MaxSessions {
 		t.Errorf("%d sessions, limit %d", n, MaxSessions)
 	}
 	if m.Hash() != twin.Hash() {
@@ -129,7 +129,7 @@ func TestResultsAreBounded(t *testing.T) {
 		s := open(t, m)
 		apply(t, m, in(put("a", "1"), s, MaxWindow, 1))
 	}
-	st := stats(t, m)
+	st := stats(m)
 	if st.Results > MaxResults || st.Sessions > uint64(full) {
 		t.Errorf("%d results and %d sessions kept", st.Results, st.Sessions)
 	}
@@ -203,7 +203,7 @@ func TestExactlyOnceUnderRepetition(t *testing.T) {
 		for _, c := range clients {
 			applied += len(c.done)
 		}
-		if got := stats(t, m); got.Revision != Revision(applied) || got.Keys != uint64(applied) {
+		if got := stats(m); got.Revision != Revision(applied) || got.Keys != uint64(applied) {
 			t.Fatalf("seed %d: %d sequences made %d writes of %d keys", seed, applied, got.Revision, got.Keys)
 		}
 
@@ -252,7 +252,7 @@ func FuzzApply(f *testing.F) {
 func FuzzDecodeAnswers(f *testing.F) {
 	m := New()
 	apply(f, m, put("a", "1"))
-	for _, q := range [][]byte{AppendGet(nil, []byte("a")), AppendScan(nil, Scan{}), AppendStats(nil)} {
+	for _, q := range [][]byte{AppendGet(nil, []byte("a")), AppendScan(nil, Scan{})} {
 		answer, err := m.Query(q)
 		if err != nil {
 			f.Fatal(err)
@@ -265,7 +265,6 @@ func FuzzDecodeAnswers(f *testing.F) {
 		_, _ = DecodeResult(b)
 		_, _, _ = DecodeValue(b)
 		_, _ = DecodePage(b)
-		_, _ = DecodeStats(b)
 		if c, err := DecodeCommand(b); err == nil {
 			if _, err := DecodeCommand(AppendCommand(nil, &c)); err != nil {
 				t.Fatalf("a decoded command does not survive a round: %v", err)

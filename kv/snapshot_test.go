@@ -103,13 +103,13 @@ func TestSnapshotGoesOnAlike(t *testing.T) {
 		m := New()
 		before := g.commands(n)
 		apply(t, m, before...)
-		if s := stats(t, m); n == 20_000 && (s.Sessions != MaxSessions || s.Results < 2*MaxSessions) {
+		if s := stats(m); n == 20_000 && (s.Sessions != MaxSessions || s.Results < 2*MaxSessions) {
 			t.Fatalf("the traffic has become too tame: %+v", s)
 		}
 
 		twin := restored(t, stateOf(t, m))
-		if m.Hash() != twin.Hash() || stats(t, m) != stats(t, twin) {
-			t.Fatalf("%d commands: the restored machine differs: %+v, %+v", n, stats(t, m), stats(t, twin))
+		if m.Hash() != twin.Hash() || stats(m) != stats(twin) {
+			t.Fatalf("%d commands: the restored machine differs: %+v, %+v", n, stats(m), stats(twin))
 		}
 
 		again := append(before[max(0, n-2000):], g.commands(5000)...)
@@ -450,7 +450,7 @@ func BenchmarkFreeze(b *testing.B) {
 		s := open(b, m)
 		apply(b, m, in(put(fmt.Sprint(i), "v"), s, MaxResults/MaxSessions, 1))
 	}
-	if now := stats(b, m); now.Sessions != MaxSessions || now.Results != MaxResults {
+	if now := stats(m); now.Sessions != MaxSessions || now.Results != MaxResults {
 		b.Fatalf("%+v", now)
 	}
 

@@ -34,6 +34,7 @@ type backend struct {
 	mu struct {
 		sync.Mutex
 		machines map[wire.GroupID]*kv.Machine
+		applied  map[*kv.Machine]applied
 		index    wire.Index
 		leaders  map[wire.GroupID]wire.NodeID
 		late     []func() // commands whose outcome was unknown, to be applied some time later
@@ -69,6 +70,7 @@ const (
 func newBackend(groups int) *backend {
 	b := &backend{}
 	b.mu.machines = make(map[wire.GroupID]*kv.Machine)
+	b.mu.applied = make(map[*kv.Machine]applied)
 	b.mu.leaders = make(map[wire.GroupID]wire.NodeID)
 	b.mu.empty = make(map[wire.NodeID]bool)
 	for g := range groups {
@@ -87,6 +89,10 @@ func (b *backend) apply(g wire.GroupID, command []byte) ([]byte, error) {
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeQuarantined, Group: g, Cause: err}
 	}
+	result, _ := kv.DecodeResult(results[0])
+	m := b.mu.machines[g]
+	was := b.mu.applied[m]
+	b.mu.applied[m] = applied{max(was.Revision, result.Revision), max(was.LastSession, result.Session)}
 	return results[0], nil
 }
 
@@ -98,16 +104,18 @@ func (b *backend) release(atMost int) {
 	}
 }
 
-// stats returns the state of group g's machine.
-func (b *backend) stats(t testing.TB, g wire.GroupID) kv.Stats {
+// applied has the highest numbers in the results of one machine.
+type applied struct {
+	Revision    kv.Revision
+	LastSession kv.SessionID
+}
+
+// stats returns how far group g's machine has come.
+func (b *backend) stats(t testing.TB, g wire.GroupID) applied {
 	t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	raw, err := b.mu.machines[g].Query(kv.AppendStats(nil))
-	check(t, err)
-	s, err := kv.DecodeStats(raw)
-	check(t, err)
-	return s
+	return b.mu.applied[b.mu.machines[g]]
 }
 
 // fakeHost is one node of the fake cluster.

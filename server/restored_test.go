@@ -36,7 +36,7 @@ func TestSessionsOfAnEarlierCluster(t *testing.T) {
 		b.mu.machines[1] = kv.New() // the backup predates when the session was opened
 		b.mu.Unlock()
 		put(after)
-		if n := b.stats(t, 1).Sessions; n != 1 {
+		if n := b.stats(t, 1).LastSession; n != 1 {
 			t.Fatalf("%d sessions: the two do not share one", n)
 		}
 		for range 4 {

@@ -21,7 +21,7 @@ import (
 
 // The names of files in a run's folder. workDir is a directory whose contents matter only while the
 // run lasts, or if it has failed. programFile in it is the program under test, and releaseFile is
-// the older release from which a run upgrades.
+// the release from which a run upgrades.
 const (
 	workDir     = "work"
 	programFile = "program"
@@ -35,8 +35,7 @@ const (
 // (writeOverlay). Clock faults need a clock that the run can shift. A planted fault (o.plant) is a
 // deliberate bug, which proves that the run's checks find such bugs.
 //
-// A run that tests an upgrade begins with the released version o.from, so build puts that into
-// dir too.
+// A run that tests an upgrade begins with the last release, so build puts that into dir too.
 func build(ctx context.Context, o options, dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -48,15 +47,14 @@ func build(ctx context.Context, o options, dir string) error {
 		return nil
 	}
 
-	commit := releases[o.from]
 	// A shallow clone may lack the release's commit.
-	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", commit+"^{commit}").Run() != nil {
+	if exec.CommandContext(ctx, "git", "-C", o.source, "cat-file", "-e", lastReleaseCommit+"^{commit}").Run() != nil {
 		return ctx.Err() // not a failure: the run notices, and reports that it skips the upgrade
 	}
 
-	release, err := buildRelease(ctx, o.source, commit)
+	release, err := buildRelease(ctx, o.source, lastReleaseCommit)
 	if err != nil {
-		return fmt.Errorf("build version %s: %w", o.from, err)
+		return fmt.Errorf("build version %s: %w", lastRelease, err)
 	}
 	return os.Symlink(release, filepath.Join(dir, releaseFile))
 }

@@ -11,7 +11,6 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/etcd/rig/network"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/format/level"
 )
 
 // When the path between two nodes breaks, a third carries their datagrams in envelopes. This file
@@ -144,14 +143,6 @@ func (r *run) withoutDetours(ctx context.Context, step func() error) error {
 	if err := r.finalizeUpgrade(ctx); err != nil {
 		return err
 	}
-	if r.program != "" {
-		// --program may name a release that has neither detours nor the setting.
-		reading, err := readMetrics(ctx, r.cluster.Members()[0])
-		if err != nil || reading.Level < level.Version08 {
-			return step()
-		}
-	}
-
 	if err := r.retryCommand(ctx, "cluster", "set", "detours", "off"); err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@
 //
 //	main.go      the order of things, and signals
 //	options.go   the flags, and what this machine has to leave out
-//	build.go     builds the program, its released versions and etcd
+//	build.go     builds the program, its last release and etcd
 //	run.go       a run, from the first start to the last check
 //	step.go      one step: ranks, sleep, and the record of its faults
 //	process.go   kills, pauses, upgrades and crash points

@@ -26,7 +26,7 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 		"--seed 2 --nodes 7 --spare",
 		"--faults disk,-eio,upgrade --alone --time 90s",
 		"--subject etcd",
-		"--plant no-fsync --from 0.2",
+		"--plant no-fsync",
 		"--cover --size 40",
 		"--program old",
 	} {
@@ -42,7 +42,7 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 		if diff := cmp.Diff(schedule.Plan(first.Config), schedule.Plan(second.Config)); diff != "" {
 			t.Errorf("%s plans another run than %q:\n%s", first.command(), args, diff)
 		}
-		if first.from != second.from || first.plant != second.plant || first.subject != second.subject ||
+		if first.plant != second.plant || first.subject != second.subject ||
 			first.cover != second.cover || first.sizeMiB != second.sizeMiB {
 			t.Errorf("%s runs another program than %q", first.command(), args)
 		}
@@ -52,8 +52,7 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 func TestWrongFlagsAreRefused(t *testing.T) {
 	for _, args := range []string{
 		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed",
-		"--from 0.10",
-		"--faults kill --from 0.1", "--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
+		"--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
 		"--size 1", "--program old --cover", "--cover --subject etcd",
 	} {
 		if _, err := parseOptions(strings.Fields(args), ""); err == nil {

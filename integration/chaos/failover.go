@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -99,8 +97,7 @@ func (r *run) recordViews(n *cluster.Node, groups []protocol.GroupStatus) {
 // judgeFailovers reads the nodes' metrics, and has the writes judged that have ended so far. It is
 // called while no fault is in force.
 func (r *run) judgeFailovers(ctx context.Context) {
-	// Releases before 0.6 promise nothing, and may lack the metrics.
-	if old := r.oldVersion(); r.cluster.IsEtcd() || (old != "" && old < "0.6") {
+	if r.cluster.IsEtcd() { // It promises nothing, and lacks the metrics.
 		r.failovers.Judge(time.Now())
 		return
 	}
@@ -122,16 +119,14 @@ func (r *run) judgeFailovers(ctx context.Context) {
 }
 
 func readMetrics(ctx context.Context, n *cluster.Node) (judge.Reading, error) {
-	upgradeLevel, levelErr := n.Metric(ctx, "flotilla_upgrade_level")
-	snapshots, snapshotsErr := n.Metric(ctx, "flotilla_snapshot_installed_total")
-	if err := errors.Join(levelErr, snapshotsErr); err != nil {
+	snapshots, err := n.Metric(ctx, "flotilla_snapshot_installed_total")
+	if err != nil {
 		return judge.Reading{}, fmt.Errorf("read its metrics: %w", err)
 	}
 	return judge.Reading{
 		Node:      n.ID,
 		Pid:       n.Pid(),
 		At:        time.Now(),
-		Level:     level.Level(upgradeLevel),
 		Snapshots: int(snapshots),
 	}, nil
 }

@@ -108,7 +108,7 @@ func (r *run) survey(ctx context.Context, nodes []*cluster.Node) (*protocol.Stat
 // settled returns nil if status says that the cluster is healthy, lists exactly the members that
 // the run expects, and has no group whose replicas are being moved.
 func (r *run) settled(status *protocol.Status) error {
-	if status.Verdict != protocol.Healthy && status.Verdict != "" { // Version 0.1 gives no verdict.
+	if status.Verdict != protocol.Healthy {
 		return errors.New(describeStatus(status))
 	}
 	var active []int
@@ -201,16 +201,14 @@ func hasFindingAbout(status *protocol.Status, codes []string, id int) bool {
 }
 
 // dataLossLine matches the log lines in which a node says that its directory has lost data.
-// Released versions use the last wording.
-var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is no longer usable|this disk is given up`)
+var dataLossLine = regexp.MustCompile(`contradicts what it stored|the log cannot be opened|this disk is no longer usable`)
 
 // divergenceLine matches the log lines in which a node reports that the logs or hashes of replicas
 // differ, even if they differed in only one comparison.
 var divergenceLine = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
-// caughtPanic matches the log line in which a node reports a panic that it has survived. Released
-// versions use the second wording.
-var caughtPanic = regexp.MustCompile(`recovered from a panic|a bug has made work fail`)
+// caughtPanic matches the log line in which a node reports a panic that it has survived.
+var caughtPanic = regexp.MustCompile(`recovered from a panic`)
 
 // searchLog checks what n has logged since the last search for a divergence, a panic or a loss of
 // data. A node repairs a divergence or a loss within seconds, so the status may never show it.

@@ -28,7 +28,6 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --faults LIST      kinds and families from below, all or none; -NAME takes one out again (default all)
   --seed N           decides the schedule (default: a random one, which is printed)
   --replication N    voters of each group (default: 5 for an even seed if there are five nodes, else 3)
-  --from VERSION     where the fault upgrade begins: 0.1, 0.2, 0.3, 0.4, 0.5, 0.6, 0.7, 0.8 or 0.9 (default: the seed chooses)
   --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
@@ -51,18 +50,9 @@ A run names what it leaves out. It ends at the first rejection, and then keeps h
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
 
-// releases maps each released version to its commit; see docs/reference/changelog.md.
-var releases = map[string]string{
-	"0.1": "9afe1c3",
-	"0.2": "36900b6",
-	"0.3": "2f946b7",
-	"0.4": "d2de8835",
-	"0.5": "d245e5d7",
-	"0.6": "bf28cffce",
-	"0.7": "b152776e0",
-	"0.8": "dc8754a3d",
-	"0.9": "6011c82cd",
-}
+// The release at which the fault upgrade begins, and its commit. Older ones cannot run beside this
+// version.
+const lastRelease, lastReleaseCommit = "0.9", "6011c82cd"
 
 // options holds the settings of one run: the flags that help describes, with every default
 // filled in.
@@ -75,11 +65,11 @@ var releases = map[string]string{
 // table plants lists them.
 type options struct {
 	schedule.Config
-	faults, from, subject, plant string
-	program                      string
-	cover                        bool
-	rate, sizeMiB                int
-	healTimeout                  time.Duration
+	faults, subject, plant string
+	program                string
+	cover                  bool
+	rate, sizeMiB          int
+	healTimeout            time.Duration
 	// source is the root of the repository, which scripts/chaos.sh passes.
 	source, out string
 	plan        bool
@@ -122,7 +112,6 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	flags.StringVar(&o.faults, "faults", "all", "")
 	flags.Uint64Var(&o.Seed, "seed", seed, "")
 	flags.IntVar(&o.Replication, "replication", 0, "")
-	flags.StringVar(&o.from, "from", "", "")
 	flags.BoolVar(&o.Alone, "alone", false, "")
 	flags.BoolVar(&o.Spare, "spare", false, "")
 	flags.StringVar(&o.subject, "subject", "flotilla", "")
@@ -200,11 +189,6 @@ func (o *options) fillDefaults() {
 	}
 
 	o.Replication = cmp.Or(o.Replication, o.defaultReplication())
-	if o.from == "" && o.has(schedule.Upgrade) {
-		// The seed chooses the release. The seed is halved first, because its lowest bit has
-		// already chosen the replication, and the two choices should be independent.
-		o.from = slices.Sorted(maps.Keys(releases))[o.Seed/2%uint64(len(releases))]
-	}
 }
 
 // validate returns all problems of the options, joined into one error.
@@ -231,8 +215,6 @@ func (o *options) validate() error {
 	refuse(o.Replication < 3 || o.Replication > max(o.Nodes, 3), "--replication must be from 3 to the number of nodes")
 	refuse(isEtcd && o.Replication != o.Nodes, "every node of etcd has a replica: leave --replication out")
 	refuse(!isEtcd && o.subject != "flotilla", "--subject must be flotilla or etcd")
-	refuse(o.from != "" && releases[o.from] == "", "--from must be one of %s", names(releases))
-	refuse(o.from != "" && !o.has(schedule.Upgrade), "--from needs flotilla, and the fault upgrade")
 	refuse(o.plant != "" && plants[o.plant].row == "", "--plant must be one of %s", names(plants))
 	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
 	refuse(o.cover && (isEtcd || o.plant != ""), "--cover needs flotilla without a planted fault")
@@ -273,7 +255,6 @@ func (o *options) command() string {
 			line += " --" + flag
 		}
 	}
-	add(o.has(schedule.Upgrade), "from "+o.from)
 	add(o.Alone, "alone")
 	add(o.Spare, "spare")
 	add(o.subject != "flotilla", "subject "+o.subject)

@@ -226,7 +226,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	// A run may plant a bug in the nodes, to show that a judge finds it.
 	cfg.Env = r.plantedEnv
 	// The nodes begin with the released version, if one was built for an upgrade.
-	cfg.InitialProgram = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}
+	cfg.InitialProgram = cluster.Program{Path: filepath.Join(work, releaseFile), Version: lastRelease}
 	if _, err := os.Stat(cfg.InitialProgram.Path); err != nil {
 		r.leaveOut("the git history lacks the release; try: git fetch --unshallow", func(k schedule.Kind) bool {
 			return k == schedule.Upgrade
@@ -297,8 +297,8 @@ func (r *run) drive(ctx context.Context) error {
 		if err := r.runStep(ctx, s); err != nil {
 			return err
 		}
-		// Once the last node is upgraded, restart the load, so that it includes the workloads that
-		// the old version did not support.
+		// Once the last node is upgraded, restart the load, so that it includes the driver's own
+		// clients.
 		if s.Faults[0].Kind == schedule.Upgrade && r.oldVersion() == "" {
 			if err := r.finishLoad(ctx); err != nil {
 				return err
@@ -347,7 +347,7 @@ func (r *run) oldVersion() string {
 	return ""
 }
 
-// startLoad starts those workloads that the versions of all members support.
+// startLoad starts the workloads, and the driver's own clients if they are needed.
 func (r *run) startLoad(ctx context.Context) error {
 	r.loads++
 	cfg := load.Config{
@@ -362,7 +362,7 @@ func (r *run) startLoad(ctx context.Context) error {
 		Dir:    filepath.Join(r.dir, "histories", fmt.Sprint("load-", r.loads)),
 		Sample: r.sample,
 	}
-	cfg.Workloads = r.supportedWorkloads()
+	cfg.Workloads = r.workloads()
 	if r.needsOwnClients() {
 		err := errors.Join(r.prepareTenants(ctx), r.startChurn(ctx), r.startBulk(ctx), r.startRecording(ctx))
 		if err != nil {
@@ -398,19 +398,11 @@ func (r *run) startLoad(ctx context.Context) error {
 	return err
 }
 
-// supportedWorkloads returns the workloads that the load is to run. nil means all.
-func (r *run) supportedWorkloads() []load.Workload {
-	version := r.oldVersion()
-	switch {
-	case version == "0.1":
-		return []load.Workload{load.SteadyKV, load.KV, load.Epochs}
-	case r.rate == 0:
+// workloads returns the workloads that the load is to run. nil means all.
+func (r *run) workloads() []load.Workload {
+	if r.rate == 0 {
 		// Only the steady writers run, which write without a pause to measure gaps in service.
 		return []load.Workload{load.Steady}
-	case version == "0.2":
-		return []load.Workload{
-			load.Steady, load.SteadyKV, load.Sleepers, load.Rounds, load.KV, load.Leases, load.Locks, load.Epochs,
-		}
 	}
 	return nil
 }

@@ -134,8 +134,8 @@ func (r *run) startStandby(ctx context.Context) (err error) {
 	return r.follow(ctx, r.second.tenant, false)
 }
 
-// finalizeUpgrade takes a cluster that began with an older release to the top level. Links need
-// that, and so do the setting detours, and a replaced keyspace to stop before its successor serves.
+// finalizeUpgrade takes a cluster that began with the last release to the top level, so that the
+// rest of the run tests what that level adds.
 func (r *run) finalizeUpgrade(ctx context.Context) error {
 	if r.cluster.InitialProgram == r.cluster.Program || r.isFinalized {
 		return nil

@@ -16,7 +16,7 @@ import (
 // package disk.
 type Node struct {
 	*testbed.Node
-	Zone  string // Not passed to a node of a released version.
+	Zone  string
 	Disk  *disk.Disk
 	Clock *clock.Clock
 
@@ -50,9 +50,6 @@ func (n *Node) Start() error {
 		Flags: n.flags(program.Version),
 		Env:   []string{n.Clock.Env()},
 	}
-	// Have the replicas compare their states every five seconds. This is set in the environment,
-	// because the released versions have no such flag, and ignore the variable.
-	launch.Env = append(launch.Env, "FLOTILLA_CHECK_INTERVAL=5s")
 	if c.Env != nil {
 		launch.Env = append(launch.Env, c.Env(n.ID)...)
 	}
@@ -60,21 +57,18 @@ func (n *Node) Start() error {
 }
 
 // flags returns the node's flags for a version of the program, where "" is the program under test.
-// They make thresholds and intervals small, so that snapshots, new log files and scrubs come within
-// seconds. Etcd keeps its default timers, which are flotilla's too.
+// They make thresholds and intervals small, so that snapshots, new log files, scrubs and
+// comparisons of replicas come within seconds. Etcd keeps its default timers, which are
+// flotilla's too.
 func (n *Node) flags(version string) []string {
 	c, args := n.cluster, []string{"--debug"}
 	if version == Etcd {
 		return []string{"--log-level", "warn"}
 	}
 	args = append(args, "--snapshot-threshold", "128KiB", "--snapshot-chunk", "16KiB", "--scrub-interval", "2s")
-	if version != "0.1" {
-		args = append(args, "--etcd-listen", n.Addr, "--etcd-tls")
-	}
-	if version == "" {
-		args = append(args, "--memory", fmt.Sprint(MemoryMiB, "MiB"))
-	}
-	if version == "" && n.Zone != "" {
+	args = append(args, "--check-interval", "5s", "--etcd-listen", n.Addr, "--etcd-tls")
+	args = append(args, "--memory", fmt.Sprint(MemoryMiB, "MiB"))
+	if n.Zone != "" {
 		args = append(args, "--zone", n.Zone)
 	}
 

@@ -52,8 +52,8 @@ func (n *Node) Ready(ctx context.Context) error {
 }
 
 // RollingRestartSafe returns nil if the node reports that a rolling restart may go on to the next
-// node. It asks /readyz with the parameter "whole". A node that does not know that parameter, such
-// as etcd or an old release, answers as it does for Ready.
+// node. It asks /readyz with the parameter "whole". Etcd does not know that parameter, and answers
+// as it does for Ready.
 func (n *Node) RollingRestartSafe(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose&whole")
 	return err
@@ -80,7 +80,7 @@ func (n *Node) Groups(ctx context.Context) (map[string]protocol.GroupStatus, err
 }
 
 // Survey returns the status of the whole cluster, which the node gathers from all nodes that it
-// reaches. A node of version 0.1 includes nothing about health.
+// reaches.
 func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) {
 	return n.status(ctx, "/v1/status")
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"flotilla/internal/format/level"
 )
 
 const (
@@ -61,7 +59,6 @@ type View struct {
 type Reading struct {
 	Node, Pid int
 	At        time.Time
-	Level     level.Level // the upgrade level
 	// Snapshots is how many snapshots the process has installed, in all groups.
 	Snapshots int
 }
@@ -72,7 +69,6 @@ type exemption string
 const (
 	ownNode      exemption = "at a struck node"
 	noMajority   exemption = "without a majority"
-	belowLevel   exemption = "below the upgrade level"
 	moving       exemption = "while replicas move"
 	otherFault   exemption = "under another fault"
 	starved      exemption = "beside a starved node"
@@ -81,11 +77,10 @@ const (
 )
 
 // Failovers judges the promise that a write at a surviving node returns its result although a node
-// with a replica crashes, hangs or is cut off. That holds from upgrade level 7 on, and at level 6
-// if the write's own node has a replica. It looks at the writes that were under way between the
-// fault of their group's leader and the time when a successor was known, or just after the fault of
-// a follower. Such a write must succeed, unless it has an exemption. Missing evidence is an
-// exemption too.
+// with a replica crashes, hangs or is cut off. It looks at the writes that were under way between
+// the fault of their group's leader and the time when a successor was known, or just after the
+// fault of a follower. Such a write must succeed, unless it has an exemption. Missing evidence is
+// an exemption too.
 //
 // An exemption never depends on the write's outcome, so the count of the covered writes shows how
 // much was tested. Each kind of evidence is added in the order of time. Failovers is safe for
@@ -102,7 +97,7 @@ type Failovers struct {
 	readings []Reading
 	// atLeaders and atFollowers count the judged writes, by whose fault they have met.
 	atLeaders, atFollowers coverage
-	// tests counts the calls of AddTest at a level that has the promise.
+	// tests counts the calls of AddTest once there are readings, which etcd never gives.
 	tests int
 }
 
@@ -127,7 +122,7 @@ func (f *Failovers) AddReading(r Reading) { add(f, &f.readings, r) }
 func (f *Failovers) AddTest() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if slices.ContainsFunc(f.readings, func(r Reading) bool { return r.Level >= level.Version06 }) {
+	if len(f.readings) > 0 {
 		f.tests++
 	}
 }
@@ -319,11 +314,10 @@ func (f *Failovers) exemptionOf(w Write, l loss) exemption {
 	catalogVoters := f.leadersViewBefore(f.catalog, l.cause.Begin).Voters
 
 	// witnesses are the nodes whose replicas tell the outcome of w, if its answer is lost.
-	witnesses, needed := []int{w.Node}, level.Version06
+	witnesses := []int{w.Node}
 	if !l.isVoter(w.Node) {
-		witnesses, needed = working, level.Version07
+		witnesses = working
 	}
-	reading, _ := f.readingsAround(w.Node, w)
 
 	hasMoved := func(v View) bool { return v.Moving || !slices.Equal(v.Voters, voters) }
 	disturbs := func(fault Fault) bool { return l.isDisturbedBy(fault, views) }
@@ -337,8 +331,6 @@ func (f *Failovers) exemptionOf(w Write, l loss) exemption {
 		return ownNode
 	case 2*len(working) <= len(voters), 2*len(without(catalogVoters, struck)) <= len(catalogVoters):
 		return noMajority
-	case reading.Level < needed:
-		return belowLevel
 	case slices.ContainsFunc(views, hasMoved):
 		return moving
 	case slices.ContainsFunc(faults, disturbs):

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/history"
 )
 
@@ -35,7 +34,7 @@ func newFailoverStory() *failoverStory {
 	}
 	for _, at := range []float64{5, 20} {
 		for node := 1; node <= 5; node++ {
-			reading := Reading{Node: node, Pid: 7, At: second(at), Level: level.Version07, Snapshots: 4}
+			reading := Reading{Node: node, Pid: 7, At: second(at), Snapshots: 4}
 			s.readings = append(s.readings, reading)
 		}
 	}
@@ -48,12 +47,6 @@ func (s *failoverStory) addFault(begin, healed float64, removes ...int) {
 
 func (s *failoverStory) impair(begin float64, node int) {
 	s.faults = append(s.faults, Fault{Begin: second(begin), Healed: second(16), Impairs: []int{node}})
-}
-
-func (s *failoverStory) setLevel(l level.Level) {
-	for i := range s.readings {
-		s.readings[i].Level = l
-	}
 }
 
 // lastReading returns the node's reading from after the write.
@@ -142,7 +135,6 @@ func TestFailovers(t *testing.T) {
 		"a follower killed":                 {(*story).killFollower, covered},
 		"no replica":                        {func(s *story) { s.write.Node = 4 }, covered},
 		"no replica, and a follower killed": {func(s *story) { s.write.Node = 4; s.killFollower() }, covered},
-		"level 6":                           {func(s *story) { s.setLevel(level.Version06) }, covered},
 		"a snapshot elsewhere":              {func(s *story) { s.lastReading(3).Snapshots++ }, covered},
 		"one more of five killed":           {func(s *story) { s.voters = []int{1, 2, 3, 4, 5}; s.addFault(11, 16, 5) }, covered},
 		"a skipped term":                    {(*story).skipTerm, covered},
@@ -151,8 +143,6 @@ func TestFailovers(t *testing.T) {
 		"begun after the election": {func(s *story) { s.write.Begin, s.write.End = second(13), second(14) }, unrelated},
 		"only a bystander killed":  {func(s *story) { s.faults[0].Removes = []int{5} }, unrelated},
 
-		"level 5":                 {func(s *story) { s.setLevel(level.Version06 - 1) }, belowLevel},
-		"level 6 and no replica":  {func(s *story) { s.setLevel(level.Version06); s.write.Node = 4 }, belowLevel},
 		"its node paused":         {func(s *story) { s.addFault(8, 16, 2) }, ownNode},
 		"its node's disk":         {func(s *story) { s.impair(11, 2) }, ownNode},
 		"a loss of packets":       {func(s *story) { s.addFault(11, 16) }, otherFault},
@@ -230,7 +220,7 @@ func TestSurvivorsThatWereTestedMustBeJudged(t *testing.T) {
 		"a long election":        {electSlowly, 3, RealLoad, "took a leader away"},
 		"one leader missed":      {(*story).killFollower, 1, "", ""},
 		"only followers covered": {(*story).killFollower, 3, RealLoad, "took a leader away"},
-		"nothing promised":       {func(s *story) { s.setLevel(level.Version05) }, 3, "", ""},
+		"nothing promised":       {func(s *story) { s.readings = nil }, 3, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, b := newFailoverStory(), NewBoard(t.TempDir())

@@ -11,15 +11,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
-var oldBinary = flag.String("old", "", "the program of an older version; scripts/upgrade.sh builds it, and selects the tests that apply to it")
+var oldBinary = flag.String("old", "", "the program of the last release; scripts/upgrade.sh builds it")
 
 func oldProgram(t *testing.T) string {
 	t.Helper()
@@ -29,7 +27,7 @@ func oldProgram(t *testing.T) string {
 	return *oldBinary
 }
 
-// TestRollingUpgrade upgrades three nodes of an older version one by one, under load. After each
+// TestRollingUpgrade upgrades three nodes of the last release one by one, under load. After each
 // step every node is down once, so every pair of nodes has to form a majority. The node that was
 // down catches up by a snapshot. No node loses its data directory, and no acknowledged write is
 // lost. The load uses the new client; commands use the old one.
@@ -147,9 +145,8 @@ func (c *testCluster) fillMetadata(t *testing.T) {
 			for range 20 {
 				all.Go(func() {
 					group, err := admin.CreateGroup(ctx, "", running)
-					// A node of the first release that has not applied the creation yet refuses.
-					for err == nil && admin.DeleteGroup(ctx, group) != nil {
-						err = syncutil.Sleep(ctx, 50*time.Millisecond)
+					if err == nil {
+						err = admin.DeleteGroup(ctx, group)
 					}
 					testenv.NoError(t, err)
 				})
@@ -176,27 +173,4 @@ func (c *testCluster) startBehind(t *testing.T, id int, groups []uint64) {
 		})
 	}
 	c.caughtUp(t, id)
-}
-
-// TestOlderBackupRestores saves a cluster of the older version with that version's command, and
-// restores it with this one.
-func TestOlderBackupRestores(t *testing.T) {
-	old := prepareCluster(t, 1)
-	newBinary := old.bin
-	old.bin = oldProgram(t)
-	old.startAll(t)
-	writes := new(WriteLoad)
-	writes.Fill(t.Context(), old.stores(t), 4, "saved", 200)
-	file, want := old.save(t, "backup").File, old.contents(t)
-	old.Kill()
-
-	old.bin = newBinary
-	now := restoredFrom(t, old, file, 3)
-	if got := now.contents(t); got != want || !strings.Contains(got, "saved-") {
-		t.Errorf("restored:\n%s\nsaved:\n%s", got, want)
-	}
-	if _, err := now.Command("kv", "put", "after", "restore"); err != nil {
-		t.Error(err)
-	}
-	testenv.NoError(t, writes.Verify(t.Context(), now.dialAll(t)))
 }

@@ -4,6 +4,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -11,15 +12,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/fstest"
 	"time"
 
 	"flotilla/integration/internal/testbed"
 )
 
-// TestUpgradeCanBeUndone takes a cluster from release 0.3 or later to this version, back, and
-// forward again, and then finalizes it. All the while users write to a keyspace that is too large
-// for snapshot files, and the continuous backup runs. Each version finds all that the other one has
+// TestUpgradeCanBeUndone takes a cluster from the last release to this version, back, and forward
+// again, and then finalizes it. All the while users write to a keyspace that is too large for
+// snapshot files, and the continuous backup runs. Each version finds all that the other one has
 // stored, in the cluster and in the backup.
 //
 // What a new feature stores before `cluster upgrade --finalize` belongs into useFeatures.
@@ -65,7 +65,8 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 		c.surveysAll(t, 1)
 	}
 
-	c.finalizeForAnotherLife(t)
+	c.expectOneLife(t)
+	c.finalize(t)
 	c.compactBySetting(t, keyspace{name: "round-2"})
 	c.awaitWrites(t, keys, 30)
 	stop()
@@ -102,6 +103,27 @@ func (c *testCluster) changeProgram(t *testing.T, id int, bin string) {
 	}
 }
 
+// turnedAway runs the older program as node id until its log has the reason, and checks that it has
+// not become ready.
+func (c *testCluster) turnedAway(t *testing.T, id int, reason string) {
+	t.Helper()
+	n := c.nodes[id-1]
+	n.bin = *oldBinary
+	must(t, c.Start(id))
+	c.eventually(t, "the older program logs: "+reason, func() error {
+		log, err := os.ReadFile(c.logPath(id))
+		if !strings.Contains(string(log), reason) {
+			return errors.Join(errors.New("not in its log"), err)
+		}
+		return nil
+	})
+	if _, err := c.Get(id, "/readyz"); err == nil {
+		t.Errorf("the older program is ready, although: %s", reason)
+	}
+	c.Kill(id) // it may have ended by itself
+	n.bin = c.bin
+}
+
 // rejoinEmpty lets a node join again with an empty directory, and waits until it votes everywhere.
 func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
 	t.Helper()
@@ -111,15 +133,6 @@ func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
 	c.startNode(t, id)
 	c.nodes[id-1].SetOrigin(testbed.Found)
 	c.awaitSettled(t, 3, 1, 2, 3)
-}
-
-// oldKnowsLevel4 reports whether the older program knows level 4. A cluster that it has founded
-// then has the features of that level.
-func oldKnowsLevel4(t *testing.T) bool {
-	t.Helper()
-	help, err := run(oldProgram(t), "cluster", "--help")
-	must(t, err)
-	return strings.Contains(string(help), "upgrade") // the command came with that level
 }
 
 // useFeatures has the running version store something of each kind, and checks what the version of
@@ -132,11 +145,9 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 		if !strings.Contains(got, `"on"`) {
 			t.Errorf("the setting of %s is %s", earlier, got)
 		}
-		if oldKnowsLevel4(t) {
-			got := c.mustCommand(t, "keyspace", "get", earlier, "compaction", "-o", "json")
-			if !strings.Contains(got, `"7h`) {
-				t.Errorf("the compaction of %s is %s", earlier, got)
-			}
+		got = c.mustCommand(t, "keyspace", "get", earlier, "compaction", "-o", "json")
+		if !strings.Contains(got, `"7h`) {
+			t.Errorf("the compaction of %s is %s", earlier, got)
 		}
 		c.mustCommand(t, "keyspace", "restore", earlier, "--from", c.Path(earlier+".snap"), "--yes")
 		if got := c.etcd(t, 1, keyspace{name: earlier}, "kv/range", fields{"key": []byte("k")}).Kvs; len(got) != 1 {
@@ -148,12 +159,7 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k")})
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
 	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
-	if oldKnowsLevel4(t) {
-		c.mustCommand(t, "keyspace", "set", k.name, "compaction", "7h")
-	} else if out, err := c.Command("keyspace", "set", k.name, "compaction", "1s"); err == nil ||
-		c.bin != *oldBinary && !strings.Contains(out+err.Error(), "--finalize") {
-		t.Errorf("the setting compaction before the upgrade is finalized: %s, %v", out, err)
-	}
+	c.mustCommand(t, "keyspace", "set", k.name, "compaction", "7h")
 
 	doomed := "doomed-" + k.name
 	c.mustCommand(t, "keyspace", "copy", k.name, doomed)
@@ -162,7 +168,7 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 		// Below level 10 this stores a record that the old version must carry along.
 		c.mustCommand(t, "keyspace", "reuse", doomed)
 	}
-	// from 0.4 on, this stores an entry and asks for an audit
+	// this stores an entry and asks for an audit
 	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup"))
 	c.mustCommand(t, "snapshot", "save", c.Path(k.name+".snap"))
 	c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
@@ -191,26 +197,17 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 	})
 }
 
-// finalizeForAnotherLife is finalize. Below level 4, a place that has a history under the cluster's
-// id must be refused, because an older node would not ship to another folder. Neither the restarts
-// nor the changes of version may have begun a life.
-func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
+// expectOneLife checks that neither the restarts nor the changes of version have begun a life in
+// the backup.
+func (c *testCluster) expectOneLife(t *testing.T) {
 	t.Helper()
 	markers, err := os.ReadDir(c.Path("backup/clusters"))
 	if err != nil || len(markers) != 1 {
 		t.Fatalf("the markers are %v, %v", markers, err)
 	}
-	if !oldKnowsLevel4(t) {
-		must(t, os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}))
-		out, err := c.Command("backup", "configure", "--to", c.Path("ancestor"))
-		if err == nil || !strings.Contains(out+err.Error(), "before a restore") {
-			t.Fatalf("the place of an ancestor: %s, %v", out, err)
-		}
-	}
 	if status := c.mustCommand(t, "status", "-o", "json"); strings.Contains(status, "another history") {
 		t.Error(status)
 	}
-	c.finalize(t)
 }
 
 // finalize checks that nothing but the operator's command has raised the level, and gives that

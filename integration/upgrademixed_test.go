@@ -3,7 +3,6 @@
 package integration
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -15,12 +14,9 @@ import (
 // cluster's own bin stays the new program.
 func startOlderKeyspaceCluster(t *testing.T, nodes int, serveFlags ...string) *testCluster {
 	t.Helper()
-	if help, _ := run(oldProgram(t), "--help"); !bytes.Contains(help, []byte("keyspace")) {
-		t.Fatal("this test is for version 0.2 or later, but the older program has no keyspaces")
-	}
 	c := prepareCluster(t, nodes, serveFlags...)
 	for _, n := range c.nodes {
-		n.etcd, n.bin = n.Addr, *oldBinary
+		n.etcd, n.bin = n.Addr, oldProgram(t)
 	}
 	c.startAll(t)
 	return c
@@ -66,8 +62,7 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 }
 
 // deleteInMixedCluster deletes a keyspace and a group for each pair of versions at the leader and
-// at the node that is asked. An older node cannot read the entry that closes a group. It must end
-// up ready and without that replica all the same.
+// at the node that is asked. Every node must end up ready and without those replicas.
 func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 	t.Helper()
 	var deleted []uint64

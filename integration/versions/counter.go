@@ -1,7 +1,5 @@
 // Package versions tests how a program changes the commands of its own state machine. It has a
 // counter that can play each version of such a program, and package program runs it as a process.
-//
-// With the build tag "released", both compile against a release that has no machine versions.
 package versions
 
 import (

@@ -1,5 +1,3 @@
-//go:build !released
-
 package versions
 
 import (
@@ -20,6 +18,3 @@ func Declare(cfg *flotilla.Config, knows uint32) {
 		return nil
 	}
 }
-
-// InUse returns the machine version whose commands may be proposed.
-func InUse(h *flotilla.Host) uint32 { return h.MachineVersion() }

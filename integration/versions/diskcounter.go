@@ -48,8 +48,7 @@ func (m *DiskCounter) store(at flotilla.Index) error {
 // Applied implements flotilla.Durable.
 func (m *DiskCounter) Applied() flotilla.Index { return m.applied }
 
-// StateSize claims a large state, so that from level 6 on the file is the only copy that a node
-// has.
+// StateSize claims a large state, so that the file is the only copy that a node has.
 func (m *DiskCounter) StateSize() int64 { return 1 << 20 }
 
 // Apply implements flotilla.StateMachine.

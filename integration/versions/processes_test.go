@@ -18,7 +18,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-var release = flag.String("release", "6011c82cd", "the commit of the release to begin with, 0.4 or later")
+var release = flag.String("release", "6011c82cd", "the commit of the last release")
 
 // patience bounds each wait for a process.
 const patience = time.Minute
@@ -47,10 +47,10 @@ func buildReleased(t *testing.T) string {
 	run("git", "-C", "../..", "archive", "-o", packed, *release)
 	run("tar", "-x", "-C", source, "-f", packed)
 	here := filepath.Join(source, "integration", "versions")
-	check(t, os.RemoveAll(here)) // from 0.7 on, a release has its own form of this folder
+	check(t, os.RemoveAll(here)) // the release has its own form of this folder
 	check(t, os.CopyFS(here, os.DirFS(".")))
 	// With -trimpath, Go's build cache has the release from the last run.
-	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", "-tags=released", "-o", bin, "./program")
+	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", "-o", bin, "./program")
 	return bin
 }
 

@@ -135,7 +135,7 @@ func routes(node *server.Service) http.Handler {
 		return result.Value, err
 	})
 	route("do", func(ctx context.Context, command string) ([]byte, error) {
-		if versions.InUse(node.Host) >= 2 {
+		if node.Host.MachineVersion() >= 2 {
 			command = versions.Mark + command
 		}
 		result, err := g.ProposeWait(ctx, []byte(command))

@@ -315,10 +315,14 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 	})
 }
 
-// The link gets the options that version 0.4 has stored, which have no tenant id.
+// The link and its source are made to be as version 0.4 has left them: the link has no tenant id,
+// and that of the source is its cluster id.
 func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := newTestClusterOf(t, clusterAtLevel(t, level.Floor, 1), 1)
+		host := w.Node(1).Host
+		original, _ := host.View().Keyspace("default")
+		w.ok(nil, host.Admin().SetTenant(t.Context(), original, link.ClusterID(host.View(), original)))
 		w.put("k", "saved")
 		saved := w.saved("default")
 		w.follow(link.Options{})

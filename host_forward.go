@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/format/level"
 	"flotilla/internal/util/budget"
 	"flotilla/quictransport"
 	"flotilla/quictransport/framing"
@@ -89,18 +88,6 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 type outbound struct {
 	*quictransport.Transport
 	host *Host
-}
-
-// PeersReadTags tells the engine whether the upgrade level allows the tags by which a forwarded
-// command survives its leader, and the replies that carry a machine's error.
-func (out outbound) PeersReadTags() bool {
-	return out.host.catalog.View().Level() >= level.Version06
-}
-
-// PeersKeepResults tells the engine whether the upgrade level lets a command survive its leader at
-// a node without a replica.
-func (out outbound) PeersKeepResults() bool {
-	return out.host.catalog.View().Level() >= level.Version07
 }
 
 // OtherMembers tells the engine whom to ask if this node has no replica of the group in service.

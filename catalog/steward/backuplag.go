@@ -21,8 +21,6 @@ type BackupLag struct {
 	// NoQuorum says that such a majority may exist, but has not answered. Unseen says that no
 	// replica in service has answered.
 	Electing, NoQuorum, Unseen bool
-	// Omitted says that the backup will never get the keyspace. It is never set from level 9 on.
-	Omitted bool
 	// Failing says that the uploads fail, so the backup will not catch up soon.
 	Failing bool
 }

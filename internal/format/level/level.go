@@ -56,9 +56,6 @@ const (
 	Top = Version10
 	// Floor is the lowest level at which a cluster serves. It is the top level of the last release.
 	Floor = Version09
-	// LastAutomatic is the highest level to which a cluster rises automatically, when one of the
-	// level's features is first used. Released versions have promised that behavior.
-	LastAutomatic = Tenants
 )
 
 // FinalizeCommand is the command with which an operator raises a cluster's level. Error messages

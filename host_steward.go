@@ -60,7 +60,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Silence:       h.cfg.ElectionTimeout,
 		Keyspaces:     h.keyspaceHost(),
 		EtcdFiles:     h.cfg.EtcdFiles,
-		Close:         h.afterBackup(closer.Close),
+		Close:         closer.Close,
 		CheckClosable: closer.Check,
 		KeepReplaced:  h.keepReplaced,
 		AdmitKeyspace: h.keyspaces.AdmitKeyspace,
@@ -482,17 +482,6 @@ func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) erro
 		return err
 	}
 	return hooks.SetQuota(ctx, hooks.PastSeal(h.Group(id), h.View), bytes)
-}
-
-// afterBackup wraps closeGroup, so that a group is closed only after the continuous backup has
-// saved its latest writes.
-func (h *Host) afterBackup(closeGroup func(context.Context, GroupID) error) func(context.Context, GroupID) error {
-	return func(ctx context.Context, id GroupID) error {
-		if err := h.keyspaces.BeforeDelete(ctx, id); err != nil {
-			return err
-		}
-		return closeGroup(ctx, id)
-	}
 }
 
 // loadService names the call with which the leader of group 0 asks a node for its load. Its handler

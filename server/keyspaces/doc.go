@@ -126,6 +126,6 @@
 //	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
 //	seal.go           stopping a keyspace before its name moves, and undoing that
 //	retire.go         the requests to a keyspace that was replaced, and its expiry
-//	resume.go         resuming such a keyspace, as a copy; resume_level8.go: where it is
+//	resume.go         resuming such a keyspace, as a copy
 //	shipping.go       what package server/backup is notified of, and the log that it retains
 package keyspaces

@@ -23,9 +23,6 @@ type Shipper interface {
 	BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag
 }
 
-// BeforeDelete implements hooks.Deletion. It refuses nothing, since a deletion waits by BackupLag.
-func (n *Node) BeforeDelete(context.Context, flotilla.GroupID) error { return nil }
-
 // BackupLag says what the backup lacks of a keyspace. The steward calls it before a deletion.
 func (n *Node) BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag {
 	if s := n.shipper.Load(); s != nil {

@@ -12,7 +12,6 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/replica/repairapi"
-	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
@@ -76,25 +75,6 @@ type Storage interface {
 	// LogNeededAfter returns the index after which the continuous backup has yet to read a group's
 	// log. needed is false if the backup needs none of that log. It must not block.
 	LogNeededAfter(wire.GroupID) (after wire.Index, needed bool)
-	Deletion
-}
-
-// Deletion lets the continuous backup upload the last changes of a keyspace before it is deleted.
-type Deletion interface {
-	// BeforeDelete is called before a group is closed for its deletion. An error refuses the
-	// deletion.
-	BeforeDelete(context.Context, wire.GroupID) error
-}
-
-// Shipper is what the keyspaces call on the continuous backup beyond the released interface
-// keyspaces.Shipper, which cannot grow. Without it no deletion waits for the backup, so package
-// server/backup asserts at compile time that it implements it.
-type Shipper interface {
-	Deletion
-	BackupLag(context.Context, wire.GroupID) steward.BackupLag
-	// Commands is called after each call of Applied, with the commands that were applied. batch is
-	// nil if a snapshot was restored instead. Commands must not block, and must copy what it keeps.
-	Commands(g wire.GroupID, batch []multiraft.Command)
 }
 
 // Vetter is the state machine of a keyspace, which checks each command before it is proposed.
@@ -132,8 +112,6 @@ func (defaults) AdmitSnapshot(wire.GroupID, wire.Index, int64) error { return ni
 func (defaults) SetWriter(string) {}
 
 func (defaults) SetAsideUnlessWrittenBy(wire.GroupID, func(string) bool) error { return nil }
-
-func (defaults) BeforeDelete(context.Context, wire.GroupID) error { return nil }
 
 func (d defaults) Room() (int64, map[wire.GroupID]int64, error) {
 	freeBytes, err := d.freeBytes()

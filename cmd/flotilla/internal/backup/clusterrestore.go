@@ -25,7 +25,6 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/salvage"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 
 	"github.com/urfave/cli/v2"
 )
@@ -74,10 +73,6 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 		WithoutBackup: s.On("without-backup"),
 	}
 	shell.ReadRequired(s, "from")
-	// s.Paths splits the list at its commas, unless it begins with an S3 URL. Split that case here.
-	if len(q.From) == 1 && bucket.IsS3(q.From[0]) {
-		q.From = strings.Split(q.From[0], ",")
-	}
 	return q
 }
 

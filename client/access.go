@@ -7,6 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/ops/requestop"
+	"flotilla/kv/kvwire"
 )
 
 // KeyspaceAccess says who may access a keyspace besides the holders of the cluster's own
@@ -35,7 +36,7 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 	case r.Kind == protocol.ReplyAccess:
 		// The reply's Value has the CAs' certificates in DER, one after another.
 		access.Authorities, err = x509.ParseCertificates(r.Value)
-	case r.Outcome == protocol.OutcomeNotFound:
+	case r.Outcome == kvwire.NotFound:
 		// keyspaceOutcome turns the refusal into an error that matches ErrNotFound.
 		return access, keyspaceOutcome(op, name, &r)
 	default:

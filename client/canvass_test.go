@@ -7,6 +7,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -90,7 +91,7 @@ func TestNoRequestGoesToAShunnedNode(t *testing.T) {
 		case q.Kind == protocol.KindAdmin:
 			return &protocol.Reply{Kind: protocol.ReplyAdmin}
 		}
-		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
+		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: kvwire.OK}
 	}, func(s *fakeCluster) {
 		c := ops.Shunning(s.dial(1, 2, 3), []wire.NodeID{1, 2})
 		ctx := s.ctxWithTimeout(time.Minute)
@@ -110,7 +111,7 @@ func TestNoRequestGoesToAShunnedNode(t *testing.T) {
 func TestAChangeIsNotedUnlessItIsRefused(t *testing.T) {
 	var replies chan *protocol.Reply
 	done := func(kind protocol.Kind, value []byte) *protocol.Reply {
-		return &protocol.Reply{Kind: kind, Outcome: protocol.OutcomeOK, Value: value}
+		return &protocol.Reply{Kind: kind, Outcome: kvwire.OK, Value: value}
 	}
 	switched := must(ops.Promote.EncodeReply(ops.Switchover{Switched: true}))
 	notReady := must(ops.Promote.EncodeReply(ops.Switchover{Checks: []ops.Check{{Verdict: "failed"}}}))
@@ -132,7 +133,7 @@ func TestAChangeIsNotedUnlessItIsRefused(t *testing.T) {
 			{"drain", refusal(wire.CodeUnsafe), false},
 			{"delete", done(protocol.ReplyKeyspace, nil), true},
 			{"delete", refusal(wire.CodeUnknownOutcome), true},
-			{"delete", &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeNotFound}, false},
+			{"delete", &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: kvwire.NotFound}, false},
 			{"copy", done(protocol.ReplyKeyspace, nil), true},
 			{"promote", done(protocol.ReplyCommand, switched), true},
 			{"promote", done(protocol.ReplyCommand, notReady), false},

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -28,9 +29,9 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 		handler := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
 			switch q.Kind {
 			case protocol.KindOpenSession:
-				return &protocol.Reply{Kind: protocol.ReplySession, Outcome: protocol.OutcomeOK, Session: 1}
+				return &protocol.Reply{Kind: protocol.ReplySession, Outcome: kvwire.OK, Session: 1}
 			case protocol.KindKeyspace:
-				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK, More: true}
+				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: kvwire.OK, More: true}
 			case protocol.KindPut, protocol.KindAdmin, protocol.KindPiece:
 				cancel(noEffectError("another call", nil, &wire.Error{Code: wire.CodeBadRequest}))
 				return nil
@@ -55,7 +56,7 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 func TestCancelledReadHasItsOwnError(t *testing.T) {
 	handler := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }
 	for sentinel, cause := range map[error]error{
-		ErrNotFound:       refused("get", []byte("other"), protocol.OutcomeNotFound, 0, 0),
+		ErrNotFound:       refused("get", []byte("other"), kvwire.NotFound, 0, 0),
 		ErrUsage:          noEffectError("put", nil, &wire.Error{Code: wire.CodeBadRequest}),
 		ErrOutcomeUnknown: uncertainWrite("put", nil, errLost),
 	} {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -27,7 +28,7 @@ func (s *fakeCluster) startMember(id wire.NodeID, cluster string, restores uint6
 				r = &protocol.Reply{
 					Kind:  protocol.ReplyPage,
 					More:  true,
-					Items: []protocol.Item{{Key: []byte("k"), Value: []byte(cluster)}},
+					Items: []kvwire.Item{{Key: []byte("k"), Value: []byte(cluster)}},
 				}
 			}
 			return r

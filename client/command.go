@@ -10,6 +10,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -45,7 +46,7 @@ func (c *Client) Command(ctx context.Context, name string, request []byte) ([]by
 
 // lacksCommand reports whether r says that its node is too old for a command.
 func lacksCommand(r *protocol.Reply) bool {
-	return r.Kind == protocol.ReplyCommand && r.Outcome == protocol.OutcomeInvalid
+	return r.Kind == protocol.ReplyCommand && r.Outcome == kvwire.Invalid
 }
 
 // tryNewerNodes sends the command q to the other nodes, after the node old has turned out to be too

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -46,13 +47,13 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 			case q.Kind != protocol.KindCommand:
 				return success(n, 1, q)
 			case role == 'l':
-				return &protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}
+				return &protocol.Reply{Kind: protocol.ReplyCommand, Outcome: kvwire.Invalid}
 			case tries.Add(1) == 1 && role == 'b':
 				return refusal(wire.CodeOverloaded)
 			case role == 'u':
 				return refusal(wire.CodeUnknownOutcome)
 			}
-			return &protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeOK, Value: q.Value}
+			return &protocol.Reply{Kind: protocol.ReplyCommand, Outcome: kvwire.OK, Value: q.Value}
 		}
 		withFakeCluster(t, c.nodes+" "+c.command.Name, 0, nil, func(s *fakeCluster) {
 			for i, role := range c.nodes {
@@ -82,7 +83,7 @@ func TestAChangeCarriesTheTenantThatWasSeen(t *testing.T) {
 		if ops.Seen(q.Seen) != seen {
 			t.Errorf("the node gets %+v", q.Seen)
 		}
-		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK}
+		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: kvwire.OK}
 	}, func(s *fakeCluster) {
 		c := s.dial(1)
 		ops.SetSeen(c, ops.Seen{Name: "b", Tenant: 9}, seen)

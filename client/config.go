@@ -7,12 +7,13 @@ import (
 	"net"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 )
 
 // Types of the protocol that callers need.
 type (
 	// Revision counts the writes of one group. A key that does not exist has revision 0.
-	Revision = protocol.Revision
+	Revision = kvwire.Revision
 	// Status describes the cluster.
 	Status = protocol.Status
 	// NodeStatus describes a node.

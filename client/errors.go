@@ -8,6 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -50,7 +51,7 @@ type Error struct {
 	Op  string
 	Key string
 	// Revision is the key's present revision if a precondition has failed.
-	Revision protocol.Revision
+	Revision kvwire.Revision
 	// Err is the cause, which is the error of the last try. It may be nil.
 	Err error
 }
@@ -217,9 +218,9 @@ func plainUsage(err error) error {
 func refused(
 	op string,
 	key []byte,
-	o protocol.Outcome,
-	present protocol.Revision,
-	require protocol.Precondition,
+	o kvwire.Outcome,
+	present kvwire.Revision,
+	require kvwire.Precondition,
 ) *Error {
 	e := &Error{
 		Op:       op,
@@ -228,7 +229,7 @@ func refused(
 		Problem:  protocol.Problem{Class: protocol.ClassPrecondition},
 	}
 	switch o {
-	case protocol.OutcomeConflict:
+	case kvwire.Conflict:
 		e.Code, e.Message = codeConflict, fmt.Sprintf("the key's revision is %d", present)
 		if present == 0 {
 			e.Message = "the key does not exist"
@@ -240,9 +241,9 @@ func refused(
 			e.Message += fmt.Sprintf(", revision %d was expected", expected)
 		}
 		e.Hint = "read the key again, then retry"
-	case protocol.OutcomeNotFound:
+	case kvwire.NotFound:
 		e.Code, e.Message = codeNotFound, "no such key"
-	case protocol.OutcomeInvalid:
+	case kvwire.Invalid:
 		e.Problem = protocol.ProblemOf(&wire.Error{Code: wire.CodeTooLarge})
 		e.Message = "refused by the state machine: key or value over a limit"
 	default:

@@ -9,6 +9,7 @@ import (
 	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/admin/remarks"
 	"flotilla/internal/recovery/canvass"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -137,14 +138,14 @@ func aboutKeyspace(name string, e *Error) *Error {
 func keyspaceOutcome(op, name string, r *protocol.Reply) error {
 	p := protocol.Problem{Class: protocol.ClassPrecondition, Hint: listHint}
 	switch r.Outcome {
-	case protocol.OutcomeOK:
+	case kvwire.OK:
 		return nil
-	case protocol.OutcomeNotFound:
+	case kvwire.NotFound:
 		p.Code, p.Message = codeNotFound, "no such keyspace"
-	case protocol.OutcomeConflict:
+	case kvwire.Conflict:
 		p.Code = codeConflict
 		p.Message = "a keyspace of this name exists"
-	case protocol.OutcomeInvalid:
+	case kvwire.Invalid:
 		p = protocol.Problem{
 			Code:    codeBadFile,
 			Class:   protocol.ClassUsage,

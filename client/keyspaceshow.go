@@ -5,6 +5,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/kv/kvwire"
 )
 
 // ShowKeyspace returns the figures of one keyspace with its history, and the status of its group.
@@ -23,7 +24,7 @@ func (c *Client) ShowKeyspace(
 	case err != nil:
 	case r.Status != nil && len(r.Status.Keyspaces) == 1 && len(r.Status.Groups) == 1:
 		return r.Status.Keyspaces[0], r.Status.Groups[0], nil
-	case r.Outcome == protocol.OutcomeNotFound:
+	case r.Outcome == kvwire.NotFound:
 		return k, g, keyspaceOutcome(op, name, &r)
 	default:
 		err = errUnexpected

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -41,7 +42,7 @@ func (c *Client) PutIf(ctx context.Context, key, value []byte, expected Revision
 		Kind:    protocol.KindPut,
 		Key:     key,
 		Value:   value,
-		Require: protocol.AtRevision(expected),
+		Require: kvwire.AtRevision(expected),
 	})
 }
 
@@ -55,7 +56,7 @@ func (c *Client) DeleteIf(ctx context.Context, key []byte, expected Revision) (R
 	return c.write(ctx, "delete", protocol.Request{
 		Kind:    protocol.KindDelete,
 		Key:     key,
-		Require: protocol.AtRevision(expected),
+		Require: kvwire.AtRevision(expected),
 	})
 }
 
@@ -84,7 +85,7 @@ func (c *Client) get(ctx context.Context, key []byte, consistency protocol.Consi
 		return Item{}, noEffectError("get", key, err)
 	case r.Kind != protocol.ReplyValue:
 		return Item{}, noEffectError("get", key, errUnexpected)
-	case r.Outcome != protocol.OutcomeOK:
+	case r.Outcome != kvwire.OK:
 		// A read has no present revision and no precondition to report, hence the zeros.
 		return Item{}, refused("get", key, r.Outcome, 0, 0)
 	}
@@ -92,7 +93,7 @@ func (c *Client) get(ctx context.Context, key []byte, consistency protocol.Consi
 }
 
 func checkKey(op string, key []byte) error {
-	if len(key) == 0 || len(key) > protocol.MaxKeyBytes {
+	if len(key) == 0 || len(key) > kvwire.MaxKeyBytes {
 		return tooLarge(op, key, fmt.Sprintf("key of %d bytes", len(key)))
 	}
 	return nil
@@ -118,7 +119,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 	if err := checkKey(op, q.Key); err != nil {
 		return Result{}, err
 	}
-	if len(q.Value) > protocol.MaxValueBytes {
+	if len(q.Value) > kvwire.MaxValueBytes {
 		return Result{}, tooLarge(op, q.Key, fmt.Sprintf("value of %d bytes", len(q.Value)))
 	}
 
@@ -171,7 +172,7 @@ func (c *Client) writeOnce(
 			unknown = unknown || uncertain
 		case r.Kind != protocol.ReplyWrite:
 			return Result{}, uncertainWrite(op, q.Key, errUnexpected)
-		case r.Outcome == protocol.OutcomeOK:
+		case r.Outcome == kvwire.OK:
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
 		case endsSession(r.Outcome):
 			s.expire(t)
@@ -207,6 +208,6 @@ func (c *Client) writeOnce(
 // more. Either the group does not know the session (SessionExpired), or the sequence number lies
 // before (Acknowledged) or after (Window) the numbers that it accepts. A wrong number means that
 // another client uses the same session id.
-func endsSession(o protocol.Outcome) bool {
-	return o == protocol.OutcomeSessionExpired || o == protocol.OutcomeAcknowledged || o == protocol.OutcomeWindow
+func endsSession(o kvwire.Outcome) bool {
+	return o == kvwire.SessionExpired || o == kvwire.Acknowledged || o == kvwire.Window
 }

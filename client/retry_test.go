@@ -12,6 +12,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -156,7 +157,7 @@ func thenSilent(kind protocol.Kind, replies ...*protocol.Reply) script {
 			}
 			return nil
 		case protocol.KindOpenSession:
-			return &protocol.Reply{Kind: protocol.ReplySession, Outcome: protocol.OutcomeOK, Session: 1}
+			return &protocol.Reply{Kind: protocol.ReplySession, Outcome: kvwire.OK, Session: 1}
 		}
 		return success(n, 1, q)
 	}

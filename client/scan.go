@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 )
 
 // ScanOptions narrow a scan. The zero value reads all keys, and each page with a linearizable read.
@@ -62,8 +63,8 @@ type cursor struct {
 	client  *Client
 	cluster string // the id of the cluster in which the scan began
 	request protocol.Request
-	items   []protocol.Item // the rest of the present page
-	more    bool            // another page may follow
+	items   []kvwire.Item // the rest of the present page
+	more    bool          // another page may follow
 	timeout time.Duration
 }
 
@@ -85,7 +86,7 @@ func (c *Client) cursors(ctx context.Context, prefix []byte, o ScanOptions) ([]*
 				Consistency: o.Consistency,
 				Key:         prefix,
 				After:       o.After,
-				Limit:       min(max(o.Limit, 0), protocol.MaxPageItems),
+				Limit:       min(max(o.Limit, 0), kvwire.MaxPageItems),
 			},
 		}
 		asking.Go(func() error { return cursors[i].fetch(ctx) })

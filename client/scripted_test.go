@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/kv/kvwire"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -159,7 +160,7 @@ func success(node, leader wire.NodeID, q *protocol.Request) *protocol.Reply {
 			Status: &Status{Node: node, Groups: []GroupStatus{{Leader: leader}}},
 		}
 	case protocol.KindGet:
-		return &protocol.Reply{Kind: protocol.ReplyValue, Outcome: protocol.OutcomeOK}
+		return &protocol.Reply{Kind: protocol.ReplyValue, Outcome: kvwire.OK}
 	case protocol.KindExport:
 		return &protocol.Reply{Kind: protocol.ReplyExport}
 	default:

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -25,14 +26,14 @@ import (
 // stays 5. When 5 finishes too, low moves to 7.
 //
 // The first write opens the session, while the others wait for that. Until then, and after the
-// session has expired, id is protocol.NoSession.
+// session has expired, id is kvwire.NoSession.
 type session struct {
 	group wire.GroupID
 	mu    struct {
 		sync.Mutex
-		id protocol.SessionID
+		id kvwire.SessionID
 		// The sequences in [low, next) have been issued; finished marks the completed ones.
-		low, next protocol.Sequence
+		low, next kvwire.Sequence
 		finished  [window]bool
 		// opening is set while a write tries to open the session. changed is closed and replaced
 		// when that try ends, when a full window gets a free slot, and when the session expires.
@@ -47,8 +48,8 @@ type session struct {
 // ticket holds the session id and the sequence number of one write. low is the session's low at the
 // time when the ticket was given out.
 type ticket struct {
-	id       protocol.SessionID
-	seq, low protocol.Sequence
+	id       kvwire.SessionID
+	seq, low kvwire.Sequence
 }
 
 // session returns the client's session in group g. It may not be open yet.
@@ -69,7 +70,7 @@ func (c *Client) session(g wire.GroupID) *session {
 func (c *Client) acquireTicket(ctx context.Context, s *session) (ticket, error) {
 	for first := true; ; first = false {
 		s.mu.Lock()
-		isOpen := s.mu.id != protocol.NoSession
+		isOpen := s.mu.id != kvwire.NoSession
 		windowFull := s.mu.next-s.mu.low >= window
 		if isOpen && !windowFull {
 			t := ticket{id: s.mu.id, seq: s.mu.next, low: s.mu.low}
@@ -131,14 +132,14 @@ func (c *Client) open(ctx context.Context, s *session) error {
 		defer s.mu.Unlock()
 		s.mu.refusal = asRefusal(err)
 	})
-	if err == nil && (r.Outcome != protocol.OutcomeOK || r.Session == protocol.NoSession) {
+	if err == nil && (r.Outcome != kvwire.OK || r.Session == kvwire.NoSession) {
 		err = fmt.Errorf("open a session in group %d: %w", s.group, errUnexpected)
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
-		first := 1 + protocol.Sequence(rand.Uint64N(maxFirstSequence))
+		first := 1 + kvwire.Sequence(rand.Uint64N(maxFirstSequence))
 		s.mu.id = r.Session
 		s.mu.low, s.mu.next = first, first
 		s.mu.finished = [window]bool{}
@@ -150,7 +151,7 @@ func (c *Client) open(ctx context.Context, s *session) error {
 
 // ackedBelow returns the sequence below which all writes of t's session are finished. Each try of t
 // sends it to the group.
-func (s *session) ackedBelow(t ticket) protocol.Sequence {
+func (s *session) ackedBelow(t ticket) kvwire.Sequence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.id != t.id {
@@ -186,7 +187,7 @@ func (s *session) expire(t ticket) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.id == t.id {
-		s.mu.id = protocol.NoSession
+		s.mu.id = kvwire.NoSession
 		s.broadcast()
 	}
 }
@@ -211,7 +212,7 @@ func (c *Client) closeSessions() {
 		id := s.mu.id
 		s.mu.Unlock()
 		p := c.leaderPeer(s.group)
-		if id == protocol.NoSession || p == nil {
+		if id == kvwire.NoSession || p == nil {
 			continue
 		}
 		wg.Go(func() {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -60,7 +61,7 @@ func TestScanTimesEachPage(t *testing.T) {
 		return &protocol.Reply{
 			Kind:  protocol.ReplyPage,
 			More:  true,
-			Items: []protocol.Item{{Key: make([]byte, len(q.After)+1), Revision: 1}},
+			Items: []kvwire.Item{{Key: make([]byte, len(q.After)+1), Revision: 1}},
 		}
 	}, func(s *fakeCluster) {
 		var errs []error

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
 	"flotilla/internal/util/phrase"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 )
@@ -165,20 +166,20 @@ func (t *task) auditOutcome(reply *protocol.Reply, err *wire.Error) (outcome, er
 	case t.failure != nil:
 		// The operation has returned no error, but its reply describes a failure.
 		return audit.Failed, t.failure.Error()
-	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
+	case reply.Kind == protocol.ReplyCommand && reply.Outcome == kvwire.Invalid:
 		// A node gives this reply if it is too old to understand the request.
 		return audit.Failed, ops.ErrNewerRequest.Error()
-	case hasOutcome && reply.Outcome != protocol.OutcomeOK:
+	case hasOutcome && reply.Outcome != kvwire.OK:
 		return audit.Failed, outcomeTexts[reply.Outcome]
 	}
 	return audit.OK, ""
 }
 
 // outcomeTexts are the errors that the audit log shows for the outcomes of a reply.
-var outcomeTexts = map[protocol.Outcome]string{
-	protocol.OutcomeNotFound: "no such keyspace",
-	protocol.OutcomeConflict: "the keyspace exists",
-	protocol.OutcomeInvalid:  "bad file",
+var outcomeTexts = map[kvwire.Outcome]string{
+	kvwire.NotFound: "no such keyspace",
+	kvwire.Conflict: "the keyspace exists",
+	kvwire.Invalid:  "bad file",
 }
 
 func (c *clientConn) caller() audit.Caller {

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -110,5 +111,5 @@ func unknownCommand(q *protocol.Request) bool {
 // tooOldReply tells a client that this node is too old for its command, so that the client tries
 // another node.
 func tooOldReply(id uint64) protocol.Reply {
-	return protocol.Reply{Kind: protocol.ReplyCommand, ID: id, Outcome: protocol.OutcomeInvalid}
+	return protocol.Reply{Kind: protocol.ReplyCommand, ID: id, Outcome: kvwire.Invalid}
 }

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/kv"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -130,10 +131,10 @@ func checkKey(key []byte) *wire.Error {
 	if len(key) == 0 {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "the key is empty"}
 	}
-	if len(key) > protocol.MaxKeyBytes {
+	if len(key) > kvwire.MaxKeyBytes {
 		return &wire.Error{
 			Code:   wire.CodeTooLarge,
-			Detail: fmt.Sprintf("key of %d bytes, 1 to %d are allowed", len(key), protocol.MaxKeyBytes),
+			Detail: fmt.Sprintf("key of %d bytes, 1 to %d are allowed", len(key), kvwire.MaxKeyBytes),
 		}
 	}
 	return nil
@@ -141,10 +142,10 @@ func checkKey(key []byte) *wire.Error {
 
 // checkValue returns an error if a value of n bytes is too long.
 func checkValue(n int) *wire.Error {
-	if n > protocol.MaxValueBytes {
+	if n > kvwire.MaxValueBytes {
 		return &wire.Error{
 			Code:   wire.CodeTooLarge,
-			Detail: fmt.Sprintf("value of %d bytes, %d at most", n, protocol.MaxValueBytes),
+			Detail: fmt.Sprintf("value of %d bytes, %d at most", n, kvwire.MaxValueBytes),
 		}
 	}
 	return nil

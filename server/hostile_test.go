@@ -15,6 +15,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -206,7 +207,7 @@ func TestSlowReaderIsCutOff(t *testing.T) {
 	l.replyBytes, l.hardReplyBytes = 4<<20, 8<<20
 	c := newCluster(t, newBackend(1), 1, l)
 	cl := c.dial(t)
-	_, err := cl.Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes))
+	_, err := cl.Put(t.Context(), key(1), make([]byte, kvwire.MaxValueBytes))
 	check(t, err)
 	r := c.raw(t, c.nodes[0])
 	r.hello(t, anyVersion)
@@ -232,7 +233,7 @@ func TestSlowReaderCostsNoReads(t *testing.T) {
 	l := defaultLimits()
 	l.replyBytes = 4 << 20
 	c := newCluster(t, newBackend(1), 1, l)
-	_, err := c.dial(t).Put(t.Context(), key(1), make([]byte, protocol.MaxValueBytes))
+	_, err := c.dial(t).Put(t.Context(), key(1), make([]byte, kvwire.MaxValueBytes))
 	check(t, err)
 	r := c.raw(t, c.nodes[0])
 	r.hello(t, anyVersion)
@@ -341,7 +342,7 @@ func TestCloseWhileBusy(t *testing.T) {
 // machine cannot read, as that would quarantine the group everywhere.
 func FuzzRequests(f *testing.F) {
 	for _, q := range []protocol.Request{
-		{Kind: protocol.KindPut, ID: 1, Group: 1, Session: 1, Sequence: 1, Acked: 1, Key: []byte("k"), Value: []byte("v"), Require: protocol.AtRevision(3)},
+		{Kind: protocol.KindPut, ID: 1, Group: 1, Session: 1, Sequence: 1, Acked: 1, Key: []byte("k"), Value: []byte("v"), Require: kvwire.AtRevision(3)},
 		{Kind: protocol.KindDelete, ID: 1, Key: []byte("k")},
 		{Kind: protocol.KindGet, Key: []byte("k")},
 		{Kind: protocol.KindOpenSession, Group: 1},

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -82,7 +83,7 @@ func problem(t *testing.T, body string) protocol.Problem {
 
 func TestHTTPKeys(t *testing.T) {
 	w := newHTTPNode(t, Config{})
-	long := strings.Repeat("k", protocol.MaxKeyBytes)
+	long := strings.Repeat("k", kvwire.MaxKeyBytes)
 	rev := ""
 	for i, test := range []struct {
 		method, path, body string
@@ -104,10 +105,10 @@ func TestHTTPKeys(t *testing.T) {
 		{"PUT", "/v1/kv/" + long, "", 200, "", ""},
 		{"GET", "/v1/kv/" + long, "", 200, "", ""},
 		{"PUT", "/v1/kv/" + long + "k", "", 413, "too_large", ""},
-		{"GET", "/v1/kv/" + strings.Repeat("%41", 2*protocol.MaxKeyBytes), "", 413, "too_large", ""},
+		{"GET", "/v1/kv/" + strings.Repeat("%41", 2*kvwire.MaxKeyBytes), "", 413, "too_large", ""},
 		{"GET", "/v1/kv/", "", 400, "bad_request", ""},
-		{"PUT", "/v1/kv/big", strings.Repeat("v", protocol.MaxValueBytes), 200, "", ""},
-		{"PUT", "/v1/kv/big", strings.Repeat("v", protocol.MaxValueBytes+1), 413, "too_large", ""},
+		{"PUT", "/v1/kv/big", strings.Repeat("v", kvwire.MaxValueBytes), 200, "", ""},
+		{"PUT", "/v1/kv/big", strings.Repeat("v", kvwire.MaxValueBytes+1), 413, "too_large", ""},
 		{"PUT", "/v1/kv/a?expect_revision=x", "", 400, "bad_request", ""},
 		{"PUT", "/v1/kv/a?expect_revision=-1", "", 400, "bad_request", ""},
 		{"PUT", "/v1/kv/a?expect=1", "", 400, "bad_request", ""},
@@ -149,7 +150,7 @@ func TestHTTPAnswersAreInformative(t *testing.T) {
 	}
 	for _, path := range []string{
 		"/v1/kv/a?expect_revision=x",
-		"/v1/kv/" + strings.Repeat("k", protocol.MaxKeyBytes+1),
+		"/v1/kv/" + strings.Repeat("k", kvwire.MaxKeyBytes+1),
 		"/v1/nothing",
 	} {
 		_, body, _ := w.do(t, "PUT", path, "x")
@@ -368,7 +369,7 @@ func FuzzKeyInPath(f *testing.F) {
 			r.URL = u
 			h.ServeHTTP(httptest.NewRecorder(), r)
 		}
-		if len(key) == 0 || len(key) > protocol.MaxKeyBytes {
+		if len(key) == 0 || len(key) > kvwire.MaxKeyBytes {
 			return
 		}
 		target := "/v1/kv/" + url.PathEscape(string(key))

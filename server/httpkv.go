@@ -10,6 +10,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/kv"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -105,7 +106,7 @@ func parseKey(r *http.Request) ([]byte, *wire.Error) {
 	}
 	if len(escaped) > maxPath {
 		// Return the usual error for a key that is too long.
-		return nil, checkKey(make([]byte, protocol.MaxKeyBytes+1))
+		return nil, checkKey(make([]byte, kvwire.MaxKeyBytes+1))
 	}
 	key := []byte(r.URL.Path[len(kvPrefix):])
 	return key, checkKey(key)

@@ -15,6 +15,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/kv"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -86,7 +87,7 @@ func parseScan(query url.Values) (kv.Scan, *wire.Error) {
 		After:  []byte(query.Get("after")),
 		Limit:  kv.MaxPageItems,
 	}
-	if max(len(scan.Prefix), len(scan.After)) > protocol.MaxKeyBytes {
+	if max(len(scan.Prefix), len(scan.After)) > kvwire.MaxKeyBytes {
 		return scan, &wire.Error{Code: wire.CodeTooLarge, Detail: "prefix or position longer than a key"}
 	}
 	if query.Has("limit") {

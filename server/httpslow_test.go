@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"flotilla/client/protocol"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/kv/kvwire"
 )
 
 // slowBody is a body that comes over a slow link.
@@ -35,8 +35,8 @@ func TestSlowUpload(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 		w := httptest.NewRecorder()
 		body := &slowBody{
-			left:     protocol.MaxValueBytes,
-			interval: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10)),
+			left:     kvwire.MaxValueBytes,
+			interval: 2 * httpTimeout / (kvwire.MaxValueBytes / (64 << 10)),
 		}
 		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/v1/kv/a", body))
 		if w.Code != http.StatusOK {

@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/admin/remarks"
 	"flotilla/internal/status/serving"
 	"flotilla/internal/tenant/settings"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -145,11 +146,11 @@ func keyspaceReply(
 	var behind *epoch.BehindError
 	switch {
 	case err == nil:
-		reply.Outcome = protocol.OutcomeOK
+		reply.Outcome = kvwire.OK
 	case errors.Is(err, flotilla.ErrNoKeyspace):
-		reply.Outcome = protocol.OutcomeNotFound
+		reply.Outcome = kvwire.NotFound
 	case errors.Is(err, flotilla.ErrKeyspaceExists):
-		reply.Outcome = protocol.OutcomeConflict
+		reply.Outcome = kvwire.Conflict
 	case errors.As(err, &behind):
 		// This node's catalog is known to be out of date, so the node refuses administration.
 		return reply, &wire.Error{Code: wire.CodeStaleEpoch, Detail: behind.Error()}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/kv/kvwire"
 )
 
 // These are the limits of a Server, with the reason for each. A Server has two kinds of clients.
@@ -25,7 +26,7 @@ const (
 	httpTimeout = 10 * time.Second
 
 	// maxBody is the maximum size of an HTTP request's body, which holds one value.
-	maxBody = protocol.MaxValueBytes
+	maxBody = kvwire.MaxValueBytes
 	// bodyBytes is the memory for the large bodies of all HTTP requests together. The large bodies
 	// of all responses have a separate budget of the same size.
 	bodyBytes = 32 << 20
@@ -40,7 +41,7 @@ const (
 	maxListedBytes = 256 << 10
 	// maxPath is the maximum length of a key in a URL. Percent-encoding may turn each byte of the
 	// key into three.
-	maxPath = 3 * protocol.MaxKeyBytes
+	maxPath = 3 * kvwire.MaxKeyBytes
 )
 
 // limits holds the limits that tests need to lower. defaultLimits explains each field.

@@ -17,6 +17,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
+	"flotilla/kv/kvwire"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -81,10 +82,10 @@ func TestLimitsAreUsageErrors(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)
 	ctx := t.Context()
-	long := make([]byte, protocol.MaxKeyBytes+1)
+	long := make([]byte, kvwire.MaxKeyBytes+1)
 	_, err1 := cl.Put(ctx, nil, nil)
 	_, err2 := cl.Put(ctx, long, nil)
-	_, err3 := cl.Put(ctx, []byte("k"), make([]byte, protocol.MaxValueBytes+1))
+	_, err3 := cl.Put(ctx, []byte("k"), make([]byte, kvwire.MaxValueBytes+1))
 	_, err4 := cl.Get(ctx, long)
 	for i, err := range []error{err1, err2, err3, err4} {
 		var e *client.Error
@@ -93,11 +94,11 @@ func TestLimitsAreUsageErrors(t *testing.T) {
 		}
 	}
 
-	big := make([]byte, protocol.MaxValueBytes)
-	if _, err := cl.Put(ctx, long[:protocol.MaxKeyBytes], big); err != nil {
+	big := make([]byte, kvwire.MaxValueBytes)
+	if _, err := cl.Put(ctx, long[:kvwire.MaxKeyBytes], big); err != nil {
 		t.Errorf("at the limits: %v", err)
 	}
-	if it, err := cl.Get(ctx, long[:protocol.MaxKeyBytes]); err != nil || len(it.Value) != len(big) {
+	if it, err := cl.Get(ctx, long[:kvwire.MaxKeyBytes]); err != nil || len(it.Value) != len(big) {
 		t.Errorf("at the limits: %d bytes, %v", len(it.Value), err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/ops/requestop"
 	"flotilla/kv"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -69,7 +70,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 		t.group = c.server.groupOf(q.Key)
 		t.payload = kv.AppendGet(make([]byte, 0, len(q.Key)+8), q.Key)
 	case protocol.KindScan:
-		if len(q.Key) > protocol.MaxKeyBytes || len(q.After) > protocol.MaxKeyBytes {
+		if len(q.Key) > kvwire.MaxKeyBytes || len(q.After) > kvwire.MaxKeyBytes {
 			return t, &wire.Error{Code: wire.CodeTooLarge, Detail: "prefix or position longer than a key"}
 		}
 		t.payload = kv.AppendScan(nil, kv.Scan{Prefix: q.Key, After: q.After, Limit: q.Limit})
@@ -115,7 +116,7 @@ func (c *clientConn) prepareWrite(t *task, q *protocol.Request) *wire.Error {
 		return err
 	}
 	t.group = c.server.groupOf(q.Key)
-	if q.Session != protocol.NoSession && q.Group != t.group {
+	if q.Session != kvwire.NoSession && q.Group != t.group {
 		// A session numbers a client's writes, so that a retried write is applied only once. It
 		// belongs to one group, here q.Group, and only that group can recognize a retry. So the key
 		// must be in that group.
@@ -248,11 +249,11 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		it, found, err := s.get(ctx, t.group, redirectClient, t.payload, t.consistency)
 		reply := protocol.Reply{
 			Kind:    protocol.ReplyValue,
-			Outcome: protocol.OutcomeNotFound,
+			Outcome: kvwire.NotFound,
 			Group:   t.group,
 		}
 		if found {
-			reply.Outcome = protocol.OutcomeOK
+			reply.Outcome = kvwire.OK
 			reply.Revision = it.Revision
 			reply.Value = it.Value
 		}

@@ -12,13 +12,14 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"flotilla/internal/status/findings"
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
 var requests = []Request{
-	{Kind: KindPut, ID: 1, Timeout: 5 * time.Second, Group: 3, Session: 9, Sequence: 1 << 40, Acked: 300, Require: AtRevision(0), Key: []byte("k"), Value: []byte("v")},
+	{Kind: KindPut, ID: 1, Timeout: 5 * time.Second, Group: 3, Session: 9, Sequence: 1 << 40, Acked: 300, Require: kvwire.AtRevision(0), Key: []byte("k"), Value: []byte("v")},
 	{Kind: KindPut, ID: 1 << 60, Key: []byte("k"), Value: []byte{}},
-	{Kind: KindDelete, ID: 2, Key: bytes.Repeat([]byte("k"), 4096), Require: AtRevision(77)},
+	{Kind: KindDelete, ID: 2, Key: bytes.Repeat([]byte("k"), 4096), Require: kvwire.AtRevision(77)},
 	{Kind: KindGet, ID: 3, Consistency: Stale, Key: []byte("k")},
 	{Kind: KindScan, ID: 4, Group: 2, Consistency: Linearizable, Key: []byte("p/"), After: []byte("p/x"), Limit: 10},
 	{Kind: KindStatus, ID: 5},
@@ -122,9 +123,9 @@ func replies() []Reply {
 	}
 
 	return []Reply{
-		{Kind: ReplyWrite, ID: 1, Outcome: OutcomeConflict, Revision: 9, Group: 2, Epoch: 7},
-		{Kind: ReplyValue, ID: 2, Outcome: OutcomeOK, Revision: 9, Group: 2, Value: []byte("v")},
-		{Kind: ReplyPage, ID: 3, More: true, Items: []Item{{Key: []byte("a"), Value: []byte("1"), Revision: 4}, {Key: []byte("b"), Value: []byte{}, Revision: 5}}},
+		{Kind: ReplyWrite, ID: 1, Outcome: kvwire.Conflict, Revision: 9, Group: 2, Epoch: 7},
+		{Kind: ReplyValue, ID: 2, Outcome: kvwire.OK, Revision: 9, Group: 2, Value: []byte("v")},
+		{Kind: ReplyPage, ID: 3, More: true, Items: []kvwire.Item{{Key: []byte("a"), Value: []byte("1"), Revision: 4}, {Key: []byte("b"), Value: []byte{}, Revision: 5}}},
 		{Kind: ReplyPage, ID: 3},
 		{Kind: ReplyStatus, ID: 4, Status: status},
 		{Kind: ReplyStatus, ID: 4, Status: &older}, // without transfers
@@ -132,13 +133,13 @@ func replies() []Reply {
 		{Kind: ReplyStatus, ID: 4, Status: &listed},
 		{Kind: ReplyStatus, ID: 4, Status: &measured},
 		{Kind: ReplyAccess, ID: 4, Open: true, Value: []byte("der")},
-		{Kind: ReplySession, ID: 5, Outcome: OutcomeOK, Session: 12},
+		{Kind: ReplySession, ID: 5, Outcome: kvwire.OK, Session: 12},
 		{Kind: ReplyRoutes, ID: 6, Routes: routes},
 		{Kind: ReplyAdmin, ID: 8, Group: 5, Text: "token"},
 		{Kind: ReplyExport, ID: 9, More: true, Value: []byte("piece")},
 		{Kind: ReplyExport, ID: 9},
-		{Kind: ReplyCommand, ID: 10, Outcome: OutcomeOK, Value: []byte{0x90}},
-		{Kind: ReplyCommand, ID: 10, Outcome: OutcomeInvalid},
+		{Kind: ReplyCommand, ID: 10, Outcome: kvwire.OK, Value: []byte{0x90}},
+		{Kind: ReplyCommand, ID: 10, Outcome: kvwire.Invalid},
 		{Kind: ReplyError, ID: 7, Err: &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: 2, Detail: "ask node 2"}},
 	}
 }

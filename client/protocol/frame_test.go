@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/internal/testutil/testenv"
+	"flotilla/kv/kvwire"
 )
 
 func frame(body []byte) []byte {
@@ -133,7 +134,7 @@ func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 
 func TestWriterIsBounded(t *testing.T) {
 	w := NewWriter(1000, time.Second)
-	p := Reply{Kind: ReplyValue, Outcome: OutcomeOK, Value: make([]byte, 300)}
+	p := Reply{Kind: ReplyValue, Outcome: kvwire.OK, Value: make([]byte, 300)}
 	var err error
 	added := 0
 	for ; err == nil; added++ {

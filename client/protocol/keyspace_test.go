@@ -3,6 +3,8 @@ package protocol
 import (
 	"reflect"
 	"testing"
+
+	"flotilla/kv/kvwire"
 )
 
 func TestStoredKeyspaceMessages(t *testing.T) {
@@ -20,7 +22,7 @@ func TestStoredKeyspaceMessages(t *testing.T) {
 
 	const stored = "\x97\x49\x01\x01\x03\x04\xa1n\xc3"
 	got := Reply{}
-	want := Reply{Kind: ReplyKeyspace, ID: 1, Outcome: OutcomeOK, Group: 3, Revision: 4, Text: "n", More: true}
+	want := Reply{Kind: ReplyKeyspace, ID: 1, Outcome: kvwire.OK, Group: 3, Revision: 4, Text: "n", More: true}
 	err := DecodeReply([]byte(stored), &got)
 	written := AppendReply(nil, &want)
 	if err != nil || !reflect.DeepEqual(got, want) || string(written) != stored {

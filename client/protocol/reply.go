@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 
+	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -30,8 +31,8 @@ const (
 	// unless it was the last one. An empty chunk with More says that the node is still working.
 	ReplyExport Kind = 72
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More.
-	// OutcomeNotFound says that no keyspace has the name, and OutcomeConflict that the name is
-	// taken. With OutcomeInvalid, Text says what is wrong with the file that was to be imported.
+	// kvwire.NotFound says that no keyspace has the name, and kvwire.Conflict that the name is
+	// taken. With kvwire.Invalid, Text says what is wrong with the file that was to be imported.
 	// Otherwise Text has notes for the user, one on each line. More asks the client to begin
 	// sending the file; the final reply comes later.
 	ReplyKeyspace Kind = 73
@@ -39,9 +40,9 @@ const (
 	// without a certificate are let in while the keyspace has Auth off. Value has the CAs that the
 	// keyspace trusts, encoded as in the request KeyspaceTrust.
 	ReplyAccess Kind = 74
-	// ReplyCommand answers an administrative command: Outcome, and with OutcomeOK its encoded
-	// result in Value. OutcomeNotFound and OutcomeConflict are about the name of a keyspace, as in
-	// ReplyKeyspace. OutcomeInvalid says that the node is too old for the command, and has done
+	// ReplyCommand answers an administrative command: Outcome, and with kvwire.OK its encoded
+	// result in Value. kvwire.NotFound and kvwire.Conflict are about the name of a keyspace, as in
+	// ReplyKeyspace. kvwire.Invalid says that the node is too old for the command, and has done
 	// nothing.
 	ReplyCommand Kind = 75
 )
@@ -52,13 +53,13 @@ const (
 type Reply struct {
 	Kind     Kind
 	ID       uint64
-	Outcome  Outcome
-	Revision Revision
+	Outcome  kvwire.Outcome
+	Revision kvwire.Revision
 	Group    wire.GroupID
 	Epoch    uint64
-	Session  SessionID
+	Session  kvwire.SessionID
 	Value    []byte
-	Items    []Item
+	Items    []kvwire.Item
 	More     bool
 	Open     bool
 	Status   *Status
@@ -152,19 +153,19 @@ func DecodeReply(body []byte, p *Reply) error {
 	r.Reset(body)
 	// The longest reply is a page: kind, id and More, and then three elements for each item. Each
 	// case below sets wantLen to the length that its kind must have.
-	n := r.ArrayLen(3 + 3*MaxPageItems)
+	n := r.ArrayLen(3 + 3*kvwire.MaxPageItems)
 	*p = Reply{Kind: Kind(r.UintMax(math.MaxUint8)), ID: r.Uint(), Items: p.Items[:0]}
 	wantLen := n
 	switch p.Kind {
 	case ReplyWrite:
 		wantLen = 6
 		p.Outcome = readOutcome(&r)
-		p.Revision = Revision(r.Uint())
+		p.Revision = kvwire.Revision(r.Uint())
 		p.Group, p.Epoch = wire.GroupID(r.Uint()), r.Uint()
 	case ReplyValue:
 		wantLen = 6
 		p.Outcome = readOutcome(&r)
-		p.Revision = Revision(r.Uint())
+		p.Revision = kvwire.Revision(r.Uint())
 		p.Group, p.Value = wire.GroupID(r.Uint()), r.Bytes()
 	case ReplyPage:
 		// Kind, id and More are three elements, and so is each item. So n must be a multiple of
@@ -172,16 +173,16 @@ func DecodeReply(body []byte, p *Reply) error {
 		wantLen = n - n%3
 		p.More = r.Bool()
 		for range n/3 - 1 {
-			p.Items = append(p.Items, Item{
+			p.Items = append(p.Items, kvwire.Item{
 				Key:      r.Bytes(),
 				Value:    r.Bytes(),
-				Revision: Revision(r.Uint()),
+				Revision: kvwire.Revision(r.Uint()),
 			})
 		}
 	case ReplySession:
 		wantLen = 4
 		p.Outcome = readOutcome(&r)
-		p.Session = SessionID(r.Uint())
+		p.Session = kvwire.SessionID(r.Uint())
 	case ReplyStatus:
 		wantLen = 3
 		p.Status = readStatus(&r)
@@ -208,7 +209,7 @@ func DecodeReply(body []byte, p *Reply) error {
 		wantLen = 7
 		p.Outcome = readOutcome(&r)
 		p.Group = wire.GroupID(r.Uint())
-		p.Revision = Revision(r.Uint())
+		p.Revision = kvwire.Revision(r.Uint())
 		p.Text, p.More = r.String(MaxTextBytes), r.Bool()
 	case ReplyError:
 		wantLen = 7
@@ -224,9 +225,9 @@ func DecodeReply(body []byte, p *Reply) error {
 	return r.Done()
 }
 
-// readOutcome reads an Outcome. The valid ones are 1 to OutcomeInvalid.
-func readOutcome(r *wire.Reader) Outcome {
-	o := Outcome(r.UintMax(uint64(OutcomeInvalid)))
+// readOutcome reads an Outcome. The valid ones are 1 to kvwire.Invalid.
+func readOutcome(r *wire.Reader) kvwire.Outcome {
+	o := kvwire.Outcome(r.UintMax(uint64(kvwire.Invalid)))
 	if r.Err() == nil && o == 0 {
 		r.Fail("outcome", wire.ErrInvalid)
 	}

@@ -58,11 +58,11 @@ type Request struct {
 	// write within its session, and a repetition has the same number. Acked tells the group which
 	// earlier answers the client has received, so that it can forget them. CloseSession uses
 	// Session.
-	Session  SessionID
-	Sequence Sequence
-	Acked    Sequence
+	Session  kvwire.SessionID
+	Sequence kvwire.Sequence
+	Acked    kvwire.Sequence
 	// Require is the precondition of a put or a delete.
-	Require Precondition
+	Require kvwire.Precondition
 	// Consistency applies to a get or a scan.
 	Consistency Consistency
 	// Key is the key of a put, get or delete, or the prefix of a scan.
@@ -238,7 +238,7 @@ func DecodeRequest(body []byte, q *Request) error {
 		q.Group = wire.GroupID(r.Uint())
 		q.Consistency = Consistency(r.UintMax(uint64(Stale)))
 		q.Key, q.After = r.Bytes(), r.Bytes()
-		q.Limit = int(min(r.Uint(), MaxPageItems))
+		q.Limit = int(min(r.Uint(), kvwire.MaxPageItems))
 	case KindAdmin:
 		q.Admin = readFields[Admin](&r, 5)
 	case KindKeyspace:
@@ -254,7 +254,7 @@ func DecodeRequest(body []byte, q *Request) error {
 		q.Group = wire.GroupID(r.Uint())
 	case KindCloseSession:
 		q.Group = wire.GroupID(r.Uint())
-		q.Session = SessionID(r.Uint())
+		q.Session = kvwire.SessionID(r.Uint())
 	}
 	// A selection is one element, and a Seen is two.
 	if q.maySelect() && (n-q.length())%seenLength == 1 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla/internal/testutil/testenv"
+	"flotilla/kv/kvwire"
 )
 
 // slowStream is a Stream whose reader takes so many bytes a second.
@@ -44,7 +45,7 @@ func TestSlowReaderIsServed(t *testing.T) {
 		testenv.Bubble(t, func(t *testing.T) {
 			w := NewWriter(16<<20, 10*time.Second)
 			total := 0
-			for w.Request(&Request{Kind: KindPut, Key: []byte("k"), Value: make([]byte, MaxValueBytes)}) == nil {
+			for w.Request(&Request{Kind: KindPut, Key: []byte("k"), Value: make([]byte, kvwire.MaxValueBytes)}) == nil {
 				total = w.Backlog()
 			}
 			w.Close()

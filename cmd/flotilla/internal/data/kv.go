@@ -14,6 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/util/textutil"
+	"flotilla/kv/kvwire"
 
 	"github.com/urfave/cli/v2"
 )
@@ -76,8 +77,8 @@ func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
 // readKey returns the first argument and checks its length.
 func readKey(s *cmdline.Settings) []byte {
 	k := []byte(s.Args[0])
-	if len(k) == 0 || len(k) > protocol.MaxKeyBytes {
-		s.Refuse("the key has %d bytes: 1 to %d", len(k), protocol.MaxKeyBytes)
+	if len(k) == 0 || len(k) > kvwire.MaxKeyBytes {
+		s.Refuse("the key has %d bytes: 1 to %d", len(k), kvwire.MaxKeyBytes)
 	}
 	return k
 }
@@ -100,7 +101,7 @@ func readValue(s *cmdline.Settings, sh *shell.Shell, limit int) []byte {
 
 func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	key := readKey(s)
-	value := readValue(s, sh, protocol.MaxValueBytes)
+	value := readValue(s, sh, kvwire.MaxValueBytes)
 	revision, conditional := readExpectedRevision(s)
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		var r client.Result

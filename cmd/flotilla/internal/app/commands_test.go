@@ -49,6 +49,9 @@ func TestHelpWordsAreData(t *testing.T) {
 
 func TestEveryCommandHasHelpAndManual(t *testing.T) {
 	page := strings.ReplaceAll(printed(t, "man"), `\-`, "-")
+	if !strings.Contains(page, "[$FLOTILLA_NODES] (default: ") {
+		t.Error("the manual lacks a default")
+	}
 	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, _ *cli.Command) {
 		help := strings.ReplaceAll(printed(t, strings.Fields("help "+path)...), "\\\n    ", "")
 		if !strings.Contains(help, "flotilla "+path+" - ") {

@@ -20,6 +20,12 @@ func ManCommand(description string) *cli.Command {
 			// The page shows of a command only its last word and its UsageText.
 			EachCommand(app.Commands, func(path string, c *cli.Command) {
 				c.UsageText = strings.TrimSpace("flotilla "+path+" "+c.ArgsUsage) + "\n\n" + c.Description
+				for _, f := range c.Flags {
+					// Markdown would take "[$VARIABLE] (default: 1)" for a link.
+					if text, ok := f.(*cli.StringFlag); ok {
+						text.Usage = strings.Replace(text.Usage, " [$", ` \[$`, 1)
+					}
+				}
 			})
 			page, err := app.ToManWithSection(1)
 			if err == nil {

@@ -20,7 +20,7 @@
 //	diagnose       why a keyspace is slow: its busiest clients and slow requests
 //	bundle         a node's files for `flotilla debug bundle`
 //
-// Two packages of this feature are public, and so keep their released paths: flotilla/server/survey
+// Two packages of this feature are public: flotilla/server/survey
 // does step 2, and flotilla/client/protocol has the records of a status. Package flotilla/server
 // does step 1 in report.go, and serves the result in status.go and page.go. The root package has a
 // host's own figures, and cmd/flotilla/internal/cluster has the command.

@@ -7,7 +7,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/peek"
-	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/status/findings"
 	"flotilla/internal/status/findings/emit"
@@ -82,8 +81,9 @@ func (m *merger) waitingStep(waiting []wire.NodeID) phrase.Step {
 	if len(flags) > maxFlagBytes {
 		flags = "--gone IDS --lost-disk IDS"
 	}
-	// Below level 8, group 0 can be recovered only by removing the nodes.
-	if m.catalog.Born && m.catalog.Level() < level.Version08 &&
+	// A cluster that has lost its quorum stays below the floor. If its level has no record of
+	// disks that are given up, group 0 can be recovered only by removing the nodes.
+	if m.catalog.Born && m.catalog.Level().Format("given-up") == 0 &&
 		!quorumWithout(groupIn(m.view, wire.MetadataGroup), m.absent()) {
 		flags = "--gone " + m.goneIDs()
 	}

@@ -115,9 +115,6 @@ func admitFollow(at Node, q FollowRequest) error {
 
 // Links is the part of a node that carries out these commands. Package link implements it. The
 // methods block, and are called concurrently.
-//
-// No method can be added, because Links is the type of a field of the released server.Config. The
-// handler of a new command takes a link.Admin instead.
 type Links interface {
 	Follow(context.Context, FollowRequest) (Followed, error)
 	Compare(context.Context, CompareRequest) (Comparison, error)

@@ -58,9 +58,6 @@ var (
 
 // Standbys is the part of a node that carries out these commands. *standby.Keeper implements it.
 // The methods block, and are called concurrently.
-//
-// No method can be added, because Standbys is the type of a field of the released server.Config.
-// The handler of a new command takes a *standby.Keeper instead.
 type Standbys interface {
 	Show(context.Context, StandbyRequest) (StandbyPlan, error)
 	Plan(context.Context, catalog.Standby) (StandbyPlan, error)

@@ -1,8 +1,8 @@
-// Package inner gives a released type a field that flotilla's other packages can set, and that
+// Package inner gives a public type a field that flotilla's other packages can set, and that
 // users never see.
 //
-// A released method can get no further argument, and an exported name is a promise. A value in the
-// context would do, but a caller that passes another context would then change the outcome in
+// A method that the manual shows can get no further argument. A value in the context would
+// do, but a caller that passes another context would then change the outcome in
 // silence. So the value goes into the method's receiver, where the compiler checks its type:
 //
 //	type conditions = inner.Field[ops.AdminConditions] // the alias keeps the field unexported

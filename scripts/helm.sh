@@ -6,9 +6,8 @@
 set -Eeuo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cluster=$root/integration/kubernetes/cluster/cluster.sh
-parts=(values habits resources movein crashes many releases upgrade previous nodes disasters issuer)
-released=2f946b7  # version 0.3, whose chart differs most from this one
-previous=d2de8835 # version 0.4, the first with a controller
+parts=(values habits resources movein crashes many releases upgrade nodes disasters issuer)
+previous=6011c82cd # version 0.9, the last release
 
 usage() {
 	sed -n '2,5s/^# //p' "$0"
@@ -26,11 +25,6 @@ unpack() {
 	git -C "$root" archive --prefix "$1/" "$2" | tar -C "$work" -x
 	tar -C "$work" -c "$1/deploy" | "$cluster" run tar -C /var -x
 	CGO_ENABLED=0 go -C "$work/$1" build -trimpath -ldflags=-s -o "$work/flotilla" ./cmd/flotilla
-}
-
-image_released() {
-	unpack released $released
-	BINARY=$work/flotilla "$cluster" image flotilla:released
 }
 
 image_previous() {
@@ -68,8 +62,7 @@ failed=()
 for part; do
 	case $part in
 	nodes | crashes) need_image next ;;
-	upgrade) need_image released ;;
-	previous) need_image previous ;;
+	upgrade) need_image previous ;;
 	esac
 	"$cluster" run bash /repository/scripts/helm.sh --inside "$part" </dev/null || failed+=("$part")
 done

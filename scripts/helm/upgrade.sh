@@ -1,34 +1,31 @@
 # shellcheck shell=bash
-# A release of version 0.3 is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
+# A release of version 0.9 is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
 
 credentials() { kubectl get secret flotilla-ca flotilla-keyspace-team-a -o 'jsonpath={.items[*].data}'; }
 
-step "the chart and the image of version 0.3"
-helm install flotilla /var/released/deploy/helm/flotilla --set 'image=flotilla:released,keyspaces={team-a}' --wait >/dev/null
+step "the chart and the image of version 0.9"
+helm install flotilla /var/previous/deploy/helm/flotilla --set 'image=flotilla:previous,keyspaces={team-a}' --wait >/dev/null
 manual tenant
 credentials >before
 : >failed
 touch writing
 write &
 
-step "an upgrade brings the definition and the controller, and keeps keyspaces and Secrets"
+step "an upgrade keeps keyspaces and Secrets"
 helm upgrade flotilla deploy/helm/flotilla --reuse-values --set image=flotilla:latest --wait --timeout 10m >/dev/null
 healthy_with 1 2 3
 credentials | cmp before -
-says NotFound kubectl get cronjob flotilla-renew
 namespaces shop
 keyspace shop prod
 ready shop prod
-says UpgradeNotFinalized condition shop prod
 fetch shop prod-etcd-client prod
 client prod put greeting shop
 
 step "after a rollback, the resource's Secret still works"
 helm rollback flotilla 1 --wait --timeout 10m
-kubectl get cronjob flotilla-renew
 eventually says '^shop$' client prod get greeting
 
-step "upgraded again and finalized, the resource gets its retention"
+step "upgraded again and finalized, the resource has its retention"
 upgrade --set image=flotilla:latest,upgradeLevel=10 --timeout 10m >/dev/null
 healthy_with 1 2 3
 eventually says 'compaction.*1h' admin keyspace show "$(field shop prod .status.keyspace)"

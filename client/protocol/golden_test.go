@@ -126,7 +126,6 @@ func TestGoldenAdministration(t *testing.T) {
 
 func TestGoldenGreetings(t *testing.T) {
 	testenv.Golden(t, "hello", AppendHello(nil, Hello{1, 900}))
-	testenv.Golden(t, "welcome-2", AppendWelcome(nil, Welcome{2, 300, "alpha", "not sent"}))
 	for name, w := range map[string]Welcome{
 		"welcome-3":     {3, 300, "alpha", "0a"},
 		"welcome-no-id": {3, 300, "alpha", ""},

@@ -121,15 +121,15 @@ func (s *Settings) Paths(name string) []string {
 	return paths
 }
 
-// paths splits x at its commas, and drops the spaces around them. The items of a YAML list stay
+// paths splits x at its commas, and drops the spaces after them. The items of a YAML list stay
 // whole, which is the way to name a path with a comma.
 func (x Setting) paths() []string {
 	if x.isYAMLList || len(x.parts) == 0 {
 		return x.parts
 	}
 	paths := strings.Split(x.Value, ",")
-	for i := range paths {
-		paths[i] = strings.Trim(paths[i], " ")
+	for i := 1; i < len(paths); i++ {
+		paths[i] = strings.TrimLeft(paths[i], " ")
 	}
 	return paths
 }

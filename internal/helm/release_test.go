@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/quictransport/pki"
 )

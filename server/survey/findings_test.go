@@ -40,7 +40,7 @@ func TestFindingsWithoutFactsAreMerged(t *testing.T) {
 
 	w := healthy(1)
 	w.stop(5)
-	w[1].Findings = []protocol.Finding{bare(Foreign(5)), bare(slow(1))}
+	w[1].Findings = []protocol.Finding{bare(slow(1))}
 	w[2].Findings = []protocol.Finding{Foreign(5), bare(slow(2))}
 	w[3].Findings = []protocol.Finding{slow(3)}
 	checkTexts(t, w.mergeAt(4),

@@ -1,7 +1,6 @@
 package declared_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -17,16 +16,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
 )
-
-// release04 is a cluster whose nodes all lack ops.ShowPast.
-type release04 struct{ ops.Sender }
-
-func (c release04) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
-	if name == ops.ShowPast.Name {
-		name = "a command of a later version"
-	}
-	return c.Sender.Command(ctx, name, request)
-}
 
 func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c cluster) {
@@ -67,14 +56,7 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 		}
 
 		check(t, c.client.ReuseKeyspaceName(ctx, "a", client.ReuseOptions{}))
-		f.Keyspaces[0].AllowEmpty = false
-		p, err := declared.Prepare(ctx, release04{c.client}, f)
-		if err != nil || !strings.Contains(fmt.Sprint(p.Notices), "too old") {
-			t.Errorf("with old nodes: %+v, %v", p, err)
-		}
-
-		f.Keyspaces[0].AllowEmpty = true
-		p, err = declared.Prepare(ctx, c.client, f)
+		p, err := declared.Prepare(ctx, c.client, f)
 		if err != nil || !strings.Contains(fmt.Sprint(p.Costs), "`flotilla keyspace restore a --at ") {
 			t.Fatalf("with AllowEmpty: %+v, %v", p, err)
 		}

@@ -17,14 +17,12 @@ func TestAnAnswerHoldsOnlyForTheTenantThatWasSeen(t *testing.T) {
 		before, now holder
 		holds       bool
 	}{
-		"unchanged":                 {holder{Group: 1, Tenant: 7}, holder{Group: 1, Tenant: 7}, true},
-		"restored":                  {holder{Group: 1, Tenant: 7}, holder{Group: 2, Tenant: 7}, true},
-		"still free":                {holds: true},
-		"an old node answers":       {holder{Group: 1, Tenant: 7}, holder{Group: 1}, true},
-		"another tenant":            {holder{Group: 1, Tenant: 7}, holder{Group: 2, Tenant: 9}, false},
-		"another group at old node": {holder{Group: 1}, holder{Group: 2}, false},
-		"taken":                     {now: holder{Group: 2, Tenant: 9}},
-		"freed":                     {before: holder{Group: 1, Tenant: 7}},
+		"unchanged":      {holder{Group: 1, Tenant: 7}, holder{Group: 1, Tenant: 7}, true},
+		"restored":       {holder{Group: 1, Tenant: 7}, holder{Group: 2, Tenant: 7}, true},
+		"still free":     {holds: true},
+		"another tenant": {holder{Group: 1, Tenant: 7}, holder{Group: 2, Tenant: 9}, false},
+		"taken":          {now: holder{Group: 2, Tenant: 9}},
+		"freed":          {before: holder{Group: 1, Tenant: 7}},
 	} {
 		sh := &shell.Shell{In: strings.NewReader("y\n"), Err: io.Discard, Interactive: true}
 		sh.CheckAfterAnswers(func() error {

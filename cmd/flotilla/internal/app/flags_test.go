@@ -106,6 +106,7 @@ func (p probe) checkFlag(f *cli.StringFlag) {
 // Lists add up, paths stay whole, and an overridden value is named.
 func TestNoFlagDropsWhatIsTyped(t *testing.T) {
 	t.Chdir(t.TempDir())
+	probe{T: t}.write("J. Smith.txt", "") // --config reads its file
 	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, c *cli.Command) {
 		t.Run(path, func(t *testing.T) {
 			for _, f := range c.Flags {

@@ -60,7 +60,10 @@ func TestVerifyFailsWhileADeletionWaits(t *testing.T) {
 		var out strings.Builder
 		tally := verifyTally{sh: &shell.Shell{Out: &out, Err: &out}, reached: map[wire.GroupID]int64{}}
 		tally.running = map[wire.GroupID]protocol.KeyspaceStatus{
-			3: {Name: "shop-deleted-3", Group: 3, Revision: 22, State: protocol.GroupSuspended},
+			3: {
+				Name: "shop-deleted-3", FormerName: "shop", Stage: "deleting",
+				Group: 3, Revision: 22, State: protocol.GroupSuspended,
+			},
 		}
 		tally.report(backup.Verdict{Span: backup.Span{Name: "shop", Group: 3, ToRevision: 2, Bytes: 1}})
 		tally.checkLags(name)

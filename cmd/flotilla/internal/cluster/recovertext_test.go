@@ -66,7 +66,7 @@ func TestThePlanWarnsBeforeALostSuccessorReplacesASurvivor(t *testing.T) {
 			Backup:    ops.BackupCopy{Name: "shop", Group: saved},
 		}
 		text := missingInGroup(&g)
-		if strings.Contains(text, "keyspace export --stale") != warns {
+		if strings.Contains(text, "the survivors' own keyspace") != warns {
 			t.Errorf("with a copy of group %d: %s", saved, text)
 		}
 	}

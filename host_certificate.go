@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/syncutil"
@@ -161,10 +162,16 @@ func (h *Host) renewalDue(lastTry time.Time) bool {
 func (h *Host) checkPeerCertificate(c *x509.Certificate) error {
 	v := h.catalog.View()
 	err := certauth.CheckRevoked(v, c)
-	if err != nil && toleratesRevoked(v, c) {
+	if err != nil && birth.ToleratesRevokedMembers(v) && isOfMember(v, c) {
 		return nil
 	}
 	return err
+}
+
+// isOfMember reports whether c is the certificate of a node that has joined and is not removed.
+func isOfMember(v *catalog.View, c *x509.Certificate) bool {
+	name, _, err := pki.RightsOf(c)
+	return err == nil && slices.Contains(v.Members(), name.Node)
 }
 
 // hasRevokedCertificate reports whether node id is this node or a connected peer, and shows a

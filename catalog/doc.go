@@ -66,6 +66,7 @@
 //	settings.go, backup.go the operator's settings, zones and the backup's target
 //	founding.go            the mark that tells two clusters with one id apart
 //	upgrade.go             the upgrade level
+//	raise.go               what a rise converts, in the log and in a restore
 //
 // Storage:
 //

@@ -129,7 +129,8 @@ func (c *floorCluster) wantLevel(t *testing.T, want level.Level) {
 	c.eventually(t, "the upgrade level", func() error {
 		var upgrade struct{ Level level.Level }
 		out, err := c.Command("cluster", "upgrade", "-o", "json")
-		if err = cmp.Or(err, json.Unmarshal([]byte(out), &upgrade)); err == nil && upgrade.Level != want {
+		err = cmp.Or(err, json.Unmarshal([]byte(out), &upgrade))
+		if err == nil && upgrade.Level != want {
 			err = fmt.Errorf("it is %d, want %d", upgrade.Level, want)
 		}
 		return err

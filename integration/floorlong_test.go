@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -199,8 +200,11 @@ func (c *floorCluster) wantWaiting(t *testing.T, id int, gone string) {
 		"stale gateway": func() error { return gateway("kv/range", fields{"key": key, "serializable": true}) },
 		"HTTP":          func() error { return errOf(c.Get(id, "/v1/kv/refused")) },
 		"browser":       func() error { return errOf(c.Get(id, "/v1/keyspaces/shop/keys")) },
-		"kv":            func() error { return errOf(command(brief, "kv", "put", "refused", "v")) },
-		"command":       func() error { return errOf(command(brief, "keyspace", "list")) },
+	}
+	// A command learns of the other nodes, and goes on to one of the last release if there is one.
+	if !slices.ContainsFunc(c.Running(), func(id int) bool { return c.nodes[id-1].bin != c.today }) {
+		requests["kv"] = func() error { return errOf(command(brief, "kv", "put", "refused", "v")) }
+		requests["command"] = func() error { return errOf(command(brief, "keyspace", "list")) }
 	}
 	refusals := make(chan error)
 	for name, request := range requests {

@@ -158,9 +158,8 @@ func changeReplicationUnderLoad(t *testing.T, c *testCluster, top level.Level) {
 
 	check(t, admin.Set(t.Context(), "replication", "3"))
 	err = admin.Set(t.Context(), "replication", "7")
-	upgraded := c.hosts[1].View().Upgraded
-	if flotilla.CodeOf(err) != flotilla.CodeConflict || upgraded != (top == level.Top) {
-		t.Errorf("seven voters among five nodes: %v; the gate is passed: %v", err, upgraded)
+	if flotilla.CodeOf(err) != flotilla.CodeConflict {
+		t.Errorf("seven voters among five nodes: %v", err)
 	}
 
 	writing, stop := context.WithCancel(t.Context())

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/base64"
-	"math"
 	"slices"
 	"unicode/utf8"
 
@@ -170,17 +169,6 @@ func (d *draft) needsNoAdmin(r *authRequest) bool {
 		return d.caller.hasRole(r.name)
 	}
 	return false
-}
-
-// TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace
-// that has never had a user or a role. If the keyspace would refuse it, the error is that refusal.
-func TryFirstAuth(message []byte) (changes bool, err error) {
-	// An empty draft stands for such a keyspace. A draft normally writes its changes to the
-	// keyspace's file once they exceed overflow.limit bytes. This one has no file, so it gets
-	// no limit.
-	d := draft{overflow: overflow{limit: math.MaxInt64}}
-	err = d.serveAuth(message)
-	return err == nil && d.Auth.Revision > 0, err
 }
 
 // enableAuth turns Auth on. That requires a user root with the role root. As in etcd, it does not

@@ -31,8 +31,7 @@ type Summary struct {
 	Size     int64 // in bytes, as the quota counts them
 	// Notes are messages for the user about what was left out or could not be checked.
 	Notes []string
-	// HasAuth says that the file has users or roles. Version 0.2 of flotilla cannot read the
-	// resulting state then.
+	// HasAuth says that the file has users or roles.
 	HasAuth bool
 	// Largest describes the largest writes in the file's history. It is set by ToState and
 	// PrefixToState.

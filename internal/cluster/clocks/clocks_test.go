@@ -41,7 +41,7 @@ type node struct {
 }
 
 func newNode(t *testing.T, net network, off time.Duration) *node {
-	n := &node{id: wire.NodeID(len(net) + 1), net: net, dir: t.TempDir(), level: level.Version08, off: off}
+	n := &node{id: wire.NodeID(len(net) + 1), net: net, dir: t.TempDir(), level: level.Floor, off: off}
 	n.start()
 	return n
 }
@@ -138,9 +138,10 @@ func TestAWrongClockIsForgottenAfterThePeriod(t *testing.T) {
 	})
 }
 
-func TestBelowLevel8AStepIsHeededAndNothingIsStored(t *testing.T) {
+func TestBelowTheLevelOfTheFileAStepIsHeededAndNothingIsStored(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		n := &node{id: 1, net: network{}, dir: t.TempDir(), level: level.Version07}
+		needed, _ := level.OfFormat(File, 1)
+		n := &node{id: 1, net: network{}, dir: t.TempDir(), level: needed - 1}
 		n.start()
 		deadline := n.Now().Add(day)
 		n.off = year

@@ -23,9 +23,9 @@ func viewWith(list ...catalog.Revocation) *catalog.View {
 	return &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: list}}}}
 }
 
-// finalizedWith returns the view of a cluster at level 5 that has revoked list.
+// finalizedWith returns the view of a cluster at the floor that has revoked list.
 func finalizedWith(t *testing.T, list ...catalog.Revocation) *catalog.View {
-	v := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Version05}
+	v := catalog.View{Groups: []catalog.Group{{}}, Upgraded: true, Finalized: level.Floor}
 	var commands []catalog.Command
 	for _, r := range list {
 		commands = append(commands, catalog.Command{Index: 1, Data: catalog.Revoke{Revocation: r}.Append(nil)})

@@ -16,7 +16,10 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
+	"flotilla/server/etcd/etcdtest"
 )
 
 // The tests run at two levels below the floor. A cluster whose founders lack the top level stays at
@@ -26,10 +29,42 @@ const (
 	lastBelow             = level.Floor - 1
 )
 
+// oldFounders is siteTB for three nodes below the floor, where this version makes no keyspace. Once
+// they are open, it makes the keyspaces default and shop with the command of an older version.
+type oldFounders struct {
+	siteTB
+	probes  []*probe.Node
+	hasMade bool
+}
+
+func (tb *oldFounders) Context() context.Context {
+	tb.probes = slices.DeleteFunc(tb.probes, func(p *probe.Node) bool { return p.ProposeMeta == nil })
+	if len(tb.probes) == 3 && !tb.hasMade {
+		tb.hasMade = true
+		go makeOldKeyspaces(tb.site.ctx, tb.probes[0])
+	}
+	ctx := tb.siteTB.Context()
+	tb.probes = append(tb.probes, probe.From(ctx))
+	return ctx
+}
+
+func makeOldKeyspaces(ctx context.Context, at *probe.Node) {
+	for _, name := range []string{"default", "shop"} {
+		create := catalog.CreateGroup{Kind: catalog.KeyspaceKind, Name: name, Voters: nodeIDs{1, 2, 3}}.Append(nil)
+		for syncutil.Sleep(ctx, 2*time.Second) == nil {
+			if _, err := at.ProposeMeta(ctx, create); err == nil {
+				break
+			}
+		}
+	}
+}
+
 // belowFloor runs test on three nodes that play an older version, in a cluster at the given level.
 // The keyspace default has the key "kept".
 func belowFloor(t *testing.T, at level.Level, test func(*testing.T, *site)) {
-	onSite(t, 3, lastBelow, func(t *testing.T, s *site) {
+	testenv.Bubble(t, func(t *testing.T) {
+		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute), top: lastBelow}
+		s.Cluster = etcdtest.Simulate(&oldFounders{siteTB: siteTB{t, s}}, etcdtest.Options{Nodes: 3})
 		s.until("the level", func(ctx context.Context) error {
 			if at != bornAt {
 				_, _ = s.Node(1).Host.Group(0).Propose(ctx, catalog.RaiseLevel{To: at}.Append(nil))
@@ -39,6 +74,7 @@ func belowFloor(t *testing.T, at level.Level, test func(*testing.T, *site)) {
 			}
 			return nil
 		})
+		s.Create("shop")
 		s.put(1, "default", "kept")
 		test(t, s)
 	})
@@ -98,7 +134,6 @@ func TestTheBackupIsUsedBelowTheFloor(t *testing.T) {
 		belowFloor(t, lastBelow, func(t *testing.T, s *site) {
 			place := t.TempDir()
 			testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: place}))
-			s.Create("shop")
 			time.Sleep(20 * time.Second)
 			s.Isolate(1)
 			time.Sleep(10 * time.Second)

@@ -107,7 +107,7 @@
 //	host_lostdisk.go         nodes that wait on an empty directory, and giving the old one up
 //	host_solevoter.go        holding a group's only voter until group 0 accepts its directory
 //	host_readiness.go        when the node is ready
-//	host_upgrade.go          the upgrade level: what peers report of theirs, and the wait for the floor
+//	host_upgrade.go          the upgrade level: what peers report, and the wait for the floor
 //
 // The host and its peers:
 //

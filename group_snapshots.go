@@ -115,10 +115,8 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	if entry, _ := g.host.catalog.View().FindGroup(g.id); entry.Deleted {
 		return snapshotstream.Header{}, &Error{Code: CodeUnknownGroup, Group: g.id, Detail: "it is deleted"}
 	}
-	if !g.unheld {
-		if err := g.host.checkFloor(ctx); err != nil {
-			return snapshotstream.Header{}, err
-		}
+	if err := g.checkFloor(ctx); err != nil {
+		return snapshotstream.Header{}, err
 	}
 	header, err := g.exportReplica(ctx, w)
 	return header, g.confirmUnknown(ctx, err)

@@ -82,6 +82,16 @@ func (s *Server) checkTakesRequests() error {
 var admittedBelowFloor = []*ops.Op{
 	ops.PlanRecovery.Op, ops.Recover.Op, ops.PlanGroups.Op,
 	ops.ReviewBackup.Op, ops.ReviewBackupAt.Op, ops.ShowHeartbeat.Op, ops.ShowUpgrade.Op,
+	ops.BackupSettings,
+}
+
+// isAdmittedBelowFloor reports whether q is one of admittedBelowFloor, or asks for the catalog,
+// which the plan of a recovery compares with that of the backup.
+func isAdmittedBelowFloor(q *protocol.Request) bool {
+	if q.Kind == protocol.KindExport {
+		return q.Group == ops.NewestReachableCatalog
+	}
+	return slices.Contains(admittedBelowFloor, requestop.Of(q))
 }
 
 // checkAdmits returns nil if the node answers q, and otherwise the reason why not.
@@ -99,7 +109,7 @@ func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
 		return nil
 	}
 	// A client asks for the routes when it connects, whatever it wants.
-	isForRecovery := q.Kind == protocol.KindRoutes || slices.Contains(admittedBelowFloor, requestop.Of(q))
+	isForRecovery := q.Kind == protocol.KindRoutes || isAdmittedBelowFloor(q)
 	if n, isNode := s.host.(node); isNode && isForRecovery && n.host.RecoversBelowFloor() {
 		return nil
 	}

@@ -372,6 +372,7 @@ func (l *lifeEnds) list(ctx context.Context, view *catalog.View, groups []surviv
 		clear(names)
 		for _, r := range groups {
 			names[r.shippedName(view)] = true
+			names[r.formerName(view)] = true
 		}
 		delete(names, "")
 	}
@@ -422,6 +423,14 @@ func (s survivors) shippedName(view *catalog.View) string {
 	return s.name
 }
 
+// formerName returns the name that the group has lost, or "". A keyspace that the rise to the floor
+// has made live (catalog.Group.WasResumed) is in that folder until it has a base under its own
+// name, which it cannot get without a quorum.
+func (s survivors) formerName(view *catalog.View) string {
+	g, _ := view.FindGroup(s.group)
+	return g.FormerName
+}
+
 // endOf returns the end of a group's history in this life. If a lost catalog change gave the
 // group's name to a successor, it returns the end of the successor's history instead.
 func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
@@ -430,7 +439,10 @@ func (l *lifeEnds) endOf(view *catalog.View, group survivors) (groupEnd, bool) {
 	if lost && name == group.name && end.last.Group != group.group && !group.hasOutlived(view, end) {
 		return end, true
 	}
-	return l.ownEnd(name, group.group)
+	if end, has := l.ownEnd(name, group.group); has {
+		return end, true
+	}
+	return l.ownEnd(group.formerName(view), group.group)
 }
 
 // ownEnd returns the end of the history that the group itself has under name in this life.

@@ -455,6 +455,6 @@ func revocationFindings(v *catalog.View, leaf *x509.Certificate) []protocol.Find
 	}
 	self := v.Identity.NodeID
 	return []protocol.Finding{emit.OnNode(self, findings.CertificateRevoked,
-		phrase.Of("the certificate of node %d is revoked, and peers refuse it from upgrade level 6 on", self),
+		phrase.Of("the certificate of node %d is revoked, and peers refuse it", self),
 		phrase.Next("replace_certificate", "issue a new one with `flotilla cert node`, and restart that node"))}
 }

@@ -42,7 +42,6 @@ func (s *Server) watchAccess(host *flotilla.Host) {
 	s.view = host.View
 	s.contact = &certauth.Contact{
 		Limit: s.cfg.CutOffAfter,
-		View:  host.View,
 		Relax: catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {
 			// The settings are read only for the side effect, which is that this node's own catalog

@@ -97,10 +97,6 @@ var crossingReads = []crossingRead{
 		b, err := c.BackupSettings(w.ctx())
 		return b.Equal(w.view().Backup()), true, err
 	}},
-	{ops.ShowBackupPlaces.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
-		places, err := ops.ShowBackupPlaces.Call(w.ctx(), c, ops.None{})
-		return slices.Contains(places.Former, ops.FormerPlace{Place: w.view().Backup().To}), false, err
-	}},
 	{ops.ShowLeftLives.Op, func(w *crossing, c *client.Client, _ *tenant) (any, any, error) {
 		left, err := ops.ShowLeftLives.Call(w.ctx(), c, ops.None{})
 		present := cmp.Or(w.view().Backup().Life, w.view().Identity.ClusterID.String())

@@ -205,8 +205,11 @@ func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
 				if compared, faults := c.verify(); compared != 1 || faults != nil {
 					t.Errorf("verify has compared %d new bases: %v", compared, faults)
 				}
-				if places, _ := handleShowBackupPlaces(c.nodes[1], t.Context(), ops.None{}); len(places.Former) > 0 {
-					t.Errorf("the backup is said to have left %+v", places.Former)
+				left, _ := handleShowLeftLives(c.nodes[1], t.Context(), ops.None{})
+				for _, l := range left.Lives {
+					if !l.AtPresentPlace {
+						t.Errorf("the backup is said to have left %+v", l.Place)
+					}
 				}
 				if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
 					t.Errorf("a reader is told %q: %v", warning, err)

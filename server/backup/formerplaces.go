@@ -130,18 +130,6 @@ func (s *Shipper) compareFormerPlace(ctx context.Context, t *target, left foundL
 	return record, err
 }
 
-func handleShowBackupPlaces(s *Shipper, _ context.Context, _ ops.None) (list ops.BackupPlaces, _ error) {
-	view := s.host.View()
-	for _, f := range view.FormerBackups() {
-		place := ops.FormerPlace{Place: f.To, Endpoint: f.Endpoint}
-		if !isAt(view.Backup(), f.To, f.Endpoint) && !slices.Contains(list.Former, place) {
-			list.Former = append(list.Former, place)
-		}
-	}
-	list.Complete = knowsAllPlaces(view)
-	return list, nil
-}
-
 // knowsAllPlaces reports whether view has all places that the backup has left. Only a cluster that
 // was founded at level 8 or later has a mark, and has always remembered them.
 func knowsAllPlaces(view *catalog.View) bool {

@@ -176,9 +176,10 @@ func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 			}
 		}
 
-		places, err := handleShowBackupPlaces(c.nodes[1], t.Context(), ops.None{})
-		if err != nil || !places.Complete || !slices.Equal(places.Former, []ops.FormerPlace{{Place: between}}) {
-			t.Errorf("the former places are %+v: %v", places, err)
+		left, err := handleShowLeftLives(c.nodes[1], t.Context(), ops.None{})
+		elsewhere := slices.DeleteFunc(left.Lives, func(l ops.LeftLife) bool { return l.AtPresentPlace })
+		if err != nil || !left.KnowsAllPlaces || len(elsewhere) != 1 || elsewhere[0].Place.Place != between {
+			t.Errorf("the lives at former places are %+v: %v", elsewhere, err)
 		}
 		c.expectLacking()
 	})

@@ -17,7 +17,6 @@ func init() {
 	// These are not in that interface, which cannot grow.
 	ops.Register(ops.ShowLacking, handleShowLacking)
 	ops.Register(ops.SettleLacking, handleSettleLacking)
-	ops.Register(ops.ShowBackupPlaces, handleShowBackupPlaces)
 	ops.Register(ops.ShowLeftLives, handleShowLeftLives)
 	ops.Register(ops.ShowLastSettings, handleShowLastSettings)
 	ops.Register(ops.ShowHeartbeat, handleShowHeartbeat)

@@ -204,7 +204,6 @@ func (s *Server) connectToNode() {
 	}
 	s.contact = &certauth.Contact{
 		Limit:  s.cfg.CutOffAfter,
-		View:   s.host.View,
 		OnLoss: s.endDenied,
 		Relax:  catalogsync.BestEffort,
 		CatchUp: func(ctx context.Context) error {

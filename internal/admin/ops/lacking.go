@@ -30,14 +30,6 @@ var (
 		Audit:  LogChange,
 		Traits: LongTimeout,
 	}).inPart(partRow[LackingRequest, LackingList]{part: backupPart, subject: lackingText})
-	// ShowBackupPlaces lists the former places of the backup. It reads only the catalog.
-	ShowBackupPlaces = NewCommand[None, BackupPlaces](Op{
-		Name:   "backup places",
-		Action: "list the former places of the backup",
-		Rights: DataReaders,
-		Retry:  Read,
-		Audit:  Quiet,
-	}).inPart(partRow[None, BackupPlaces]{part: backupPart})
 	// ShowLeftLives lists the lives that the backup has left, at its present place and at others.
 	// Nothing expires in those.
 	ShowLeftLives = NewCommand[None, LeftLives](Op{
@@ -155,21 +147,14 @@ func withSuffix(name, suffix string) string {
 	return name + suffix
 }
 
-// BackupPlaces lists the places that the backup has left, apart from its present one.
-type BackupPlaces struct {
-	Former []FormerPlace
-	// Complete says that the backup has had no others.
-	Complete bool
-}
-
 // FormerPlace is a directory or a bucket, and the latter's endpoint.
 type FormerPlace struct{ Place, Endpoint string }
 
 // LeftLives is the result of ShowLeftLives.
 type LeftLives struct {
 	Lives []LeftLife
-	// KnowsAllPlaces is BackupPlaces.Complete. HasListed says that the present place has answered,
-	// or that there is none.
+	// KnowsAllPlaces says that the backup has had no other places. HasListed says that the present
+	// place has answered, or that there is none.
 	KnowsAllPlaces, HasListed bool
 }
 

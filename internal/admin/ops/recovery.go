@@ -303,8 +303,8 @@ type GroupPlans struct {
 	Groups []GroupRecovery `max:"groups"`
 	// Next is where the next page of a plan begins, or 0 after the last.
 	Next wire.GroupID
-	// Finalizes is true if the recovery raises the cluster's upgrade level, because a keyspace
-	// among Groups needs a higher one.
+	// Finalizes is never set. The command of version 0.9 would then finalize the upgrade, and go
+	// beyond the floor.
 	Finalizes bool
 	// BackupError says why the backup cannot be read.
 	BackupError string `cut:"text"`

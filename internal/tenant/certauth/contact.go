@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -38,9 +37,8 @@ type Contact struct {
 	// Limit is how long the node serves without a confirmation. A negative value means forever.
 	// Zero means DefaultLimit.
 	Limit time.Duration
-	// View returns the node's catalog. CatchUp returns nil once the catalog has all changes that
-	// were acknowledged before the call.
-	View    func() *catalog.View
+	// CatchUp returns nil once the node's catalog has all changes that were acknowledged before the
+	// call.
 	CatchUp func(context.Context) error
 	// Relax, if set, returns a context under which CatchUp also succeeds without a leader of group
 	// 0, by catching up with the peers that it can reach. Relax is used only if Limit is zero, so a

@@ -69,10 +69,8 @@ var backupFaults = []Mutant{
 		Killer: "internal/recovery/disaster TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica",
 		Edits: []Edit{{
 			"server/recovery.go",
-			`err := kvgroup.Check(ctx, id, askSource)
-			if retry.Transient(err) {`,
-			`err := kvgroup.Check(ctx, id, askSource)
-			if retry.Transient(err) || FAULT {`,
+			`err := kvgroup.Check(ctx, id, askSource)`,
+			`if FAULT { askSource = t.host().Group(id).QueryStale }; err := kvgroup.Check(ctx, id, askSource)`,
 		}},
 	},
 	{
@@ -167,9 +165,9 @@ var backupFaults = []Mutant{
 		Breaks: "a restore lets clients in again although that was denied",
 		Killer: "internal/recovery/keyspacerestore TestWhichSavedTermsReturn",
 		Edits: []Edit{{
-			"internal/recovery/keyspacerestore/policy.go",
-			`if it.widens && a.denied != nil {`,
-			`if it.widens && a.denied != nil && !FAULT {`,
+			"internal/recovery/keyspacerestore/confirmed.go",
+			`case it.widens && a.denied != nil:`,
+			`case it.widens && a.denied != nil && !FAULT:`,
 		}},
 	},
 	{

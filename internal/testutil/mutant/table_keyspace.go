@@ -84,8 +84,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "integration/crossings TestLateOrders/election",
 		Edits: []Edit{{
 			"internal/recovery/orders.go",
-			"return e != r.LogEnd()",
-			"return e != r.LogEnd() && !FAULT",
+			"return e == LogEnd{",
+			"return FAULT || e == LogEnd{",
 		}},
 	},
 	{

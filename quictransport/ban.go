@@ -25,8 +25,7 @@ const (
 	//
 	// bannedLabel precedes the list in the text. The list has to be in the text, because QUIC
 	// closes a connection with only a code and a text. Released nodes look for this label, so it
-	// must never change. Release 0.4 sends no list, and shows a list that it receives as
-	// ordinary text.
+	// must never change.
 	bannedLabel = "; refused are nodes "
 	// maxBannedNamed bounds that list, because the text must fit into one packet. A longer list is
 	// cut down to the highest ids.

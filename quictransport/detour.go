@@ -85,7 +85,6 @@ func (c *conn) observePath(now clock, s quic.ConnectionStats) {
 		Received:       s.PacketsReceived,
 		RoundTrip:      s.MinRTT,
 		RoundTripTicks: int(s.SmoothedRTT / c.t.limits.Beacon),
-		EchoesBothWays: c.peerBeacon() > 0,
 		IsStalled:      waited > due,
 		IsCrowded:      c.carriers.sender.MayCauseLoss(),
 	})

@@ -17,7 +17,7 @@ import (
 // still, whatever else passes. A busy bulk lane also gets early receipts, because its writer waits
 // for them if it uses carriers.
 //
-// A peer of release 0.6 or older sends no receipts. What QUIC has taken then stands for them.
+// Until the first receipt arrives, what QUIC has taken stands for it.
 
 const (
 	// stallReports is how many receipts in a row must show no progress. Time alone would not do,

@@ -260,8 +260,6 @@ type Reading struct {
 	// RoundTrip is the shortest one, and RoundTripTicks the usual one in whole ticks.
 	RoundTrip      time.Duration
 	RoundTripTicks int
-	// EchoesBothWays says that the peer is later than release 0.8.
-	EchoesBothWays bool
 	// IsStalled says that the peer's next frame is overdue, or a chunk of one on a carrier.
 	IsStalled bool
 	// IsCrowded says that this node's carriers may cause the loss. They close if it lasts, and only

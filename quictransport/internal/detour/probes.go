@@ -16,18 +16,14 @@ var probePadding [quicsock.PacketBytes - Overhead]byte
 func (r *Router) sendProbes(p *path) {
 	roundTrips := tick(p.reading.RoundTripTicks + p.via.reading.RoundTripTicks)
 	dueAt := r.now + min(minPatience+2*roundTrips, maxPatience)
-	directKind := probe
-	if p.reading.EchoesBothWays {
-		directKind |= likeQUIC
-	}
 	// A detour that alone brings the peer's datagrams needs no probes, which would only burden its
-	// third node. Release 0.8 would not echo them. In both cases it counts as losing none.
-	probesDetour := p.reading.EchoesBothWays && !p.isDeaf(r.now)
+	// third node. It then counts as losing none.
+	probesDetour := !p.isDeaf(r.now)
 
 	for range pairsPerTick {
 		p.probes++
 		// The direct probe goes first, so that a full queue of this node favours no detour.
-		r.enqueue(addressed{p.hop.seal(directKind, p.probes, probePadding[:]), p.addr})
+		r.enqueue(addressed{p.hop.seal(probe|likeQUIC, p.probes, probePadding[:]), p.addr})
 		if probesDetour {
 			r.sendThrough(p.via, p, p.hop.seal(probe, p.probes, probePadding[:]))
 		}

@@ -177,3 +177,12 @@ func callLeader[Q, R any](
 	}
 	return none, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: g.ID()}
 }
+
+// groupForPeer returns the handle with which this node acts on a peer's call. A peer of the last
+// release serves below the floor, and its requests must not fail because this node waits.
+func (n *Node) groupForPeer(id flotilla.GroupID) *flotilla.Group {
+	if n.host.BelowFloor() {
+		return n.host.Group(id).Unheld()
+	}
+	return n.host.Group(id)
+}

@@ -181,5 +181,5 @@ func (n *Node) servePermit(ctx context.Context, _ flotilla.NodeID, q permitReque
 	if n.staleMachine(q.Group) == nil {
 		return nil, notServing(q.Group)
 	}
-	return n.host.Group(q.Group).QueryStale(ctx, mvccwire.Request(mvccwire.OpPermit, q.Message))
+	return n.groupForPeer(q.Group).QueryStale(ctx, mvccwire.Request(mvccwire.OpPermit, q.Message))
 }

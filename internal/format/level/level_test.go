@@ -54,3 +54,16 @@ func TestFieldWithoutALevelCountsAsTop(t *testing.T) {
 		}
 	}
 }
+
+// The readers and writers of these formats know one number each, which they take from the floor. A
+// floor with another number would make them refuse the files of earlier releases.
+func TestFloorKeepsTheFormatsThatHaveOneReader(t *testing.T) {
+	for name, want := range map[string]uint64{
+		"aside": 1, "backup lacking": 1, "backup moved": 1, "given-up": 1, "gone": 1, "history-ages": 1,
+		"keyspace state": 3, "kinds": 1, "resolved": 1, "snapshot": 2,
+	} {
+		if got := Floor.Format(name); got != want {
+			t.Errorf("the floor has format %d of %q: teach its reader format %d first", got, name, want)
+		}
+	}
+}

@@ -427,8 +427,8 @@ func (h *Host) unmarkEmptyFolders(context.Context) error {
 }
 
 // setAsideFilesOfOtherStarts acts if an unknown start has used the keyspaces' folder. That is a
-// clone's, or the rest of the directory has gone back to an image. The node cannot tell which, so no
-// replica may take a file of that start as its state. The older files are this node's in both cases.
+// clone's, or the rest of the directory has gone back to an image. The node cannot tell which, so
+// no replica may take a file of that start as its state. In both cases the older files are its own.
 //
 // A file that is ahead of its log is left to sweepUnusedFiles, because it may show a loss. The log
 // may pass it later, so the folder is not yet the node's own while it has such a file.

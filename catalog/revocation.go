@@ -147,10 +147,6 @@ func (s *View) HadTenant(name string) bool {
 	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
 }
 
-// AfterVersion02 reports whether the cluster was bootstrapped after version 0.2, or has reached
-// upgrade level 3. Defaults that would surprise the operators of older versions apply only then.
-func (s *View) AfterVersion02() bool { return s.Upgraded || s.bootstrappedUpgraded() }
-
 func (s *View) accessOf(id wire.GroupID) Access {
 	if i, found := s.searchGroup(id); found {
 		return s.Groups[i].Access

@@ -63,21 +63,3 @@ func ReplacedSuffix(id wire.GroupID) string { return stage.ReplacedSuffix(id) }
 // DeletedSuffix returns the suffix of the name under which the deleted keyspace id awaits the
 // backup. It is exported for flotilla's own packages.
 func DeletedSuffix(id wire.GroupID) string { return stage.DeletedSuffix(id) }
-
-// IsReplaced reports whether the name suggests that the keyspace id has lost its real name, be that
-// to a successor or to none.
-//
-// Deprecated: A tenant may have such a name too. Use protocol.KeyspaceStatus.Stage.
-func IsReplaced(name string, id wire.GroupID) bool {
-	guessed, _ := stage.Guess(name, id)
-	return guessed.HasLostName()
-}
-
-// IsSetAside reports whether the name suggests that the keyspace id is no tenant's: a restore has
-// replaced it, is still building it, or has abandoned it.
-//
-// Deprecated: A tenant may have such a name too. Use protocol.KeyspaceStatus.Stage.
-func IsSetAside(name string, id wire.GroupID) bool {
-	guessed, _ := stage.Guess(name, id)
-	return guessed.IsSetAside()
-}

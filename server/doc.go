@@ -101,8 +101,8 @@
 //	type TrimReply struct{ FreedBytes int64 }
 //
 // A command that writes something new also has the field Level, the upgrade level that the cluster
-// must have. Package internal/format/record says which fields a record may have, and ops.None is the
-// empty record.
+// must have. Package internal/format/record says which fields a record may have, and ops.None is
+// the empty record.
 //
 // Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what
 // the request names, and may be nil:

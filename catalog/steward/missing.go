@@ -14,9 +14,8 @@ import (
 // backup. They are those of the named keyspace, or of the cluster if keyspace is empty. Status
 // reports them until an operator sets them.
 //
-// It first removes the records of the properties named in back, which are not missing any more. The
-// cluster must have finalized its upgrade to release 0.5. NoteMissing, SettleMissing and SettingOf
-// are exported for flotilla's own packages.
+// It first removes the records of the properties named in back, which are not missing any more.
+// NoteMissing, SettleMissing and SettingOf are exported for flotilla's own packages.
 func (a *Admin) NoteMissing(ctx context.Context, keyspace string, missing []catalog.Missing, back ...string) error {
 	if err := catalog.CheckKeyspaceName(keyspace); err != nil && keyspace != "" {
 		return badRequest("%v", err)

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/client/protocol"
 )
 
@@ -76,7 +75,7 @@ func (w *crossing) subjectsOf(f protocol.Finding) (all []advised) {
 		}
 	}
 	for g := range w.view().Live() {
-		if catalog.IsReplaced(g.Name, g.ID) && names(f, g.Name) {
+		if looksReplaced(g.Name, g.ID) && names(f, g.Name) {
 			all = append(all, advised{f, g.Name, nil})
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"context"
 	"slices"
 
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/server/etcd/etcdtest"
@@ -86,7 +85,7 @@ func (w *crossing) logRivalOrders(planned, outcome []ops.GroupRecovery) {
 			w.logCommand(discardOrder, func(ctx context.Context, c *client.Client) {
 				name := w.view().NameOf(g.Group)
 				_, err := ops.DiscardLost.Call(ctx, c, g.LostState())
-				if err == nil && catalog.IsReplaced(name, g.Group) {
+				if err == nil && looksReplaced(name, g.Group) {
 					w.failf("a late order has discarded %s", name)
 				}
 			})

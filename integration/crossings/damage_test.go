@@ -21,7 +21,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/server/backup"
@@ -293,7 +292,7 @@ func (w *crossing) recoverFromDamage(survivor flotilla.NodeID, v damageVerdict) 
 	result, err := w.recoverAt(w.operatorAt(survivor), gone)
 	incomplete, isIncomplete := errors.AsType[*disaster.IncompleteError](err)
 	// A keyspace that a restore has replaced is no part of the latest state.
-	isLatest := func(g ops.GroupRecovery) bool { return !catalog.IsReplaced(g.Keyspace, g.Group) }
+	isLatest := func(g ops.GroupRecovery) bool { return !looksReplaced(g.Keyspace, g.Group) }
 	verify := verifyLatest
 	if isIncomplete && !slices.ContainsFunc(incomplete.Groups, isLatest) {
 		verify = verifyAll

@@ -258,7 +258,7 @@ func (w *crossing) footprint() map[string]string {
 		if g.Stage() == stage.Deleting {
 			continue
 		}
-		if g.Kind != catalog.KeyspaceKind || catalog.IsReplaced(g.Name, g.ID) && w.other == nil {
+		if g.Kind != catalog.KeyspaceKind || looksReplaced(g.Name, g.ID) && w.other == nil {
 			all[fmt.Sprint("group ", g.ID)] = "exists"
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"testing"
 
+	"flotilla/internal/format/stage"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/wire"
 )
 
 func TestMain(m *testing.M) {
@@ -23,4 +25,17 @@ func mustValue[T any](v T, err error) T {
 		panic(err)
 	}
 	return v
+}
+
+// looksReplaced reports whether a keyspace's name says that it has lost its real one. No tenant of
+// these tests has such a name.
+func looksReplaced(name string, id wire.GroupID) bool {
+	guessed, _ := stage.Guess(name, id)
+	return guessed.HasLostName()
+}
+
+// looksSetAside is like looksReplaced, but also true of a keyspace that a restore has not finished.
+func looksSetAside(name string, id wire.GroupID) bool {
+	guessed, _ := stage.Guess(name, id)
+	return guessed.IsSetAside()
 }

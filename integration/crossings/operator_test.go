@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
@@ -106,7 +105,7 @@ func (a *accidentSite) replaced() (all []string) {
 		return nil
 	}
 	for g := range a.view().Live() {
-		if catalog.IsReplaced(g.Name, g.ID) {
+		if looksReplaced(g.Name, g.ID) {
 			all = append(all, g.Name)
 		}
 	}

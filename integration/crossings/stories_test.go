@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -138,7 +137,7 @@ var storySteps = []crossingStep{
 	}},
 	{"lose the replaced keyspace", nil, when(1, always), func(w *crossing, _ *tenant) {
 		for g := range w.view().Live() {
-			if catalog.IsReplaced(g.Name, g.ID) {
+			if looksReplaced(g.Name, g.ID) {
 				w.loseVoters(g.ID)
 			}
 		}

@@ -16,7 +16,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
@@ -103,7 +102,7 @@ func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster
 // embedder's. It also does if neither a replica nor the backup has a group that no client uses: one
 // of kv without keys routed to it, or a keyspace that a restore has set aside.
 func (w *crossing) isStranded(g ops.GroupRecovery) bool {
-	isUnused := slices.Contains(w.spareGroups(), g.Group) || catalog.IsSetAside(g.Keyspace, g.Group)
+	isUnused := slices.Contains(w.spareGroups(), g.Group) || looksSetAside(g.Keyspace, g.Group)
 	return w.isOnDisk(g.Group) || isUnused && len(g.Survivors) == 0 && g.From != ops.FromBackup
 }
 

@@ -242,14 +242,14 @@ func TestImportKeyspaceState(t *testing.T) {
 		ctx := t.Context()
 		admin := c.hosts[2].Admin()
 		state := strings.Repeat("line\n", 60_000)
-		_, err := admin.ImportKeyspaceState(ctx, "a", iotest.ErrReader(os.ErrClosed))
+		_, err := admin.ImportKeyspaceOf(ctx, "a", catalog.Provenance{}, iotest.ErrReader(os.ErrClosed))
 		wantErr(t, err, os.ErrClosed)
-		_, err = admin.ImportKeyspaceState(ctx, "a", strings.NewReader("poison"))
+		_, err = admin.ImportKeyspaceOf(ctx, "a", catalog.Provenance{}, strings.NewReader("poison"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeBadRequest})
 		// a failed import frees the name at once
-		_, err = admin.ImportKeyspaceState(ctx, "a", strings.NewReader(state))
+		_, err = admin.ImportKeyspaceOf(ctx, "a", catalog.Provenance{}, strings.NewReader(state))
 		check(t, err)
-		_, err = admin.ImportKeyspaceState(ctx, "a", iotest.ErrReader(os.ErrClosed))
+		_, err = admin.ImportKeyspaceOf(ctx, "a", catalog.Provenance{}, iotest.ErrReader(os.ErrClosed))
 		wantErr(t, err, flotilla.ErrKeyspaceExists)
 		c.wantKeyspace("a", state)
 	})
@@ -427,12 +427,12 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 		c.openAll()
 		sleepFor(t, time.Second)
 		time.AfterFunc(time.Second, func() { wantErr(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"), nil) })
-		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "gone", strings.NewReader("old"))
+		_, err := c.hosts[1].Admin().ImportKeyspaceOf(t.Context(), "gone", catalog.Provenance{}, strings.NewReader("old"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeConflict})
 		var last flotilla.GroupID
 		for i := range 9 { // more than placement moves at once
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			id, err := c.hosts[1].Admin().ImportKeyspaceState(ctx, fmt.Sprint("k", i), strings.NewReader("old"))
+			id, err := c.hosts[1].Admin().ImportKeyspaceOf(ctx, fmt.Sprint("k", i), catalog.Provenance{}, strings.NewReader("old"))
 			cancel()
 			last = id
 			if id == 0 || err == nil {

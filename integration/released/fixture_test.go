@@ -106,7 +106,7 @@ func (w *world) hostConfig(id int, dir string) flotilla.Config {
 		Listen:            w.Peers[id-1],
 		Conn:              w.udp.Listen(w.T, w.Peers[id-1]),
 		SnapshotThreshold: 64 << 10,
-		Heartbeat:         500 * time.Millisecond, // Simulated time is free, and heartbeats are not.
+		Heartbeat:         500 * time.Millisecond, // Heartbeats cost CPU time.
 		ElectionTimeout:   2 * time.Second,
 		Logger:            slog.New(alarms{warnings, w.T}),
 	}

@@ -138,7 +138,7 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 // operation, and so diverge. Two fields are exceptions (ADR 0071): the leader checks the level of a
 // seal by its field, and the mark of mvccwire.OfPresent is only on queries.
 func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
-	const known = 34
+	const known = 33
 	found := 0
 	for _, f := range sources(t) {
 		for _, c := range constants(f) {

@@ -59,6 +59,7 @@ var releasedMatches = map[string]string{
 var wordlessMatches = map[string]string{
 	"catalog/steward/joiner.go try":                         "reports a member's answer once",
 	"cmd/flotilla/internal/keyspace/summary.go foldedNotes": "prints a note that all keyspaces have once",
+	"internal/status/causes/wording.go detail":              "shortens a chain of errors at its colons",
 	"internal/helm/release.go await":                        "logs a reason once",
 	"internal/link/compare.go notef":                        "lists a note once",
 	"internal/link/compare.go sameAs":                       "compares two results of one step in one process",

@@ -164,7 +164,9 @@ func (s *scene) setAside() {
 // interruptImport kills node 3 once its import has reserved the name.
 func (s *scene) interruptImport() {
 	importer := s.Node(3).Host.Admin()
-	go func() { _, _ = importer.ImportKeyspaceState(s.ctx, tenant, bytes.NewReader(s.saved)) }()
+	go func() {
+		_, _ = importer.ImportKeyspaceOf(s.ctx, tenant, catalog.Provenance{}, bytes.NewReader(s.saved))
+	}()
 	s.awaitInstant("the import begins", func() bool { return len(s.view().Imports) > 0 })
 	s.group = s.view().Imports[0].ID
 	s.crash(3)

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/internal/link"
 	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc"
@@ -155,19 +156,15 @@ func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 		n, old := w.running(), w.id()
 		var state bytes.Buffer
 		w.ok(nil, w.machineOf("copy").WriteState(&state))
-		w.ok(n.Host.Admin().SucceedKeyspace(
-			t.Context(),
-			"copy",
-			old,
-			&state,
-			func(ctx context.Context, next flotilla.GroupID) error {
-				_, _, err := n.Keyspaces.ChangeLink(ctx, old, 0, linkwire.Change{
-					Step:      linkwire.Seal,
-					Successor: uint64(next),
-				})
-				return err
-			},
-		))
+		seal := func(ctx context.Context, _, next flotilla.GroupID) error {
+			change := linkwire.Change{Step: linkwire.Seal, Successor: uint64(next)}
+			_, _, err := n.Keyspaces.ChangeLink(ctx, old, 0, change)
+			return err
+		}
+		replacement := steward.Replacement{Name: "copy", State: &state, Old: &old, Confirm: seal}
+		if _, _, err := n.Host.Admin().Replace(t.Context(), replacement); err != nil {
+			t.Fatal(err)
+		}
 		if n.Host.View().NameOf(old) == "" {
 			t.Fatal("nothing was left behind")
 		}

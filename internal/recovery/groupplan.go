@@ -422,8 +422,9 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	isRouted := slices.Contains(v.Routing.Shards[:], p.Group)
 	canBeRestored := p.Keyspace != "" || isRouted
 	// A keyspace that has lost its name is not restored, but deleted in favor of the backup's copy.
-	// Only an operator may do that to one that is kept, so it goes on from its survivors too. So does
-	// one that was resumed, and that the rise to the floor has made live under its temporary name.
+	// Only an operator may do that to one that is kept, so it goes on from its survivors too. So
+	// does one that was resumed, and that the rise to the floor has made live under its temporary
+	// name.
 	g, _ := v.FindGroup(p.Group)
 	mustStay := g.IsKept() || p.willBeKept || g.WasResumed()
 	staysBesideCopy := mustStay && p.Backup.Name != "" && p.Backup.Name != p.Keyspace

@@ -82,18 +82,3 @@ func (t *tenant) renew(id int64) (err error) {
 	}
 	return err
 }
-
-// RevokeLeases revokes the leases that requests of the kind KeepAlive have granted. They would
-// otherwise expire during whatever is measured next.
-func (l *Load) RevokeLeases(ctx context.Context) error {
-	return l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
-		for ; len(t.leases.ids) > 0; t.leases.ids = t.leases.ids[1:] {
-			request := &pb.LeaseRevokeRequest{ID: t.leases.ids[0]}
-			_, err := call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, request)
-			if err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}

@@ -29,15 +29,6 @@ func Unseal(successor uint64) []byte {
 	return AppendInt(Retire(false), ownfield.RetireSuccessor, int64(successor))
 }
 
-// IsSeal reports whether a command is one of Seal or Unseal.
-func IsSeal(command []byte) bool {
-	if len(command) == 0 || Op(command[0]) != OpRetire {
-		return false
-	}
-	var fields [ownfield.RetireSuccessor + 1]int64
-	return Decode(command[1:], fields[:], nil) == nil && fields[ownfield.RetireSuccessor] != 0
-}
-
 // OfPresent returns a copy of query with a mark which says that the caller takes the keyspace for
 // the present holder of its name. A keyspace that is retired or sealed refuses such a query.
 func OfPresent(query []byte) []byte { return AppendBool(slices.Clip(query), presentField, true) }

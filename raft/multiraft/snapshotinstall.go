@@ -104,8 +104,8 @@ func (w *worker) handleSnapshotOffer(g *group, m wire.Message, onDone func(error
 		return
 	}
 	// A replica that awaits a snapshot must count as behind its group. A replica counts as behind
-	// until it has applied g.required.index, which normally comes from the leader. That may not have
-	// arrived, so require at least the next entry, which the replica can only get through the
+	// until it has applied g.required.index, which normally comes from the leader. That may not
+	// have arrived, so require at least the next entry, which the replica can only get through the
 	// snapshot.
 	g.required.index = max(g.required.index, g.handedOut+1)
 	onDone(nil)

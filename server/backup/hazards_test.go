@@ -17,6 +17,7 @@ import (
 	"filippo.io/age"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -75,9 +76,11 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			var saved strings.Builder
 			_, err = state.WriteTo(&saved)
 			check(t, err)
-			g, _, err := c.nodes[1].host.Admin().ReplaceKeyspaceState(
-				t.Context(), "a", strings.NewReader(saved.String()),
-			)
+			g, _, err := c.nodes[1].host.Admin().Replace(t.Context(), steward.Replacement{
+				Name:    "a",
+				State:   strings.NewReader(saved.String()),
+				Confirm: func(context.Context, wire.GroupID, wire.GroupID) error { return nil },
+			})
 			check(t, err)
 			c.wait(2 * shipInterval)
 			lost := c.apply(g, put("k", "new", 0))

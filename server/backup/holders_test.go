@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
@@ -27,7 +28,7 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 	check(c.t, err)
 
 	host, swapped := c.nodes[1].host, errors.New("the test has swapped the names")
-	swapNames := func(_ context.Context, id wire.GroupID) error {
+	swapNames := func(_ context.Context, _, id wire.GroupID) error {
 		successor = id
 		beforeSwap()
 		old, _ := host.View().Keyspace("a")
@@ -37,7 +38,8 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 		check(c.t, err)
 		return swapped
 	}
-	_, err = host.Admin().SucceedKeyspace(c.t.Context(), "a", 0, &state, swapNames)
+	replacement := steward.Replacement{Name: "a", State: &state, Old: new(wire.GroupID), Confirm: swapNames}
+	_, _, err = host.Admin().Replace(c.t.Context(), replacement)
 	if !errors.Is(err, swapped) {
 		c.t.Fatal(err)
 	}

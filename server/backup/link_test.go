@@ -80,7 +80,7 @@ func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 		c.t,
 		state.NewWriter(&saved, state.Head{Revision: revision, Compacted: -1, Link: string(l.Append(nil))}).Close(),
 	)
-	g, err := c.nodes[1].host.Admin().ImportKeyspaceState(c.t.Context(), name, &saved)
+	g, err := c.nodes[1].host.Admin().ImportKeyspaceOf(c.t.Context(), name, catalog.Provenance{}, &saved)
 	check(c.t, err)
 	return g
 }

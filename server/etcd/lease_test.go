@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
@@ -220,7 +221,7 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 
 		errs = append(errs, w.Close())
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
-		_, err := cluster.Node(1).Host.Admin().ImportKeyspaceState(t.Context(), "moved", &stream)
+		_, err := cluster.Node(1).Host.Admin().ImportKeyspaceOf(t.Context(), "moved", catalog.Provenance{}, &stream)
 		err = errors.Join(append(errs, err)...)
 		must(t, err)
 		leaseClient{KVClient: pb.NewKVClient(cluster.Dial(1, "moved")), t: t}.awaitKeys(1)
@@ -274,7 +275,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 
 		importing.Go(func() error {
 			for id := flotilla.GroupID(0); id == 0 && syncutil.Sleep(ctx, 20*time.Millisecond) == nil; {
-				id, _ = host.Admin().ImportKeyspaceState(ctx, "moved", bytes.NewReader(stream.Bytes()))
+				id, _ = host.Admin().ImportKeyspaceOf(ctx, "moved", catalog.Provenance{}, bytes.NewReader(stream.Bytes()))
 			}
 			return nil
 		})

@@ -106,21 +106,6 @@ func (in *incomingSnapshots) refusedRecently() bool {
 	return time.Since(in.refused) < reclaimPeriod
 }
 
-// AdmitReplica fails unless this node has space for a snapshot of size bytes, and also for a
-// keyspace's file of the same size.
-func (n *Node) AdmitReplica(size int64) error {
-	volumes, err := volumesOf(n.tempFiles.dir, n.freeSpace)
-	if err != nil {
-		return err
-	}
-	// This is only a check. The reservation goes into a temporary incomingSnapshots, so it holds no
-	// space and ignores the snapshots that are being received. newKeyspace is a placeholder for the
-	// group's id.
-	return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, diskReservation{
-		Footprint: mvcc.Footprint{Size: size, File: size},
-	})
-}
-
 // AdmitSnapshot fails unless this node has space for a snapshot of keyspace g and for the file that
 // is built from it, beside the snapshots that it has admitted before. at is the snapshot's Raft
 // index, and size is its length in bytes. The host calls it before it receives the snapshot.

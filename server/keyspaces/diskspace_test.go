@@ -121,10 +121,16 @@ func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 	defer n.tempFiles.close()
 	free, err := fileutil.FreeSpace(n.tempFiles.dir)
 	must(t, err)
-	if err := n.AdmitReplica(free / 4 * 3); !fileutil.IsDiskFull(err) {
+	volumes, err := volumesOf(n.tempFiles.dir, n.freeSpace)
+	must(t, err)
+	admit := func(size int64) error {
+		needs := diskReservation{Footprint: mvcc.Footprint{Size: size, File: size}}
+		return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, needs)
+	}
+	if err := admit(free / 4 * 3); !fileutil.IsDiskFull(err) {
 		t.Errorf("a snapshot that fits only once: %v", err)
 	}
-	if err := n.AdmitReplica(1 << 10); err != nil {
+	if err := admit(1 << 10); err != nil {
 		t.Errorf("a small one: %v", err)
 	}
 }

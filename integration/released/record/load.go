@@ -277,7 +277,8 @@ func (l *load) delete(name string, flags ...string) {
 
 func (l *load) put(keyspace, key, value string, lease int64) {
 	put := &pb.PutRequest{Key: []byte(key), Value: []byte(value), Lease: lease}
-	until(func(ctx context.Context) error { // A repeated put is harmless: the state is read afterwards.
+	// A repeated put is harmless: the state is read afterwards.
+	until(func(ctx context.Context) error {
 		_, err := pb.NewKVClient(l.conns[keyspace]).Put(ctx, put)
 		return err
 	})

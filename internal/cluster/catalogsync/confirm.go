@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// appliedService takes an index of group 0, and answers once the node has applied it. Its name comes
-// from its first use, in restores, and is part of the protocol between nodes.
+// appliedService takes an index of group 0, and answers once the node has applied it. Its name
+// comes from its first use, in restores, and is part of the protocol between nodes.
 var appliedService = peerrpc.NewService(
 	"keyspace.swapped", peerrpc.Record[wire.Index](new(record.Codec)), peerrpc.Empty,
 )

@@ -242,10 +242,3 @@ func WithPeerAddresses(ctx context.Context, via peerrpc.Caller, self wire.NodeID
 	known, _ := service.Call(ctx, via, self, peerrpc.None{})
 	return dnscache.WithEntries(ctx, known.Of)
 }
-
-// Pass is the same as WithAddresses. The name is kept for compatibility, because programs can call
-// it through Host.Names.
-func (k *Keeper) Pass(ctx context.Context) context.Context { return k.WithAddresses(ctx) }
-
-// Met is the same as PeerConnected. The name is kept for compatibility.
-func (k *Keeper) Met() { k.PeerConnected() }

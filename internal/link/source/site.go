@@ -115,7 +115,7 @@ func (s *session) site(ctx context.Context, known []byte) (_ *ops.Site, err erro
 	var encoded []byte
 	if err := s.withTimeout(siteTimeout).invoke(ctx, ops.SiteMethod, known, &encoded); err != nil {
 		if statusIn(err).Code() == codes.Unimplemented {
-			err = s.member.errorf(Unsupported, "it is not the etcd port of flotilla 0.5 or later: follow an etcd with `flotilla keyspace follow`")
+			err = s.member.errorf(Unsupported, "it is not the etcd port of a flotilla cluster: follow an etcd with `flotilla keyspace follow`")
 		}
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/internal/recovery/disaster"
 	"flotilla/internal/testutil/testenv"
 )
@@ -63,7 +64,8 @@ func TestThePlanWarnsOfARestoreThatItMayComplete(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second)
 		defer cancel()
-		if _, _, err := s.Node(1).Host.Admin().ReplaceKeyspaceStateIf(ctx, "default", &state, lose); err == nil {
+		replacement := steward.Replacement{Name: "default", State: &state, Confirm: lose}
+		if _, _, err := s.Node(1).Host.Admin().Replace(ctx, replacement); err == nil {
 			t.Fatal("the restore has ended without a quorum")
 		}
 

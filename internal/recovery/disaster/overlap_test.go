@@ -15,6 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
@@ -300,8 +301,9 @@ func (c *lagging) interruptRestore() *ops.GroupRecovery {
 	testenv.Must(c.t, err)
 
 	old, _ := host.View().Keyspace("shop")
-	confirm := func(context.Context, flotilla.GroupID) error { return nil }
-	_, err = host.Admin().SucceedKeyspace(ctx, "shop", old, bytes.NewReader(saved), confirm)
+	confirm := func(context.Context, flotilla.GroupID, flotilla.GroupID) error { return nil }
+	replacement := steward.Replacement{Name: "shop", State: bytes.NewReader(saved), Old: &old, Confirm: confirm}
+	_, _, err = host.Admin().Replace(ctx, replacement)
 	testenv.Must(c.t, err)
 
 	plan, err := c.recover(ctx, disaster.BackupOptions{}, true)

@@ -40,7 +40,10 @@ func (r *run) plan(ctx context.Context) (err error) {
 	if len(r.lostRequest.Nodes)+len(r.lostRequest.Disks) == 0 {
 		// Nothing is to be given up, so group 0 needs no recovery. Data groups may still need one.
 		r.Done, r.KeptQuorum = true, true
-	} else if r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest); err != nil {
+	} else {
+		r.Recovery, err = call(ctx, r, ops.PlanRecovery, r.lostRequest)
+	}
+	if err != nil {
 		return err
 	}
 	if err := r.planGroups(ctx); err != nil {

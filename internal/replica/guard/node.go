@@ -262,7 +262,3 @@ func (g *Guard) AllLeftClosed() (ids []wire.GroupID) {
 	}
 	return ids
 }
-
-// Note is the same as RecordCaught. It is kept for compatibility with programs that call it through
-// keyspaces.Node.Guard.
-func (g *Guard) Note(id wire.GroupID, work string, err error) { g.RecordCaught(id, work, err) }

@@ -9,8 +9,9 @@ type moveTable map[string]string
 // moves lists the pages and headings that have moved, and to which the programs, alerts and chart
 // of the last release print links. testdata/released.txt lists what that release prints.
 var moves = moveTable{
-	"reference/upgrades.md":                "reference/changelog.md",
-	"troubleshooting.md#keyspace_mismatch": "reference/changelog.md#before-you-leave-09",
+	"reference/upgrades.md":                 "reference/changelog.md",
+	"troubleshooting.md#keyspace_mismatch":  "reference/changelog.md#before-you-leave-09",
+	"troubleshooting.md#quotas_exceed_disk": "troubleshooting.md#disk_filling",
 }
 
 // follow returns the section that a link leads to, or nil if there is none. A link has the form of

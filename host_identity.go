@@ -387,7 +387,7 @@ func (h *Host) joiner() *steward.Joiner {
 // handleJoin answers a node that asks to join. The answer has the catalog's state, which includes
 // this node's epoch.
 func (h *Host) handleJoin(ctx context.Context, from quictransport.Joiner, request []byte) ([]byte, error) {
-	if !h.Serving() {
+	if !h.Serving() && !h.waitsOnlyForFloor() {
 		return nil, h.refuseJoin(from.Name.Node, request)
 	}
 	return h.steward.HandleJoin(ctx, from.Name.Node, request)

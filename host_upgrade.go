@@ -133,6 +133,17 @@ func (h *Host) RecoversBelowFloor() bool {
 	}
 }
 
+// waitsOnlyForFloor reports whether the node would serve if the cluster were at the floor. It then
+// admits joiners, because the rise needs every member, also one that has lost its disk.
+func (h *Host) waitsOnlyForFloor() bool {
+	select {
+	case <-h.engine.Ready():
+		return h.RecoversBelowFloor() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
+	default:
+		return false
+	}
+}
+
 // floorObstacle returns what the node waits for, or nil if it is at the floor. A new cluster begins
 // below the floor too, but waits only for its founders, which Health.Awaited reports.
 func (h *Host) floorObstacle() *FloorObstacle {

@@ -112,6 +112,25 @@ func TestNodeBelowTheFloorServesNothingAndLeadsNothing(t *testing.T) {
 	})
 }
 
+// The raise needs every member, so a member must be able to rejoin before it.
+func TestWipedMemberRejoinsBelowTheFloor(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openBelowFloor()
+		add(t, c.hosts[1], 1, 7)
+		c.wipe(3)
+		c.closeAll()
+		for id := range c.addrs {
+			c.upgradeNode(id)
+		}
+		for id := range c.addrs {
+			c.awaitReady(id)
+		}
+		if got := sum(t, c.hosts[3], 1); got != 7 {
+			t.Errorf("the sum is %d, want 7", got)
+		}
+	})
+}
+
 func TestOlderPeerIsRefusedBelowTheFloor(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		for id := range c.addrs {

@@ -44,7 +44,7 @@ func TestFindingsWithoutFactsAreMerged(t *testing.T) {
 	w[2].Findings = []protocol.Finding{Foreign(5), bare(slow(2))}
 	w[3].Findings = []protocol.Finding{slow(3)}
 	checkTexts(t, w.mergeAt(4),
-		Foreign(5).Text, "node 1 is slow", "node 2 is slow", "node 3 is slow", "too few working replicas in group 0")
+		"node 1 is slow", Foreign(5).Text, "node 2 is slow", "node 3 is slow", "too few working replicas in group 0")
 }
 
 func checkTexts(t *testing.T, view *protocol.Status, want ...string) {

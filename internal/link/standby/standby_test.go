@@ -180,7 +180,7 @@ func TestACopyHasTheLimitsOfItsOriginal(t *testing.T) {
 		a.apply("keyspaces: [{name: prod, settings: {write-rate: default, max-txn-ops: default}}]")
 		b.within(30*time.Second, "the return to the defaults", hasTheSameSettings)
 
-		// A standby of 0.8 warns of each setting that it does not know, so it hears of no default.
+		// A standby takes any limit that it hears of for the keyspace's own, so defaults stay out.
 		described, err := a.Node(1).Keyspaces.Site(a.ctx(), ops.Port{}, nil)
 		a.ok(described, err)
 		told := fmt.Sprint(described.Description.Keyspaces[1].Settings)

@@ -104,10 +104,11 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	return s, nil
 }
 
-// isLeftOutOfSite reports whether a keyspace's setting has its default, and is newer than the
-// last release. A standby warns of each setting that it does not know, so it is told only of those
-// that an operator has set. One that knows the setting infers the default from the source's level.
+// isLeftOutOfSite reports whether a keyspace's setting has its default, and is one of those that a
+// standby is told of only if an operator has set them. A standby warns of each setting that it does
+// not know, and takes a limit on requests that it is told of for the keyspace's own. One that knows
+// the setting infers the default from the source's level.
 func isLeftOutOfSite(shown ops.Setting) bool {
 	s := settings.Keyspace.Find(shown.Name)
-	return s.Level() > level.Floor && shown.Value == s.Default()
+	return s.Level() >= level.Version09 && shown.Value == s.Default()
 }

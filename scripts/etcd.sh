@@ -16,7 +16,7 @@ module=$(dirname "$0")/../integration/etcd
 usage() { sed -n '2,13s/^# //p' "$0"; }
 case "${1:-short}" in
 --help | -h) usage ;;
-short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs "${@:2}" ;;
+short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs ./rig/slowdisk "${@:2}" ;;
 -*) exec go test -C "$module" -count=1 . "$@" ;;
 common) exec go test -C "$module" -count=1 -v -tags long ./common "${@:2}" ;;
 long)

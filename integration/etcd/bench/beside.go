@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/integration/etcd/rig/syncs"
 )
 
 // besideName is the name of the scenario that measures what a quiet tenant costs a busy one.
@@ -72,24 +71,8 @@ func besideLoads() []tableLoad {
 }
 
 // beside measures besideLoads on each system, in rounds of -duration. With -cloud, the peers are
-// far or the disks slow, as -cloud-delay and -cloud-sync say.
-func beside(ctx context.Context) error {
-	comp := &comparison{systems: tableSystems(nil), scenario: besideName, setting: setting()}
-	if !*cloud {
-		return comp.run(ctx, besideLoads(), *only)
-	}
-
-	return withSite(func(s *site) error {
-		parent, err := syncs.NewParent(s.syncDelay)
-		if err != nil {
-			return err
-		}
-		comp.systems = tableSystems(s.placesUnder(parent))
-		comp.setting = s.setting
-		err = comp.run(ctx, besideLoads(), *only)
-		return errors.Join(err, parent.Close())
-	})
-}
+// far and the disks slow, as -cloud-delay and -cloud-write say.
+func beside(ctx context.Context) error { return compare(ctx, besideName, besideLoads()) }
 
 // busyTenant prepares rounds with a kind of noise (makeNoise). A round's latencies are those of the
 // cluster's last quietTenants tenants.

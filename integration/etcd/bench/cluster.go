@@ -103,7 +103,10 @@ func (c *cluster) close() error {
 	if err != nil || c.keepFiles {
 		return err
 	}
-	return os.RemoveAll(c.Dir)
+	for _, m := range c.Members { // With Options.Disks, their data is not below c.Dir.
+		err = errors.Join(err, os.RemoveAll(m.Data))
+	}
+	return errors.Join(err, os.RemoveAll(c.Dir))
 }
 
 // connect returns a client for each of the keyspaces. Each client has one connection. The clients

@@ -30,7 +30,7 @@ type deployment struct {
 	// cell names the load and the number of tenants. Only the first cell.Active get the load.
 	cell subject
 
-	// parent is the thread that starts the nodes, so that it can count and delay their syncs.
+	// parent is the thread that starts the nodes, so that it can count their syncs.
 	parent   *syncs.Parent
 	clusters []*cluster
 	conns    []*grpc.ClientConn
@@ -44,10 +44,7 @@ type deployment struct {
 func (dep *deployment) start(ctx context.Context) (err error) {
 	began := time.Now()
 	dep.cell.System = dep.system.Name
-	dep.parent, err = syncs.NewParent(dep.site.syncDelay)
-	if err != nil {
-		return err
-	}
+	dep.parent = syncs.NewParent()
 	// If syncs cannot be counted on this machine, say so, and go on without that figure.
 	if _, err := dep.parent.Count(); err != nil {
 		fmt.Println("LEFT OUT:", err)

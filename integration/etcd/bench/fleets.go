@@ -60,8 +60,6 @@ func fleets(ctx context.Context) error {
 	}
 
 	return withSite(func(s *site) error {
-		fmt.Printf("Without load, a sync takes %.2f ms and a round trip between nodes %.2f ms.\n",
-			inMs(s.syncTime), inMs(s.roundTrip))
 		for _, cell := range cells {
 			cell.Setting = s.setting
 			fmt.Printf("\n### %s, %s\n\n", tenantLoads[cell.Load].title, cell.size())

@@ -5,8 +5,8 @@
 //	go run ./bench [flags] [SCENARIO]...
 //
 // A scenario is one kind of measurement, and docs/reference/performance.md describes each. If none
-// is named, bench runs all except fleets, sizing, beside, loss, cuts, regions, large, growth,
-// replace, print and chart. The figures for CPU and memory are the sums over all nodes.
+// is named, bench runs all except those in onlyByName. The figures for CPU and memory are the sums
+// over all nodes.
 package main
 
 import (
@@ -20,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"flotilla/integration/etcd/rig/slowdisk"
 )
 
 var (
@@ -41,6 +43,8 @@ type scenario struct {
 // function that needs a running flotilla cluster.
 var scenarios = []scenario{
 	{"table", table},
+	{disksName, disks},
+	{widthName, width},
 	{"fleet", onFlotilla(fleet)},
 	{"leases", onFlotilla(leases)},
 	{"fleets", fleets},
@@ -64,11 +68,13 @@ var scenarios = []scenario{
 // onlyByName lists the scenarios that run only if the command line names them. They need root, much
 // time or disk space, or the results of other runs.
 var onlyByName = []string{
-	"fleets", "sizing", besideName, "loss", "cuts", regionsName, "large", "growth", "replace", "print", "chart",
+	disksName, widthName, "fleets", "sizing", besideName, "loss", "cuts", regionsName, "large", "growth", "replace",
+	"print", "chart",
 }
 
 func main() {
 	log.SetFlags(0)
+	slowdisk.Main()
 	chosen := parseArguments()
 	// The scenarios "noisy", "beside" and "guesses" need a client that keeps the cluster busy. For
 	// that they start this program again, with the environment variable noiseVariable set. Such a
@@ -142,11 +148,18 @@ func parseArguments() (chosen []scenario) {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 
+	// The flag would also change the other scenarios of the run, so it is not implied.
+	if !*cloud && slices.Contains(flag.Args(), disksName) {
+		log.Fatal("disks needs -cloud")
+	}
 	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile+*fleetSVG == "") {
 		log.Fatal("chart needs -json, and -svg or -fleet-svg")
 	}
-	if *keepDir != "" && (*withTLS || *withAuth || slices.Contains(flag.Args(), "loss")) {
-		log.Fatal("-keep works only without -tls, -auth and loss")
+	if *keepDir != "" && (*withTLS || *withAuth || *cloud || slices.Contains(flag.Args(), "loss")) {
+		log.Fatal("-keep works only without -tls, -auth, -cloud and loss")
+	}
+	if (*withTLS || *withAuth || *cloud) && slices.Contains(flag.Args(), widthName) {
+		log.Fatal("width works only without -tls, -auth and -cloud")
 	}
 	if *withAuth && slices.Contains(flag.Args(), regionsName) {
 		log.Fatal("regions works only without -auth")

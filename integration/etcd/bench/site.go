@@ -6,39 +6,37 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"time"
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/etcd/rig/slowdisk"
 	"flotilla/integration/etcd/rig/syncs"
 	"flotilla/internal/util/latency"
+
+	"golang.org/x/sys/unix"
 )
 
 var (
-	cloud      = flag.Bool("cloud", false, "fleets, beside: with -cloud-sync, -cloud-delay and TLS; it needs root and ip, and makes its own namespaces")
-	cloudSync  = flag.Duration("cloud-sync", 2*time.Millisecond, "fleets, beside: time of a sync with -cloud")
-	cloudDelay = flag.Duration(
-		"cloud-delay",
-		time.Millisecond,
-		"fleets, beside: delay between nodes with -cloud, in each direction",
-	)
+	cloud = flag.Bool("cloud", false,
+		"table, disks, fleets, beside: a slow disk for each node, -cloud-delay and TLS; it needs root, and makes its own namespaces")
+	cloudWrite = flag.Duration("cloud-write", 3*time.Millisecond, "with -cloud: time of one write of a disk's device")
+	cloudDelay = flag.Duration("cloud-delay", 400*time.Microsecond, "with -cloud: delay between nodes, in each direction")
 )
 
-// site is the environment of the benchmark "fleets": three simulated machines, with the speed of
-// their disks and of their network. A fleet, the set of server processes that serves many tenants,
-// runs there.
+// site is three simulated machines, with the speed of their disks and of their network.
 //
-// By default, all three machines use this computer's loopback interface and its disk as they are.
-// The flag -cloud imitates the slower disks and network of a cloud:
+// By default, all three use this computer's loopback interface and its disk as they are. The flag
+// -cloud imitates the slower disks and network of a cloud:
 //
 //   - Each machine gets a network namespace, and packets between the namespaces are delayed.
-//   - Each sync is prolonged. For that, the servers are started by a syncs.Parent, a thread that
-//     intercepts the syncs of its child processes.
+//   - Each machine gets a disk of its own: ext4 on a slow device (package slowdisk).
 type site struct {
 	// places has the network of each machine. Place.Do runs a function in that network.
 	places []rig.Place
-	// syncDelay is the time that is added to each sync.
-	syncDelay time.Duration
+	// disks has the directory of each machine's disk. It is empty without -cloud.
+	disks []string
 	// setting describes these conditions, as a label for the results.
 	setting string
 	// syncTime and roundTrip are what probe measured before any node ran.
@@ -47,56 +45,68 @@ type site struct {
 
 // withSite sets up the site according to the flags, measures it, and calls f with it.
 func withSite(f func(*site) error) error {
-	s := &site{places: []rig.Place{rig.Loopback{}, rig.Loopback{}, rig.Loopback{}}}
-	if *withTLS {
-		s.setting = "TLS"
-	}
-	if err := s.probe(); err != nil {
-		return err
-	}
 	if !*cloud {
-		return f(s)
+		s := &site{places: []rig.Place{rig.Loopback{}, rig.Loopback{}, rig.Loopback{}}, setting: setting()}
+		return s.probeAndRun(f)
 	}
 
 	return withNetwork(func(n *network.Network, places []rig.Place) error {
 		if _, err := n.Inject(network.Fault{Delay: *cloudDelay}, allLinks); err != nil {
 			return err
 		}
-		s.places = places
-		s.setting = fmt.Sprintf("syncs of %v, %v between nodes, TLS", *cloudSync, *cloudDelay)
-		if err := s.calibrate(); err != nil {
+		disks, err := slowdisk.Mount(*dir, len(places), *cloudWrite)
+		if err != nil {
 			return err
 		}
-		return f(s)
+		words := fmt.Sprintf("ext4 on devices of %v, %v between nodes, TLS", *cloudWrite, *cloudDelay)
+		s := &site{places: places, disks: disks.Dirs, setting: setting(words)}
+		return errors.Join(s.probeAndRun(f), disks.Close())
 	})
 }
 
-// calibrate adjusts s.syncDelay until a sync takes the time given by -cloud-sync, give or take 10%.
-// It gives up after ten tries.
-func (s *site) calibrate() error {
-	for range 10 {
-		// Correct the delay by the difference between the wanted time and the last measured one,
-		// and probe again.
-		s.syncDelay = max(0, s.syncDelay+*cloudSync-s.syncTime)
-		if err := s.probe(); err != nil || (s.syncTime-*cloudSync).Abs() <= *cloudSync/10 {
-			return err
-		}
-	}
-	return fmt.Errorf("a sync takes %v and not %v: the disk is too slow, or the machine too busy",
-		s.syncTime, *cloudSync)
-}
-
-// probe measures the time of a sync and of a round trip between two machines, and stores both in s.
-func (s *site) probe() error {
-	parent, err := syncs.NewParent(s.syncDelay)
-	if err != nil {
+// probeAndRun measures the time of a sync and of a round trip between two machines, and calls f.
+func (s *site) probeAndRun(f func(*site) error) (err error) {
+	if s.syncTime, err = syncTime(s.dataDirs()[0]); err != nil {
 		return err
 	}
-	s.syncTime, err = parent.Probe(*dir)
-	if err == nil {
-		s.roundTrip, err = roundTrip(s.places[0], s.places[1])
+	if s.roundTrip, err = roundTrip(s.places[0], s.places[1]); err != nil {
+		return err
 	}
-	return errors.Join(err, parent.Close())
+	fmt.Printf("Without load, a sync takes %.2f ms and a round trip between nodes %.2f ms.\n",
+		inMs(s.syncTime), inMs(s.roundTrip))
+	return f(s)
+}
+
+// dataDirs returns a directory on each disk that the nodes use.
+func (s *site) dataDirs() []string {
+	if len(s.disks) == 0 {
+		return []string{*dir}
+	}
+	return s.disks
+}
+
+// probes is how often a sync or a round trip is timed. It is odd, so that the median is one of them.
+const probes = 51
+
+// syncTime returns the median time of overwriting one page of a file in dir, and syncing it.
+func syncTime(dir string) (time.Duration, error) {
+	file, err := os.CreateTemp(dir, "sync-probe-")
+	if err != nil {
+		return 0, err
+	}
+	defer os.Remove(file.Name())
+	defer file.Close()
+
+	took, page := make([]float64, probes), make([]byte, 4096)
+	for i := range took {
+		began := time.Now()
+		_, err := file.WriteAt(page, 0)
+		if err := errors.Join(err, unix.Fdatasync(int(file.Fd()))); err != nil {
+			return 0, fmt.Errorf("time a sync: %w", err)
+		}
+		took[i] = float64(time.Since(began))
+	}
+	return time.Duration(latency.Quantile(took, 0.5)), nil
 }
 
 // roundTrip returns the median time of a datagram from a to b and back.
@@ -113,8 +123,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 		defer ends[i].Close()
 	}
 
-	// Time 51 round trips. The number is odd, so that the median is one of them.
-	took, datagram := make([]float64, 51), make([]byte, 100)
+	took, datagram := make([]float64, probes), make([]byte, 100)
 	for n := range took {
 		began := time.Now()
 		// The datagram goes from a to b, and then from b to a.
@@ -139,20 +148,15 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 func (s *site) options(system *rig.Program, parent *syncs.Parent) rig.Options {
 	o := options(system)
 	o.Secure = *withTLS || *cloud
-	o.Places = s.placesUnder(parent)
+	o.Disks = s.disks
+	for _, place := range s.places {
+		o.Places = append(o.Places, parentedPlace{place, parent})
+	}
 	return o
 }
 
-// placesUnder returns the site's places, for nodes that are child processes of parent.
-func (s *site) placesUnder(parent *syncs.Parent) (places []rig.Place) {
-	for _, place := range s.places {
-		places = append(places, parentedPlace{place, parent})
-	}
-	return places
-}
-
 // parentedPlace is a Place whose processes are started by parent's thread, so that their syncs are
-// counted and delayed.
+// counted.
 type parentedPlace struct {
 	rig.Place
 	parent *syncs.Parent

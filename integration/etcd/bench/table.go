@@ -16,9 +16,9 @@ import (
 )
 
 var (
-	only  = flag.String("only", "", "table, beside, loss, cuts, regions: `regexp` for the names of the loads")
-	scale = flag.Float64("scale", 1, "table, loss, regions: factor for the requests of a round; below 1 it also shrinks the data")
-	older = flag.String("older", "", "table, noisy, beside, loss, cuts, regions: another `program` of flotilla, which is measured as a third system")
+	only  = flag.String("only", "", "table, disks, width, beside, loss, cuts, regions: `regexp` for the names of the loads")
+	scale = flag.Float64("scale", 1, "table, width, loss, regions: factor for the requests of a round; below 1 it also shrinks the data")
+	older = flag.String("older", "", "table, disks, width, noisy, beside, loss, cuts, regions: another `program` of flotilla, which is measured as a third system")
 )
 
 // olderName is the name of the third system in the table, the program that the flag -older names.
@@ -98,12 +98,23 @@ func tableSystems(places []rig.Place) (all []system) {
 }
 
 // table measures each load on each system, and prints the table of docs/reference/performance.md.
-func table(ctx context.Context) error {
-	comp := &comparison{systems: tableSystems(nil), setting: setting()}
-	if !*withTLS && !*withAuth { // The floor has neither.
-		comp.systems = append(comp.systems, floorSystem())
-	}
-	return comp.run(ctx, tableLoads(), *only)
+func table(ctx context.Context) error { return compare(ctx, "table", tableLoads()) }
+
+// compare measures the loads of a scenario on each system, at the site that the flags describe.
+func compare(ctx context.Context, scenario string, loads []tableLoad) error {
+	return withSite(func(s *site) error {
+		comp := &comparison{systems: tableSystems(nil), scenario: scenario, setting: s.setting}
+		if *cloud {
+			comp.systems = tableSystems(s.places)
+		}
+		for i := range comp.systems {
+			comp.systems[i].Disks = s.disks
+		}
+		if !*cloud && !*withTLS && !*withAuth { // The floor has neither TLS nor users.
+			comp.systems = append(comp.systems, floorSystem())
+		}
+		return comp.run(ctx, loads, *only)
+	})
 }
 
 // comparison is one run of the table.

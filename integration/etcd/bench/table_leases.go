@@ -18,6 +18,7 @@ import (
 func leaseLoads() []tableLoad {
 	return []tableLoad{
 		{name: "keepalive", title: "keep-alive, 64 clients", prepare: workloadRounds(15_000, keepAlives)},
+		{name: "keepalive-once", title: "`KeepAliveOnce`, 64 clients", prepare: withoutSetup(singleKeepAlives)},
 		{
 			name:    "keepalive-long",
 			title:   "keep-alive at a follower, TTL 10 min, 1 client",
@@ -44,6 +45,23 @@ func keepAlives(_ context.Context, p pool) (*load, error) {
 		Kind: workload.KeepAlive,
 		TTL:  time.Minute,
 	}), nil
+}
+
+// singleKeepAlives measures keep-alives that each open a stream of their own.
+func singleKeepAlives(ctx context.Context, m *meter) error {
+	leases := make([]clientv3.LeaseID, scaledDown(64))
+	err := inParallel(len(leases), len(leases), func(i int) (err error) {
+		leases[i], err = putWithLease(ctx, m.pool.of(i), i, time.Minute)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// KeepAliveOnce fails if the lease is gone.
+	return m.repeat(len(leases), scaled(15_000), func(client, _ int) error {
+		_, err := m.pool.of(client).KeepAliveOnce(ctx, leases[client])
+		return err
+	})
 }
 
 // longKeepAlives measures how one client at a follower renews a lease with a long TTL.

@@ -231,7 +231,7 @@ func firstCount(ctx context.Context, m *meter, client *clientv3.Client) error {
 }
 
 func randomGets(ctx context.Context, m *meter) error {
-	return m.repeat(100, scaled(10_000), func(client, _ int) error {
+	return m.repeat(100, scaled(30_000), func(client, _ int) error {
 		return list(ctx, m.pool.of(client), rand.N(millionKeys()), 1)
 	})
 }

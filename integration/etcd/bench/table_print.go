@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,8 +17,11 @@ import (
 // printed in bold if it is more than 10% above that of the other system.
 const markAbove = 1.1
 
+// loadsOfTables has the loads of each scenario whose figures tablesOf prints.
+var loadsOfTables = map[string]func() []tableLoad{"table": tableLoads, disksName: diskLoads, widthName: widthLoads}
+
 // printTables runs the scenario "print". It measures nothing, and prints the results that the
-// scenarios "table", "beside" and "regions" have stored in the file of the flag -json.
+// scenarios "table", "disks", "width", "beside" and "regions" have stored in the file of -json.
 //
 // That file is a list of rows. A row has the figures of one system, such as flotilla or etcd, under
 // one load and one setting. A setting says what differs from the defaults. The row's Samples hold
@@ -28,8 +33,10 @@ func printTables(context.Context) error {
 		return err
 	}
 	var text string
-	for _, setting := range settingsOf(rows, "table") {
-		text += tablesOf(rows, setting)
+	for _, scenario := range slices.Sorted(maps.Keys(loadsOfTables)) {
+		for _, setting := range settingsOf(rows, scenario) {
+			text += tablesOf(rows, scenario, setting)
+		}
 	}
 	for _, setting := range settingsOf(rows, besideName) {
 		text += besideTable(rows, setting)
@@ -63,28 +70,28 @@ func (comp *comparison) print() error {
 	case besideName:
 		fmt.Print(besideTable(rows, comp.setting))
 	default:
-		fmt.Print(tablesOf(rows, comp.setting))
+		fmt.Print(tablesOf(rows, cmp.Or(comp.scenario, "table"), comp.setting))
 	}
 	return err
 }
 
 // tablesOf returns the table that compares flotilla with etcd. Further tables compare it with the
 // floor and with the program of the flag -older, if those were measured.
-func tablesOf(rows []row, setting string) string {
-	return markdown(rows, setting, rig.Etcd.Name) +
-		markdown(rows, setting, floorName) +
-		markdown(rows, setting, olderName)
+func tablesOf(rows []row, scenario, setting string) string {
+	return markdown(rows, scenario, setting, rig.Etcd.Name) +
+		markdown(rows, scenario, setting, floorName) +
+		markdown(rows, scenario, setting, olderName)
 }
 
 // markdown returns the table that compares flotilla with the other system: a line for each load
 // that has figures of both, or nothing if no load has. Below the table it lists, for each column,
 // the loads whose figure is marked as worse.
-func markdown(rows []row, setting, other string) (text string) {
+func markdown(rows []row, scenario, setting, other string) (text string) {
 	sides := strings.TrimSuffix("flotilla / "+other+", "+setting, ", ")
 	columns := []string{"name", "load: " + sides, "a second", "CPU time in µs", "ratio", "memory in MiB", "p99 in ms"}
 	marked := make([][]string, len(columns))
-	for _, l := range tableLoads() {
-		ours, theirs, ok := findPair(rows, subject{Scenario: "table", Load: l.name, Setting: setting}, other)
+	for _, l := range loadsOfTables[scenario]() {
+		ours, theirs, ok := findPair(rows, subject{Scenario: scenario, Load: l.name, Setting: setting}, other)
 		if !ok {
 			continue
 		}
@@ -144,8 +151,10 @@ func (l tableLoad) cells(ours, theirs row) []string {
 	}
 
 	var rate, cpu, ratio, memory string
-	if _, timed := ourMedian[cpuName]; timed {
+	if _, hasRate := ourMedian[rateName]; hasRate {
 		rate = formatPair(ourMedian[rateName], theirMedian[rateName])
+	}
+	if _, timed := ourMedian[cpuName]; timed {
 		cpu = formatCostPair(ourMedian[cpuName], theirMedian[cpuName])
 		memory = formatCostPair(ourMedian[anonymousName], theirMedian[anonymousName])
 		ratio = fmt.Sprintf("%.2f", ourMedian[cpuName]/theirMedian[cpuName])

@@ -65,7 +65,7 @@ func TestTableMarksWhatCostsMore(t *testing.T) {
 		of("put-1", "etcd", sample{rateName: 999.6, cpuName: 100, anonymousName: 100, p99Name: 5}),
 		of("stm", "flotilla", sample{failedName: 1}), of("stm", "etcd", sample{failedName: 1}),
 		of("lock", "flotilla", sample{cpuName: 1}),
-	}, "")
+	}, "table", "")
 	for _, want := range []string{
 		"| 12,300 / 1,000 | **111 / 100** | 1.11 | 109 / 100 | 1.23 / 5 |\n| `stm`", "FAILED",
 		"|  | 1,010 / 1,300, at worst **2,000 / 1,300** |", "CPU time in µs: put-1\n", "p99 in ms: silent\n",

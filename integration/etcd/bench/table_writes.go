@@ -51,7 +51,7 @@ func writeLoads() []tableLoad {
 			title:   "put of 16 KiB, 16 clients",
 			prepare: puts(16, 1000, 1000, 16<<10),
 		},
-		{name: "put-1m", title: "put of 1 MB, 2 clients", prepare: puts(2, 25, 16, 1e6)},
+		{name: "put-1m", title: "put of 1 MB, 2 clients", prepare: puts(2, 100, 16, 1e6)},
 		{name: "txn-update", title: "compare and put, 100 clients", prepare: workloadRounds(5000, updates)},
 		{
 			name:    "txn-put",
@@ -245,6 +245,8 @@ func compaction(ctx context.Context, m *meter) error {
 	if err := errors.Join(m.awaitCPUIdle(), m.timed(compact)); err != nil {
 		return err
 	}
+	// The CPU time includes the sweep. A rate would time the wait for it, so the round has none.
+	delete(m.figures, rateName)
 
 	if _, err := m.root.Get(ctx, key(0), clientv3.WithRev(1)); !errors.Is(err, rpctypes.ErrCompacted) {
 		return fmt.Errorf("a read of a compacted revision gave: %v", err)

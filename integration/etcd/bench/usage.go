@@ -101,14 +101,14 @@ func proportionalMiB(members []*rig.Member) (sum float64, err error) {
 	return sum, nil
 }
 
-// deviceKiB returns how much the block device under the directory -dir has written in total. That
+// deviceKiB returns how much the block device under dir has written in total. That
 // includes other processes, and the file system's journal. ok is false if the file system has no
 // such device.
-func deviceKiB() (kib float64, ok bool) {
+func deviceKiB(dir string) (kib float64, ok bool) {
 	// This is the index of a field in the device's file "stat".
 	const sectorsWritten = 6
 	var stat unix.Stat_t
-	if unix.Stat(*dir, &stat) != nil {
+	if unix.Stat(dir, &stat) != nil {
 		return 0, false
 	}
 	text, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(stat.Dev), unix.Minor(stat.Dev)))
@@ -143,8 +143,10 @@ func (dep *deployment) readCounters() (reading, error) {
 	if n, err := dep.parent.Count(); err == nil {
 		counters[syncsName] = float64(n)
 	}
-	if kib, ok := deviceKiB(); ok {
-		counters[deviceName] = kib
+	for _, dir := range dep.site.dataDirs() {
+		if kib, ok := deviceKiB(dir); ok {
+			counters[deviceName] += kib
+		}
 	}
 	return reading{at: at, counters: counters, anonymousMiB: u.anonymousMiB}, err
 }

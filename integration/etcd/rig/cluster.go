@@ -55,6 +55,8 @@ type Options struct {
 	// Places says in which network each node runs. If it is empty, all run on loopback. In any
 	// other network, flotilla needs Secure.
 	Places []Place
+	// Disks, if not empty, has for each node the directory below which it keeps its data.
+	Disks []string
 	// Zones has a letter for each node of flotilla, which names its zone, as in "aab". It may
 	// be empty.
 	Zones string
@@ -154,6 +156,9 @@ func (c *Cluster) addMembers(ctx context.Context, bin string) error {
 		m, err := c.Add(ctx, cfg)
 		if err != nil {
 			return err
+		}
+		if len(c.Disks) > 0 {
+			m.Data = filepath.Join(c.Disks[i], filepath.Base(c.Dir))
 		}
 		if len(c.Reopen) > 0 {
 			m.Peer = c.Reopen[i]

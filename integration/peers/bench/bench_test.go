@@ -38,9 +38,9 @@ func TestSystemsAlternate(t *testing.T) {
 	}
 }
 
-// Slow syncs need a cluster of their own, and the older program alternates with this one.
-func TestSlowSyncsAndOlderProgramHaveTheirOwnJobs(t *testing.T) {
-	o := options{shapes: "write,write/sync=2", rounds: 2, older: "last-release"}
+// Slow disks need a cluster of their own, and the older program alternates with this one.
+func TestSlowDisksAndOlderProgramHaveTheirOwnJobs(t *testing.T) {
+	o := options{shapes: "write,write/disk=2", rounds: 2, older: "last-release"}
 	jobs, err := o.plan([]system.System{{Name: "a"}})
 	var got []string
 	for _, j := range jobs {
@@ -50,8 +50,8 @@ func TestSlowSyncsAndOlderProgramHaveTheirOwnJobs(t *testing.T) {
 		}
 	}
 	want := []string{
-		"a, [write]", "older, [write]", "a, [write/sync=2]", "older, [write/sync=2]",
-		"older, [write]", "a, [write]", "older, [write/sync=2]", "a, [write/sync=2]",
+		"a, [write]", "older, [write]", "a, [write/disk=2]", "older, [write/disk=2]",
+		"older, [write]", "a, [write]", "older, [write/disk=2]", "a, [write/disk=2]",
 	}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("planned %q, %v; want %q", got, err, want)

@@ -38,8 +38,8 @@ func (s shape) title() string {
 	if s.Groups > 1 {
 		what += fmt.Sprintf(", %d of %d groups", s.Busy, s.Groups)
 	}
-	if s.Sync > 0 {
-		what += fmt.Sprintf(", syncs of %d ms", s.Sync)
+	if s.Disk > 0 {
+		what += fmt.Sprintf(", ext4 on devices of %d ms", s.Disk)
 	}
 	if s.Clients == 1 {
 		return what + ", 1 client"

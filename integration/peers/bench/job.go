@@ -26,8 +26,8 @@ var warmUp = shape{Kind: kindWrite, Groups: 1, Busy: 1, Clients: 1024}
 //   - Time is how long a load is measured, and Idle is how long an idle cluster is measured.
 //   - Settle is how long the cluster rests before a measurement that needs it idle.
 //   - Timeout is the margin that timeLimit adds to these times.
-//   - Dir is the directory for the cluster's data. Profiles is the directory for CPU profiles,
-//     or "".
+//   - Dir is the directory below which the data is kept. Profiles is the directory for CPU
+//     profiles, or "".
 type settings struct {
 	Time, Idle, Settle, Timeout time.Duration
 	Dir, Profiles               string
@@ -50,6 +50,8 @@ type job struct {
 	settings
 	System string
 	Shapes []shape // all with the same setup
+	// NodeDirs has the directory of each node.
+	NodeDirs []string
 
 	// older is the path of another build of the benchmark, if that is to run the job.
 	older string
@@ -104,7 +106,7 @@ func (j *job) start(sys system.System) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), j.timeLimit())
 	defer cancel()
 	began := time.Now()
-	j.cluster, err = sys.Start(ctx, j.Dir, j.Shapes[0].Groups)
+	j.cluster, err = sys.Start(ctx, j.NodeDirs, j.Shapes[0].Groups)
 	if err != nil {
 		return err
 	}

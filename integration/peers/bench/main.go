@@ -25,7 +25,8 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/integration/etcd/rig/syncs"
+	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/etcd/rig/slowdisk"
 	"flotilla/integration/peers/system"
 )
 
@@ -45,6 +46,7 @@ type options struct {
 // Main runs the program: one job if jobVariable is set, and otherwise the whole benchmark. The
 // ratios in the report compare the first system with the others.
 func Main(systems ...system.System) {
+	slowdisk.Main()
 	var err error
 	if encoded := os.Getenv(jobVariable); encoded != "" {
 		err = serveJob(encoded, systems)
@@ -63,7 +65,7 @@ func parseFlags() *options {
 		&o.shapes,
 		"shapes",
 		allShapes,
-		fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N][/sync=MS] with a KIND of %v", kinds),
+		fmt.Sprintf("loads, each KIND[/groups=N][/busy=N][/clients=N][/disk=MS] with a KIND of %v; a disk needs root", kinds),
 	)
 	flag.StringVar(&o.systems, "systems", "", "names of the systems to run, with commas between (default all)")
 	flag.StringVar(&o.older, "older", "", "another build of this `program`, which also runs the first system")
@@ -88,6 +90,12 @@ func (o *options) run(systems []system.System) error {
 	jobs, err := o.plan(systems)
 	if err != nil {
 		return err
+	}
+	// In namespaces of its own, the program leaves no disk mounted, however it ends.
+	if slices.ContainsFunc(jobs, func(j job) bool { return j.Shapes[0].Disk > 0 }) {
+		if err := network.Isolate().Err(); err != nil {
+			return fmt.Errorf("a shape with a disk: %w", err)
+		}
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -194,26 +202,8 @@ func distinct[T any, K comparable](items []T, key func(T) K) (keys []K) {
 	return keys
 }
 
-// output runs cmd, and returns what it has printed. Each sync of the process is held back as long
-// as the job's shapes say. The kernel does that, so all systems get the same slow disk.
-func (j *job) output(cmd *exec.Cmd) (out []byte, err error) {
-	delay := time.Duration(j.Shapes[0].Sync) * time.Millisecond
-	if delay == 0 {
-		return cmd.Output()
-	}
-	parent, err := syncs.NewParent(delay)
-	if err != nil {
-		return nil, err
-	}
-	err = parent.Do(func() (err error) {
-		out, err = cmd.Output()
-		return err
-	})
-	return out, errors.Join(err, parent.Close())
-}
-
 // spawn runs j in a new process and a new directory. It adds the shapes that were completed to r.
-func (j job) spawn(ctx context.Context, r *report) error {
+func (j job) spawn(ctx context.Context, r *report) (err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -224,6 +214,22 @@ func (j job) spawn(ctx context.Context, r *report) error {
 		return err
 	}
 	defer os.RemoveAll(j.Dir)
+	parents := slices.Repeat([]string{j.Dir}, system.Nodes)
+	if ms := j.Shapes[0].Disk; ms > 0 {
+		disks, failure := slowdisk.Mount(j.Dir, system.Nodes, time.Duration(ms)*time.Millisecond)
+		if failure != nil {
+			return failure
+		}
+		defer func() { err = errors.Join(err, disks.Close()) }()
+		parents = disks.Dirs
+	}
+	for _, parent := range parents {
+		dir, err := os.MkdirTemp(parent, "node-")
+		if err != nil {
+			return err
+		}
+		j.NodeDirs = append(j.NodeDirs, dir)
+	}
 
 	encoded, err := json.Marshal(j)
 	if err != nil {
@@ -237,7 +243,7 @@ func (j job) spawn(ctx context.Context, r *report) error {
 	cmd := exec.CommandContext(ctx, cmp.Or(j.older, self))
 	cmd.Env = append(os.Environ(), jobVariable+"="+string(encoded))
 	cmd.Stderr = os.Stderr
-	out, failure := j.output(cmd)
+	out, failure := cmd.Output()
 	// The process prints one sample for each shape that it has completed, in order.
 	for n, in := 0, json.NewDecoder(bytes.NewReader(out)); in.More(); n++ {
 		var s sample

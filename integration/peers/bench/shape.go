@@ -27,23 +27,23 @@ var kinds = []string{kindWrite, kindFollower, kindRead, kindIdle, kindWake}
 // setup run on one cluster, one after the other. The idle ones among them come first, so that no
 // earlier load affects them.
 const allShapes = "write,follower,write/clients=16,write/clients=256,follower/clients=256,write/clients=1024," +
-	"read,read/clients=256,write/sync=2,write/clients=1024/sync=2,write/groups=16/clients=1024," +
+	"read,read/clients=256,write/groups=16/clients=1024," +
 	"idle/groups=10,idle/groups=64,write/groups=64/clients=1024,write/groups=100/clients=1024," +
 	"idle/groups=1000,write/groups=1000/clients=1024," +
 	"idle/groups=10000,wake/groups=10000/busy=100,write/groups=10000/busy=100/clients=1024,write/groups=10000/clients=10000"
 
 // shape describes one load: the cluster has Groups groups, of which Busy get requests from Clients
-// clients. Client i uses group i modulo Busy. Each sync of a file takes Sync milliseconds longer
-// than the disk needs.
+// clients. Client i uses group i modulo Busy. If Disk is not 0, each node has ext4 on a simulated
+// device whose writes take that many milliseconds (package slowdisk).
 type shape struct {
 	Kind                        string
-	Groups, Busy, Clients, Sync int
+	Groups, Busy, Clients, Disk int
 }
 
 // setup is the part of a shape that is fixed when a cluster starts.
-type setup struct{ groups, sync int }
+type setup struct{ groups, disk int }
 
-func (s shape) setup() setup { return setup{s.Groups, s.Sync} }
+func (s shape) setup() setup { return setup{s.Groups, s.Disk} }
 
 // parseShapes reads a list such as "write,read/groups=64/busy=8/clients=256". By default a shape
 // has one group and one client, and all its groups are busy.
@@ -55,12 +55,12 @@ func parseShapes(list string) (shapes []shape, err error) {
 			return nil, fmt.Errorf("shape %q: it must begin with one of %v", text, kinds)
 		}
 
-		fields := map[string]*int{"groups": &s.Groups, "busy": &s.Busy, "clients": &s.Clients, "sync": &s.Sync}
+		fields := map[string]*int{"groups": &s.Groups, "busy": &s.Busy, "clients": &s.Clients, "disk": &s.Disk}
 		for _, part := range parts[1:] {
 			name, value, _ := strings.Cut(part, "=")
 			n, err := strconv.Atoi(value)
 			if fields[name] == nil || err != nil || n < 1 {
-				return nil, fmt.Errorf("shape %q: %q does not set groups, busy, clients or sync above 0", text, part)
+				return nil, fmt.Errorf("shape %q: %q does not set groups, busy, clients or disk above 0", text, part)
 			}
 			*fields[name] = n
 		}
@@ -86,8 +86,8 @@ func (s shape) String() string {
 	if s.Clients > 1 {
 		text += fmt.Sprint("/clients=", s.Clients)
 	}
-	if s.Sync > 0 {
-		text += fmt.Sprint("/sync=", s.Sync)
+	if s.Disk > 0 {
+		text += fmt.Sprint("/disk=", s.Disk)
 	}
 	return text
 }

@@ -8,7 +8,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"path/filepath"
 	"strconv"
 
 	"github.com/lni/dragonboat/v4"
@@ -46,8 +45,8 @@ func variant(name string, log config.LogDBFactory) system.System {
 		Name:       name,
 		ManyGroups: true,
 		Forwards:   true,
-		Start: func(_ context.Context, dir string, groups int) (system.Cluster, error) {
-			return start(expert, dir, groups)
+		Start: func(_ context.Context, dirs []string, groups int) (system.Cluster, error) {
+			return start(expert, dirs, groups)
 		},
 	}
 }
@@ -59,7 +58,7 @@ type cluster struct {
 	sessions []*client.Session
 }
 
-func start(expert config.ExpertConfig, dir string, groups int) (system.Cluster, error) {
+func start(expert config.ExpertConfig, dirs []string, groups int) (system.Cluster, error) {
 	loggers := []string{"config", "dragonboat", "logdb", "pebblekv", "raft", "rsm", "settings", "tan", "transport"}
 	for _, name := range loggers {
 		logger.GetLogger(name).SetLevel(logger.ERROR)
@@ -74,7 +73,7 @@ func start(expert config.ExpertConfig, dir string, groups int) (system.Cluster, 
 		}
 		members[uint64(n+1)] = addr
 		c.hosts[n], err = dragonboat.NewNodeHost(config.NodeHostConfig{
-			NodeHostDir:    filepath.Join(dir, strconv.Itoa(n)),
+			NodeHostDir:    dirs[n],
 			RaftAddress:    addr,
 			RTTMillisecond: 100,
 			Expert:         expert,

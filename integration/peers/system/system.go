@@ -22,9 +22,9 @@ type System struct {
 	Name string
 	// ManyGroups says that it can run more than one group, Forwards that a follower takes writes.
 	ManyGroups, Forwards bool
-	// Start runs Nodes nodes in this process, on loopback, with their data below dir. They end with
-	// the process.
-	Start func(ctx context.Context, dir string, groups int) (Cluster, error)
+	// Start runs Nodes nodes in this process, on loopback. dirs has an empty directory for each.
+	// They end with the process.
+	Start func(ctx context.Context, dirs []string, groups int) (Cluster, error)
 }
 
 // Cluster is a running System. Nodes and groups count from 0. Its methods are safe for

@@ -1,9 +1,7 @@
-// Package syncs counts and delays the fsync and fdatasync calls of unmodified programs. It
-// needs Linux.
+// Package syncs counts the fsync and fdatasync calls of unmodified programs. It needs Linux.
 //
-// The kernel counts the calls with tracepoint counters, and a seccomp filter intercepts them to
-// delay them. Both are attached to one thread. The processes that this thread starts inherit them,
-// so every program is treated alike, and no other process is touched.
+// The kernel counts the calls with tracepoint counters, which are attached to one thread. The
+// processes that this thread starts inherit them, so no other process is counted.
 package syncs
 
 import (
@@ -12,49 +10,33 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// Parent is an operating system thread whose syncs are counted and delayed, together with those of
-// the processes that it starts. To start such a process, do so inside Do. Do may be called from any
+// Parent is an operating system thread whose syncs are counted, together with those of the
+// processes that it starts. To start such a process, do so inside Do. Do may be called from any
 // goroutine.
 type Parent struct {
 	work     chan func()
 	counters []*os.File
 	// uncounted is why syncs cannot be counted here, or nil.
 	uncounted error
-	delayer   *delayer // nil without a delay
 }
 
-// NewParent starts a Parent. Each sync of its thread or of its children is held back for delay
-// before it begins. A delay other than 0 needs Linux 5.19.
-func NewParent(delay time.Duration) (*Parent, error) {
+// NewParent starts a Parent.
+func NewParent() *Parent {
 	p := &Parent{work: make(chan func())}
 	go func() {
-		runtime.LockOSThread() // never unlocked, because a filter cannot be taken off a thread
+		runtime.LockOSThread() // never unlocked, so that the thread ends with its counters
 		for f := range p.work {
 			f()
 		}
 	}()
-	err := p.Do(func() (err error) {
-		p.uncounted = p.count("fsync")
-		if p.uncounted == nil {
-			p.uncounted = p.count("fdatasync")
-		}
-		if delay > 0 {
-			p.delayer, err = startDelayer(delay)
-		}
-		return err
-	})
-	if err != nil {
-		return nil, errors.Join(err, p.Close())
-	}
-	return p, nil
+	p.uncounted = p.Do(func() error { return errors.Join(p.count("fsync"), p.count("fdatasync")) })
+	return p
 }
 
 // Do calls f on the thread.
@@ -104,42 +86,8 @@ func (p *Parent) Count() (sum uint64, err error) {
 	return sum, nil
 }
 
-// probes is the number of syncs that Probe makes.
-const probes = 51
-
-// Probe measures how long a sync in dir takes, including the delay. It repeatedly overwrites one
-// page of a temporary file and syncs it on the thread, and returns the median time.
-func (p *Parent) Probe(dir string) (time.Duration, error) {
-	file, err := os.CreateTemp(dir, "sync-probe-")
-	if err != nil {
-		return 0, err
-	}
-
-	took := make([]time.Duration, probes)
-	page := make([]byte, 4096)
-	err = p.Do(func() error {
-		for i := range took {
-			if _, err := file.WriteAt(page, 0); err != nil {
-				return err
-			}
-			began := time.Now()
-			if err := unix.Fdatasync(int(file.Fd())); err != nil {
-				return err
-			}
-			took[i] = time.Since(began)
-		}
-		return nil
-	})
-	slices.Sort(took)
-	return took[probes/2], errors.Join(err, file.Close(), os.Remove(file.Name()))
-}
-
-// Close ends the thread. Call it once, and only after the children have ended, because with a delay
-// their syncs would fail from then on.
+// Close ends the thread. Call it once, and only after the children have ended.
 func (p *Parent) Close() (err error) {
-	if p.delayer != nil {
-		err = p.delayer.stop()
-	}
 	for _, counter := range p.counters {
 		err = errors.Join(err, counter.Close())
 	}

@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"syscall"
 	"testing"
-	"time"
 
 	"flotilla/internal/testutil/testenv"
 )
@@ -18,27 +17,21 @@ func needKernel(t *testing.T, err error) {
 	for _, lack := range []error{
 		fs.ErrPermission, fs.ErrNotExist, errors.ErrUnsupported, syscall.EINVAL, syscall.ENODEV,
 	} {
-		testenv.Require(t, !errors.Is(err, lack), "root, tracepoints and the seccomp of Linux 5.19: %v", err)
+		testenv.Require(t, !errors.Is(err, lack), "root and tracepoints: %v", err)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestSyncsOfChildrenAreDelayedAndCounted(t *testing.T) {
-	const delay = 100 * time.Millisecond
-	p, err := NewParent(delay)
-	needKernel(t, err)
+func TestSyncsOfChildrenAreCounted(t *testing.T) {
+	p := NewParent()
 	defer p.Close()
 
 	dir := t.TempDir()
 	for _, args := range [][]string{{dir}, {"--data", dir}} {
-		began := time.Now()
 		if err := p.Do(exec.Command("sync", args...).Run); err != nil {
 			t.Fatal(err)
-		}
-		if took := time.Since(began); took < delay {
-			t.Errorf("sync %v took %v, want at least %v", args, took, delay)
 		}
 	}
 

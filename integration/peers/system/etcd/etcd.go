@@ -6,7 +6,6 @@ import (
 	"context"
 	"net"
 	"net/url"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -22,7 +21,7 @@ var System = system.System{Name: "etcd", Forwards: true, Start: start}
 
 type cluster [system.Nodes]*etcdserver.EtcdServer
 
-func start(_ context.Context, dir string, _ int) (system.Cluster, error) {
+func start(_ context.Context, dirs []string, _ int) (system.Cluster, error) {
 	urls, err := freeURLs(2 * system.Nodes)
 	if err != nil {
 		return nil, err
@@ -39,7 +38,7 @@ func start(_ context.Context, dir string, _ int) (system.Cluster, error) {
 		cfg.Name = strconv.Itoa(i)
 		cfg.InitialCluster = strings.Join(members, ",")
 		cfg.LogLevel = "fatal"
-		cfg.Dir = filepath.Join(dir, cfg.Name)
+		cfg.Dir = dirs[i]
 		peer := []url.URL{urls[i]}
 		client := []url.URL{urls[system.Nodes+i]}
 		cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = peer, peer

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"os"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -59,12 +58,12 @@ type node struct {
 // only one.
 type cluster [system.Nodes]node
 
-func (v variant) start(_ context.Context, dir string, _ int) (system.Cluster, error) {
+func (v variant) start(_ context.Context, dirs []string, _ int) (system.Cluster, error) {
 	var c cluster
 	var members raft.Configuration
 	for i := range c {
 		id := strconv.Itoa(i)
-		if err := v.startNode(&c[i], raft.ServerID(id), filepath.Join(dir, id)); err != nil {
+		if err := v.startNode(&c[i], raft.ServerID(id), dirs[i]); err != nil {
 			return nil, err
 		}
 		members.Servers = append(members.Servers, c[i].server)
@@ -73,9 +72,6 @@ func (v variant) start(_ context.Context, dir string, _ int) (system.Cluster, er
 }
 
 func (v variant) startNode(n *node, id raft.ServerID, dir string) error {
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return err
-	}
 	disk, diskErr := v.open(dir)
 	log, logErr := raft.NewLogCache(cachedEntries, disk)
 	snapshots, snapshotsErr := raft.NewFileSnapshotStore(dir, 2, io.Discard)

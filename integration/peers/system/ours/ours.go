@@ -11,7 +11,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -31,7 +30,7 @@ type cluster struct {
 	groups int
 }
 
-func start(ctx context.Context, dir string, groups int) (system.Cluster, error) {
+func start(ctx context.Context, dirs []string, groups int) (system.Cluster, error) {
 	ca, err := pki.CreateCA("flotilla")
 	if err != nil {
 		return nil, err
@@ -46,7 +45,7 @@ func start(ctx context.Context, dir string, groups int) (system.Cluster, error) 
 		}
 		addrs[id] = conn.LocalAddr().String()
 		configs = append(configs, flotilla.Config{
-			Dir:            filepath.Join(dir, id.String()),
+			Dir:            dirs[id-1],
 			NodeID:         id,
 			Conn:           conn,
 			InitialCluster: addrs,

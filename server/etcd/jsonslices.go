@@ -1,12 +1,14 @@
 package etcd
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
 	"io"
 	"slices"
+	"strconv"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -19,9 +21,11 @@ import (
 // joined. A field may begin and end anywhere in those slices.
 //
 // For example, a large RangeResponse is converted one field at a time (jsonObject.field):
-//   - The header and each KeyValue are messages, so writeJSONOf calls itself for them.
-//   - If a KeyValue is large too, its key and value are streamed as base64 (jsonObject.base64).
-//   - The count is a number, which protojson converts (jsonObject.scalar).
+//   - The header and each KeyValue are messages, so they are converted field by field too.
+//   - Keys and values are streamed as base64 (jsonObject.base64).
+//   - Revisions and versions are written here as well. A call of protojson for each KeyValue would
+//     take most of the request's time.
+//   - protojson converts all other fields, such as the flag "more" (jsonObject.scalar).
 
 // maxTranslatedBytes is the size in bytes of the largest message that is converted in one step.
 // Such a step takes about seven times the message's size in memory.
@@ -40,11 +44,20 @@ func writeJSONOf(w io.Writer, prototype protoreflect.Message, message encoded) e
 		}
 		return err
 	}
+	buffered := bufio.NewWriter(w)
+	// Clone the list of slices, because writeFields changes it. The bytes are not copied.
+	if err := writeFields(buffered, prototype, slices.Clone(message)); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
+// writeFields writes message as a JSON object, one field at a time. It changes the list message.
+func writeFields(w *bufio.Writer, prototype protoreflect.Message, message encoded) error {
 	o := jsonObject{w: w, prototype: prototype}
 	o.print("{")
-	// Clone the list of slices, because cut changes it. The bytes are not copied.
-	for rest := slices.Clone(message); o.err == nil && len(rest) > 0; {
-		o.field(&rest)
+	for o.err == nil && len(message) > 0 {
+		o.field(&message)
 	}
 	o.endList()
 	o.print("}")
@@ -69,16 +82,23 @@ func translate(prototype protoreflect.Message, message []byte) ([]byte, error) {
 // jsonObject writes the fields of one message as the members of a JSON object. prototype is any
 // message of the same type. After an error, jsonObject writes nothing more.
 type jsonObject struct {
-	w         io.Writer
+	w         *bufio.Writer
 	prototype protoreflect.Message
 	list      protoreflect.FieldDescriptor // the repeated field whose JSON array is open, or nil
+	item      protoreflect.Message         // an empty item of that array, once one was needed
 	written   bool                         // whether any field was written
 	err       error
 }
 
 func (o *jsonObject) print(text string) {
 	if o.err == nil {
-		_, o.err = io.WriteString(o.w, text)
+		_, o.err = o.w.WriteString(text)
+	}
+}
+
+func (o *jsonObject) write(text []byte) {
+	if o.err == nil {
+		_, o.err = o.w.Write(text)
 	}
 }
 
@@ -100,7 +120,7 @@ func (o *jsonObject) field(rest *encoded) {
 		return
 	}
 
-	tagAndValue := rest.cut(tagBytes + valueBytes)
+	rest.skip(tagBytes + valueBytes)
 	content := encoded(nil)
 	if wireType == protowire.BytesType {
 		content = rest.cut(int(value))
@@ -112,24 +132,33 @@ func (o *jsonObject) field(rest *encoded) {
 	case f.Kind() == protoreflect.MessageKind:
 		o.begin(f)
 		if o.err == nil {
-			o.err = writeJSONOf(o.w, o.prototypeOf(f), content)
+			o.err = writeFields(o.w, o.prototypeOf(f), content)
 		}
 	case f.Kind() == protoreflect.BytesKind && (value > 0 || f.IsList()):
 		// Keys and values can be large, so they are streamed. An empty one that is not in a list
 		// goes to scalar, which leaves it out as protojson does.
 		o.begin(f)
 		o.base64(content)
+	case f.Kind() == protoreflect.Int64Kind && wireType == protowire.VarintType && value != 0:
+		// In JSON, protobuf's numbers of 64 bits are strings.
+		o.begin(f)
+		o.print(`"`)
+		o.write(strconv.AppendInt(o.w.AvailableBuffer(), int64(value), 10))
+		o.print(`"`)
 	default:
-		o.scalar(slices.Concat(append(tagAndValue, content...)...))
+		o.scalar(slices.Concat(append(encoded{prefix[:tagBytes+valueBytes]}, content...)...))
 	}
 }
 
 // prototypeOf returns an empty message of the type that the field f holds.
 func (o *jsonObject) prototypeOf(f protoreflect.FieldDescriptor) protoreflect.Message {
-	if f.IsList() {
-		return o.prototype.NewField(f).List().NewElement().Message()
+	if !f.IsList() {
+		return o.prototype.Get(f).Message()
 	}
-	return o.prototype.NewField(f).Message()
+	if o.item == nil {
+		o.item = o.prototype.NewField(f).List().NewElement().Message()
+	}
+	return o.item
 }
 
 // begin writes what comes before a value of f: a comma if the value continues the open array, and
@@ -140,7 +169,9 @@ func (o *jsonObject) begin(f protoreflect.FieldDescriptor) {
 		return
 	}
 	o.separate()
-	o.print(`"` + string(f.Name()) + `":`)
+	o.print(`"`)
+	o.print(string(f.Name()))
+	o.print(`":`)
 	if f.IsList() {
 		o.list = f
 		o.print("[")
@@ -159,7 +190,7 @@ func (o *jsonObject) separate() {
 
 func (o *jsonObject) endList() {
 	if o.list != nil {
-		o.list = nil
+		o.list, o.item = nil, nil
 		o.print("]")
 	}
 }
@@ -167,6 +198,12 @@ func (o *jsonObject) endList() {
 // base64 writes content as a JSON string in base64.
 func (o *jsonObject) base64(content encoded) {
 	o.print(`"`)
+	defer o.print(`"`)
+	// A streaming encoder costs more than a short key does.
+	if len(content) == 1 && len(content[0]) <= o.w.Size()/4 {
+		o.write(base64.StdEncoding.AppendEncode(o.w.AvailableBuffer(), content[0]))
+		return
+	}
 	encoder := base64.NewEncoder(base64.StdEncoding, o.w)
 	for i := 0; i < len(content) && o.err == nil; i++ {
 		_, o.err = encoder.Write(content[i])
@@ -174,7 +211,6 @@ func (o *jsonObject) base64(content encoded) {
 	if o.err == nil {
 		o.err = encoder.Close()
 	}
-	o.print(`"`)
 }
 
 // scalar writes one small encoded field, such as a number. It translates a message that has only
@@ -185,12 +221,15 @@ func (o *jsonObject) scalar(field []byte) {
 	text, o.err = translate(o.prototype, field)
 	if len(text) > len("{}") {
 		o.separate()
-		o.print(string(text[1 : len(text)-1]))
+		o.write(text[1 : len(text)-1])
 	}
 }
 
-// peek returns the first n bytes, or all if there are fewer.
+// peek returns the first n bytes, or all if there are fewer. e has at least one slice.
 func (e encoded) peek(n int) (head []byte) {
+	if len(e) == 1 || len(e[0]) >= n {
+		return e[0][:min(n, len(e[0]))]
+	}
 	for i := 0; i < len(e) && len(head) < n; i++ {
 		head = append(head, e[i][:min(len(e[i]), n-len(head))]...)
 	}
@@ -199,15 +238,24 @@ func (e encoded) peek(n int) (head []byte) {
 
 // cut removes the first n bytes, and returns them without a copy.
 func (e *encoded) cut(n int) (head encoded) {
+	for i, left := 0, n; left > 0 && i < len(*e); i++ {
+		part := (*e)[i][:min(left, len((*e)[i]))]
+		head = append(head, part)
+		left -= len(part)
+	}
+	e.skip(n)
+	return head
+}
+
+// skip removes the first n bytes.
+func (e *encoded) skip(n int) {
 	for n > 0 && len(*e) > 0 {
 		first := (*e)[0]
 		taken := min(n, len(first))
-		head = append(head, first[:taken])
 		n -= taken
 		(*e)[0] = first[taken:]
 		if taken == len(first) {
 			*e = (*e)[1:]
 		}
 	}
-	return head
 }

@@ -171,7 +171,7 @@ func findCluster(endpoints []string, dir string) ([]string, string, error) {
 const PerRequestTimeoutHelp = "how long to try for each request, a `DURATION`"
 
 const (
-	// MaxParallel is the largest number of creations or deletions that a command runs concurrently.
+	// MaxParallel is the number of creations or deletions that a command begins concurrently.
 	// Running them concurrently is faster, because the catalog commits them together.
 	MaxParallel = 32
 	// TransferTimeoutHelp describes --timeout for the commands that move files.

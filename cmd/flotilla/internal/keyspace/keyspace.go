@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"time"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
@@ -136,18 +137,18 @@ func eachKeyspace(
 	starting, stopStarting := context.WithCancel(c.BaseCtx)
 	defer stopStarting()
 	var running sync.WaitGroup
-	slots := make(chan struct{}, connect.MaxParallel)
+	window := newWindow()
 	untried := names
 	for len(untried) > 0 {
 		// Take the slot before the check, because the call that frees it may have failed.
-		slots <- struct{}{}
+		window.enter()
 		if starting.Err() != nil {
 			break
 		}
 		r := result{Name: untried[0]}
 		untried = untried[1:]
 		running.Go(func() {
-			defer func() { <-slots }()
+			began := time.Now()
 			ctx, cancel := c.OperationContext()
 			defer cancel()
 			own := c
@@ -157,7 +158,9 @@ func eachKeyspace(
 			if failsOtherNamesToo {
 				stopStarting()
 			}
+			isQuick := time.Since(began) < c.Timeout/quickFraction
 			outcomes.add(r, err)
+			window.leave(err == nil && isQuick)
 		})
 	}
 

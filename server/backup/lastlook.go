@@ -5,9 +5,11 @@ import (
 	"errors"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"flotilla"
+	"flotilla/server/backup/bucket"
 )
 
 // A position only says what was once uploaded. The place may have lost that since the last audit,
@@ -45,6 +47,41 @@ type lastLook struct {
 	done    chan struct{}
 	err     error
 	endedAt time.Time
+	// packs is shared by the looks of one series that run at the same time. It is nil at the end.
+	packs *sharedPacks
+}
+
+// sharedPacks lets concurrent looks list the packs once for all of them. A mass deletion would
+// otherwise list them for each keyspace, while it adds more and more of them.
+type sharedPacks struct {
+	// begun counts the listings. turn has a token during one, and guards last.
+	begun atomic.Uint64
+	turn  chan struct{}
+	last  *packListing
+}
+
+func newSharedPacks() *sharedPacks { return &sharedPacks{turn: make(chan struct{}, 1)} }
+
+// packListing is the result of the listing with that number. It does not change.
+type packListing struct {
+	number uint64
+	reader *Reader
+	packs  []bucket.Object
+	err    error
+}
+
+// current returns a listing that has begun after the call, and makes one with list if need be. An
+// earlier one could lack the keyspace's last pack, or show one that the place has lost since.
+func (p *sharedPacks) current(list func() packListing) *packListing {
+	tooEarly := p.begun.Load()
+	p.turn <- struct{}{}
+	defer func() { <-p.turn }()
+	if p.last == nil || p.last.number <= tooEarly {
+		number := p.begun.Add(1)
+		p.last = new(list())
+		p.last.number = number
+	}
+	return p.last
 }
 
 // confirmStored returns nil if the place has all that a restore of the keyspace's position needs.
@@ -78,16 +115,23 @@ func (s *Shipper) beginLook(id lookID, at position) *lastLook {
 		return look
 	}
 
-	look := &lastLook{done: make(chan struct{})}
+	packs := newSharedPacks()
+	for otherID, other := range looks.of {
+		if otherID.series == id.series && other.packs != nil {
+			packs = other.packs
+			break
+		}
+	}
+	look := &lastLook{done: make(chan struct{}), packs: packs}
 	if looks.of == nil {
 		looks.of = map[lookID]*lastLook{}
 	}
 	looks.of[id] = look
 	s.tasks.Go(func() {
-		err := s.guard.Attempt(at.Group, panicLabel, func() error { return s.lookAt(id.series, at) })
+		err := s.guard.Attempt(at.Group, panicLabel, func() error { return s.lookAt(id.series, at, packs) })
 		looks.mu.Lock()
 		defer looks.mu.Unlock()
-		look.err, look.endedAt = err, time.Now()
+		look.err, look.endedAt, look.packs = err, time.Now(), nil
 		close(look.done)
 	})
 	return look
@@ -95,7 +139,7 @@ func (s *Shipper) beginLook(id lookID, at position) *lastLook {
 
 // lookAt compares the stored history of a keyspace with its position. If something is missing, it
 // has that shipped again, and asks for an audit of the other keyspaces.
-func (s *Shipper) lookAt(series uint64, at position) error {
+func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 	ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
 	defer cancel()
 	t, err := s.open(s.host.View().Backup())
@@ -104,9 +148,20 @@ func (s *Shipper) lookAt(series uint64, at position) error {
 	}
 	defer t.close()
 
+	listed := packs.current(func() packListing {
+		r := readerOf(t.bucket, t.lifeID)
+		defer s.comparisons.share(r)()
+		objects, err := r.readPacks(ctx)
+		return packListing{reader: r, packs: objects, err: err}
+	})
+	if listed.err != nil {
+		return listed.err
+	}
+
+	// A reader is not safe for concurrent use, and the one that has listed may be closed by now.
 	r, history := readerOf(t.bucket, t.lifeID), &keyspaceHistory{}
-	defer s.comparisons.share(r)()
-	err = r.eachKeyspace(ctx, at.Name, wholeHistory, func(found *keyspaceHistory) error {
+	r.floor, r.packs, r.unreadable = listed.reader.floor, listed.reader.packs, listed.reader.unreadable
+	err = r.eachWithPacks(ctx, at.Name, wholeHistory, listed.packs, func(found *keyspaceHistory) error {
 		if found.id().Group == at.Group {
 			history.pieces = append(history.pieces, found.pieces...)
 		}

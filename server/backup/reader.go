@@ -174,6 +174,17 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 		return err
 	}
 
+	return r.eachWithPacks(ctx, name, need, packs, visit)
+}
+
+// eachWithPacks is eachKeyspace once the packs are read.
+func (r *Reader) eachWithPacks(
+	ctx context.Context,
+	name string,
+	need scope,
+	packs []bucket.Object,
+	visit func(*keyspaceHistory) error,
+) error {
 	packed, ends := r.piecesIn(packs, name), r.newFloorCheck(name)
 	// visitWhole adds the sections in packs to a history, and visits it unless it stays empty.
 	visitWhole := func(id records.HistoryID, history *keyspaceHistory) error {
@@ -184,7 +195,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 		}
 		return visit(history)
 	}
-	err = r.eachSorted(ctx, name, need, func(history *keyspaceHistory) error {
+	err := r.eachSorted(ctx, name, need, func(history *keyspaceHistory) error {
 		return visitWhole(history.id(), history)
 	})
 	// The groups that are left have sections only in packs, above the floor or else below it.
@@ -206,13 +217,11 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, need scope, visi
 func (r *Reader) piecesIn(packs []bucket.Object, name string) map[records.HistoryID][]piece {
 	packed := map[records.HistoryID][]piece{}
 	for _, o := range packs {
-		for i, s := range r.packs[o.Key] {
-			if k := (records.HistoryID{Name: s.Extent.Name, Group: s.Extent.Group}); name == "" || k.Name == name {
-				packed[k] = append(packed[k], piece{
-					Extent: s.Extent,
-					object: o,
-					packed: &r.packs[o.Key][i],
-				})
+		sections := r.packs[o.Key]
+		for i := range sections {
+			if s := &sections[i]; name == "" || s.Extent.Name == name {
+				k := records.HistoryID{Name: s.Extent.Name, Group: s.Extent.Group}
+				packed[k] = append(packed[k], piece{Extent: s.Extent, object: o, packed: s})
 			}
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // lacksCatalog describes what the backup lacks meanwhile, for steward.BackupLag.
 const lacksCatalog = "the last changes of the catalog"
 
-// catalogPoll is how often a node that is asked for a row looks whether its upload has ended.
+// catalogPoll is the first pause of a node that is asked for a row, and waits for its upload.
 const catalogPoll = 2 * time.Millisecond
 
 // savedRowService asks a node whether it has saved a catalog with the present row of a keyspace.
@@ -61,7 +61,7 @@ func (s *Shipper) lacksRow(ctx context.Context, id flotilla.GroupID) (lacks, fai
 func (s *Shipper) serveSavedRow(ctx context.Context, _ flotilla.NodeID, q savedRowRequest) (savedRowReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
-	for {
+	for began := time.Now(); ; {
 		saved := s.savedRow(q.Group)
 		present, _ := s.host.View().FindGroup(q.Group)
 		reply := savedRowReply{
@@ -76,7 +76,8 @@ func (s *Shipper) serveSavedRow(ctx context.Context, _ flotilla.NodeID, q savedR
 		if !s.jobs.has(wire.MetadataGroup) {
 			s.shipNow(ctx)
 		}
-		pause := catalogPoll
+		// Hundreds of deletions may wait here for a large catalog, and must not slow its upload.
+		pause := max(catalogPoll, time.Since(began)/4)
 		if !s.jobs.has(wire.MetadataGroup) && s.savedRow(q.Group).Name != q.Name {
 			pause = pollInterval / 10 // The round has begun no upload, so do not hurry the next.
 		}

@@ -52,6 +52,7 @@ type activeSegment struct {
 	boltFile      *os.File        // the file of db, for reading it directly
 	journalFile   *os.File        // the file of the journal
 	journalWriter *journal.Writer // only the committing goroutine uses it
+	directBytes   int             // the size from which a blob bypasses the journal
 
 	// txLock is the lock for write transactions. Sending to it locks, and receiving unlocks.
 	// flushQueued is set while a background flush is running or about to start.
@@ -159,7 +160,7 @@ func (a *activeSegment) begin(seq uint64, blob []byte, writeState func(*bolt.Tx)
 // transaction could then fail and halt the store, so even a large blob goes to the journal if
 // it fits.
 func (a *activeSegment) append(seq uint64, blob []byte, treeSuspect bool) error {
-	if len(blob) >= directBytes && !treeSuspect && a.journalHasHadRecord() {
+	if len(blob) >= a.directBytes && !treeSuspect && a.journalHasHadRecord() {
 		// If bbolt lacks disk space, go on to the journal, which may still have some. Elections on
 		// a full disk depend on that, because the votes of many groups together can make a
 		// large blob.

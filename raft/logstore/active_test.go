@@ -264,7 +264,7 @@ func TestBulkIsWrittenOnce(t *testing.T) {
 	s := open(t, Options{Dir: t.TempDir()})
 	commit(t, s, create(1))
 	before, total := s.Stats().Journalled, 0
-	for _, entries := range []int{1, 200, 1, 400, 1} {
+	for _, entries := range []int{1, 900, 1, 1800, 1} {
 		commit(t, s, appendUpdate(1, 1, entriesOf(wire.Index(total+1), 1, entries, 1000)))
 		total += entries
 	}

@@ -31,7 +31,7 @@ func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 	must(t, appendOne(s))
 	files.hook = func(tx *bolt.Tx) error { return errors.Join(syscall.EDQUOT, tx.Rollback()) }
 	commit(t, s, votes...)
-	if len(s.writer.buf) < directBytes {
+	if len(s.writer.buf) < s.opts.directBytes() {
 		t.Fatalf("the votes take only %d bytes", len(s.writer.buf))
 	}
 	if err := appendOne(s); !errors.Is(err, wire.ErrNoSpace) {
@@ -53,7 +53,7 @@ func TestBboltMissingAfterLargeCommits(t *testing.T) {
 		s := open(t, Options{Dir: t.TempDir(), RotateBytes: rotateBytes})
 		commit(t, s, create(1))
 		for i := range wire.Index(3) {
-			commit(t, s, appendUpdate(1, 1, entriesOf(i+1, 1, 1, directBytes)))
+			commit(t, s, appendUpdate(1, 1, entriesOf(i+1, 1, 1, minDirectBytes)))
 		}
 		dir := killedAfter(t, s, 0)
 		must(t, os.Remove(filepath.Join(dir, firstFile)))
@@ -91,14 +91,17 @@ func TestLargeCommitAvoidsADamagedTree(t *testing.T) {
 	zeroAt(t, s, root, boltfile.PageSize)
 	files.gate.Lock()
 	res, scrubErr := s.Scrub(t.Context(), noPace)
-	err := s.Commit([]wire.LogUpdate{appendUpdate(1, 1, entriesOf(2, 1, 200, 1000))})
+	err := s.Commit([]wire.LogUpdate{appendUpdate(1, 1, entriesOf(2, 1, 900, 1000))})
 	files.gate.Unlock()
 	if err != nil || scrubErr != nil || !res.Renewed {
 		t.Fatalf("the scrub: %+v, %v; the commit: %v", res, scrubErr, err)
 	}
+	if len(s.writer.buf) < s.opts.directBytes() {
+		t.Fatalf("the commit has only %d bytes", len(s.writer.buf))
+	}
 	s.Quiesce()
 	must(t, appendOne(s))
-	wantEntries(t, reopen(t, s), 202)
+	wantEntries(t, reopen(t, s), 902)
 }
 
 // TestBboltRolledBackBeforeALargeCommit: the copy lacks only commits that were never in the
@@ -115,9 +118,9 @@ func TestBboltRolledBackBeforeALargeCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, Options{Dir: t.TempDir(), RotateBytes: tc.rotateBytes})
 			commit(t, s, create(1), create(2))
-			commit(t, s, appendUpdate(2, 1, entriesOf(1, 1, 1, directBytes)))
+			commit(t, s, appendUpdate(2, 1, entriesOf(1, 1, 1, minDirectBytes)))
 			older := killedAfter(t, s, tc.small)
-			commit(t, s, appendUpdate(2, 1, entriesOf(2, 1, 1, directBytes)))
+			commit(t, s, appendUpdate(2, 1, entriesOf(2, 1, 1, minDirectBytes)))
 			dir := killedAfter(t, s, 0)
 			if n := countFindings(t, dir); n > 0 {
 				t.Fatalf("%d findings in the whole log", n)
@@ -125,5 +128,43 @@ func TestBboltRolledBackBeforeALargeCommit(t *testing.T) {
 			must(t, os.Rename(filepath.Join(older, firstFile), filepath.Join(dir, firstFile)))
 			wantRefused(t, dir)
 		})
+	}
+}
+
+// TestOnlyCommitsOfAboutAMegabyteBypassTheJournal: on a cloud's disk, a transaction of bbolt takes
+// four times as long as a sync of the journal.
+func TestOnlyCommitsOfAboutAMegabyteBypassTheJournal(t *testing.T) {
+	s := open(t, Options{Dir: t.TempDir()})
+	commit(t, s, create(1))
+	for i, size := range []int{100, 256 << 10, 1e6, 512 << 10} {
+		before := s.Stats().Journalled
+		commit(t, s, appendUpdate(1, 1, entriesOf(wire.Index(i+1), 1, 1, size)))
+		if bypassed := s.Stats().Journalled == before; bypassed != (size == 1e6) {
+			t.Errorf("a commit of %d bytes has bypassed the journal: %v", size, bypassed)
+		}
+	}
+	if st, _ := open(t, Options{Dir: killedAfter(t, s, 0)}).State(1); st.Last != 4 || st.Err != nil {
+		t.Errorf("after a kill: %+v", st)
+	}
+}
+
+// TestJournalAfterAFullSegmentNeedNotGrow: each growth would hold a commit up for a second sync.
+func TestJournalAfterAFullSegmentNeedNotGrow(t *testing.T) {
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20})
+	journalBytes := func() int64 {
+		info, err := os.Stat(journalPath(s.ActivePath()))
+		must(t, err)
+		return info.Size()
+	}
+	commit(t, s, create(1))
+	if journalBytes() >= s.opts.journalBytes() {
+		t.Error("a start has written out a whole journal")
+	}
+	for i, first := wire.Index(1), s.ActivePath(); s.ActivePath() == first; i++ {
+		commit(t, s, appendUpdate(1, 1, entriesOf(i, 1, 1, 100<<10)))
+		s.Quiesce()
+	}
+	if got, want := journalBytes(), s.opts.journalBytes(); got != want {
+		t.Errorf("the second journal begins with %d bytes, want %d", got, want)
 	}
 }

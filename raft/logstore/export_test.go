@@ -12,8 +12,8 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// DirectBytes is the size from which a commit goes straight to bbolt.
-const DirectBytes = directBytes
+// DirectBytes is the size from which a commit goes straight to bbolt, if segments are small.
+const DirectBytes = minDirectBytes
 
 // Quiesce waits for the work in the background.
 func (s *Store) Quiesce() { s.housekeeper.work.Wait() }

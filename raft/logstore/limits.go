@@ -43,9 +43,12 @@ const (
 	// them all again with each transaction.
 	ownBucketBytes = 8 * boltfile.PageSize
 
-	// directBytes is the size from which a blob skips the journal and goes straight to bbolt. That
-	// costs a second sync. But at this size, an SSD needs about as long to write the blob twice.
-	directBytes = 160 << 10
+	// A blob skips the journal and goes straight to bbolt if it would fill 1/directFraction of the
+	// journal, which is 819 KiB by default. On ext4 that takes four writes of the device in series,
+	// and the journal only one. But at this size, a cloud's volume needs about as long to write the
+	// blob twice. A blob below minDirectBytes is worth journalling on any disk.
+	directFraction = 10
+	minDirectBytes = 160 << 10
 
 	// maxJournalBytes bounds a journal, and so the backlog. Code that reads a journal relies on
 	// this bound, so it is part of the format.

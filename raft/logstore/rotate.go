@@ -58,15 +58,18 @@ func (h *housekeeper) prepare(s *Store) {
 	h.preparing = true
 	s.writer.lastSegmentNum++
 	num := s.writer.lastSegmentNum
+	// A log that is filling one segment will soon fill the next one's journal too. After a start,
+	// or to reclaim space, a small journal is quicker and cheaper.
+	isFilling := s.writer.active != nil && s.writer.active.source.active.size() >= s.opts.RotateBytes/2
 	h.work.Go(func() {
-		next, err := prepareSegment(&s.opts, &s.stats, num)
+		next, err := prepareSegment(&s.opts, &s.stats, num, isFilling)
 		h.ready <- prepareResult{next: next, err: err}
 	})
 }
 
 // prepareSegment makes the empty files of a segment. On failure it removes them; a later commit
 // retries with the next number.
-func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err error) {
+func prepareSegment(opts *Options, stats *counters, num uint32, growJournal bool) (_ *segment, err error) {
 	path := filepath.Join(opts.Dir, segmentName(num))
 	a := &activeSegment{
 		num:    num,
@@ -74,6 +77,8 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 		files:  opts.files,
 		stats:  stats,
 		txLock: make(chan struct{}, 1),
+
+		directBytes: opts.directBytes(),
 	}
 	a.journalFile, err = opts.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL)
 	if err != nil {
@@ -84,6 +89,9 @@ func prepareSegment(opts *Options, stats *counters, num uint32) (_ *segment, err
 	a.journalWriter, err = journal.Create(file, num, opts.journalBytes())
 	if err == nil {
 		err = a.createBoltFile(opts)
+	}
+	if err == nil && growJournal {
+		_ = a.journalWriter.GrowFully()
 	}
 	if err != nil {
 		return nil, errors.Join(

@@ -85,6 +85,9 @@ func (o *Options) journalBytes() int64 {
 	return max(minJournalBytes, min(o.RotateBytes/8, maxJournalBytes))
 }
 
+// directBytes returns the size from which a blob goes straight to bbolt.
+func (o *Options) directBytes() int { return max(minDirectBytes, int(o.journalBytes()/directFraction)) }
+
 // Store is the log of all groups of a node. Only one goroutine may call Commit. All other methods
 // are safe for concurrent use.
 //

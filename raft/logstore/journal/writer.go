@@ -71,6 +71,10 @@ func Create(f File, id uint32, limit int64) (*Writer, error) {
 	return w, nil
 }
 
+// GrowFully extends the file to its limit, so that no Append has to wait while it grows. After a
+// failure the Writer remains usable, and Append tries again when it needs the space.
+func (w *Writer) GrowFully() error { return w.grow(w.limit) }
+
 // Append makes data durable as the record with the sequence number seq. Sequence numbers start
 // above 0 and rise. They may skip the records that the caller has written directly to its own
 // store, and has reported with Trace.

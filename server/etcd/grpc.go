@@ -86,7 +86,11 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if m == nil {
 		return unknownMethod(name)
 	}
-	if !m.isLongLived() { // a new goroutine has a small stack; grow it once, not in several steps
+	// A new goroutine has a small stack. Grow it once, and not in several steps. The handler of a
+	// long-lived method runs in another goroutine.
+	if m.isLongLived() {
+		stack.Grow8KiB()
+	} else {
 		stack.Grow16KiB()
 	}
 

@@ -19,6 +19,7 @@ import (
 	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/server/internal/stack"
 )
 
 const (
@@ -110,9 +111,9 @@ type renewal struct {
 	answered chan struct{}
 }
 
-// keepAlives is the state of one LeaseKeepAlive stream, which has two goroutines. The reading
-// goroutine (beginNext) receives requests, starts their renewals, and queues them in renewals. The
-// answering goroutine (leaseKeepAlive) sends their responses in that order.
+// keepAlives is the state of one LeaseKeepAlive stream. From its second keep-alive on, it has two
+// goroutines. The reading one receives requests, starts their renewals, and queues them in renewals
+// (begin). The answering one (serveConcurrently) sends their responses in that order.
 //
 // A renewal is carried out in one of three ways:
 //   - The answering goroutine does it, if no other renewal is unanswered.
@@ -128,22 +129,49 @@ type keepAlives struct {
 	unansweredReservation *budget.Reservation
 }
 
-// leaseKeepAlive serves a LeaseKeepAlive stream. It answers in the order of the requests, but
-// renews many leases concurrently, so that they share the round trip to the leader.
+// leaseKeepAlive serves a LeaseKeepAlive stream.
 func (c *call) leaseKeepAlive() error {
-	k := &keepAlives{
-		call:                  c,
-		renewals:              make(chan *renewal, keepAliveWindow),
-		unansweredReservation: c.keyspace.tenant.Memory.Reservation(),
+	stack.Grow16KiB()
+	// Many streams have only one keep-alive, as those of KeepAliveOnce do. A queue and a second
+	// goroutine would cost more than that renewal, so they wait for the second.
+	k := &keepAlives{call: c}
+	r, err := k.receive()
+	if err == nil {
+		k.execute(r)
+		err = r.err
 	}
+	if err == nil {
+		err = c.send(r.response)
+	}
+	if err == nil {
+		r, err = k.receive()
+	}
+	if err == nil {
+		err = k.serveConcurrently(r)
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// serveConcurrently serves the stream from its second keep-alive on. It answers in the order of the
+// requests, but renews many leases concurrently, so that they share the round trip to the leader.
+func (k *keepAlives) serveConcurrently(second *renewal) error {
+	c := k.call
+	k.renewals = make(chan *renewal, keepAliveWindow)
+	k.unansweredReservation = c.keyspace.tenant.Memory.Reservation()
 	defer k.unansweredReservation.Close()
 
 	var readErr error
 	c.server.running.Go(func() {
 		defer close(k.renewals)
 		defer c.server.guard.Recover(c.keyspace.id, panicLabelRequest, &readErr)
-		for readErr == nil {
-			readErr = k.beginNext()
+		for r := second; readErr == nil; {
+			readErr = k.begin(r)
+			if readErr == nil {
+				r, readErr = k.receive()
+			}
 		}
 	})
 	for r := range k.renewals {
@@ -161,25 +189,21 @@ func (c *call) leaseKeepAlive() error {
 			k.unansweredReservation.Split(unansweredMemory).Close()
 		}
 	}
-
-	if errors.Is(readErr, io.EOF) {
-		return nil
-	}
 	return readErr
 }
 
-// beginNext reads one keep-alive, queues it, and starts its renewal in one of the three ways.
-func (k *keepAlives) beginNext() error {
+// receive reads one keep-alive.
+func (k *keepAlives) receive() (*renewal, error) {
 	var request pb.LeaseKeepAliveRequest
 	message, err := k.recv()
 	if err == nil {
 		err = decode(message, &request)
 	}
-	if err != nil {
-		return err
-	}
+	return &renewal{lease: request.ID}, err
+}
 
-	r := &renewal{lease: request.ID}
+// begin queues a keep-alive, and starts its renewal in one of the three ways.
+func (k *keepAlives) begin(r *renewal) error {
 	if k.unansweredReservation.TryTake(unansweredMemory) != nil {
 		r.answered = make(chan struct{})
 	}

@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
 )
@@ -22,6 +23,10 @@ const (
 	// sent. It is short, so that a call to a silent leader does not delay the keep-alives that come
 	// after its successor's election.
 	renewTimeout = 500 * time.Millisecond
+	// If a call had minBusyBatch keep-alives and the next would have fewer, the sender first waits
+	// for busyPause. More are probably on their way, and each call costs a round of heartbeats.
+	minBusyBatch = 3
+	busyPause    = 200 * time.Microsecond
 )
 
 // renewRequest carries keep-alives to a keyspace's leader. A keep-alive is a client's request to
@@ -154,6 +159,13 @@ func (r *renewals) take(g flotilla.GroupID) []renewal {
 	return waiting[:n]
 }
 
+// queued returns how many keep-alives of g wait to be sent.
+func (r *renewals) queued(g flotilla.GroupID) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.waiting[g])
+}
+
 // dropWaiting tells all waiting keep-alives of g to use the log.
 func (r *renewals) dropWaiting(g flotilla.GroupID) {
 	r.mu.Lock()
@@ -197,6 +209,9 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 		}
 		for i, r := range batch {
 			r.answer <- answers[i]
+		}
+		if len(batch) >= minBusyBatch && l.renewals.queued(g.ID()) < minBusyBatch {
+			_ = syncutil.Sleep(l.node.ctx, busyPause) // a node that stops fails the next call
 		}
 	}
 }

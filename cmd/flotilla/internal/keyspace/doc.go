@@ -22,4 +22,5 @@
 //	switch.go        switch and finish
 //	failover.go      switch and finish with --all
 //	summary.go       folds the results of many keyspaces into one screen
+//	window.go        how many keyspaces a command changes at a time
 package keyspace

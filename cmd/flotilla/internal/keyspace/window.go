@@ -17,9 +17,9 @@ const (
 // widens by one with each quick success.
 //
 // A node pays for the whole catalog once for each batch of changes: it copies and compares the
-// table of groups, and a deletion also saves that table to the backup. With batches of a fixed size,
-// ten times the keyspaces would cost a hundred times as much of that work. A cluster that is slow or
-// failing keeps the narrow window, so its changes do not run into the timeout.
+// table of groups, and a deletion also saves that table to the backup. With batches of a fixed
+// size, ten times the keyspaces would cost a hundred times as much of that work. A cluster that is
+// slow or failing keeps the narrow window, so its changes do not run into the timeout.
 type window struct {
 	// slots has a token for each change under way, and one for each slot that is still closed.
 	slots  chan struct{}

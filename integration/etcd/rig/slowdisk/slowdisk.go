@@ -143,7 +143,8 @@ func attachLoop(image string) (*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &config); err == nil {
+		err = unix.IoctlLoopConfigure(int(loop.Fd()), &config)
+		if err == nil {
 			return loop, nil
 		}
 		loop.Close()

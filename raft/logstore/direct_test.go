@@ -151,20 +151,46 @@ func TestOnlyCommitsOfAboutAMegabyteBypassTheJournal(t *testing.T) {
 // TestJournalAfterAFullSegmentNeedNotGrow: each growth would hold a commit up for a second sync.
 func TestJournalAfterAFullSegmentNeedNotGrow(t *testing.T) {
 	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20})
-	journalBytes := func() int64 {
-		info, err := os.Stat(journalPath(s.ActivePath()))
-		must(t, err)
-		return info.Size()
+	s.Quiesce()
+	if info, err := os.Stat(filepath.Join(s.opts.Dir, firstJournal)); err != nil || info.Size() > minJournalBytes {
+		t.Errorf("a start has written out a whole journal (%v)", err)
 	}
+	if got, want := secondJournalBytes(t, s), s.opts.journalBytes(); got != want {
+		t.Errorf("the second journal begins with %d bytes, want %d", got, want)
+	}
+}
+
+// quotaFiles lacks the space to grow any journal but the first.
+type quotaFiles struct{ osFiles }
+
+func (f quotaFiles) syncData(file *os.File) error {
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	if info.Name() != firstJournal && info.Size() > minJournalBytes {
+		return syscall.EDQUOT
+	}
+	return f.osFiles.syncData(file)
+}
+
+// TestJournalThatCannotBeWrittenOutGivesTheSpaceBack: the rotation may need that space.
+func TestJournalThatCannotBeWrittenOutGivesTheSpaceBack(t *testing.T) {
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20, files: quotaFiles{}})
+	if got := secondJournalBytes(t, s); got > minJournalBytes {
+		t.Errorf("the second journal keeps %d bytes", got)
+	}
+	must(t, appendOne(s))
+}
+
+// secondJournalBytes fills the first segment of an empty log, and returns the next journal's size.
+func secondJournalBytes(t *testing.T, s *Store) int64 {
 	commit(t, s, create(1))
-	if journalBytes() >= s.opts.journalBytes() {
-		t.Error("a start has written out a whole journal")
-	}
 	for i, first := wire.Index(1), s.ActivePath(); s.ActivePath() == first; i++ {
 		commit(t, s, appendUpdate(1, 1, entriesOf(i, 1, 1, 100<<10)))
 		s.Quiesce()
 	}
-	if got, want := journalBytes(), s.opts.journalBytes(); got != want {
-		t.Errorf("the second journal begins with %d bytes, want %d", got, want)
-	}
+	info, err := os.Stat(journalPath(s.ActivePath()))
+	must(t, err)
+	return info.Size()
 }

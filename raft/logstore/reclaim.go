@@ -98,7 +98,7 @@ func (s *Store) beginReclaiming(livePerDead int64) bool {
 	// The oldest file is the active one, which cannot be drained. Have the housekeeper, which does
 	// the file work in the background, prepare the next file, and wait for that. The next commit
 	// then makes it the active one, which is called a rotation.
-	s.housekeeper.prepare(s)
+	s.housekeeper.prepare(s, smallJournal)
 	s.housekeeper.rotateEarly = true
 	if s.housekeeper.awaitPrepared(s) != nil {
 		w.reclaiming = false

@@ -49,20 +49,21 @@ type housekeeper struct {
 	rotateEarly bool
 }
 
+// smallJournal names the argument of prepare that leaves the journal to grow on demand. After a
+// start that is quicker, and on a full disk it is cheaper.
+const smallJournal = false
+
 // prepare starts to prepare the next segment, unless one is prepared or being prepared. The new
 // segment's number follows the highest one used so far.
-func (h *housekeeper) prepare(s *Store) {
+func (h *housekeeper) prepare(s *Store, growJournal bool) {
 	if h.prepared != nil || h.preparing {
 		return
 	}
 	h.preparing = true
 	s.writer.lastSegmentNum++
 	num := s.writer.lastSegmentNum
-	// A log that is filling one segment will soon fill the next one's journal too. After a start,
-	// or to reclaim space, a small journal is quicker and cheaper.
-	isFilling := s.writer.active != nil && s.writer.active.source.active.size() >= s.opts.RotateBytes/2
 	h.work.Go(func() {
-		next, err := prepareSegment(&s.opts, &s.stats, num, isFilling)
+		next, err := prepareSegment(&s.opts, &s.stats, num, growJournal)
 		h.ready <- prepareResult{next: next, err: err}
 	})
 }
@@ -91,7 +92,7 @@ func prepareSegment(opts *Options, stats *counters, num uint32, growJournal bool
 		err = a.createBoltFile(opts)
 	}
 	if err == nil && growJournal {
-		_ = a.journalWriter.GrowFully()
+		a.growJournal(opts)
 	}
 	if err != nil {
 		return nil, errors.Join(
@@ -103,6 +104,15 @@ func prepareSegment(opts *Options, stats *counters, num uint32, growJournal bool
 		)
 	}
 	return &segment{num: num, path: path, source: newSource(a, nil)}, nil
+}
+
+// growJournal writes the whole journal out. If that fails, it gives the space back, which the
+// segment's first transaction may need. The journal then grows on demand.
+func (a *activeSegment) growJournal(opts *Options) {
+	if err := a.journalWriter.GrowFully(); err != nil {
+		err = errors.Join(err, a.journalFile.Truncate(a.journalWriter.Size()))
+		opts.Events(HousekeepingFailed{What: "write out " + journalPath(a.path), Err: err})
+	}
 }
 
 // createBoltFile creates and opens the segment's bbolt file. On failure it leaves nothing open.
@@ -175,7 +185,8 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 		_ = h.awaitPrepared(s) // on failure keep the active segment; an event was emitted
 	}
 
-	h.prepare(s)
+	// A log that is filling this segment will soon need the whole journal of the next.
+	h.prepare(s, !h.rotateEarly && !w.lowSpace)
 	if !due {
 		return nil, nil
 	}
@@ -188,7 +199,7 @@ func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 func (h *housekeeper) firstSegment(s *Store) (*segment, error) {
 	err := h.awaitPrepared(s)
 	if err != nil || h.prepared == nil {
-		h.prepare(s)
+		h.prepare(s, smallJournal)
 		err = h.awaitPrepared(s)
 	}
 	switch {

@@ -125,7 +125,7 @@ func (s *Store) rotateEarly() {
 	defer s.writing.Unlock()
 	if !s.isClosed() {
 		s.housekeeper.rotateEarly = true
-		s.housekeeper.prepare(s)
+		s.housekeeper.prepare(s, smallJournal)
 	}
 }
 

@@ -248,7 +248,7 @@ func (s *Store) load() error {
 	s.removeDamagedLinks()
 	s.chooseDrain()
 	s.emitOpened(r)
-	s.housekeeper.prepare(s)
+	s.housekeeper.prepare(s, smallJournal)
 	return nil
 }
 

@@ -146,7 +146,7 @@ func (o *jsonObject) field(rest *encoded) {
 		o.write(strconv.AppendInt(o.w.AvailableBuffer(), int64(value), 10))
 		o.print(`"`)
 	default:
-		o.scalar(slices.Concat(append(encoded{prefix[:tagBytes+valueBytes]}, content...)...))
+		o.scalar(f, slices.Concat(append(encoded{prefix[:tagBytes+valueBytes]}, content...)...))
 	}
 }
 
@@ -215,11 +215,17 @@ func (o *jsonObject) base64(content encoded) {
 
 // scalar writes one small encoded field, such as a number. It translates a message that has only
 // this field, and writes the text between the braces. A field with its default value gives "{}",
-// and is left out.
-func (o *jsonObject) scalar(field []byte) {
+// and is left out. Of a repeated field it writes the text between the brackets, which continues
+// the array.
+func (o *jsonObject) scalar(f protoreflect.FieldDescriptor, field []byte) {
 	var text []byte
 	text, o.err = translate(o.prototype, field)
-	if len(text) > len("{}") {
+	switch {
+	case len(text) <= len("{}"):
+	case f.IsList():
+		o.begin(f)
+		o.write(text[bytes.IndexByte(text, '[')+1 : len(text)-len("]}")])
+	default:
 		o.separate()
 		o.write(text[1 : len(text)-1])
 	}

@@ -44,6 +44,7 @@ func TestLargeMessagesBecomeTheSameJSONInSlices(t *testing.T) {
 			Fragment: true,
 			Events:   []*mvccpb.Event{{Type: mvccpb.DELETE, Kv: pairs[0], PrevKv: large}, {Kv: large}},
 		},
+		&pb.AuthUserListResponse{Header: header, Users: slices.Repeat([]string{`a "[user]"`, ""}, 5000)},
 		&pb.LeaseTimeToLiveResponse{ID: 5, TTL: -1, Keys: slices.Repeat([][]byte{[]byte("key"), {}}, 10_000)},
 	} {
 		message, _ := proto.Marshal(m)

@@ -135,20 +135,26 @@ func (c *call) leaseKeepAlive() error {
 	// Many streams have only one keep-alive, as those of KeepAliveOnce do. A queue and a second
 	// goroutine would cost more than that renewal, so they wait for the second.
 	k := &keepAlives{call: c}
-	r, err := k.receive()
-	if err == nil {
-		k.execute(r)
-		err = r.err
+	first, err := k.receive()
+	if err != nil {
+		return unlessEOF(err)
 	}
-	if err == nil {
-		err = c.send(r.response)
+	k.execute(first)
+	if first.err != nil {
+		return first.err
 	}
-	if err == nil {
-		r, err = k.receive()
+	if err := c.send(first.response); err != nil {
+		return err
 	}
-	if err == nil {
-		err = k.serveConcurrently(r)
+	second, err := k.receive()
+	if err != nil {
+		return unlessEOF(err)
 	}
+	return k.serveConcurrently(second)
+}
+
+// unlessEOF returns the error of a read, or nil if the client has only ended its stream.
+func unlessEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
@@ -189,7 +195,7 @@ func (k *keepAlives) serveConcurrently(second *renewal) error {
 			k.unansweredReservation.Split(unansweredMemory).Close()
 		}
 	}
-	return readErr
+	return unlessEOF(readErr)
 }
 
 // receive reads one keep-alive.

@@ -72,9 +72,13 @@ type packListing struct {
 
 // current returns a listing that has begun after the call, and makes one with list if need be. An
 // earlier one could lack the keyspace's last pack, or show one that the place has lost since.
-func (p *sharedPacks) current(list func() packListing) *packListing {
+func (p *sharedPacks) current(ctx context.Context, list func() packListing) *packListing {
 	tooEarly := p.begun.Load()
-	p.turn <- struct{}{}
+	select {
+	case p.turn <- struct{}{}:
+	case <-ctx.Done():
+		return &packListing{err: ctx.Err()}
+	}
 	defer func() { <-p.turn }()
 	if p.last == nil || p.last.number <= tooEarly {
 		number := p.begun.Add(1)
@@ -148,7 +152,10 @@ func (s *Shipper) lookAt(series uint64, at position, packs *sharedPacks) error {
 	}
 	defer t.close()
 
-	listed := packs.current(func() packListing {
+	listed := packs.current(ctx, func() packListing {
+		// The listing also serves later looks, so it does not end with this one's time.
+		ctx, cancel := context.WithTimeout(s.ctx, lookTimeout)
+		defer cancel()
 		r := readerOf(t.bucket, t.lifeID)
 		defer s.comparisons.share(r)()
 		objects, err := r.readPacks(ctx)

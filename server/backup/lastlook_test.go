@@ -14,7 +14,7 @@ func TestLooksShareOnlyAListingThatBeganAfterThem(t *testing.T) {
 		var looks sync.WaitGroup
 		look := func(want uint64) {
 			looks.Go(func() {
-				got := packs.current(func() packListing {
+				got := packs.current(t.Context(), func() packListing {
 					time.Sleep(time.Second)
 					return packListing{}
 				})

@@ -137,7 +137,7 @@ func eachKeyspace(
 	starting, stopStarting := context.WithCancel(c.BaseCtx)
 	defer stopStarting()
 	var running sync.WaitGroup
-	window := newWindow()
+	window := newWindow(c.Timeout)
 	untried := names
 	for len(untried) > 0 {
 		// Take the slot before the check, because the call that frees it may have failed.
@@ -158,9 +158,9 @@ func eachKeyspace(
 			if failsOtherNamesToo {
 				stopStarting()
 			}
-			isQuick := time.Since(began) < c.Timeout/quickFraction
+			took := time.Since(began)
 			outcomes.add(r, err)
-			window.leave(err == nil && isQuick)
+			window.leave(took, err)
 		})
 	}
 

@@ -48,3 +48,16 @@ func TestWindowWidensOnlyAfterQuickSuccesses(t *testing.T) {
 		})
 	}
 }
+
+func TestWindowNarrowsWhenChangesBecomeSlow(t *testing.T) {
+	w := newWindow(time.Hour)
+	for took, want := range []int{maxWindow, connect.MaxParallel} {
+		for range 2 * maxWindow {
+			w.enter()
+			w.leave(time.Duration(took)*time.Minute, nil)
+		}
+		if free := cap(w.slots) - len(w.slots); free != want {
+			t.Errorf("after changes of %d minutes, %d may begin, want %d", took, free, want)
+		}
+	}
+}

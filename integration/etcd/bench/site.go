@@ -20,7 +20,7 @@ import (
 
 var (
 	cloud = flag.Bool("cloud", false,
-		"table, disks, fleets, beside: a slow disk for each node, -cloud-delay and TLS; it needs root, and makes its own namespaces")
+		"table, disks, fleets, beside: a slow disk for each node, -cloud-delay and TLS; it needs root and up to 12 GiB, and makes its own namespaces")
 	cloudWrite = flag.Duration("cloud-write", 3*time.Millisecond, "with -cloud: time of one write of a disk's device")
 	cloudDelay = flag.Duration("cloud-delay", 400*time.Microsecond, "with -cloud: delay between nodes, in each direction")
 )
@@ -58,7 +58,8 @@ func withSite(f func(*site) error) error {
 		if err != nil {
 			return err
 		}
-		words := fmt.Sprintf("ext4 on devices of %v, %v between nodes, TLS", *cloudWrite, *cloudDelay)
+		words := fmt.Sprintf("ext4 on devices of %v, %v between nodes", *cloudWrite, *cloudDelay)
+		*withTLS = true // On other addresses than loopback, flotilla requires it.
 		s := &site{places: places, disks: disks.Dirs, setting: setting(words)}
 		return errors.Join(s.probeAndRun(f), disks.Close())
 	})
@@ -147,7 +148,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 // nodes will be child processes of parent.
 func (s *site) options(system *rig.Program, parent *syncs.Parent) rig.Options {
 	o := options(system)
-	o.Secure = *withTLS || *cloud
+	o.Secure = *withTLS
 	o.Disks = s.disks
 	for _, place := range s.places {
 		o.Places = append(o.Places, parentedPlace{place, parent})

@@ -22,8 +22,8 @@ const (
 )
 
 const (
-	// capacity is the size of a device. Only the blocks that were written take memory.
-	capacity = 6 << 30
+	// capacity is the size of a device. A block takes memory from its first write until Close.
+	capacity = 4 << 30
 	// writeTimeVariable is the environment variable that makes a process a device.
 	writeTimeVariable = "FLOTILLA_SLOWDISK"
 	// maxUnderWay is how many requests the kernel may send at a time.

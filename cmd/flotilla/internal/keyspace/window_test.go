@@ -1,63 +1,38 @@
 package keyspace
 
 import (
-	"context"
-	"io"
-	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/testutil/testenv"
 )
 
-func TestWindowWidensOnlyAfterQuickSuccesses(t *testing.T) {
+func TestWindowIsWideOnlyWhileChangesSucceedQuickly(t *testing.T) {
 	for name, tc := range map[string]struct {
-		takes time.Duration
-		err   error
-		want  int
+		timeout, took time.Duration
+		err           error
 	}{
-		"quick":   {100 * time.Millisecond, nil, maxWindow},
-		"slow":    {time.Second, nil, connect.MaxParallel},
-		"refused": {100 * time.Millisecond, client.ErrNotFound, connect.MaxParallel},
+		"slow for the timeout": {5 * time.Second, time.Second, nil},
+		"slow for any timeout": {time.Hour, time.Minute, nil},
+		"refused":              {5 * time.Second, 0, client.ErrNotFound},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
-			var mu sync.Mutex
-			running, most := 0, 0
-			count := func(n int) {
-				mu.Lock()
-				defer mu.Unlock()
-				running += n
-				most = max(most, running)
+		w := newWindow(tc.timeout)
+		widthAfter := func(changes int, took time.Duration, err error) int {
+			for range changes {
+				w.enter()
+				w.leave(took, err)
 			}
-			change := func(context.Context, connect.Connection, *result) error {
-				count(1)
-				defer count(-1)
-				time.Sleep(tc.takes)
-				return tc.err
-			}
-			c := connect.Connection{Client: new(client.Client), BaseCtx: t.Context(), Timeout: 5 * time.Second}
-			names := slices.Repeat([]string{"k"}, 3*maxWindow)
-			_ = eachKeyspace(c, &shell.Shell{Out: io.Discard, Err: io.Discard}, names, "made", change)
-			if most != tc.want {
-				t.Errorf("%s: %d changes at a time, want %d", name, most, tc.want)
-			}
-		})
-	}
-}
-
-func TestWindowNarrowsWhenChangesBecomeSlow(t *testing.T) {
-	w := newWindow(time.Hour)
-	for took, want := range []int{maxWindow, connect.MaxParallel} {
-		for range 2 * maxWindow {
-			w.enter()
-			w.leave(time.Duration(took)*time.Minute, nil)
+			return cap(w.slots) - len(w.slots)
 		}
-		if free := cap(w.slots) - len(w.slots); free != want {
-			t.Errorf("after changes of %d minutes, %d may begin, want %d", took, free, want)
+		if got := widthAfter(3, 0, nil); got != connect.MaxParallel+3 {
+			t.Errorf("%s: three quick changes leave a window of %d", name, got)
+		}
+		if got := widthAfter(2*maxWindow, 0, nil); got != maxWindow {
+			t.Errorf("%s: many quick changes leave a window of %d", name, got)
+		}
+		if got := widthAfter(2*maxWindow, tc.took, tc.err); got != connect.MaxParallel {
+			t.Errorf("%s: the window narrows to %d", name, got)
 		}
 	}
 }

@@ -49,6 +49,11 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 
+		// If group 1 has filled the disks first, the command of group 2 was refused, and nothing
+		// waits for space any more.
+		if _, err := leaders[2].engine.Propose(timeoutCtx(10*time.Second), 2, []byte("finds no space")); err == nil {
+			t.Fatal("a full disk has taken a command")
+		}
 		for _, n := range c.nodes {
 			if n.engine.DiskErr() == nil {
 				t.Errorf("node %d does not report its full disk", n.id)

@@ -11,6 +11,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"

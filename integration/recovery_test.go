@@ -18,13 +18,13 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"flotilla/client"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -143,7 +143,7 @@ func startTenants(t *testing.T, c *testCluster, tenants, mebibytes int) *loss {
 
 // startEmptyTenants is startTenants for tenants that have no keys and no users.
 func startEmptyTenants(t *testing.T, c *testCluster, tenants int) *loss {
-	key, err := age.GenerateX25519Identity()
+	key, err := agetest.NewIdentity()
 	must(t, err)
 	l := &loss{testCluster: c, t: t, identity: c.Path("identity"), recipient: key.Recipient().String()}
 	must(t, os.WriteFile(l.identity, []byte(key.String()), 0o600))

@@ -155,6 +155,7 @@ type madeUpDay struct {
 func newMadeUpDay(l *loss, s3 *oldBucket) *madeUpDay {
 	d := &madeUpDay{loss: l, s3: s3}
 	var err error
+	//lint:ignore SA1019 It is a key of package agetest.
 	d.recipient, err = age.ParseX25519Recipient(l.recipient)
 	must(l.t, err)
 	d.compressor, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest))

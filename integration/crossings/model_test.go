@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -30,6 +29,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/format/level"
 	"flotilla/internal/link/linkwire"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/probe"
 	"flotilla/mvcc"
@@ -452,7 +452,7 @@ func (w *crossing) adopt(c *etcdtest.Cluster) {
 
 func (w *crossing) makeKeys(encrypted bool) {
 	if encrypted {
-		key := mustValue(age.GenerateX25519Identity())
+		key := mustValue(agetest.NewIdentity())
 		w.identity, w.recipient = w.bucket+".key", key.Recipient().String()
 		w.must(os.WriteFile(w.identity, []byte(key.String()), 0o600))
 	}

@@ -11,12 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/status/findings"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/s3age"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -68,7 +67,7 @@ func (c *cluster) proposeAtOnce(at *Shipper, g flotilla.GroupID, entries int) {
 }
 
 func withAndWithoutEncryption(t *testing.T, test func(*testing.T, *cluster, catalog.Backup)) {
-	key, err := age.GenerateX25519Identity()
+	key, err := agetest.NewIdentity()
 	check(t, err)
 	for name, b := range map[string]catalog.Backup{
 		"plain":     {},

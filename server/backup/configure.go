@@ -67,6 +67,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 		return nil, fmt.Errorf("%.64q is not the id of a backup history (see `flotilla backup lives`)", b.Life)
 	}
 	if len(b.Recipients) > 0 {
+		//lint:ignore SA1019 The replacement refuses X25519 keys, to which existing backups are encrypted.
 		t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n")))
 		if err != nil {
 			// The error does not quote the key, which might be a private one.

@@ -19,10 +19,10 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/property"
 	"flotilla/internal/recovery/carry"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/s3test"
 
-	"filippo.io/age"
 	"github.com/minio/minio-go/v7"
 )
 
@@ -106,7 +106,7 @@ func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
 }
 
 func TestLastSettingsThatTheCatalogLacksComeFromThePlace(t *testing.T) {
-	key, err := age.GenerateX25519Identity()
+	key, err := agetest.NewIdentity()
 	check(t, err)
 	for name, tc := range map[string]struct {
 		keys []string
@@ -132,7 +132,7 @@ func TestLastSettingsThatTheCatalogLacksComeFromThePlace(t *testing.T) {
 
 // The nodes cannot read the encrypted catalogs, but the restore has recorded the settings.
 func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
-	key, err := age.GenerateX25519Identity()
+	key, err := agetest.NewIdentity()
 	check(t, err)
 	b := catalog.Backup{KeepSeconds: yearSeconds, EverySeconds: 60, Recipients: []string{key.Recipient().String()}}
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {

@@ -13,10 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"filippo.io/age"
-
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup/internal/records"
 )
@@ -25,7 +24,7 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		var public, private []string
 		for i := range 2 {
-			key, err := age.GenerateX25519Identity()
+			key, err := agetest.NewIdentity()
 			check(t, err)
 			public, private = append(public, key.Recipient().String()), append(
 				private, filepath.Join(c.dir, fmt.Sprint("key", i)),

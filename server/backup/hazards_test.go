@@ -14,10 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -113,7 +112,7 @@ func TestNewKeyIsEnough(t *testing.T) {
 		g := c.create("a")
 		var last recordedState
 		for _, value := range []string{"for the old key", "for the new key"} {
-			key, err := age.GenerateX25519Identity()
+			key, err := agetest.NewIdentity()
 			check(t, err)
 			c.source.IdentityFiles = []string{filepath.Join(c.dir, "key")}
 			check(t, os.WriteFile(c.source.IdentityFiles[0], []byte(key.String()), 0o600))

@@ -6,12 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"filippo.io/age"
 	"filippo.io/age/armor"
+
+	"flotilla/internal/testutil/agetest"
 )
 
 func TestFilesOfPrivateKeys(t *testing.T) {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := agetest.NewIdentity()
 	if err != nil {
 		t.Fatal(err)
 	}

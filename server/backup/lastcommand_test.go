@@ -10,13 +10,14 @@ import (
 	"filippo.io/age"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )
 
 func TestAnEncryptedSectionNamesItsLastCommand(t *testing.T) {
-	classic, err := age.GenerateX25519Identity()
+	classic, err := agetest.NewIdentity()
 	check(t, err)
 	hybrid, err := age.GenerateHybridIdentity()
 	check(t, err)
@@ -53,7 +54,7 @@ func TestAnEncryptedSectionNamesItsLastCommand(t *testing.T) {
 
 // The times cannot tell such a command from one whose proposer's clock was a little ahead.
 func TestAnotherCommandOfAlmostTheSameTimeIsAFork(t *testing.T) {
-	key, err := age.GenerateX25519Identity()
+	key, err := agetest.NewIdentity()
 	check(t, err)
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.create("a")

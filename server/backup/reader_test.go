@@ -11,10 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
-
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -83,9 +82,9 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 
 func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
-		right, err := age.GenerateX25519Identity()
+		right, err := agetest.NewIdentity()
 		check(t, err)
-		wrong, err := age.GenerateX25519Identity()
+		wrong, err := agetest.NewIdentity()
 		check(t, err)
 		past := c.threeRuns(catalog.Backup{Recipients: []string{right.Recipient().String()}})
 		if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrKey) {

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
@@ -22,6 +21,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/recovery/clusterrestore"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
@@ -353,7 +353,7 @@ func TestRecoveryIsNotUndoneByALostNodesDirectory(t *testing.T) {
 
 func TestEncryptedBackupNeedsItsKey(t *testing.T) {
 	simulate(t, func(t *testing.T, c *lostCluster) {
-		key, err := age.GenerateX25519Identity()
+		key, err := agetest.NewIdentity()
 		must(t, err)
 		must(t, c.Client().ConfigureBackup(t.Context(), catalog.Backup{
 			To:         c.bucket,

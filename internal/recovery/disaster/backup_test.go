@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"filippo.io/age"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
@@ -23,6 +22,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
@@ -423,7 +423,7 @@ func TestADamagedCatalogHoldsBackNoRestore(t *testing.T) {
 const heldBackNote = "is restored from the backup until this works"
 
 func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
-	key, err := age.GenerateX25519Identity()
+	key, err := agetest.NewIdentity()
 	testenv.Must(t, err)
 	keyFile := filepath.Join(t.TempDir(), "key")
 	testenv.Must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))

@@ -8,7 +8,6 @@ import (
 	"context"
 	"io"
 	"net"
-	"strconv"
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"

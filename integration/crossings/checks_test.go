@@ -412,8 +412,17 @@ func writerOf(s *backup.State) func(io.Writer) error {
 	return func(to io.Writer) error { return errOf(s.WriteTo(to)) }
 }
 
-// checkBackup restores the newest moment of each keyspace. That must have all writes of one with a
-// quorum, and of any other what it had before.
+// isShipped reports whether the backup must keep up with a keyspace. Nodes that were cut off stay
+// out of it until group 0 has a leader again, and status must say so.
+func (w *crossing) isShipped(k *tenant) bool {
+	saysItFails := slices.ContainsFunc(w.findings, func(f protocol.Finding) bool {
+		return f.Code == findings.BackupFailing.Code
+	})
+	return w.hasQuorum(k.group) && (w.administrable() || !saysItFails)
+}
+
+// checkBackup restores the newest moment of each keyspace. That must have all writes of one that is
+// shipped, and of any other what it had before.
 func (w *crossing) checkBackup() (mayPass error) {
 	if err := w.noteLinks(); err != nil {
 		return err
@@ -423,7 +432,7 @@ func (w *crossing) checkBackup() (mayPass error) {
 	}
 
 	due := filtered(w.tenants, func(k *tenant) bool {
-		return k.exists() && (w.hasQuorum(k.group) || k.heldIn == w.life)
+		return k.exists() && (w.isShipped(k) || k.heldIn == w.life)
 	})
 	if !w.backupRuns() || len(due) == 0 && !w.administrable() {
 		return nil
@@ -477,7 +486,7 @@ func (w *crossing) catalogValues(v *catalog.View) (all []any) {
 }
 
 func (w *crossing) checkNewestMoment(r *backup.Reader, k *tenant) error {
-	current, held := w.hasQuorum(k.group), k.heldIn == w.life
+	current, held := w.isShipped(k), k.heldIn == w.life
 	s, err := r.Restore(w.ctx(), k.name, backup.Moment{})
 	if err != nil {
 		return err

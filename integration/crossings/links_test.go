@@ -293,14 +293,33 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 		request.For = plan.Group
 	}
 
-	err := w.giveAt(w.operator, lengthy, func(ctx context.Context, c *client.Client) error {
+	give := func(ctx context.Context, c *client.Client) error {
 		return switchLink(ctx, loggingClient{c, w}, request)
-	})
+	}
+	term := w.termOf(k.group)
+	err := w.giveAt(w.operator, lengthy, give)
+	// Any change of the leader aborts a switch, also its move back to a node that has restarted.
+	if err != nil && w.termOf(k.group) != term {
+		w.note("(again after a change of the leader: %.200v)", err)
+		err = give(w.ctx(), w.operator())
+	}
 
 	w.awaitCatalog()
 	if w.noteSwitch(k, expected, err) != (err == nil) {
 		w.failf("the switch returns %v, and %s has switched: %t", err, k.name, k.switched)
 	}
+}
+
+// termOf returns the highest term of a group's running replicas.
+func (w *crossing) termOf(group flotilla.GroupID) (term flotilla.Term) {
+	for _, node := range w.runningNodes() {
+		for _, replica := range node.Host.Replicas() {
+			if replica.ID == group {
+				term = max(term, replica.Term)
+			}
+		}
+	}
+	return term
 }
 
 // switchLink gives the command to switch. A check that fails is an error.

@@ -34,18 +34,31 @@ var sourcesOfComparison = map[string][]measurement{
 		{[]string{"a busy kube-apiserver", "30"}, "cores", 1},
 		{[]string{"a busy kube-apiserver", "30"}, "memory in MiB", 1},
 	},
-	"puts a second from 1,000 clients, while no other tenant is active": {
+	"puts a second on a cloud's disks of 3 ms, 16 clients": {
+		{[]string{"16 clients"}, "a second at 3 ms", 1},
+	},
+	"the same with 256 clients": {
+		{[]string{"256 clients"}, "a second at 3 ms", 1},
+	},
+	"the same with one client": {
+		{[]string{"1 client"}, "a second at 3 ms", 1},
+	},
+	"puts a second on disks of 1 ms, 16 clients": {
+		{[]string{"16 clients"}, "a second at 1 ms", 1},
+	},
+	"puts a second on a fast local disk, 1,000 clients": {
 		{[]string{"put-1000", "put, 1,000 clients"}, "a second", 1},
 	},
-	"the same beside a quiet tenant (a second etcd)": {
-		{[]string{"beside one quiet tenant"}, "the busy tenant's puts a second", 1},
+	"where it loses: puts of 1 MB a second on that disk": {
+		{[]string{"put-1m"}, "a second", 1},
 	},
-	"where it loses: the p99 of that quiet tenant's puts": {
-		{[]string{"beside one quiet tenant"}, "their p99", 1},
+	"puts a second of 1,000 clients beside a quiet tenant (a second etcd); that tenant's p99": {
+		{[]string{"beside one, on the local disk"}, "the busy tenant's puts a second", 1},
+		{[]string{"beside one, on the local disk"}, "their p99", 1},
 	},
-	"both again with a cloud's disk, whose syncs take 3 ms": {
-		{[]string{"beside one, and a sync takes 3 ms"}, "the busy tenant's puts a second", 1},
-		{[]string{"beside one, and a sync takes 3 ms"}, "their p99", 1},
+	"both again on disks of 3 ms": {
+		{[]string{"beside one quiet tenant, on a cloud's disks of 3 ms"}, "the busy tenant's puts a second", 1},
+		{[]string{"beside one quiet tenant, on a cloud's disks of 3 ms"}, "their p99", 1},
 	},
 	"pause in writes when a leader crashes": {
 		{[]string{"crash"}, "p99 in ms", 1000},
@@ -109,16 +122,19 @@ func TestReadmeComparesLibrariesByMeasuredFigures(t *testing.T) {
 		}
 		return chart[load]["flotilla"] / fastest
 	}
-	oneGroup := []float64{
-		lead("Writes, 1 client", ""),
-		lead("Writes, 1024 clients", ""),
-		lead("Writes, syncs of 2 ms, 1 client", ""),
+	local := []float64{lead("Writes, 1 client", ""), lead("Writes, 1024 clients", "")}
+	var cloud []float64
+	for _, ms := range []int{1, 3} {
+		for _, clients := range []string{"1 client", "256 clients"} {
+			cloud = append(cloud, lead(fmt.Sprintf("Writes, ext4 on devices of %d ms, %s", ms, clients), ""))
+		}
 	}
 
 	readme := plainText(read(t, "README.md"))
 	for _, claim := range []string{
-		fmt.Sprintf("With one group, flotilla writes %.1f to %.1f times as fast as the faster of the two",
-			slices.Min(oneGroup), slices.Max(oneGroup)),
+		fmt.Sprintf("With one group, flotilla writes %.1f to %.1f times as fast as the faster of the two on a cloud's disks",
+			slices.Min(cloud), slices.Max(cloud)),
+		fmt.Sprintf("and %.1f to %.1f times on a local one", slices.Min(local), slices.Max(local)),
 		fmt.Sprintf("With 16 groups, it writes %.0f times as fast as dragonboat",
 			lead("Writes, 16 of 16 groups, 1024 clients", "dragonboat")),
 		fmt.Sprintf("A lone client reads %.1f times as fast from hashicorp/raft",

@@ -102,8 +102,11 @@ func (w *crossing) rulingOnLast(k *tenant) ruling {
 
 // rulingOnCopy says whether a name may get a copy of its twin.
 func (w *crossing) rulingOnCopy(k *tenant) ruling {
-	original := w.twin(k).occupant
+	original, r := w.twin(k).occupant, w.reserved[k.name]
 	switch {
+	case !k.exists() && r.isEarly && r.holder != nil && r.holder == original:
+		// Below upgrade level 10 only a keyspace shows whose it is, and that may be gone.
+		return eitherWay
 	case !k.exists():
 		return w.rulingOn(k, original)
 	case k.occupant == nil || original == nil:

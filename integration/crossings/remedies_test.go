@@ -208,6 +208,9 @@ var linkRemedies = []remedy{
 		occasional,
 		ifKeyspace(anyName),
 		func(w *crossing, a advised) {
+			if a.tenant.suspended { // finish would refuse, and name this step
+				w.setSuspended(a.tenant, false)
+			}
 			w.must(w.callFinish(ops.FinishRequest{Keyspace: a.name, Force: true}))
 			w.finished(a.tenant)
 		},

@@ -313,11 +313,8 @@ func (w *crossing) switchOver(k *tenant, sourceLost bool) {
 // termOf returns the highest term of a group's running replicas.
 func (w *crossing) termOf(group flotilla.GroupID) (term flotilla.Term) {
 	for _, node := range w.runningNodes() {
-		for _, replica := range node.Host.Replicas() {
-			if replica.ID == group {
-				term = max(term, replica.Term)
-			}
-		}
+		replica, _ := node.Host.Replica(group)
+		term = max(term, replica.Term)
 	}
 	return term
 }

@@ -13,10 +13,10 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/budget"
+	"flotilla/internal/util/guard"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -260,7 +260,7 @@ const (
 // contradictions with that.
 func (c Config) Validate() error {
 	// errs.If adds an error with the given text if its condition is true.
-	var errs birth.Faults
+	var errs bootstrap.Faults
 	d := c.withDefaults()
 	errs.If(c.Dir == "", "no data directory: set Dir")
 	errs.If(c.NodeID > wire.MaxNodeID, "node id %d: must be 1 to 2^63-1", c.NodeID)
@@ -309,7 +309,7 @@ func (c Config) Validate() error {
 		errs.If(err != nil, "keyspace to leave closed: %v", err)
 	}
 
-	errs = append(errs, birth.CheckNodes(c.InitialCluster)...)
+	errs = append(errs, bootstrap.CheckNodes(c.InitialCluster)...)
 	errs.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
 	errs.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
 	errs.If(d.Heartbeat < minHeartbeat, "heartbeat %v: %v at least", d.Heartbeat, minHeartbeat)

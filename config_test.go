@@ -9,8 +9,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/guard"
 )
 
 var must = testenv.Must

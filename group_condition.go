@@ -3,8 +3,6 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/cluster/peek"
-	"flotilla/internal/cluster/retry"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -46,7 +44,7 @@ func (g *Group) Condition() Condition {
 // made it one. The group's entry in the catalog has the index of that change (ReplicaSince).
 func (g *Group) isJoining() bool {
 	self := g.host.identity.NodeID
-	entry, _ := peek.Group(g.host.catalog.View(), g.id)
+	entry, _ := g.host.catalog.View().PeekGroup(g.id)
 	s, _ := g.host.engine.GroupStatus(g.id)
 	return !s.Members.Contains(self) || s.Applied < entry.ReplicaSince(self)
 }
@@ -88,7 +86,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	otherLeads := s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID
 	if otherLeads && (!c.Serves() || slowToApply) {
 		response, err := g.queryAt(ctx, s.Leader, request, serializableRead)
-		if !retry.Elsewhere(err) {
+		if !wire.MayRetryElsewhere(err) {
 			return response, err
 		}
 	}
@@ -114,7 +112,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 // own state.
 func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, error) {
 	response, err := g.Query(ctx, request)
-	if !retry.Elsewhere(err) || ctx.Err() != nil {
+	if !wire.MayRetryElsewhere(err) || ctx.Err() != nil {
 		return response, err
 	}
 	return g.queryVoters(ctx, request, err)
@@ -128,7 +126,7 @@ func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) 
 		if voter == g.host.identity.NodeID {
 			continue
 		}
-		if response, err := g.queryAt(ctx, voter, request, serializableRead); !retry.Elsewhere(err) {
+		if response, err := g.queryAt(ctx, voter, request, serializableRead); !wire.MayRetryElsewhere(err) {
 			return response, err
 		}
 	}

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peek"
-	"flotilla/internal/cluster/retry"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
@@ -47,7 +45,7 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 		// Ask the member, then the leader that its refusal names, and so on.
 		for id != wire.NoNode && refusals[id] == notAsked {
 			out, err = ask(id)
-			if !retry.Elsewhere(err) {
+			if !wire.MayRetryElsewhere(err) {
 				return out, false, err
 			}
 			refused, _ := errors.AsType[*Error](err)
@@ -73,7 +71,7 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 // first. The nodes that the catalog only wants as voters come last, because they may have become
 // members since the members were last reported.
 func otherReplicas(view *catalog.View, id GroupID) (others []NodeID) {
-	entry, _ := peek.Group(view, id)
+	entry, _ := view.PeekGroup(id)
 	members := nearFirst(view, slices.Concat(entry.Members.Voters, entry.Members.Learners))
 	for _, node := range append(members, entry.Voters...) {
 		if node != view.Identity.NodeID && !slices.Contains(others, node) {

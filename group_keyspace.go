@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
-	"flotilla/internal/node/hooks"
+	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )

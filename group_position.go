@@ -3,8 +3,8 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/quictransport/peerrpc"
 )
 
 // Position is the progress of one replica. Leader is 0 if the replica knows of no leader.

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"flotilla/internal/cluster/retry"
 	"flotilla/internal/util/pipeline"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 // Propose replicates the command data, has the group's state machine apply it, and returns the
@@ -69,7 +69,7 @@ func (g *Group) admitProposal(ctx context.Context, data []byte) error {
 func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		result, err := g.propose(ctx, data, (*multiraft.Engine).ProposeQueued)
-		if !retry.Later(err) || g.host.Err() != nil {
+		if !wire.MayRetryLater(err) || g.host.Err() != nil {
 			return result, err
 		}
 		// sleep also returns an error if ctx ends. That case is handled below.

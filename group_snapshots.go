@@ -6,7 +6,7 @@ import (
 	"io"
 	"log/slog"
 
-	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"

@@ -10,27 +10,27 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/catalog/starts"
-	"flotilla/catalog/steward"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/catalogsync"
-	"flotilla/internal/cluster/peeraddr"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/cluster/rollcall"
-	"flotilla/internal/node/hooks"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/replica/hashcheck"
-	"flotilla/internal/replica/kept"
-	"flotilla/internal/replica/machinestate"
-	"flotilla/internal/replica/repair"
-	"flotilla/internal/replica/scrub"
-	"flotilla/internal/replica/sharing"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/host/cluster/peeraddr"
+	"flotilla/internal/host/cluster/rollcall"
+	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/host/replica/machinestate"
+	"flotilla/internal/host/replica/repair"
+	"flotilla/internal/host/replica/scrub"
+	"flotilla/internal/host/replica/sharing"
+	"flotilla/internal/host/starts"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/eventlog"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/latency"
 	"flotilla/internal/util/pipeline"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -73,7 +73,7 @@ type Host struct {
 	floor       catalog.Level
 	atFloor     chan struct{}
 	atFloorOnce sync.Once
-	addrChange  *birth.Move // nil unless this start has a new list of addresses
+	addrChange  *bootstrap.Move // nil unless this start has a new list of addresses
 
 	guard *guard.Guard
 	// the hooks into package keyspaces, from Config.EtcdFiles; never nil
@@ -162,7 +162,7 @@ type Host struct {
 	// this node has yet to tell.
 	awaitedAnswers, toNotify rollcall.Roll
 	// removalReports counts the peers that say that this node was removed.
-	removalReports    birth.Verdict
+	removalReports    bootstrap.Verdict
 	lastRemovalReport atomic.Pointer[quictransport.Event]
 	refusedOnce       sync.Once
 	// refused is set once the node has accepted that it was shut out or removed.
@@ -332,7 +332,7 @@ func (h *Host) registerAndServe() {
 		return // this fails only when the node is closing
 	}
 
-	err := birth.Register(h.ctx, h.meta, h.cfg.HTTPAddr, h.cfg.markedVersion())
+	err := bootstrap.Register(h.ctx, h.meta, h.cfg.HTTPAddr, h.cfg.markedVersion())
 	if err == nil {
 		err = h.addrChange.Announce(h.ctx, h.meta)
 	}

@@ -3,15 +3,15 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/catalog/restore"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/restore"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/sys/fileutil"
 )
 
 // Admin changes the groups, nodes and settings of a cluster, from any node. Each method is
-// described in package catalog/steward, for example by:
+// described in package internal/host/steward, for example by:
 //
-//	go doc flotilla/catalog/steward Admin.EnsureGroup
+//	go doc flotilla/internal/host/steward Admin.EnsureGroup
 //
 // These create a group. A kind is a name in Config.Kinds, or "" for the default machine. Without
 // voters, the cluster chooses them.
@@ -72,7 +72,7 @@ func (h *Host) Admin() *Admin { return h.steward.Admin() }
 type (
 	// RestoreConfig names the archive, the new cluster and the node to restore. It needs Archive,
 	// Dir, NodeID, Nodes and a certificate or CADir. For all fields, run: go doc
-	// flotilla/catalog/restore Config.
+	// flotilla/internal/host/restore Config.
 	RestoreConfig = restore.Config
 	// Restored describes the result of a Restore.
 	Restored = restore.Restored

@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/catalog/starts"
-	"flotilla/internal/recovery/passedover"
-	"flotilla/internal/replica/aside"
-	"flotilla/internal/replica/hashcheck"
-	"flotilla/internal/replica/machinestate"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/recovery/passedover"
+	"flotilla/internal/host/replica/aside"
+	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/host/replica/machinestate"
+	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/host/starts"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -124,7 +124,7 @@ func (h *Host) startEmpty(ctx context.Context) error {
 	if err := h.giveUpDirectory(aside.Requested); err != nil {
 		return err
 	}
-	return birth.Unmark(dir)
+	return bootstrap.Unmark(dir)
 }
 
 // belongsToPeer reports whether view is the catalog of another member than self, as after a swap of
@@ -146,14 +146,14 @@ func (h *Host) noteStartEmpty(context.Context) error {
 
 // startOver clears a directory that is marked as superseded, and sets the Config up to join.
 func (h *Host) startOver(context.Context) error {
-	self, members, err := birth.StartOver(h.cfg.Dir)
+	self, members, err := bootstrap.StartOver(h.cfg.Dir)
 	if err != nil || len(members) == 0 {
 		return err
 	}
 
 	// Take the node's id and cluster from the marker. A restart need not name them, and the catalog
 	// is about to leave.
-	id, cluster := birth.MarkedNode(h.cfg.Dir)
+	id, cluster := bootstrap.MarkedNode(h.cfg.Dir)
 	h.cfg.NodeID = cmp.Or(h.cfg.NodeID, id)
 	h.cfg.Cluster = cmp.Or(h.cfg.Cluster, cluster)
 	h.cfg.Join = append(h.cfg.Join, members...)

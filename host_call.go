@@ -3,7 +3,7 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 // Handle sets the handler of a service that nodes reach with Call. Names that begin with

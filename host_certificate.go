@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
@@ -75,7 +75,7 @@ func (c *Config) hosts() (hosts []string) {
 // at each start, so the secret is then derived from the CA's key.
 func (h *Host) resetKey() ([32]byte, error) {
 	if h.cfg.CADir == "" {
-		return birth.ResetKey(h.tls.Current())
+		return bootstrap.ResetKey(h.tls.Current())
 	}
 	secret, err := os.ReadFile(filepath.Join(h.cfg.CADir, pki.CAKeyFile))
 	mac := hmac.New(sha256.New, secret)
@@ -162,7 +162,7 @@ func (h *Host) renewalDue(lastTry time.Time) bool {
 func (h *Host) checkPeerCertificate(c *x509.Certificate) error {
 	v := h.catalog.View()
 	err := certauth.CheckRevoked(v, c)
-	if err != nil && birth.ToleratesRevokedMembers(v) && isOfMember(v, c) {
+	if err != nil && bootstrap.ToleratesRevokedMembers(v) && isOfMember(v, c) {
 		return nil
 	}
 	return err

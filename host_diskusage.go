@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/replica/aside"
-	"flotilla/internal/replica/hashcheck"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/aside"
+	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/sys/fileutil"
 )
 

@@ -7,8 +7,8 @@ import (
 	"log/slog"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
-	"flotilla/internal/node/nodelog"
+	"flotilla/internal/host/nodelog"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/sys/udpsock"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/syncutil"

@@ -3,10 +3,10 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/budget"
 	"flotilla/quictransport"
 	"flotilla/quictransport/framing"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
 )
 

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/catalog/restore"
-	"flotilla/catalog/starts"
-	"flotilla/catalog/steward"
-	"flotilla/internal/cluster/peeraddr"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/cluster/peeraddr"
+	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/host/restore"
+	"flotilla/internal/host/starts"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
@@ -29,8 +29,8 @@ import (
 // This file decides who a node is, and takes it through its first start.
 //
 // At its first start a node either joins a cluster, or bootstraps (founds) one, by the rules in
-// package birth. It bootstraps alone, or together with the nodes listed in Config.InitialCluster.
-// From then on its catalog holds its identity, and View.Born is set.
+// package bootstrap. It bootstraps alone, or together with the nodes listed in
+// Config.InitialCluster. From then on its catalog holds its identity, and View.Born is set.
 //
 // The main functions, by the situation that they handle:
 //   - Every start: identify settles the node's id and cluster, and bootstrapOrJoin creates or
@@ -52,7 +52,7 @@ func (h *Host) checkFirstStart(ctx context.Context) error {
 	if err := restore.Check(h.cfg.Dir); err != nil {
 		return err
 	}
-	if id, _ := birth.MarkedNode(h.cfg.Dir); id != wire.NoNode {
+	if id, _ := bootstrap.MarkedNode(h.cfg.Dir); id != wire.NoNode {
 		return nil // abandonDirectory has marked the directory to be set aside and to join again
 	}
 	if _, err := os.Lstat(h.catalogPath()); !errors.Is(err, fs.ErrNotExist) {
@@ -131,10 +131,10 @@ func (h *Host) tellAddrCache(view *catalog.View) {
 // if set, takes precedence over it.
 func (h *Host) dialledAddr() string { return peeraddr.Dialled(h.addrCache, h.cfg.Listen) }
 
-// bootstrapConfig returns the Config's bootstrap settings in the form that package birth takes.
-func (h *Host) bootstrapConfig() *birth.Given {
+// bootstrapConfig returns the Config's bootstrap settings in the form that package bootstrap takes.
+func (h *Host) bootstrapConfig() *bootstrap.Given {
 	c := &h.cfg
-	return &birth.Given{
+	return &bootstrap.Given{
 		Node:        c.NodeID,
 		Cluster:     c.Cluster,
 		Advertise:   c.Advertise,
@@ -150,10 +150,10 @@ func (h *Host) bootstrapConfig() *birth.Given {
 // which the next start replaces.
 func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	bootstrapConfig := h.bootstrapConfig()
-	ca := birth.AuthorityOf(h.tls.Current())
+	ca := bootstrap.AuthorityOf(h.tls.Current())
 	isRestart := h.identity.NodeID != wire.NoNode
 	if isRestart {
-		if err := birth.CheckLogs(h.store, h.identity.NodeID); err != nil {
+		if err := bootstrap.CheckLogs(h.store, h.identity.NodeID); err != nil {
 			return err
 		}
 		return h.checkInitialCluster()
@@ -175,7 +175,7 @@ func (h *Host) bootstrapOrJoin(ctx context.Context) error {
 	}
 
 	b := plan.Of(h.cfg.NodeID)
-	if err := birth.CreateLogs(h.store, h.cfg.NodeID, b.Groups); err != nil {
+	if err := bootstrap.CreateLogs(h.store, h.cfg.NodeID, b.Groups); err != nil {
 		return err
 	}
 	h.identity, h.bootstrapped = b.Identity, true
@@ -326,7 +326,7 @@ func (h *Host) undoBootstrap(ctx context.Context) error {
 		return nil
 	}
 	// Even so, a group with a single voter may have committed writes without the other nodes.
-	if !birth.Untouched(h.store) {
+	if !bootstrap.Untouched(h.store) {
 		h.log.Warn("join is ignored: this directory was started with an initial cluster and may hold writes",
 			"next", "to set its data aside and join, start it with --start-empty ID:LABEL")
 		return nil
@@ -361,7 +361,7 @@ func (h *Host) abandonDirectory(why error) {
 		if errors.As(why, new(*UnsafeError)) && h.meta.generation(h.identity.NodeID) != h.identity.Generation {
 			why = errors.Join(
 				fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded),
-				birth.MarkSuperseded(h.cfg.Dir, h.meta.View()),
+				bootstrap.MarkSuperseded(h.cfg.Dir, h.meta.View()),
 			)
 		}
 		h.fail(why)
@@ -373,7 +373,7 @@ func (h *Host) joiner() *steward.Joiner {
 	return &steward.Joiner{
 		Node:       h.cfg.NodeID,
 		Cluster:    h.cfg.Cluster,
-		Generation: birth.NewGeneration(),
+		Generation: bootstrap.NewGeneration(),
 		Addr:       cmp.Or(h.cfg.Advertise, h.dialledAddr()),
 		Version:    h.cfg.markedVersion(),
 		Members:    h.cfg.Join,
@@ -411,7 +411,7 @@ func (h *Host) joinerLogBase(view *catalog.View) (steward.Base, error) {
 // addresses, it records that change in h.addrChange.
 func (h *Host) checkInitialCluster() (err error) {
 	view := h.catalog.View()
-	ca := birth.AuthorityOf(h.tls.Current())
+	ca := bootstrap.AuthorityOf(h.tls.Current())
 	h.addrChange, err = h.bootstrapConfig().Move(view, ca, h.store, h.cfg.Dir, h.cfg.Listen)
 	for _, n := range view.Topology.Nodes {
 		if addr := h.addrChange.Addr(n); addr != n.Addr {
@@ -430,7 +430,7 @@ const catchUpElections = 5
 // been replaced while the node was down, so it first tries to bring the catalog up to date.
 func (h *Host) checkAddress() {
 	self, _ := h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.cfg.Advertise != "" || !birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
+	if h.cfg.Advertise != "" || !bootstrap.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
 		return
 	}
 
@@ -438,7 +438,7 @@ func (h *Host) checkAddress() {
 	defer cancel()
 	_ = h.meta.CatchUp(ctx) // if it fails, the catalog here is the best information available
 	self, _ = h.catalog.View().Topology.Find(h.identity.NodeID)
-	if h.ctx.Err() == nil && birth.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
+	if h.ctx.Err() == nil && bootstrap.Elsewhere(h.cfg.Listen, h.addrChange.Addr(self)) {
 		h.log.Warn(
 			"this node does not listen on its registered address",
 			"listen", h.cfg.Listen,

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/kept"
 )
 
 // Aside is a folder or file in the data directory that the node keeps until it is discarded:

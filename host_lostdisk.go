@@ -6,8 +6,8 @@ import (
 	"errors"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/node/hooks"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/recovery"
 	"flotilla/raft/wire"
 )
 

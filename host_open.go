@@ -12,20 +12,20 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/catalogsync"
-	"flotilla/internal/cluster/peeraddr"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/level"
-	"flotilla/internal/node/hooks"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/replica/machinestate"
-	"flotilla/internal/replica/reclaim"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/host/cluster/peeraddr"
+	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/probe"
+	"flotilla/internal/host/replica/machinestate"
+	"flotilla/internal/host/replica/reclaim"
 	"flotilla/internal/util/eventlog"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/overlap"
 	"flotilla/quictransport"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -66,7 +66,7 @@ func steps() []step {
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
 		{name: "label of start-empty", open: (*Host).noteStartEmpty},
 		// Refuse a directory that was marked because its cluster may have split in two.
-		{name: "membership", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
+		{name: "membership", open: func(h *Host, _ ctx) error { return bootstrap.CheckSplit(h.cfg.Dir) }},
 		{name: "set a superseded directory aside", open: (*Host).startOver},
 		{
 			name:  "catalog",
@@ -181,7 +181,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) {
 		return reclaim.Headroom(h.logPath())
 	})
-	h.nextGeneration = birth.NewGeneration()
+	h.nextGeneration = bootstrap.NewGeneration()
 	for _, s := range steps() {
 		err := context.Cause(ctx)
 		if err == nil {

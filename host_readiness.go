@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/internal/replica/readiness"
+	"flotilla/internal/host/replica/readiness"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/catalog/birth"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/quictransport"
 )
 
@@ -90,7 +90,7 @@ func (h *Host) noteLaterCluster(e quictransport.Event) {
 func (h *Host) watchSplitBrain() {
 	select {
 	case e := <-h.earlierClusterSigns:
-		why := birth.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
+		why := bootstrap.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
 		h.quarantineAll(why)
 		h.fail(why)
 	case <-h.ctx.Done():

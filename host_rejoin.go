@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog/birth"
-	"flotilla/catalog/starts"
-	"flotilla/internal/recovery"
-	"flotilla/internal/recovery/passedover"
-	"flotilla/internal/replica/repair"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/probe"
+	"flotilla/internal/host/recovery"
+	"flotilla/internal/host/recovery/passedover"
+	"flotilla/internal/host/replica/repair"
+	"flotilla/internal/host/starts"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
@@ -147,7 +147,7 @@ func (h *Host) handleRefusal(e quictransport.Event) {
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		// The peer has another generation on record for this node. A single peer may be wrong, so
 		// the directory is abandoned only if the local catalog (h.meta) has another one too.
-		h.abandonDirectory(birth.RefusedGeneration(self))
+		h.abandonDirectory(bootstrap.RefusedGeneration(self))
 	case e.Said() == quictransport.ReasonShutOut, e.Said() == quictransport.ReasonRemoved:
 		// The peer says that a recovery has declared this node lost, or that it was removed.
 		h.handleBan(e)

@@ -6,11 +6,11 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/node/nodelog"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/replica/repair"
-	"flotilla/internal/replica/scrub"
+	"flotilla/internal/host/nodelog"
+	"flotilla/internal/host/replica/repair"
+	"flotilla/internal/host/replica/scrub"
 	"flotilla/internal/util/eventlog"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/multiraft"
 )
 

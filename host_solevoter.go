@@ -5,10 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/cluster/peek"
-	"flotilla/internal/cluster/voters"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/voters"
 	"flotilla/raft/wire"
 )
 
@@ -71,7 +70,7 @@ func (h *Host) isHeld(id GroupID) bool {
 		return false
 	}
 	// The catalog counts too, because a replica that replays its log passes through old members.
-	entry, _ := peek.Group(h.catalog.View(), id)
+	entry, _ := h.catalog.View().PeekGroup(id)
 	return h.decidesAlone(&replica.Members) || h.decidesAlone(&entry.Members)
 }
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/internal/cluster/rollcall"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/cluster/rollcall"
 	"flotilla/internal/util/ticks"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
@@ -203,7 +203,7 @@ func (h *Host) checkRemovalReports() {
 // stores the refusal last, because the disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
 	h.refusedOnce.Do(func() {
-		refusal := birth.Refusal{
+		refusal := bootstrap.Refusal{
 			Peer:    e.Peer,
 			Addr:    e.Addr,
 			ShutOut: e.Said() == quictransport.ReasonShutOut,

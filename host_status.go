@@ -6,9 +6,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/cluster/peek"
-	"flotilla/internal/replica/hashcheck"
-	"flotilla/internal/replica/scrub"
+	"flotilla/internal/host/replica/hashcheck"
+	"flotilla/internal/host/replica/scrub"
 	"flotilla/internal/util/latency"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
@@ -94,7 +93,7 @@ func (h *Host) statusIn(view *catalog.View) Status {
 	for g := range view.Live() {
 		local, here := h.engine.GroupStatus(g.ID)
 		// A former member's replica stays while the group has no leader, and has outdated members.
-		if !here || peek.HasLeft(view, g.ID, &local.Members) {
+		if !here || view.HasLeft(g.ID, &local.Members) {
 			local = GroupStatus{
 				ID:       g.ID,
 				Voters:   g.Members.Voters,

@@ -7,7 +7,7 @@ import (
 	"net"
 	"time"
 
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/replica/owner"
 )
 
 // This file keeps a node from serving while it is undecided.

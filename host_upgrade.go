@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/catalog/steward"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
@@ -147,7 +147,7 @@ func (h *Host) waitsOnlyForFloor() bool {
 // floorObstacle returns what the node waits for, or nil if it is at the floor. A new cluster begins
 // below the floor too, but waits only for its founders, which Health.Awaited reports.
 func (h *Host) floorObstacle() *FloorObstacle {
-	if !h.BelowFloor() || birth.IsNew(h.catalog.View()) {
+	if !h.BelowFloor() || bootstrap.IsNew(h.catalog.View()) {
 		return nil
 	}
 	return new(h.steward.FloorObstacle())

@@ -8,8 +8,8 @@ import (
 	"io"
 	"sync"
 
-	"flotilla/catalog/birth"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -60,11 +60,11 @@ func (h *Host) machineWaitingFor(id GroupID) (_ waitingMachine, found bool) {
 func (h *Host) joinAfterLostDisk(ctx context.Context) error {
 	// A new list of addresses would still be announced after the join, against another catalog.
 	if !h.neverParticipated() || h.addrChange != nil {
-		return birth.RefusedGeneration(h.identity.NodeID)
+		return bootstrap.RefusedGeneration(h.identity.NodeID)
 	}
 	h.log.Warn("the cluster knows this node with another disk: joining again")
 	h.lostDisk.Store(true)
-	if err := birth.MarkSuperseded(h.cfg.Dir, h.catalog.View()); err != nil {
+	if err := bootstrap.MarkSuperseded(h.cfg.Dir, h.catalog.View()); err != nil {
 		return err
 	}
 
@@ -159,7 +159,7 @@ func (h *Host) restartMetadata(ctx context.Context, start *steward.Start) error 
 	if s, _ := h.engine.GroupStatus(wire.MetadataGroup); s.Err != nil {
 		return s.Err
 	}
-	return birth.Unmark(h.cfg.Dir)
+	return bootstrap.Unmark(h.cfg.Dir)
 }
 
 // adoptCatalog makes a member's catalog this node's. It also stores it as a snapshot, to which the

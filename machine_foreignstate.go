@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"slices"
 
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
-	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/util/ticks"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

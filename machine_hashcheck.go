@@ -6,8 +6,8 @@ import (
 	"io"
 	"slices"
 
-	"flotilla/internal/node/hooks"
-	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/replica/hashcheck"
 	"flotilla/raft/wire"
 )
 

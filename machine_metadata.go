@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/node/nodelog"
+	"flotilla/internal/host/nodelog"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

@@ -10,10 +10,10 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
 	"flotilla/internal/format/level"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/replica/machinestate"
+	"flotilla/internal/util/guard"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -249,7 +249,7 @@ func (h *Host) findKindVersions(context.Context) error {
 	}
 	// A program that has run here, and would have left a record, but has not, had no kinds.
 	view := h.catalog.View()
-	wouldBeRecorded := view.Incarnation > 0 && birth.RecordsKinds(view)
+	wouldBeRecorded := view.Incarnation > 0 && bootstrap.RecordsKinds(view)
 
 	versions, err := machinestate.NoteKinds(h.cfg.Dir, kinds, h.cfg.MachineVersion, wouldBeRecorded)
 	if err != nil {

@@ -3,9 +3,9 @@ package flotilla
 import (
 	"errors"
 
-	"flotilla/catalog/birth"
 	"flotilla/epoch"
-	"flotilla/internal/replica/repair"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/replica/repair"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -90,9 +90,9 @@ func CodeOf(err error) Code { return wire.CodeOf(err) }
 var (
 	// ErrNotBorn says that the node is not bootstrapped: the data directory is empty and the Config
 	// has none of InitialCluster, Bootstrap and Join.
-	ErrNotBorn = birth.ErrNotBorn
+	ErrNotBorn = bootstrap.ErrNotBorn
 	// ErrRemoved says that this node was removed from its cluster and must not come back.
-	ErrRemoved = birth.ErrRemoved
+	ErrRemoved = bootstrap.ErrRemoved
 	// ErrSuperseded says that the cluster has registered another data directory for this node, and
 	// so does not rely on the data in this one. Call Open again: the node then sets its files
 	// aside in Dir/aside, and rejoins the cluster. It happens after damage to the node's log, or to
@@ -111,10 +111,10 @@ var (
 
 type (
 	// ConfigError is one error in a Config, found without reading the data directory.
-	ConfigError = birth.ConfigError
+	ConfigError = bootstrap.ConfigError
 	// ContradictionError says that a Config and the data directory disagree. Nothing was changed.
-	ContradictionError = birth.ContradictionError
+	ContradictionError = bootstrap.ContradictionError
 	// UnsafeError says that starting from this data directory could break a guarantee of Raft, for
 	// example by letting the node vote twice in one term.
-	UnsafeError = birth.UnsafeError
+	UnsafeError = bootstrap.UnsafeError
 )

@@ -112,7 +112,7 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	id := c.ID
 	// ID 0 asks for the next free id.
 	if id == wire.MetadataGroup {
-		id = s.nextGroupID()
+		id = s.NextGroupID()
 	}
 
 	g := Group{

@@ -74,7 +74,7 @@ func (c EndImport) Append(dst []byte) []byte { return appendChange(dst, kindEndI
 
 func (c BeginImport) apply(s *pendingView, _ wire.Term) Result {
 	n, found := s.Topology.Find(c.Node)
-	id := s.nextGroupID()
+	id := s.NextGroupID()
 	begun := Import{ID: id, Kind: c.Kind, Node: c.Node, Token: c.Token, Name: c.Name, Provenance: c.Provenance}
 	holder, taken := s.NameHolder(c.Name)
 	// Look for an import that an earlier copy of this command has begun.

@@ -227,7 +227,7 @@ func TestTombstonesGoWithoutKeyspacesFromLevel6(t *testing.T) {
 	for at, swept := range map[Level]bool{level.Version05: false, level.Version06: true} {
 		c, path := bootstrapped(t)
 		churn := []Change{RaiseLevel{To: at, Founders: nodes(1, 2, 3)}}
-		for id := c.View().nextGroupID(); id < end; id++ {
+		for id := c.View().NextGroupID(); id < end; id++ {
 			churn = append(churn, CreateGroup{ID: id, Voters: nodes(1)}, DeleteGroup{ID: id})
 		}
 		apply(t, c, 1, churn...)

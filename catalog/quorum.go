@@ -3,7 +3,7 @@ package catalog
 import (
 	"slices"
 
-	"flotilla/internal/cluster/voters"
+	"flotilla/raft/voters"
 	"flotilla/raft/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/raft/wire"
 )
 
@@ -117,7 +117,7 @@ func (c Recover) apply(s *pendingView, term wire.Term) Result {
 
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	recovery := &meta.Recovery
-	nextID := s.nextGroupID()
+	nextID := s.NextGroupID()
 	// A repetition keeps the index and the epoch of the first attempt, because that is where the
 	// histories parted.
 	if !repeated {

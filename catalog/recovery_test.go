@@ -71,7 +71,7 @@ func TestRecover(t *testing.T) {
 		t.Errorf("after a second recovery: %+v", r)
 	}
 
-	v.Spent = v.nextGroupID()
+	v.Spent = v.NextGroupID()
 	v.Groups = slices.DeleteFunc(v.Groups, func(g Group) bool { return v.collectable(&g) })
 	for id, deleted := range map[wire.GroupID]bool{
 		2:           false,

@@ -43,7 +43,7 @@ func (g *Group) isLastHolder() bool { return g.Last.Order != 0 && g.Last.Next ==
 // mayHaveLostName reports whether a group with the id first or a higher one may have had name,
 // which is free. Any group that is deleted may have.
 func (s *View) mayHaveLostName(name string, first wire.GroupID) bool {
-	next := s.nextGroupID()
+	next := s.NextGroupID()
 	if first >= next {
 		return false
 	}
@@ -55,9 +55,6 @@ func (s *View) mayHaveLostName(name string, first wire.GroupID) bool {
 	}
 	return first+accountedFor < next
 }
-
-// NextGroupID returns the id that the next group gets. It is exported for flotilla's own packages.
-func (s *View) NextGroupID() wire.GroupID { return s.nextGroupID() }
 
 // migrateToReservations runs once, when the level rises to 10. It reserves every free name that the
 // catalog remembers.

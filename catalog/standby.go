@@ -14,7 +14,7 @@ import (
 
 // Standby declares that this cluster is the standby of another cluster, its source (ADR 0048). The
 // zero value declares nothing. The catalog only stores the declaration; package
-// internal/link/standby checks it and acts on it. It holds no secret.
+// server/link/standby checks it and acts on it. It holds no secret.
 type Standby struct {
 	// Of has the URLs of the source's etcd ports.
 	Of []string `max:"urls" binary:"text" json:"of,omitzero"`

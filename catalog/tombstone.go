@@ -56,7 +56,7 @@ func (s *View) RoomForGroups() int { return s.freeRows() + s.collectableRows() }
 // stay, because a sweep raises View.Spent only up to that id.
 func (s *View) collectableRows() (n int) {
 	if s.sweeps() {
-		below, _ := s.searchGroup(s.nextGroupID())
+		below, _ := s.searchGroup(s.NextGroupID())
 		for i := range below {
 			if s.collectable(&s.Groups[i]) {
 				n++
@@ -77,7 +77,7 @@ func (s *View) sweepDue() bool {
 	}
 	// A sweep sets Spent to next. Sweep only if that raises Spent, because View.ChangedSince
 	// notices a sweep only by that rise.
-	next := s.nextGroupID()
+	next := s.NextGroupID()
 	return s.Level() >= level.Version05 &&
 		next%sweepEvery == 0 &&
 		next > s.Spent &&
@@ -90,7 +90,7 @@ func (s *View) freeRows() int { return maxGroups - len(s.Groups) - len(s.Imports
 // tombstones if that is due.
 func (s *pendingView) ensureCapacity() bool {
 	if s.sweepDue() {
-		s.Spent = s.nextGroupID()
+		s.Spent = s.NextGroupID()
 		// The table is shared with the previous view until ownGroups makes it writable.
 		s.ownGroups()
 		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool {
@@ -100,8 +100,8 @@ func (s *pendingView) ensureCapacity() bool {
 	return s.freeRows() > 0
 }
 
-// nextGroupID returns the lowest id that is certain never to have belonged to a group or an import.
-func (s *View) nextGroupID() wire.GroupID {
+// NextGroupID returns the lowest id that is certain never to have belonged to a group or an import.
+func (s *View) NextGroupID() wire.GroupID {
 	rowsBelow := func(id wire.GroupID) int {
 		groups, _ := s.searchGroup(id)
 		imports, _ := s.searchImport(id)

@@ -190,14 +190,21 @@ func (s *View) Eligible(n Node) bool {
 
 // FindGroup returns the group with id, or its tombstone.
 func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
-	i, found := s.searchGroup(id)
-	if !found && s.Swept(id) {
-		return Group{ID: id, Deleted: true}, true
+	g, found := s.PeekGroup(id)
+	return *g, found
+}
+
+// PeekGroup is like FindGroup, but returns a pointer, which is never nil. The caller must not
+// modify the group. It is for the path of a request, where copies of a Group would take 2 KiB of
+// stack.
+func (s *View) PeekGroup(id wire.GroupID) (*Group, bool) {
+	if i, found := s.searchGroup(id); found {
+		return &s.Groups[i], true
 	}
-	if !found {
-		return Group{}, false
+	if s.Swept(id) {
+		return &Group{ID: id, Deleted: true}, true
 	}
-	return s.Groups[i], true
+	return &Group{}, false
 }
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
@@ -208,6 +215,26 @@ func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 	}
 	// sort.Find works with indexes, which avoids copying the large Group for each comparison.
 	return sort.Find(len(s.Groups), func(i int) int { return cmp.Compare(id, s.Groups[i].ID) })
+}
+
+// HasLeft reports whether the live data group id has removed the node whose catalog is s. own is
+// the membership at that node's replica, which may know of a later change than the
+func (s *View) HasLeft(id wire.GroupID, own *wire.Membership) bool {
+	g, found := s.PeekGroup(id)
+	if !found || g.Deleted || id == wire.MetadataGroup {
+		return false
+	}
+	self := s.Identity.NodeID
+	isAddedAgain := own.Index > g.Members.Index && own.Contains(self)
+	return !g.Members.Contains(self) && !isAddedAgain
+}
+
+// WaitEnds reports whether fragile groups (View.IsFragile) hold up the node id only for
+// replace-after, if it waits to be admitted without its data directory. The steward acts on that,
+// and the status announces it.
+func (s *View) WaitEnds(id wire.NodeID) bool {
+	needed, _ := LevelOf(ReplaceNodeLate{})
+	return s.Level() >= needed && s.ReplaceAfter() > 0 && !slices.Contains(s.Wishes().Maintenance, id)
 }
 
 // Digest is a checksum of group 0's state, without the applied index. Nodes that have applied the

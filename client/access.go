@@ -6,8 +6,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 // KeyspaceAccess says who may access a keyspace besides the holders of the cluster's own
@@ -86,7 +85,7 @@ func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, nam
 		Value:    value,
 	}
 	if len(value) > protocol.MaxPieceBytes {
-		op := requestop.Of(&q).Action
+		op := q.Op().Action
 		return &Error{
 			Op:  op,
 			Key: name,

@@ -7,9 +7,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 )
 
@@ -130,7 +129,7 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
 	r, err := c.change(ctx, &q, protocol.ReplyAdmin)
-	requestop.Of(&q).NoteOutcome(ctx, err)
+	q.Op().NoteOutcome(ctx, err)
 	return r, err
 }
 
@@ -154,7 +153,7 @@ func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 // has certainly changed nothing.
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
 	// operation describes the request. op, its Action, names it in errors.
-	operation := requestop.Of(q)
+	operation := q.Op()
 	delay := newBackoff()
 	op := operation.Action
 	readOnly := q.Kind == protocol.KindCommand && operation.Retry == ops.Read

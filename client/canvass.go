@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/internal/util/inner"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"

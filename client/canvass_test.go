@@ -7,7 +7,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/util/syncutil"
 )
 

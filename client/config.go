@@ -7,7 +7,7 @@ import (
 	"net"
 
 	"flotilla/client/protocol"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 // Types of the protocol that callers need.

@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

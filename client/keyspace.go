@@ -5,11 +5,10 @@ import (
 	"errors"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/recovery/canvass"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 
@@ -99,7 +98,7 @@ func (c *Client) changeKeyspace(ctx context.Context, k protocol.Keyspace) (proto
 func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (protocol.Reply, error) {
 	k := q.Keyspace
 	r, err := c.change(ctx, q, protocol.ReplyKeyspace)
-	operation := requestop.Of(q)
+	operation := q.Op()
 	if e, failed := errors.AsType[*Error](err); failed {
 		err = aboutKeyspace(k.Name, e)
 	} else {

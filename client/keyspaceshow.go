@@ -5,7 +5,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 // ShowKeyspace returns the figures of one keyspace with its history, and the status of its group.

@@ -8,7 +8,6 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
 	"flotilla/raft/wire"
 )
 
@@ -56,7 +55,7 @@ func (op *longOp) request() *protocol.Request {
 
 // operation returns op's entry in the table of operations. The entry says which versions of the
 // protocol have the operation, and whether it may be repeated.
-func (op *longOp) operation() *ops.Op { return requestop.Of(op.request()) }
+func (op *longOp) operation() *ops.Op { return op.request().Op() }
 
 // isFinal reports whether op is a command, and was refused for a reason that another node would
 // give too. The node has waited and retried before it refused, so another try would only delay the

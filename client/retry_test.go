@@ -11,8 +11,8 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/canvass"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 )
 
 // RevokeCertificate makes all nodes refuse a client's certificate, and close the connections that

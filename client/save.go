@@ -10,7 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"

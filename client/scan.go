@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/client/protocol"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 // ScanOptions narrow a scan. The zero value reads all keys, and each page with a linearizable read.

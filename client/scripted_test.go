@@ -10,8 +10,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/kv/kvwire"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"

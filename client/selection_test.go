@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
 )
 
 func TestRequestsForStatusCarryASelection(t *testing.T) {

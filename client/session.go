@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

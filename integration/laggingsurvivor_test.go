@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // The survivor has missed writes and a keyspace, and a recovery that was killed after group 0 has

@@ -26,8 +26,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/format/mvccwire"
 	formatrecord "flotilla/internal/format/record"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // killedTenants are enough for three lost nodes of five to leave some tenants their quorum, some

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/testutil/history"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"

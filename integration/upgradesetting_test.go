@@ -35,7 +35,7 @@ func buildWithNovelSetting(t *testing.T) string {
 			"AuditWrites bool": "AuditWrites, Novel bool",
 			"== o.AuditWrites": "== o.AuditWrites && w.Novel == o.Novel",
 		},
-		"../internal/tenant/settings/table.go": {
+		"../internal/admin/tenant/settings/table.go": {
 			"var table = []*Setting{": "var table = []*Setting{" + novelSetting,
 		},
 	} {

@@ -1,6 +1,6 @@
 package kv
 
-import "flotilla/kv/kvwire"
+import "flotilla/internal/format/kvwire"
 
 // Types shared with the client protocol. Package [kvwire] describes them.
 type (

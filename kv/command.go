@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

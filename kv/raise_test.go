@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 func TestRaiseSkipsRevisionsAndKeepsKeys(t *testing.T) {

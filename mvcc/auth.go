@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // authRequest is a request of etcd's Auth service, which manages a keyspace's users and roles.

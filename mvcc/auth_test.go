@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 // auth returns the owner's request of the Auth service. etcd's own message says which field it

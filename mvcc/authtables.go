@@ -5,8 +5,8 @@ import (
 	"crypto/sha256"
 	"slices"
 
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // This file stores a keyspace's users and roles. They are in tables of the keyspace's file, as its

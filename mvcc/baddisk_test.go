@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/admin/repairapi"
 	"flotilla/internal/testutil/disktest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"

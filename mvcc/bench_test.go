@@ -11,9 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 // measure also reports processor time, which includes the collector and leaves out the disk and

@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 // bump copies the state of a keyspace, and raises its revision by n.

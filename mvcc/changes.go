@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"math"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // Event is one change of one key. Its bytes stay valid and must not be changed.

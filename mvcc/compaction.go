@@ -1,9 +1,9 @@
 package mvcc
 
 import (
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/mvccwire"
 )
 
 // compact carries out etcd's Compact on d, a working copy of the keyspace's state. It makes the

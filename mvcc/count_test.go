@@ -15,9 +15,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 // onYield is a Meter that is called after each 1,024 keys or records that a query passes.

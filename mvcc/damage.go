@@ -9,8 +9,8 @@ import (
 	"syscall"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
 )
 

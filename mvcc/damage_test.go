@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 

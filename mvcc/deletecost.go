@@ -5,9 +5,9 @@ import (
 	"math/bits"
 
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/filesize"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
-	"flotilla/internal/tenant/filesize"
-	"flotilla/mvcc/mvccwire"
 )
 
 // DeleteCost estimates by how many bytes, at most, the keyspace's file would grow if command were

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // deleteSlice is how many keys a DeleteRange gathers at a time.

@@ -5,8 +5,8 @@ import (
 	"math"
 	"sync/atomic"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/mvccwire"
 )
 
 // draft is one goroutine's working copy of a view, which is an immutable state of the keyspace. A

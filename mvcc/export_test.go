@@ -3,7 +3,7 @@ package mvcc
 import (
 	"os"
 
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 )
 
 // Load returns the store's open files, the machines that Tick visits, and the bytes that wait for

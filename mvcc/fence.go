@@ -1,8 +1,8 @@
 package mvcc
 
 import (
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // Another keyspace can follow this one by copying its changes, and then take over its clients in a

@@ -6,9 +6,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func corruptAlarm(action pb.AlarmRequest_AlarmAction, member uint64) []byte {

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 
 	"flotilla"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
 

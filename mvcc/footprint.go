@@ -1,6 +1,6 @@
 package mvcc
 
-import "flotilla/internal/tenant/filesize"
+import "flotilla/internal/format/filesize"
 
 const (
 	// maxKeyCopies is how many copies of a key the index may hold. The index is the part of a

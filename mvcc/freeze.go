@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
 )
 

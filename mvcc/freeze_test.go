@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func expectFrozen(t *testing.T, frozen flotilla.Frozen, want []byte) {

@@ -1,6 +1,6 @@
 package mvcc
 
-import "flotilla/mvcc/mvccwire"
+import "flotilla/internal/format/mvccwire"
 
 // Demand is what a command needs of a keyspace's quota, as far as the command alone shows.
 type Demand struct {

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func TestMain(m *testing.M) {

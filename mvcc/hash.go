@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -11,9 +11,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 var millionDir = flag.String("million", "", "a directory in which benchmarks keep a keyspace of a million keys between runs")

@@ -6,8 +6,8 @@ import (
 	"encoding/binary"
 	"math"
 
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/state"
 )
 
 // This file defines how a keyspace's state is stored. The state is one ordered map of bytes,

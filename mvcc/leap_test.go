@@ -9,8 +9,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 

@@ -4,8 +4,8 @@ import (
 	"math"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // Leases returns all leases, sorted by id. If there are none, it does not open the keyspace's file.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"flotilla"
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // A keyspace can follow a source, which is an etcd or another keyspace, by replaying its revisions.

@@ -6,9 +6,9 @@ import (
 	"math"
 	"syscall"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/format/state"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/state"
 )
 
 // load reads the keyspace's file and builds the machine's first view, which is the immutable state

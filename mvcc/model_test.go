@@ -17,8 +17,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/multiraft/machinetest"
 )

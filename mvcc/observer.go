@@ -3,7 +3,7 @@ package mvcc
 import (
 	"slices"
 
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 	"flotilla/raft/wire"
 )
 

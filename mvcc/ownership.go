@@ -3,7 +3,7 @@ package mvcc
 import (
 	"fmt"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
 )
 

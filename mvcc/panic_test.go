@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
 )
 

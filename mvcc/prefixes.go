@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/mvcc/internal/tree"
 )
 

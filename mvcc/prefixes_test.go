@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/mvcc"
 )
 

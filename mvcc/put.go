@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // applyPut carries out etcd's Put. It works on a draft, which is a private working copy of the

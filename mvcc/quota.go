@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // These are the values of etcd's enum AlarmAction.

@@ -5,8 +5,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func keepValue(key string) *pb.PutRequest { return &pb.PutRequest{Key: []byte(key), IgnoreValue: true} }

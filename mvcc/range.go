@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // This file answers etcd's Range. A first pass counts the keys and measures the response. If

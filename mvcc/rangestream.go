@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // This file serves etcd's RangeStream, which returns a range of keys in several responses, called

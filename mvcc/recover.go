@@ -1,9 +1,9 @@
 package mvcc
 
 import (
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
-	"flotilla/internal/testutil/crashpoint"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // These constants decide the effect of the command mvccwire.OpRecover. Every replica must compute

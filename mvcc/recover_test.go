@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"testing"
 
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func TestARecoveryRaisesTheRevisionWhateverElseIsRefused(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/admin/repairapi"
 	records "flotilla/internal/format/record"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/util/guard"
 )
 
 // fragmentCodec encodes the queries and replies with which nodes exchange parts of their files.

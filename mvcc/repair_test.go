@@ -14,10 +14,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/admin/repairapi"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/disktest"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 var repairRounds = flag.Uint64("repair-rounds", 2, "seeds of each kind of damage in TestReplicasRepairEachOther")

@@ -3,9 +3,9 @@ package mvcc
 import (
 	"fmt"
 
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // This file applies the changes that a keyspace copies from a source. Such a keyspace is called the

@@ -1,9 +1,9 @@
 package mvcc
 
 import (
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // A keyspace that follows a source replays the source's revisions (replay.go). One revision can be

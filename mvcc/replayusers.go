@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // maxSourceAuthRevision is the highest Auth revision (see replaceUsers) that a source may report.

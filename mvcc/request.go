@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // Traits are the properties of a request that decide how it may be served.

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func TestRefusalsAreEtcds(t *testing.T) {

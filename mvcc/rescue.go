@@ -11,9 +11,9 @@ import (
 	"syscall"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // Loss describes the data that File.Rescue could not find in any file. It is zero if the rescued

@@ -6,8 +6,8 @@ import (
 	"math/bits"
 	"slices"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/byteio"
-	"flotilla/mvcc/mvccwire"
 )
 
 const (

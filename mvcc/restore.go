@@ -5,9 +5,9 @@ import (
 	"io"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 // Restore implements flotilla.Durable. It replaces the keyspace's state with a snapshot. The reader

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"bytes"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 )
 
 // caller says on whose behalf the current request runs. It is part of a draft, the working copy of

@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 var modelRoles = []string{"app", "ap", strings.Repeat("long", 20)}

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
 )
 

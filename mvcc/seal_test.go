@@ -6,9 +6,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 func (r *replica) expectAnswer(want error, query []byte) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
 )
 

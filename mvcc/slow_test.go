@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/tenant/filesize"
+	"flotilla/internal/format/filesize"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 func TestTransactionThatReadsTooMuchIsRefused(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"math"
 
 	"flotilla"
+	"flotilla/internal/format/state"
 	"flotilla/internal/util/byteio"
-	"flotilla/mvcc/state"
 )
 
 // Freeze returns the keyspace's present state, for a snapshot. It implements flotilla.Durable.

@@ -10,8 +10,8 @@ import (
 	"os"
 	"slices"
 
+	"flotilla/internal/format/state"
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/state"
 )
 
 const (

@@ -16,9 +16,9 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/raft/wire"
 )

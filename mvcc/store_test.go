@@ -11,9 +11,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 const tickUntilIdle = 100 * mvcc.TicksPerSecond

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 )
 
 // TicksPerSecond is how many times a second Store.Tick must be called.

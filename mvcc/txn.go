@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // This file carries out etcd's Txn: a list of comparisons, and two branches of operations, for

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // MaxTxnOps is the highest value that may be passed to Check as the limit on the operations of a

@@ -8,7 +8,7 @@ import (
 )
 
 // Starts is a node's record of its own process starts and those of its peers (package
-// catalog/starts). Its methods are called from many goroutines and must not block.
+// internal/host/starts). Its methods are called from many goroutines and must not block.
 //
 // The record detects a data directory that was reverted to an older copy, such as a disk image.
 // Such a node has forgotten votes and entries that it had confirmed, and cannot tell from its own

@@ -15,10 +15,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/recovery/lostcatalog"
-	"flotilla/internal/replica/owner"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
+	"flotilla/internal/host/replica/owner"
 	"flotilla/raft/wire"
+	"flotilla/salvage/internal/lostcatalog"
 )
 
 // This file finds the catalog that names the groups. A directory whose own catalog is damaged or

@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/starts"
+	"flotilla/internal/host/starts"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/salvage"

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/host/replica/hashcheck"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
 )

@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -95,7 +95,7 @@ func (d dirSpec) updates() []wire.LogUpdate {
 
 func (d dirSpec) make(t *testing.T) string {
 	dir := t.TempDir()
-	plan := birth.Plan{
+	plan := bootstrap.Plan{
 		Name:        "test",
 		Authority:   &x509.Certificate{},
 		Nodes:       map[wire.NodeID]string{1: "a:1", 2: "a:2", 3: "a:3"},
@@ -106,18 +106,18 @@ func (d dirSpec) make(t *testing.T) string {
 		plan.Name = "other"
 	}
 
-	bootstrap := plan.Of(d.node)
+	birth := plan.Of(d.node)
 	if !d.replaced {
-		bootstrap.Identity.Generation = 7
+		birth.Identity.Generation = 7
 	}
 
 	c, err := catalog.Open(filepath.Join(dir, "catalog.db"), catalog.Options{})
 	check(t, err)
-	check(t, c.Bootstrap(bootstrap))
+	check(t, c.Bootstrap(birth))
 	check(t, c.Close())
 	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(dir, "log"), RotateBytes: 1 << 20})
 	check(t, err)
-	check(t, birth.CreateLogs(log, d.node, bootstrap.Groups))
+	check(t, bootstrap.CreateLogs(log, d.node, birth.Groups))
 	check(t, log.Commit(d.updates()))
 	check(t, log.Close())
 	if d.snapshot != "" {
@@ -127,7 +127,7 @@ func (d dirSpec) make(t *testing.T) string {
 			Group:      1,
 			Index:      wire.Index(len(d.snapshot)),
 			Term:       1,
-			Membership: bootstrap.Groups[1].Origin,
+			Membership: birth.Groups[1].Origin,
 		})
 		check(t, err)
 		_, err = io.WriteString(w, d.snapshot)

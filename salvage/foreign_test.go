@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/replica/owner"
 	"flotilla/salvage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"flotilla/catalog/starts"
+	"flotilla/internal/host/starts"
 	"flotilla/raft/wire"
 )
 

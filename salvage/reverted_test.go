@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/catalog/starts"
+	"flotilla/internal/host/starts"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/salvage"

@@ -9,7 +9,7 @@
 //
 // The machines must support snapshots (Freeze and Restore). If a machine has run without those
 // methods, it is enough to add them for the salvage: its log was never shortened, so the whole
-// state can be replayed. internal/recovery/clusterrestore/machines.go shows how to configure
+// state can be replayed. internal/operator/clusterrestore/machines.go shows how to configure
 // salvage for keyspaces.
 //
 //	report, err := salvage.Save(ctx, salvage.Config{
@@ -28,7 +28,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )

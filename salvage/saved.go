@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 )
 

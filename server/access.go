@@ -11,8 +11,8 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
-	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 

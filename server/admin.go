@@ -7,11 +7,11 @@ import (
 	"strings"
 
 	"flotilla"
-	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 )
 

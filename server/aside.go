@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/kept"
 )
 
 // The handlers of `flotilla aside`. Each passes its request on to the node that has the files.

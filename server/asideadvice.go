@@ -9,7 +9,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/util/phrase"
 )
 

@@ -10,7 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/causes"
+	"flotilla/internal/admin/status/causes"
 	"flotilla/raft/wire"
 )
 

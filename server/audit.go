@@ -13,10 +13,10 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/util/phrase"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 )

@@ -24,7 +24,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/causes"
+	"flotilla/internal/admin/status/causes"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"

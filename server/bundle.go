@@ -8,8 +8,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/bundle"
 	"flotilla/raft/wire"
+	"flotilla/server/bundle"
 )
 
 // newBundleSource returns the source of this node's files for `flotilla debug bundle`. It adds the

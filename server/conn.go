@@ -12,8 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/ops/requestop"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -268,7 +267,7 @@ func (c *clientConn) dispatch(q *protocol.Request) error {
 		return c.reply(new(tooOldReply(q.ID)))
 	}
 	if refusal := permitRequest(c.rights, q); refusal != nil {
-		c.auditRefusal(auditedAs(q.Kind, requestop.Of(q)).Name, refusal)
+		c.auditRefusal(auditedAs(q.Kind, q.Op()).Name, refusal)
 		return c.refuse(q.ID, refusal)
 	}
 

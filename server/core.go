@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/kvwire"
 	"flotilla/kv"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 

@@ -12,10 +12,10 @@ import (
 
 	"flotilla"
 	"flotilla/client"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"

@@ -7,7 +7,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 )
 
 // keyspaceNode is the part of *keyspaces.Node that the commands of this package use. It is an

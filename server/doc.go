@@ -137,7 +137,7 @@
 // The handler needs no check that its part runs. A node that lacks the part refuses the command,
 // and one whose part has yet to start says so.
 //
-// A new method of the host goes into catalog/steward/admin.go. A new kind of change to the catalog
-// needs a Change in catalog/command.go. A new HTTP route is forbidden to restricted certificates
-// until rights.go lists it.
+// A new method of the host goes into internal/host/steward/admin.go. A new kind of change to the
+// catalog needs a Change in catalog/command.go. A new HTTP route is forbidden to restricted
+// certificates until rights.go lists it.
 package server

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )

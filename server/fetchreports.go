@@ -10,12 +10,12 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/peeraddr"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/format/record"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/host/cluster/peeraddr"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // dialPatience is how long a survey waits for the nodes that it has dialled, before it also asks

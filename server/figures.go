@@ -12,13 +12,13 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/causes"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/selection"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/causes"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // This file prepares the statistics of keyspaces, their "figures", for three consumers: clients of

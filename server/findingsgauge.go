@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/util/guard"
 )
 
 const (

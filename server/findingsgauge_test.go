@@ -14,8 +14,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/format/level"
-	"flotilla/internal/status/findings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )

@@ -12,8 +12,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // New returns a Server that serves the clients of host.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // livez reports whether the process works, regardless of its peers.

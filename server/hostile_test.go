@@ -13,9 +13,9 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 

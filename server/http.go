@@ -14,7 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/util/certlife"
 	"flotilla/raft/wire"
 )

@@ -7,7 +7,7 @@ import (
 	"io"
 	"net/http"
 
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
 	"flotilla/raft/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strconv"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/kvwire"
 	"flotilla/kv"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/format/kvwire"
 	"flotilla/kv"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
 )
 

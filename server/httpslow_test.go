@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/kv/kvwire"
 )
 
 // slowBody is a body that comes over a slow link.

@@ -6,14 +6,14 @@ import (
 	"strings"
 
 	"flotilla"
-	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/status/serving"
-	"flotilla/internal/tenant/settings"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/format/kvwire"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 // These are the limits of a Server, with the reason for each. A Server has two kinds of clients.

@@ -10,11 +10,11 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	_ "flotilla/internal/link" // registers the handlers
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
+	_ "flotilla/server/link" // registers the handlers
 )
 
 // slowLinks compares for longer than any timeout, and reaches no source. It reports the end of

@@ -9,8 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"

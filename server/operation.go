@@ -5,11 +5,10 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/byname"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
-	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/raft/wire"
+	"flotilla/server/internal/byname"
 )
 
 // handler carries out one administrative operation. op is the operation's row in the table of
@@ -91,7 +90,7 @@ func isAdmittedBelowFloor(q *protocol.Request) bool {
 	if q.Kind == protocol.KindExport {
 		return q.Group == ops.NewestReachableCatalog
 	}
-	return slices.Contains(admittedBelowFloor, requestop.Of(q))
+	return slices.Contains(admittedBelowFloor, q.Op())
 }
 
 // checkAdmits returns nil if the node answers q, and otherwise the reason why not.
@@ -119,7 +118,7 @@ func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
 // servedWhenNotReady reports whether q is answered even while the node takes no other requests.
 // That holds for the two kinds of request for status, and for operations with the flag Anytime.
 func servedWhenNotReady(q *protocol.Request) bool {
-	op := requestop.Of(q)
+	op := q.Op()
 	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || (op != nil && op.Has(ops.Anytime))
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
 	"flotilla/raft/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )

@@ -9,9 +9,9 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/voters/reported"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
@@ -128,7 +128,7 @@ func detourFindings(self wire.NodeID, detours []quictransport.Detour) (list []pr
 // checkCarriesNoDetour refuses the removal of a node through which two others reach each other. A
 // removed node cannot return, so they would stay apart until the network is mended.
 func (s *Server) checkCarriesNoDetour(id wire.NodeID) *wire.Error {
-	if f, found := reported.DetourThrough(s.survey(), []wire.NodeID{id}); found {
+	if f, found := survey.DetourThrough(s.survey(), []wire.NodeID{id}); found {
 		return &wire.Error{Code: wire.CodeUnsafe, Detail: f.Text + ": mend that path first"}
 	}
 	return nil

@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/voters"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/util/phrase"
+	"flotilla/raft/voters"
 	"flotilla/raft/wire"
 )
 
@@ -134,7 +134,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 		switch possibleVoters := min(v.ReplicationOf(g), eligible); {
 		case g.ID == wire.MetadataGroup:
 			// Group 0 is left out. Its number of voters follows rules of its own.
-		case nodesEver < 2 && (!birth.IsRestored(v) || v.ReplicationOf(g) == 1):
+		case nodesEver < 2 && (!bootstrap.IsRestored(v) || v.ReplicationOf(g) == 1):
 			// A cluster that never had a second node has lost no redundancy, unless it was restored
 			// from a backup and its settings ask for more voters.
 		case majorityWasRemoved(v, g):

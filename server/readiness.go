@@ -8,10 +8,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // replicasCheck is the name of the check that the replicas on this node are in service.

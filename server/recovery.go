@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 	"flotilla/server/internal/kvgroup"
 )

@@ -21,7 +21,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"

@@ -13,17 +13,17 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/status/headroom"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/phrase"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
+	"flotilla/server/internal/headroom"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

@@ -9,11 +9,10 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/format/kvwire"
 	"flotilla/kv"
-	"flotilla/kv/kvwire"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // task is one request of the native protocol, which package client speaks. It has been checked, and
@@ -79,7 +78,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 	case protocol.KindCloseSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
 	case protocol.KindKeyspace, protocol.KindCommand:
-		t.op = requestop.Of(q)
+		t.op = q.Op()
 		t.keyspace = q.Keyspace
 		t.seen = ops.Seen(q.Seen)
 		t.payload = slices.Clone(q.Value)
@@ -88,7 +87,7 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 		}
 		return t, nil
 	case protocol.KindAdmin:
-		t.op = requestop.Of(q)
+		t.op = q.Op()
 		t.admin = q.Admin
 		t.group = q.Admin.Group
 		return t, nil

@@ -14,14 +14,13 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
-	"flotilla/internal/cluster/catalogsync"
-	"flotilla/internal/recovery/carry"
-	"flotilla/internal/status/advice"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/status/advice"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -146,7 +145,7 @@ func (c *clientConn) needsContact(q *protocol.Request) bool {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
 		return false
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
-		return !c.rights.All() && requestop.Of(q).Rights != ops.StatusReaders
+		return !c.rights.All() && q.Op().Rights != ops.StatusReaders
 	case protocol.KindExport:
 		return !c.rights.All()
 	}

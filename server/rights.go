@@ -11,7 +11,6 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/ops/requestop"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -77,7 +76,7 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
 		// These kinds carry an administrative operation. Its Rights field names the callers who may
 		// run it, and DataReaders and StatusReaders mark the operations that only read.
-		allowed := requestop.Of(q).Rights
+		allowed := q.Op().Rights
 		reads = allowed == ops.DataReaders || allowed == ops.StatusReaders
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"

@@ -14,15 +14,15 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/bundle"
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/status/selection"
-	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/util/fair"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
+	"flotilla/server/bundle"
 )
 
 // Config configures a Server. The zero value is valid. Many fields connect the Server to optional

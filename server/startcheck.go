@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )

@@ -12,13 +12,13 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/causes"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/causes"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // reportTimeout is the time limit for collecting the reports of the other nodes (see reporter).

@@ -5,11 +5,11 @@ import (
 	"net/http"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // This file has what is said about a node that waits to be admitted with another data directory

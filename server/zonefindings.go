@@ -7,8 +7,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/raft/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/raft/wire"
 )
 

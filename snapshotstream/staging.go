@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"slices"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/util/assert"
 )
 

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 )
 

@@ -13,7 +13,7 @@
 // members.go chooses the members of one group by zones and numbers, and conditions.go says which
 // nodes are down or dead (docs/internals/adr/0022). load.go turns the readings of the nodes into
 // weights, and rebalance.go moves replicas and leaders by them (docs/internals/adr/0023). The first
-// members of a new group come from a Chooser, and those of a new cluster from package birth.
+// members of a new group come from a Chooser, and those of a new cluster from package bootstrap.
 //
 // The rules guarantee:
 //   - A step changes at most one voter, and applies only to the membership that it was decided on.

@@ -5,8 +5,8 @@ package placement
 // match the wanted ones. Plan makes a few changes at a time, and PlanBulk makes many, for clusters
 // with many groups.
 const (
-	// metaVoters is the largest number of voters in group 0. Package catalog/birth uses the same
-	// number. Five voters survive two failures, and more would only slow the group down.
+	// metaVoters is the largest number of voters in group 0. Package internal/host/bootstrap uses
+	// the same number. Five voters survive two failures, and more would only slow the group down.
 	metaVoters = 5
 	// maxMoving is the largest number of groups that move at the same time. A move may copy a whole
 	// state, and a moving group is less redundant. A group that has lost a member may exceed

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/cluster/voters"
+	"flotilla/raft/voters"
 	"flotilla/raft/wire"
 )
 

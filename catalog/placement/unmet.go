@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/cluster/voters"
+	"flotilla/raft/voters"
 	"flotilla/raft/wire"
 )
 

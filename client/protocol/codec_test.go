@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"flotilla/internal/status/findings"
-	"flotilla/kv/kvwire"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing/iotest"
 	"time"
 
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/kv/kvwire"
 )
 
 func frame(body []byte) []byte {

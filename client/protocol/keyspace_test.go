@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 )
 
 func TestStoredKeyspaceMessages(t *testing.T) {

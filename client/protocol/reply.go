@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"math"
 
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

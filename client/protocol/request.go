@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"flotilla/kv/kvwire"
+	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
 

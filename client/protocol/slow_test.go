@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/kv/kvwire"
 )
 
 // slowStream is a Stream whose reader takes so many bytes a second.

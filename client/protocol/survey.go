@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/raft/wire"
 )
 

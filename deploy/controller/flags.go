@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/deploy/controller/internal/tenancy"
-	"flotilla/internal/tenant/retention"
+	"flotilla/internal/admin/tenant/retention"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 )

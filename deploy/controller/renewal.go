@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"flotilla/client"
-	"flotilla/internal/helm"
+	"flotilla/internal/operator/helm"
 	"flotilla/internal/util/syncutil"
 )
 

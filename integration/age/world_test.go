@@ -24,10 +24,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"

@@ -10,7 +10,7 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // This file has the faults of a node's process: it is killed, paused, upgraded, crashed at a chosen

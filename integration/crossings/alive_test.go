@@ -10,7 +10,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 )
 
 // The other steps give up only what is gone. This one has an operator who is mistaken, as one is

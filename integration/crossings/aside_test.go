@@ -15,8 +15,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/asidesave"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/operator/asidesave"
 	"flotilla/snapshotstream/archive"
 )
 

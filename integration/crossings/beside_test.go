@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"

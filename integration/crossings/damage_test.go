@@ -22,7 +22,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/server/backup"
 )
 

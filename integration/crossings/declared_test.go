@@ -13,10 +13,10 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/property"
-	"flotilla/internal/link/failover"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/operator/failover"
 )
 
 // mirrorRound is a little more than the time between two comparisons of a declared standby with

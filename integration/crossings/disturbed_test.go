@@ -13,12 +13,12 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/client/declared"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/recovery/disaster"
-	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/operator/disaster"
+	"flotilla/internal/operator/keyspacerestore"
 )
 
 // commandTimeout is the default of the command line's --timeout.

@@ -19,7 +19,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/clusterrestore"
+	"flotilla/internal/operator/clusterrestore"
 	"flotilla/raft/wire"
 	"flotilla/salvage"
 )

@@ -13,9 +13,9 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/property"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
+	"flotilla/server/link/source"
 )
 
 // A link joins two keyspaces with the same name, one at each site. The model calls each the twin of

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 )
 

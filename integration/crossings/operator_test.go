@@ -12,7 +12,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 )
 
 // try gives a command at a drawn node that is up, and notes how it has ended.

@@ -8,10 +8,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	catalogrestore "flotilla/catalog/restore"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/clusterrestore"
+	catalogrestore "flotilla/internal/host/restore"
+	"flotilla/internal/operator/clusterrestore"
 )
 
 // addStandby starts a second site of one node, which follows the first by hand or by declaration.

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 
 	"flotilla/catalog"
-	"flotilla/internal/recovery/clusterrestore"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
+	"flotilla/internal/operator/clusterrestore"
 	"flotilla/salvage"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"

@@ -14,7 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 )
 
 // crossingRead is an operation that changes nothing. ask returns what a node says of a keyspace

@@ -11,7 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
-	"flotilla/internal/link/failover"
+	"flotilla/internal/operator/failover"
 )
 
 // These are the weights of remedies, for findings that most seeds have, some have, and few have.

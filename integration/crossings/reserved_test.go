@@ -14,7 +14,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/operator/keyspacerestore"
 )
 
 // The operator reads no warning, and tries to give a used name without any step. The record of the

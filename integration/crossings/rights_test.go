@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 )

@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 )
 
 // Only a few milliseconds lie between the seal of a keyspace and the swap, so a moment that is

@@ -16,10 +16,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/link/source"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/server/link/source"
 )
 
 // addSite starts a second cluster, which has a backup of its own and no keyspace. It shares the

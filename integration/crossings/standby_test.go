@@ -14,8 +14,8 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/format/property"
-	"flotilla/internal/status/findings"
 )
 
 // noteLinks takes into the model what the links have done by themselves. The error says that a

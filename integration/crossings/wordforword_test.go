@@ -21,7 +21,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )

@@ -18,7 +18,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/server/backup"

@@ -6,7 +6,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/raft/wire"
 )
 

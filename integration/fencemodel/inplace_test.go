@@ -9,10 +9,10 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/recovery"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/recovery"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

@@ -3,7 +3,7 @@ package fencemodel
 import (
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/raft/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/raft/wire"
 )
 

@@ -8,7 +8,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/integration/hostsim/check"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"

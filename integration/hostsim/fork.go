@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"flotilla/integration/hostsim/check"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
 )
 

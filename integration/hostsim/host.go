@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/starts"
-	"flotilla/catalog/steward"
 	"flotilla/epoch"
 	"flotilla/integration/hostsim/snapdisk"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/starts"
+	"flotilla/internal/host/steward"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/raft"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/steward"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/catalog/steward"
 	"flotilla/integration/hostsim/snapdisk"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
 )
@@ -216,7 +216,7 @@ func (s *Sim) finishJoin(h, member *host) {
 	// begins where that catalog ends. Born marks the catalog as bootstrapped.
 	shared, base := *start.View, start.Base
 	shared.Born, shared.Identity = true, start.Identity
-	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
+	if s.failIf("disk", bootstrap.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
 		return
 	}
 	// Some runs sabotage the disk, so that it acknowledges writes that a crash then loses.

@@ -9,8 +9,8 @@ import (
 
 	"flotilla/integration/hostsim/check"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"flotilla/integration/hostsim/check"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"

@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 )
 

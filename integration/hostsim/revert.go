@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/catalog/starts"
+	"flotilla/internal/host/starts"
 	"flotilla/raft/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/steward"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"

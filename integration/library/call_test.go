@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 func TestCallsDoNotStarveWrites(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/node/hooks"
+	"flotilla/internal/host/hooks"
 )
 
 // fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/disktest"
-	"flotilla/mvcc/mvccwire"
 )
 
 var corruptionRounds = flag.Uint64("corruption-rounds", 2, "seeds of TestKeyspaceOutlivesFlippedBitsInEveryFile")

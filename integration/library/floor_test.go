@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 )
 
 // openBelowFloor starts all nodes as the last release, in a cluster that is not finalized.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"

@@ -18,10 +18,10 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/keyspaces"
 )
 

@@ -16,9 +16,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/leak"
-	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -277,7 +277,7 @@ func TestRejoinAfterFullDisk(t *testing.T) {
 		c.openAll()
 		view := c.hosts[3].View()
 		c.close(3)
-		check(t, birth.MarkSuperseded(c.dirOf(3), view))
+		check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
 		full := &probe.Node{CatalogSpace: func(string) (int64, error) { return 0, nil }}
 		_, err := flotilla.Open(probe.With(t.Context(), full), c.config(3))
 		if !errors.Is(err, flotilla.ErrNoSpace) {

@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog/steward"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/snapshotstream"
 )

@@ -18,7 +18,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/salvage"
 )
 
@@ -361,7 +361,7 @@ func TestKeyspaceDirGoesWithTheLogs(t *testing.T) {
 
 		view := c.hosts[3].View()
 		c.close(3)
-		check(t, birth.MarkSuperseded(c.dirOf(3), view))
+		check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
 		c.open(3)
 		c.awaitReady(3)
 		_, err := os.Stat(file)

@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/keyspaces"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/testenv"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/versions"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/salvage"
 )

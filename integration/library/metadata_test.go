@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 )
 
 // A node that gets group 0's state from a snapshot does all that it would do after applying the

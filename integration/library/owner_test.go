@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/replica/owner"
 )
 
 // exchange swaps two paths.

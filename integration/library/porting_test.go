@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog/birth"
+	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -113,7 +113,7 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 		view := c.hosts[3].View()
 		c.close(3)
 		own.sum = 999
-		check(t, birth.MarkSuperseded(c.dirOf(3), view))
+		check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
 		time.Sleep(2 * time.Second)
 		c.open(3)
 		c.awaitReady(3)

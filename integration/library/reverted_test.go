@@ -14,7 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla"
-	"flotilla/catalog/starts"
+	"flotilla/internal/host/starts"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft"

@@ -17,8 +17,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/internal/replica/aside"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/replica/aside"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -57,7 +57,7 @@ func joining(c *testCluster) func(*flotilla.Config) {
 }
 
 func TestNodeThatStartsEmptyKeepsItsData(t *testing.T) {
-	supersede := func(c *testCluster, view *catalog.View) { check(c.t, birth.MarkSuperseded(c.dirOf(3), view)) }
+	supersede := func(c *testCluster, view *catalog.View) { check(c.t, bootstrap.MarkSuperseded(c.dirOf(3), view)) }
 	damageCatalog := func(c *testCluster) {
 		check(c.t, os.WriteFile(filepath.Join(c.dirOf(3), "catalog.db"), bytes.Repeat([]byte("x"), 1<<15), 0o600))
 	}
@@ -252,7 +252,7 @@ func TestMachineOnDiskIsCopiedAcrossARejoin(t *testing.T) {
 
 					own.sum, own.applied = 999, 500 // writes that only this machine has
 					if why == aside.Superseded {
-						check(t, birth.MarkSuperseded(c.dirOf(3), view))
+						check(t, bootstrap.MarkSuperseded(c.dirOf(3), view))
 					} else {
 						c.change = func(cfg *flotilla.Config) {
 							withMachine(3, 1, m)(cfg)

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/internal/testutil/testenv"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )

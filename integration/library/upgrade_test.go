@@ -12,7 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 )
 
 // runAs makes node id tell its peers, from its next start on, that it knows only the levels up

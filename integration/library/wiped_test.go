@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )

@@ -19,7 +19,7 @@ import (
 	"flotilla/client"
 	"flotilla/integration/released"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery/clusterrestore"
+	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"

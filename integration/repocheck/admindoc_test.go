@@ -23,7 +23,7 @@ func TestCommentOfAdminListsItsMethods(t *testing.T) {
 		return strings.NewReplacer("wire.", "", "steward.", "").Replace(text)
 	}
 	comment := read("host_admin.go")
-	source := read("catalog/steward/*.go")
+	source := read("internal/host/steward/*.go")
 
 	for _, listed := range regexp.MustCompile(`(?m)^//\t([A-Z].*)$`).FindAllStringSubmatch(comment, -1) {
 		if !strings.Contains(source, "func (a *Admin) "+listed[1]+" {") {

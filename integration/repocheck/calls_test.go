@@ -11,7 +11,7 @@ import (
 var (
 	// mayCallRaw matches the files that implement calls, and those that use flotilla as other
 	// programs do, such as the client of the etcd port that tests share.
-	mayCallRaw = regexp.MustCompile(`^(host_call\.go$|internal/cluster/peerrpc/|internal/testutil/etcdcaller/|examples/|integration/)`)
+	mayCallRaw = regexp.MustCompile(`^(host_call\.go$|quictransport/peerrpc/|internal/testutil/etcdcaller/|examples/|integration/)`)
 	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service,
 	// an ops.Command, net/http or log/slog.
 	notAHost = regexp.MustCompile(`[sS]ervice$|\bop$|^ops\.|^mux$|^http$|\.Handler$`)

@@ -12,24 +12,24 @@ import (
 // why a caller that passes another context can neither harm data nor turn a guard off.
 var contextKeys = map[string]string{
 	// These are for what people read.
-	"internal/admin/ops changesKey":             "chooses the exit code of a command that has failed",
-	"internal/admin/remarks key":                "collects remarks for the operator",
-	"internal/node/hooks joinRefusalKey":        "reports why a node is not admitted",
-	"internal/recovery/saved progressKey":       "reports the progress of a listing",
-	"internal/recovery/saved reasonKey":         "reports why a backup is listed",
-	"internal/status/diagnose stopwatchKey":     "times the steps of a request",
-	"server/backup/internal/storage watcherKey": "finds archived objects, for a warning",
+	"internal/admin/ops changesKey":               "chooses the exit code of a command that has failed",
+	"internal/admin/remarks key":                  "collects remarks for the operator",
+	"internal/host/hooks joinRefusalKey":          "reports why a node is not admitted",
+	"internal/admin/saved progressKey":            "reports the progress of a listing",
+	"internal/admin/saved reasonKey":              "reports why a backup is listed",
+	"internal/admin/status/diagnose stopwatchKey": "times the steps of a request",
+	"server/backup/internal/storage watcherKey":   "finds archived objects, for a warning",
 
 	// Without these, the same work takes more or less time or memory.
-	"internal/admin/ops leaderWaitKey":        "gives up sooner on a group without a leader",
-	"internal/status/selection figuresKey":    "spares a node the figures that nobody has asked for",
-	"internal/status/selection setKey":        "narrows a status for one call; canvass.Check sets its own",
-	"internal/sys/dnscache entriesKey":        "fills a cache of addresses",
-	"internal/util/budget reservationContext": "charges an answer to the memory budget",
-	"server/backup/internal/storage startKey": "is a hint for a listing, whose caller skips keys itself",
+	"internal/admin/ops leaderWaitKey":           "gives up sooner on a group without a leader",
+	"internal/admin/status/selection figuresKey": "spares a node the figures that nobody has asked for",
+	"internal/admin/status/selection setKey":     "narrows a status for one call; canvass.Check sets its own",
+	"internal/sys/dnscache entriesKey":           "fills a cache of addresses",
+	"internal/util/budget reservationContext":    "charges an answer to the memory budget",
+	"server/backup/internal/storage startKey":    "is a hint for a listing, whose caller skips keys itself",
 
 	// Without this one, the node is stricter.
-	"internal/cluster/catalogsync bestEffortKey": "lets a read go on while group 0 has no leader, which a change needs anyway",
+	"internal/host/cluster/catalogsync bestEffortKey": "lets a read go on while group 0 has no leader, which a change needs anyway",
 
 	// These cross a library or a released interface that takes no argument. The code that makes
 	// the context hands it over itself, so no caller can put another in its place.
@@ -44,9 +44,9 @@ var contextKeys = map[string]string{
 	"server/keyspaces pausedKey":                  "goes from RunLinks to its callback, for the released LinkIsPaused",
 
 	// Only tests set these.
-	"integration/hostsim sendContext":   "belongs to the simulator",
-	"internal/testutil/probe bucketKey": "lets a test watch the bucket",
-	"internal/testutil/probe key":       "lets a test reach into a node",
+	"integration/hostsim sendContext": "belongs to the simulator",
+	"internal/host/probe bucketKey":   "lets a test watch the bucket",
+	"internal/host/probe key":         "lets a test reach into a node",
 }
 
 // A value in a context is lost in silence when somebody passes another context.

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 )
 
 // foreignTexts are the errors that the troubleshooting guide quotes from libraries and other

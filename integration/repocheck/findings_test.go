@@ -15,7 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -24,7 +24,7 @@ func productSources(t *testing.T) []sourceFile {
 	return slices.DeleteFunc(slices.Clone(sources(t)), func(f sourceFile) bool {
 		return f.isTest() ||
 			strings.HasPrefix(f.path, "integration/") ||
-			strings.HasPrefix(f.path, "internal/status/findings/")
+			strings.HasPrefix(f.path, "internal/admin/status/findings/")
 	})
 }
 
@@ -82,12 +82,12 @@ func TestFindingsAreDeclaredAndEmitted(t *testing.T) {
 			emitted[string(m[1])] = true
 		}
 		if findingLiteral.Match(text) {
-			t.Errorf("%s makes a finding by hand: declare it in internal/status/findings/table.go, and use package emit",
+			t.Errorf("%s makes a finding by hand: declare it in internal/admin/status/findings/table.go, and use package emit",
 				f.path)
 		}
 	}
 
-	table, err := os.ReadFile("internal/status/findings/table.go")
+	table, err := os.ReadFile("internal/admin/status/findings/table.go")
 	check(t, err)
 	declared := declaredKind.FindAllSubmatch(table, -1)
 	if len(declared) != len(findings.Table) {

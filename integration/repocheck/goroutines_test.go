@@ -10,7 +10,7 @@ import (
 
 // worksForKeyspaces has the packages whose goroutines handle what tenants have written.
 var worksForKeyspaces = []string{
-	"mvcc", "server/keyspaces", "server/etcd", "server/backup", "internal/replica/repair", "internal/replica/hashcheck",
+	"mvcc", "server/keyspaces", "server/etcd", "server/backup", "internal/host/replica/repair", "internal/host/replica/hashcheck",
 }
 
 // mayStartUnguarded has the functions that start a goroutine or a timer without a guard.
@@ -49,7 +49,7 @@ func TestGoroutinesForKeyspacesAreGuarded(t *testing.T) {
 			name += fn.Name.Name
 			for n := range ast.Preorder(fn) {
 				if startsGoroutine(n) && !namesGuard(n) && !slices.Contains(mayStartUnguarded, name) {
-					t.Errorf("%s: %q starts a goroutine without a guard: see package internal/replica/guard",
+					t.Errorf("%s: %q starts a goroutine without a guard: see package internal/util/guard",
 						fset.Position(n.Pos()), name)
 				}
 			}

@@ -2,46 +2,29 @@ package repocheck_test
 
 import (
 	"go/ast"
-	"os"
 	"os/exec"
-	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 )
 
-// layers lists the folders from the bottom up, as docs/internals/architecture.md draws them. A
-// package belongs to the longest entry that contains it, and may import only its own layer and
-// those below.
+// layers lists the folders from the bottom up, as ARCHITECTURE.md shows them. A package belongs to
+// the longest entry that contains it, and may import only its own layer and those below. The entry
+// "." is the root package alone.
 var layers = []struct {
 	name    string
 	folders []string
 }{
-	{"utilities", []string{"internal/util"}},
-	{"system", []string{"internal/sys"}},
-	{"formats", []string{
-		"internal/format", "raft/wire", "epoch", "kv/kvwire", "mvcc/mvccwire", "mvcc/state",
-		"internal/link/linkwire", "docs",
-		"internal/testutil/crashpoint",
-	}},
-	{"parts", []string{
-		"raft", "quictransport", "snapshotstream", "catalog", "client/protocol", "internal/cluster",
-		"internal/replica", "internal/tenant", "internal/admin/remarks",
-		"internal/node/hooks", "internal/node/nodelog", "internal/admin/ops", "internal/testutil/probe",
-		"internal/recovery", "internal/status/diagnose", "internal/status/findings", "internal/status/serving",
-		"internal/status/selection",
-	}},
-	{"host", []string{"."}},
-	{"services", []string{
-		"mvcc", "kv", "client", "server", "salvage",
-		"internal/admin", "internal/helm", "internal/link", "internal/workload",
-		"internal/recovery/asidesave", "internal/recovery/clusterrestore", "internal/recovery/disaster",
-		"internal/recovery/keyspacerestore",
-		"internal/status", "internal/status/findings/emit",
-	}},
-	{"programs", []string{"internal/node", "cmd", "deploy", "examples"}},
-	{"tests", []string{"integration", "scripts", "internal/testutil", "server/etcd/etcdtest", "server/backup/internal/s3test"}},
+	{"the ground", []string{"internal/util", "internal/sys", "internal/format", "raft/wire", "docs"}},
+	{"the engine", []string{"raft", "quictransport", "epoch", "snapshotstream", "catalog"}},
+	{"shared by nodes and commands", []string{"internal/admin", "client/protocol"}},
+	{"the host", []string{"internal/host"}},
+	{"the library's API", []string{"."}},
+	{"machines and clients", []string{"mvcc", "kv", "client", "salvage"}},
+	{"what a node serves", []string{"server"}},
+	{"the programs' logic", []string{"internal/node", "internal/operator"}},
+	{"programs", []string{"cmd", "deploy", "examples"}},
+	{"tests", []string{"integration", "scripts", "internal/testutil", "server/etcd/etcdtest"}},
 }
 
 // layerOf returns the index in layers of a package, or -1.
@@ -75,30 +58,24 @@ func TestImportsPointDown(t *testing.T) {
 	}
 }
 
-// The picture in the architecture page is where a reader finds a package and its layer.
-func TestPictureShowsEveryPackageInItsLayer(t *testing.T) {
-	page, err := os.ReadFile("docs/internals/architecture.md")
-	check(t, err)
-	_, section, _ := strings.Cut(string(page), "\n## Packages\n")
-	drawn, layer, parent := map[string]bool{}, len(layers)-1, ""
-	for word := range strings.FieldsSeq(strings.Split(section, "```")[1]) {
-		switch pkg := path.Join(parent, word); {
-		case strings.HasPrefix(word, "--"):
-			layer, parent = layer-1, ""
-		case strings.HasSuffix(word, "/"):
-			parent = word
-		case parent != "": // otherwise it is the layer's name
-			if files, _ := filepath.Glob(pkg + "/*.go"); len(files) == 0 || layerOf(pkg) != layer {
-				t.Errorf("the picture has %s among the %s, where no such package is", pkg, layers[layer].name)
-			}
-			drawn[pkg] = true
-		}
+// The table in ARCHITECTURE.md is where a reader finds the layer of a folder.
+func TestArchitectureShowsTheLayers(t *testing.T) {
+	_, section, _ := strings.Cut(read(t, "ARCHITECTURE.md"), "\n## Layers\n")
+	_, table, _ := strings.Cut(section, "|---|---|---|\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	rows := strings.Split(table, "\n")
+	if len(rows) != len(layers) {
+		t.Fatalf("the table has %d rows for %d layers", len(rows), len(layers))
 	}
-
-	for _, f := range sources(t) {
-		if !drawn[f.pkg()] {
-			t.Errorf("the picture lacks %s", f.pkg())
-			drawn[f.pkg()] = true
+	slices.Reverse(rows)
+	for i, row := range rows {
+		cells := strings.Split(row, "|")
+		var folders []string
+		for _, span := range codeSpan.FindAllString(cells[2], -1) {
+			folders = append(folders, strings.Trim(span, "`/"))
+		}
+		if name := strings.TrimSpace(cells[1]); name != layers[i].name || !slices.Equal(folders, layers[i].folders) {
+			t.Errorf("the table shows %s %q, want %s %q", name, folders, layers[i].name, layers[i].folders)
 		}
 	}
 }
@@ -116,7 +93,7 @@ func ourPackage(imp string) (string, bool) {
 func TestPurePackages(t *testing.T) {
 	pure := []string{
 		"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire",
-		"catalog/placement", "internal/util/assert", "internal/cluster/voters",
+		"catalog/placement", "internal/util/assert", "raft/voters",
 	}
 	forbidden := []string{
 		"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand",
@@ -184,21 +161,21 @@ func TestRaftKnowsNothingOfNodes(t *testing.T) {
 	}
 }
 
-// The root package reaches keyspaces through internal/node/hooks. A program without keyspaces
+// The root package reaches keyspaces through internal/host/hooks. A program without keyspaces
 // compiles only two formats of mvcc: the commands that hooks writes, and the state whose revision
 // Restore can raise.
 func TestRootImportsNothingOfMVCC(t *testing.T) {
 	for _, f := range sources(t) {
 		for _, imp := range f.ast.Imports {
 			if f.pkg() == "." && strings.HasPrefix(imp.Path.Value, `"flotilla/mvcc`) {
-				t.Errorf("%s imports %s: declare what it needs in internal/node/hooks", f.path, imp.Path.Value)
+				t.Errorf("%s imports %s: declare what it needs in internal/host/hooks", f.path, imp.Path.Value)
 			}
 		}
 	}
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
 	check(t, err)
 	for p := range strings.FieldsSeq(string(out)) {
-		if strings.HasPrefix(p, "flotilla/mvcc") && p != "flotilla/mvcc/mvccwire" && p != "flotilla/mvcc/state" {
+		if strings.HasPrefix(p, "flotilla/mvcc") && p != "flotilla/internal/format/mvccwire" && p != "flotilla/internal/format/state" {
 			t.Errorf("the root package depends on %s", p)
 		}
 	}

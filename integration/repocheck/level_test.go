@@ -16,35 +16,35 @@ import (
 // for a constant that numbers none: one of a protocol that both sides negotiate, or of another
 // program.
 var formatOf = map[string]string{
-	"catalog.commandVersion":                       "catalog command",
-	"catalog.currentFormat":                        "catalog",
-	"catalog.formatUpgraded":                       "catalog",
-	"catalog.sharedFormat":                         "catalog",
-	"catalog.formatWithKeyspaces":                  "catalog",
-	"catalog.formatWithoutImports":                 "catalog",
-	"catalog/starts.format":                        "starts",
-	"internal/replica/hashcheck.checkLogFormat":    "checks",
-	"internal/replica/machinestate.restoresFormat": "restores",
-	"kv.commandVersion":                            "kv command",
-	"kv.stateVersion":                              "kv state",
-	"kv/ledger.version":                            "ledger",
-	"mvcc/internal/tree.magic":                     "keyspace file",
-	"mvcc/internal/tree.magicNewer":                "keyspace file",
-	"mvcc/state.magic":                             "keyspace state",
-	"mvcc/state.magicAuth":                         "keyspace state",
-	"raft/logstore.formatVersion":                  "log",
-	"raft/logstore.formatWithoutJournal":           "log",
-	"raft/logstore.blobVersion":                    "log blob",
-	"raft/logstore.stateVersion":                   "log state",
-	"raft/multiraft.packVersion":                   "packed commands",
-	"server/backup/internal/records.magic":         "backup object",
-	"snapshotstream.formatVersion":                 "snapshot",
-	"snapshotstream/archive.formatVersion":         "archive",
+	"catalog.commandVersion":                            "catalog command",
+	"catalog.currentFormat":                             "catalog",
+	"catalog.formatUpgraded":                            "catalog",
+	"catalog.sharedFormat":                              "catalog",
+	"catalog.formatWithKeyspaces":                       "catalog",
+	"catalog.formatWithoutImports":                      "catalog",
+	"internal/host/starts.format":                       "starts",
+	"internal/host/replica/hashcheck.checkLogFormat":    "checks",
+	"internal/host/replica/machinestate.restoresFormat": "restores",
+	"kv.commandVersion":                                 "kv command",
+	"kv.stateVersion":                                   "kv state",
+	"kv/ledger.version":                                 "ledger",
+	"mvcc/internal/tree.magic":                          "keyspace file",
+	"mvcc/internal/tree.magicNewer":                     "keyspace file",
+	"internal/format/state.magic":                       "keyspace state",
+	"internal/format/state.magicAuth":                   "keyspace state",
+	"raft/logstore.formatVersion":                       "log",
+	"raft/logstore.formatWithoutJournal":                "log",
+	"raft/logstore.blobVersion":                         "log blob",
+	"raft/logstore.stateVersion":                        "log state",
+	"raft/multiraft.packVersion":                        "packed commands",
+	"server/backup/internal/records.magic":              "backup object",
+	"snapshotstream.formatVersion":                      "snapshot",
+	"snapshotstream/archive.formatVersion":              "archive",
 
 	// A leader writes this version only for tagged requests, which a node sends from level 6 on.
 	"raft/multiraft.taggedPackVersion": "",
 
-	"catalog/steward.joinVersion":               "",
+	"internal/host/steward.joinVersion":         "",
 	"snapshotstream/courier.version":            "",
 	"snapshotstream/courier.sessionVersion":     "",
 	"raft/logstore/boltfile.version":            "",
@@ -119,7 +119,7 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 	isOp, ops := regexp.MustCompile(`^Op[A-Z]`), 0
 	for _, f := range sources(t) {
 		for i, c := range constants(f) {
-			if f.pkg() != "mvcc/mvccwire" || !isOp.MatchString(c.Names[0].Name) {
+			if f.pkg() != "internal/format/mvccwire" || !isOp.MatchString(c.Names[0].Name) {
 				continue
 			}
 			ops++
@@ -144,7 +144,7 @@ func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
 		for _, c := range constants(f) {
 			kind, _ := c.Type.(*ast.Ident)
 			if f.pkg() == "internal/format/ownfield" ||
-				f.pkg() == "mvcc/mvccwire" &&
+				f.pkg() == "internal/format/mvccwire" &&
 					(kind.String() == "AuthCall" || strings.HasSuffix(c.Names[0].Name, "Field")) {
 				found++
 			}

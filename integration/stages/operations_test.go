@@ -12,10 +12,10 @@ import (
 
 	"flotilla"
 	"flotilla/client"
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/server/etcd/etcdtest"
 )
 

@@ -15,11 +15,11 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/clocks"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/host/cluster/clocks"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )

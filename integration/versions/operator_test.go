@@ -17,7 +17,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/integration/versions"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"

@@ -6,8 +6,8 @@ import (
 	"errors"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/quictransport/pki"
 )

@@ -15,20 +15,20 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/peeraddr"
-	"flotilla/internal/link"
-	"flotilla/internal/link/standby"
-	"flotilla/internal/status/bundle"
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/host/cluster/peeraddr"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
 	"flotilla/server/audit"
 	"flotilla/server/backup"
+	"flotilla/server/bundle"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
+	"flotilla/server/link"
+	"flotilla/server/link/standby"
 )
 
 // etcdDrain limits how long Close waits for etcd's clients. Otherwise a client that does not read

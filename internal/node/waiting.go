@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/node/hooks"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/sys/httplimit"
 	"flotilla/internal/sys/interim"
 	"flotilla/server"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/node/hooks"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/testutil/testenv"
 )
 

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 )
 
 // This file converts etcd's access control, called Auth, between etcd's database and a keyspace's

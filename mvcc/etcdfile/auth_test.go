@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 )
 
 func encoded(m proto.Message) []byte {

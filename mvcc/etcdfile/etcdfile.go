@@ -13,8 +13,8 @@ import (
 	"fmt"
 	"os"
 
+	"flotilla/internal/format/state"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/mvcc/state"
 )
 
 // The names of the buckets in etcd's database, and of some keys in them. A bucket is bbolt's word

@@ -15,9 +15,9 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 )
 
 var must = testenv.Must

@@ -1,8 +1,8 @@
 package etcdfile
 
 import (
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // Largest describes the largest writes in a history, which show what limits on requests its

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 func TestAnImportMeasuresTheLargestWrites(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // PrefixToState converts a part of an etcd snapshot to the state of a keyspace. It is like ToState,

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 func TestAPrefixTakesOneTenantWithItsRevisions(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"io"
 
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/internal/util/textutil"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 	"flotilla/raft/logstore/boltfile"
 )
 

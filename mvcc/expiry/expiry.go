@@ -19,9 +19,9 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 	"flotilla/raft/wire"
 )
 

@@ -2,7 +2,7 @@ package watch
 
 import (
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // This file handles a revision whose events are too many to hold in memory, such as a delete of a

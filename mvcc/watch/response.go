@@ -5,7 +5,7 @@ import (
 	"math/bits"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // Response is etcd's WatchResponse, before it is encoded. It has either all of its watch's events

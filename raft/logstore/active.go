@@ -12,8 +12,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/testutil/crashpoint"
 	"flotilla/internal/util/byteio"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/assert"
 	"flotilla/internal/util/byteio"
+	"flotilla/internal/util/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft"
 	"flotilla/raft/wire"

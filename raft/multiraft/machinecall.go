@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 )
 

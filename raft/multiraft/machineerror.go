@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"slices"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/assert"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/pipeline"
 	"flotilla/raft/wire"
 )

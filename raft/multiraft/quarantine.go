@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 )
 

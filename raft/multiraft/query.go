@@ -6,8 +6,8 @@ import (
 	"errors"
 	"slices"
 
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/assert"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/util/throttle"
 	"flotilla/raft"
 	"flotilla/raft/wire"

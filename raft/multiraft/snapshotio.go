@@ -7,7 +7,7 @@ import (
 	"io"
 	"sync"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

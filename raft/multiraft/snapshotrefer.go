@@ -3,7 +3,7 @@ package multiraft
 import (
 	"errors"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )

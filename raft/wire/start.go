@@ -3,7 +3,7 @@ package wire
 // Start is a point in the history of a node's data directory. It identifies one process that ran on
 // the directory, and says how far the log had come in that process. Nodes remember these points for
 // themselves and for their peers, to detect a data directory that is an older copy or a clone
-// (package catalog/starts).
+// (package internal/host/starts).
 type Start struct {
 	// Generation identifies the data directory, and Incarnation counts the starts from it.
 	Generation  Generation

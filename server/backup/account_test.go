@@ -13,7 +13,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	testprobe "flotilla/internal/testutil/probe"
+	testprobe "flotilla/internal/host/probe"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

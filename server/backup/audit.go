@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"

@@ -3,7 +3,7 @@ package backup
 import (
 	"context"
 
-	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/admin/revisions"
 )
 
 // RevisionBump returns the RestoreOptions.Bump for restoring a saved state as the keyspace with the

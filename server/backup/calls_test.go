@@ -5,8 +5,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/testutil/peerrpctest"
+	"flotilla/quictransport/peerrpc"
 )
 
 // The encoders of 0.3 wrote these bytes.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 // The retention deletes objects by their age, so a clock that jumps ahead would delete the whole

@@ -13,9 +13,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery"
-	"flotilla/internal/recovery/revisions"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/host/recovery"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

@@ -14,12 +14,12 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/s3age"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/s3test"
 )
 
 // cutOff cuts a node of three off, and returns the other two. The methods of c then use only those.

@@ -13,8 +13,8 @@ import (
 	"filippo.io/age"
 
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/property"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

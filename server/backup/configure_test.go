@@ -15,13 +15,13 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/property"
-	"flotilla/internal/recovery/carry"
 	"flotilla/internal/testutil/agetest"
+	"flotilla/internal/testutil/s3test"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
-	"flotilla/server/backup/internal/s3test"
 
 	"github.com/minio/minio-go/v7"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/server/backup/internal/s3test"
+	"flotilla/internal/testutil/s3test"
 )
 
 // refusals says which uploads a bucket refuses.

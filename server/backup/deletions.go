@@ -10,15 +10,15 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/ticks"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
 

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )

@@ -16,9 +16,9 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/s3age"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/server/backup/internal/s3test"
 )
 
 // sortLater sorts the packs when they are old enough for the floor to pass them.

@@ -13,10 +13,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/cluster/voters"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/raft/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/agetest"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -15,7 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

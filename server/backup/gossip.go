@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/sys/fileutil"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

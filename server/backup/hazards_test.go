@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"

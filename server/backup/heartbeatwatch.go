@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

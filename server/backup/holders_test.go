@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

@@ -16,12 +16,12 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/testutil/s3age"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/server/backup/internal/s3test"
 )
 
 // backUpToS3 starts a node with a keyspace that has a base and a change in its folder.

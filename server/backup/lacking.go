@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )

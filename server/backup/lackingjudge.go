@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/catalog/restore"
-	"flotilla/internal/recovery"
-	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/host/recovery"
+	"flotilla/internal/host/restore"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

@@ -5,7 +5,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/server/backup/internal/records"
 )
 

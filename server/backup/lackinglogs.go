@@ -6,11 +6,11 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -10,8 +10,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/phrase"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

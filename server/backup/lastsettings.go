@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
-	"flotilla/internal/recovery/carry"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/storage"

@@ -11,7 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery"
+	"flotilla/internal/host/recovery"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/lifecycle"
 
-	"flotilla/server/backup/internal/s3test"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/internal/storage"
 )
 

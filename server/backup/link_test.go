@@ -12,10 +12,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/recovery/revisions"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )

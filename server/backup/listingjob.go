@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 )
 
 // A node answers a question about the backup quickly if that has an inventory, a stored list of the

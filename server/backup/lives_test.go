@@ -16,7 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/admin/revisions"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

@@ -16,9 +16,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/byteio"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/format/linkwire"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"

@@ -6,7 +6,7 @@ import (
 	"io"
 	"sync"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/clocks"
-	"flotilla/internal/replica/aside"
+	"flotilla/internal/host/cluster/clocks"
+	"flotilla/internal/host/replica/aside"
 )
 
 // Files are set aside only across a break in a group's history. Otherwise the folders, which never

@@ -10,7 +10,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"

@@ -4,7 +4,7 @@ import (
 	"io"
 	"testing"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

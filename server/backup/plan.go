@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"

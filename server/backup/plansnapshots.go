@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io"
 
+	"flotilla/internal/admin/saved"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery/saved"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 	"flotilla/snapshotstream"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

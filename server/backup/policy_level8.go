@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"flotilla/catalog"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/server/backup/internal/records"
 )
 

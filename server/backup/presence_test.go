@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"

@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	testprobe "flotilla/internal/testutil/probe"
+	testprobe "flotilla/internal/host/probe"
 )
 
 // deleteAudited returns a keyspace that was deleted after an audit, and another that goes on.

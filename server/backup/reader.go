@@ -13,8 +13,8 @@ import (
 	"filippo.io/age"
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/internal/recovery/saved"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/admin/saved"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"

@@ -12,8 +12,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/s3age"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/internal/records"
-	"flotilla/server/backup/internal/s3test"
 )
 
 // storeBase stores a base of keyspace a with the given revision and time, and merges the inventory.

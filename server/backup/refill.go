@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 	"flotilla/server/backup/bucket"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/quictest"
 )
 

@@ -14,8 +14,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/clocks"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/cluster/clocks"
 )
 
 // These tests are of keyspaces that a restore replaces. They are here because this package has

@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
@@ -87,7 +87,8 @@ type State struct {
 	timesFall bool
 }
 
-// WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
+// WriteTo writes the state as a stream of package internal/format/state, which
+// Client.RestoreKeyspace takes.
 func (s *State) WriteTo(w io.Writer) (int64, error) {
 	counted := &byteio.CountingWriter{To: w}
 	err := s.machine.WriteState(counted)

@@ -12,8 +12,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/storage"

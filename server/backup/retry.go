@@ -10,7 +10,7 @@ import (
 	"path"
 	"time"
 
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/storage"

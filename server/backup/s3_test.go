@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/server/backup/internal/s3test"
+	"flotilla/internal/testutil/s3test"
 )
 
 func TestShipsToS3(t *testing.T) {

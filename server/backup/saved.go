@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

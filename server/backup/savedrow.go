@@ -6,8 +6,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"os"
 	"slices"
 
+	"flotilla/internal/format/state"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/mvcc/state"
 	"flotilla/server/backup/internal/records"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
-	"flotilla/server/backup/internal/s3test"
 )
 
 // downloadAll returns the content of the objects below a folder, by key.

@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 )
 

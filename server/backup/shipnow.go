@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 // shipNowService asks a node to do a round of uploads immediately.

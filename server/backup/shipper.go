@@ -15,7 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"

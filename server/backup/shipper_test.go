@@ -12,8 +12,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 )
 
 // randomCommand returns a put, a delete, or a change of leases or users. The last two make no

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 	"flotilla/snapshotstream"

@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/server/backup/internal/s3test"
+	"flotilla/internal/testutil/s3test"
 )
 
 // startWithS3 starts the nodes, and has their backups go to a new server with a fault.

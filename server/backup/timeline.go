@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )

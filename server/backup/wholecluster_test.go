@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 )
 

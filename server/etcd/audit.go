@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/server/audit"
 )
 

@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/diagnose"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
 )
 
 // The node's status page has a browser, in which a user can look at the keys of a keyspace. These

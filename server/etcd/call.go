@@ -9,11 +9,11 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/budget"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/server/internal/activity"
 )

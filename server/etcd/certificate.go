@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/phrase"
 )

@@ -11,9 +11,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/catalogsync"
-	"flotilla/internal/tenant/certauth"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/quictransport/pki"
 )
 

@@ -10,12 +10,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/util/certlife"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/phrase"
 )
 

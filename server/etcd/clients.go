@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 )
 
 // This file feeds package diagnose, which keeps records of the busiest clients and of the slow

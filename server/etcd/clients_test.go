@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"

@@ -9,8 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/tenant/certauth"
 )
 
 // This file derives the URLs of the member list. Clients replace their endpoints with them, so at

@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"time"
 
-	"flotilla/internal/link"
 	"flotilla/internal/sys/runtimeutil"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/keyspaces"
+	"flotilla/server/link"
 )
 
 // DefaultKeyspace is the keyspace of a client that names none.

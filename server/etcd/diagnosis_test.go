@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"

@@ -71,7 +71,7 @@
 //   - A query waits for the memory of its response at the replica that builds it, in
 //     memoryMeter.await (server/keyspaces/memorymeter.go), for five seconds at a time. If that
 //     replica is at another node, a large response waits again at the client's node before it is
-//     fetched, in Exchange.Fetch (internal/cluster/peerrpc/chunks.go).
+//     fetched, in Exchange.Fetch (quictransport/peerrpc/chunks.go).
 //   - A stream that is already admitted waits for its next message (window.go) and its next events
 //     (server/keyspaces/feed.go), and may go a little beyond its keyspace's share.
 //   - A committed command never waits for the budget. If its response finds no memory, it takes

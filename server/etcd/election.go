@@ -6,7 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc/watch"
 )
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/budget"
-	"flotilla/mvcc/mvccwire"
 )
 
 // etcdPrefix begins the texts of etcd's own errors.

@@ -1,9 +1,9 @@
 package etcd
 
 import (
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/server/link/source"
 )
 
 // A keyspace here may be the source of a keyspace in another cluster, which follows it through a

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/link/source"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/server/link/source"
 )
 
 func TestOnlyALinkReadsThePresentOfAFencedKeyspace(t *testing.T) {

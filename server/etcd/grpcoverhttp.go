@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/link/source"
+	"flotilla/server/link/source"
 )
 
 const grpcContentType = "application/grpc"

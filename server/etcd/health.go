@@ -13,8 +13,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/ticks"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/catalog"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/raft/wire"
 )
 

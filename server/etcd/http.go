@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 )
 
 // The release of etcd whose API is served. Clients choose paths and features by it.

@@ -12,8 +12,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/textutil"
-	"flotilla/mvcc/mvccwire"
 )
 
 // This file writes the commands and code snippets with which a client connects to a keyspace.

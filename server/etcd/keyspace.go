@@ -6,12 +6,12 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/link"
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/tenant/fair"
-	"flotilla/internal/tenant/pace"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/util/fair"
 	"flotilla/quictransport/pki"
+	"flotilla/server/internal/pace"
 	"flotilla/server/keyspaces"
+	"flotilla/server/link"
 )
 
 // keyspace is the etcd server's state for one keyspace: the handle on its group, and the limits and

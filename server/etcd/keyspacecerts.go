@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/quictransport/pki"
-	"flotilla/server/survey"
 )
 
 // keyspaceCertificates are the server certificates of Config.CertificateDir, which has the files

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/internal/querykind"
 )
 

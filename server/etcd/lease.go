@@ -14,11 +14,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/internal/stack"
 )
 

@@ -19,10 +19,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )

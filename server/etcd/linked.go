@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/link"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
+	"flotilla/server/link"
 )
 
 // This file serves a keyspace that follows a source: it is a copy of another etcd or keyspace,

@@ -17,7 +17,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/sys/runtimeutil"
 	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"

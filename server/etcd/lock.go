@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 

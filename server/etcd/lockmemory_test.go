@@ -9,8 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // lockMessages describes the protobuf messages of etcd's Lock and Election services. Their

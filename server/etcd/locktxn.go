@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )

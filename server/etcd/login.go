@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/testutil/probe"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/probe"
 	"flotilla/quictransport/pki"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"

@@ -8,11 +8,11 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
-	"flotilla/internal/link"
-	"flotilla/internal/link/linkwire"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
+	"flotilla/server/link"
 )
 
 // hashHandler returns the handler of etcd's Hash or HashKV, as op says, which hashes this node's

@@ -7,10 +7,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/budget"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/internal/activity"
 )
 

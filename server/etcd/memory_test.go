@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

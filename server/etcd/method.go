@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // method describes one RPC of etcd's API, as a row of the table api below.

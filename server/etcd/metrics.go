@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/latency"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 

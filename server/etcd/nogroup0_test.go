@@ -14,7 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/epoch"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"

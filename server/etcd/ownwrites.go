@@ -3,8 +3,8 @@ package etcd
 import (
 	"context"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/replica/repair"
+	"flotilla/internal/host/replica/repair"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/watch"

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/testutil/peerrpctest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/peerrpc"
 )
 
 // countedChecks stands in for bcrypt. A password is its own hash, and waits a second for its turn.

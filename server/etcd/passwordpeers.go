@@ -11,9 +11,9 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
 	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/peerrpc"
 )
 
 // Checking a password against its bcrypt hash is slow. So s.passwordChecks lets logins with the

@@ -3,9 +3,9 @@ package etcd
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/status/diagnose"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // requestKind is the type of a method's request message, for the statistics about clients (package

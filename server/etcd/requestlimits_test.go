@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla/client"
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"

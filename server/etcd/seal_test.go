@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

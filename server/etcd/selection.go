@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
 

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
 )
 
 // slowWork runs computations that anybody can ask for, and that cost far more than the request:

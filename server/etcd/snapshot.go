@@ -3,7 +3,7 @@ package etcd
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // snapshot serves etcd's Snapshot: it streams the keyspace in the format of etcd's snapshot file.

@@ -15,10 +15,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/source"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/server/internal/dryrun"
+	"flotilla/server/link/source"
 )
 
 // This file has the etcd port's part in a standby, which is a cluster that keeps a copy of every

@@ -11,8 +11,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/tenant/fair"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/fair"
 	"flotilla/server/etcd/etcdtest"
 )
 

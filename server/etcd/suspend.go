@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/host/bootstrap"
 )
 
 // This file takes access away from clients that are already connected (ADR 0025). There are three
@@ -101,7 +101,7 @@ func (c *call) awaitFloor(m *method) error {
 		return nil
 	}
 	// A new cluster only lacks its first leader, for which etcd's clients know an error.
-	if c.needsLeader || birth.IsNew(s.host.View()) {
+	if c.needsLeader || bootstrap.IsNew(s.host.View()) {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return s.checkContact()

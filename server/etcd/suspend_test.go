@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/catalog/steward"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"

@@ -17,7 +17,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
 	"flotilla/internal/util/readahead"
 	"flotilla/internal/util/ticks"
+	"flotilla/quictransport/peerrpc"
 )
 
 // A client gets a token when it logs in. The token expires after tokenTTL without use, and a use at

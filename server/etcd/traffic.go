@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/util/latency"
 	"flotilla/server/internal/activity"
 )

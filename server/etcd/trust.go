@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/tenant/certauth"
 )
 
 const (

@@ -18,8 +18,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"

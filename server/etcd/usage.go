@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/internal/activity"
 )

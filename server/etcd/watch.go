@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/budget"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/server/internal/activity"
 )

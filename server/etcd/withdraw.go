@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 )
 
 // This file cleans up after a Lock or Campaign request that has failed. Such a request writes the

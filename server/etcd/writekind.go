@@ -7,8 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/tenant/pace"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/server/internal/pace"
 )
 
 // This file tells which writes are about locks and leases, for a keyspace that is at its write

@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 func TestKindOfWrite(t *testing.T) {

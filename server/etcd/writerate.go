@@ -5,11 +5,11 @@ import (
 	"math"
 	"time"
 
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/tenant/pace"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/internal/activity"
+	"flotilla/server/internal/pace"
 )
 
 // This file holds writes back while their keyspace is above its setting write-rate. It decides

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -5,11 +5,11 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/admin/tenant/retention"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/record"
-	"flotilla/internal/tenant/pace"
-	"flotilla/internal/tenant/retention"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/server/internal/pace"
 )
 
 // These are the services that nodes call at each other on behalf of keyspaces. A service is a

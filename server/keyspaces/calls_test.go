@@ -6,11 +6,11 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/tenant/pace"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/peerrpctest"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/server/internal/pace"
 )
 
 // Other versions rely on these bytes. historywire_test.go has those of a history.

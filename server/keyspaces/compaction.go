@@ -11,10 +11,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/tenant/retention"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/tenant/retention"
-	"flotilla/mvcc/mvccwire"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/tenant/retention"
+	"flotilla/internal/admin/tenant/retention"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 )
 
 var must = testenv.Must

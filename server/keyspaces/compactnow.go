@@ -9,7 +9,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/server/internal/dryrun"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/diagnose"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 )
 
 // replicaTimeout is how long a diagnosis waits for a replica to report figures that it has

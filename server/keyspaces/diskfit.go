@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/cluster/voters"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/raft/voters"
 )
 
 // This file checks that commands which do not grow a keyspace fit on the disks. Such a command

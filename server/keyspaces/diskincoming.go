@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/filesize"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/tenant/filesize"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
+	"flotilla/quictransport/peerrpc"
 )
 
 const (

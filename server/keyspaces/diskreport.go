@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 // Any node admits writes to any keyspace, and must refuse them if the keyspace's voters lack

@@ -8,12 +8,12 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/cluster/voters"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/status/headroom"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/util/phrase"
+	"flotilla/raft/voters"
+	"flotilla/server/internal/headroom"
 )
 
 // This file reports a shortage of disk space, in the status and in the log. It refuses no

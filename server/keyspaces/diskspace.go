@@ -14,11 +14,11 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/cluster/voters"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/raft/voters"
 )
 
 // diskSpace keeps the disks from filling up. Freeing space takes writes too, for deletes,

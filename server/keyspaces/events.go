@@ -12,10 +12,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/tenant/settings"
 	"flotilla/internal/util/phrase"
-	"flotilla/mvcc/mvccwire"
 )
 
 const (

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/fair"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/format/state"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/state"
 )
 
 func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/budget"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/watch"
 )

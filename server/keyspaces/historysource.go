@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/watch"
 )

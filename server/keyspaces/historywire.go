@@ -2,8 +2,8 @@ package keyspaces
 
 import (
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 

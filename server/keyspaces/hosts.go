@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 // A host name selects the keyspace that its first label names. So a new keyspace must not be named

@@ -11,18 +11,18 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/limitadvice"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/recovery/revisions"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/format/state"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/stall"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
+	"flotilla/server/limitadvice"
 )
 
 const (

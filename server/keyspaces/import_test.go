@@ -7,9 +7,9 @@ import (
 	"errors"
 	"testing"
 
+	"flotilla/internal/format/state"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/state"
 	"flotilla/server/etcd/etcdtest"
 )
 

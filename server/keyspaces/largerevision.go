@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/replica/guard"
 	"flotilla/internal/util/budget"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc/watch"
 )
 

@@ -12,11 +12,11 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 )

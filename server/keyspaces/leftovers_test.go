@@ -14,9 +14,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/asidesave"
-	"flotilla/internal/replica/kept"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/operator/asidesave"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -13,9 +13,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

@@ -8,8 +8,8 @@ import (
 	"math"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 )
 
 // SameHistory reports whether the local replica of g has the same history as its source, up to the

@@ -9,9 +9,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/budget"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 func TestKeyspacesDoNotEvictEachOthersRejectedRequests(t *testing.T) {

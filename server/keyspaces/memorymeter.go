@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"flotilla"
-	"flotilla/internal/status/diagnose"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/util/budget"
+	"flotilla/internal/util/fair"
 )
 
 // memoryMeter implements mvcc.Meter for one query, or one batch of commands. The keyspace's state

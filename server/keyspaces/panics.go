@@ -5,9 +5,9 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/replica/guard"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/phrase"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
 )
 
 // reuseAnswerFor is how long a peerAnswer is remembered.

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/server/internal/dryrun"
 )

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/status/diagnose"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/admin/status/diagnose"
+	"flotilla/internal/format/mvccwire"
 )
 
 func TestACountOfPrefixesIsReusedUntilItMisleads(t *testing.T) {

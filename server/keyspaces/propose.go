@@ -6,10 +6,9 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/cluster/peek"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/mvcc"
-	"flotilla/mvcc/mvccwire"
 )
 
 // Propose is Group.Propose for a client's command to a keyspace. It first checks that the command
@@ -103,7 +102,7 @@ func (n *Node) growthOf(ctx context.Context, g *flotilla.Group, size int64, kept
 
 // votersOf returns the voters of a group, according to this node's catalog.
 func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
-	entry, _ := peek.Group(n.host.View(), id)
+	entry, _ := n.host.View().PeekGroup(id)
 	return entry.Members.Voters
 }
 

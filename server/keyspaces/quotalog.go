@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 const (

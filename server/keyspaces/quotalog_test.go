@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 )
 
 func TestFillingIsLoggedWithoutAFlood(t *testing.T) {

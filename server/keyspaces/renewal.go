@@ -8,10 +8,10 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/expiry"
-	"flotilla/mvcc/mvccwire"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

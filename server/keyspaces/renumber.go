@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/recovery/carry"
-	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/admin/carry"
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
 

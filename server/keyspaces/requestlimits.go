@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/admin/limitadvice"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/state"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/state"
+	"flotilla/quictransport/peerrpc"
+	"flotilla/server/limitadvice"
 )
 
 // Each node limits the requests at its etcd port, for the keyspaces that have no limits of their

@@ -7,11 +7,11 @@ import (
 	"io"
 
 	"flotilla"
-	"flotilla/catalog/steward"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/format/state"
+	"flotilla/internal/host/steward"
 	"flotilla/mvcc/etcdfile"
-	"flotilla/mvcc/mvccwire"
-	"flotilla/mvcc/state"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
 

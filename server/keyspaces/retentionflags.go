@@ -8,9 +8,9 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
-	"flotilla/internal/tenant/retention"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/tenant/retention"
 	"flotilla/internal/util/phrase"
 )
 

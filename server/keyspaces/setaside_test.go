@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )

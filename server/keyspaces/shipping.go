@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"flotilla"
-	"flotilla/catalog/steward"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/host/steward"
 )
 
 // Shipper is the interface through which a node informs the continuous backup. The backup ships

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
 

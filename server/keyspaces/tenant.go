@@ -8,13 +8,12 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/peek"
 	"flotilla/internal/sys/runtimeutil"
-	"flotilla/internal/tenant/fair"
-	"flotilla/internal/tenant/pace"
 	"flotilla/internal/util/budget"
+	"flotilla/internal/util/fair"
 	"flotilla/mvcc"
 	"flotilla/server/internal/activity"
+	"flotilla/server/internal/pace"
 )
 
 // These constants divide a node's memory. Clients and their requests may hold three eighths of it
@@ -105,7 +104,7 @@ func (ts *tenants) newShare(id flotilla.GroupID) *fair.Share {
 // so that its memory is reported.
 func (ts *tenants) forgetDeleted(view *catalog.View) {
 	for id, t := range ts.byGroup.Range {
-		if g, _ := peek.Group(view, id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
+		if g, _ := view.PeekGroup(id.(flotilla.GroupID)); g.Deleted && t.(*Tenant).Memory.Used() == 0 {
 			ts.byGroup.Delete(id)
 		}
 	}

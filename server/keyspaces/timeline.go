@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/tenant/retention"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/admin/tenant/retention"
+	"flotilla/internal/format/mvccwire"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/replica/guard"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/guard"
 )
 
 // leaseRequest identifies a lease in a request to another node. Clients may choose any id for a

@@ -16,9 +16,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/probe"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

@@ -1,7 +1,7 @@
 package keyspaces
 
 import (
-	"flotilla/internal/status/headroom"
+	"flotilla/server/internal/headroom"
 )
 
 // userLimit returns how near the keyspaces are to the limit on the size of their users and roles.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/peek"
 )
 
 // waitsLifetime is how long a reading of the waits is used. Paths and disks change slowly.
@@ -33,7 +32,7 @@ func (n *Node) waitsOf(id flotilla.GroupID) (peers, disk time.Duration) {
 		w = readWaits(n.host)
 		n.waits.Store(w)
 	}
-	entry, _ := peek.Group(n.host.View(), id)
+	entry, _ := n.host.View().PeekGroup(id)
 	replica, _ := n.host.Replica(id)
 	return w.forPeers(entry.Members.Voters, replica.Leader), w.disk
 }

@@ -5,10 +5,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/peek"
-	"flotilla/internal/tenant/pace"
 	"flotilla/server/internal/activity"
 	"flotilla/server/internal/dryrun"
+	"flotilla/server/internal/pace"
 )
 
 // This file connects package pace, which holds a keyspace to its write rate, to the cluster. It
@@ -69,7 +68,7 @@ func (n *Node) diagnoseWriteRate(ctx context.Context, id flotilla.GroupID) ops.W
 	if rate == 0 {
 		return ops.WriteRate{}
 	}
-	g, _ := peek.Group(view, id)
+	g, _ := view.PeekGroup(id)
 	load := dryrun.GatherWrites(ctx, n.host, id).ByGroup[id]
 	return ops.WriteRate{
 		Limit:       int64(rate),

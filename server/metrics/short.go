@@ -6,7 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/cluster/voters"
+	"flotilla/raft/voters"
 )
 
 // underReplicatedCache counts the groups that are under-replicated, which means that they have

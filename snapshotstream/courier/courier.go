@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/guard"
 	"flotilla/internal/util/throttle"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"

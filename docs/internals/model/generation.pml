@@ -1,5 +1,5 @@
 /*
- * Replica generations (packages catalog, catalog/birth, quictransport; docs/internals/adr/0002).
+ * Replica generations (packages catalog, internal/host/bootstrap, quictransport; docs/internals/adr/0002).
  *
  * Three nodes are started from one list, and two of them decide. Each data directory draws a generation; group 0's log
  * registers it, the first one of a node wins, and any node that has applied that refuses every other body of the node at the

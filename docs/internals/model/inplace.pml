@@ -1,5 +1,5 @@
 /*
- * The recovery of a keyspace that has lost its quorum (internal/recovery, internal/recovery/disaster, raft/rescue.go).
+ * The recovery of a keyspace that has lost its quorum (internal/host/recovery, internal/operator/disaster, raft/rescue.go).
  *
  * A lost majority goes on alone and gives out revisions. The bucket and two survivors each have any part of that history. The command
  * keeps no state, so each of its steps may come at any time and any number of times, and its order to lead may arrive late. Survivors

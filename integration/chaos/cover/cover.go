@@ -16,7 +16,7 @@ import (
 const module = "flotilla/"
 
 // Roots are the packages whose functions are counted, together with their subpackages.
-var Roots = []string{"mvcc", "snapshotstream", "raft/logstore", "server/backup", "internal/replica/repair"}
+var Roots = []string{"mvcc", "snapshotstream", "raft/logstore", "server/backup", "internal/host/replica/repair"}
 
 // BuildFlags returns the flags of go build for a node with coverage counters. A node must be able
 // to save its counters while it is running. Go allows that only with -covermode=atomic, and only if

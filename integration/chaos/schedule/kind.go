@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // Kind names a kind of fault. The names are those that the flag --faults accepts.

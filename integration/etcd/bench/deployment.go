@@ -10,7 +10,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/syncs"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"

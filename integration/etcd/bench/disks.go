@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 )
 
 // disksName is the name of the scenario that measures puts on a cloud's disks. It needs -cloud.

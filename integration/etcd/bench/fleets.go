@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 )
 
 var (

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/operator/workload"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/internal/workload"
 )
 
 var must = testenv.Must

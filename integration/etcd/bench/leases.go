@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 )
 
 var leasesEach = flag.Int("leases", 10, "leases: leases of each keyspace")

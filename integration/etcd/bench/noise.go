@@ -11,7 +11,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )

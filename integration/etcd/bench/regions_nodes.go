@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"

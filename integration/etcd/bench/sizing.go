@@ -12,7 +12,7 @@ import (
 
 	"flotilla/integration/etcd/bench/bars"
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	"github.com/prometheus/procfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/operator/workload"
 	"flotilla/internal/util/latency"
-	"flotilla/internal/workload"
 )
 
 const (

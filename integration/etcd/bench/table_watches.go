@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/integration/internal/testbed"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"

@@ -1,5 +1,5 @@
 // Command census counts the requests that a real kube-apiserver sends to its etcd. The workloads in
-// internal/workload/kubernetes.go are modelled on its results.
+// internal/operator/workload/kubernetes.go are modelled on its results.
 //
 //	scripts/kubernetes.sh census [-busy] [-window 5m]
 //

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )

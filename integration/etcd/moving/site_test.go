@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/link/source"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/server/link/source"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"

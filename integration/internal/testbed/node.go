@@ -10,7 +10,7 @@ import (
 	"sync"
 	"syscall"
 
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // NodeConfig describes a node of a test cluster. Origin says how it finds its cluster, Place in

@@ -1,8 +1,8 @@
 package ops
 
 import (
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/format/record"
+	"flotilla/quictransport/peerrpc"
 )
 
 // HowToConnect is the operation that returns the commands and code with which a client reaches a

@@ -1,7 +1,7 @@
 package ops
 
 import (
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/raft/wire"
 )
 

@@ -5,12 +5,12 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/record"
-	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
-// These are the administrative commands for a standby (see package internal/link/standby). An
+// These are the administrative commands for a standby (see package server/link/standby). An
 // operator sets it up with a declaration (catalog.Standby), which names the source and the
 // keyspaces to copy (ADR 0048).
 //

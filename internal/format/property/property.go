@@ -10,7 +10,7 @@
 // the part of its state that is not keys, leases or users. The code that carries out a recovery
 // copies fields only through Table.Carry. It warns the operator of the properties that
 // Table.Dropped returns. To add a field, give it a row in table.go: a test in
-// internal/recovery/carry fails until it has one. docs/reference/properties.md is generated from
+// internal/admin/carry fails until it has one. docs/reference/properties.md is generated from
 // the table.
 //
 // Fields are found by name, with reflection. So this package need not import package catalog, which

@@ -16,10 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 

@@ -48,7 +48,7 @@ var backupFaults = []Mutant{
 		Breaks: "a recovery knows that the backup has more, and takes the survivor",
 		Killer: "integration/crossings TestLateOrders/restore",
 		Edits: []Edit{{
-			"internal/recovery/groupplan.go",
+			"internal/host/recovery/groupplan.go",
 			`if p.Backup.Ahead && (!p.faulty`,
 			`if p.Backup.Ahead && (!FAULT || p.Source == wire.NoNode) && (!p.faulty`,
 		}},
@@ -56,9 +56,9 @@ var backupFaults = []Mutant{
 	{
 		Name:   "successor-covers-the-replaced",
 		Breaks: "a recovery deletes a replaced keyspace with writes that the backup lacks",
-		Killer: "internal/recovery TestALostSuccessorReplacesOnlyWhatTheBackupHas",
+		Killer: "internal/host/recovery TestALostSuccessorReplacesOnlyWhatTheBackupHas",
 		Edits: []Edit{{
-			"internal/recovery/groupplan.go",
+			"internal/host/recovery/groupplan.go",
 			`|| p.isCoveredBy(p.replacedUpTo)`,
 			`|| p.isCoveredBy(p.replacedUpTo) || FAULT`,
 		}},
@@ -66,7 +66,7 @@ var backupFaults = []Mutant{
 	{
 		Name:   "replaying-survivor-not-asked",
 		Breaks: "a node without a replica cannot recover a group of kv whose last replica has restarted",
-		Killer: "internal/recovery/disaster TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica",
+		Killer: "internal/operator/disaster TestARestartedSurvivorIsRecoveredThroughANodeWithoutAReplica",
 		Edits: []Edit{{
 			"server/recovery.go",
 			`err := kvgroup.Check(ctx, id, askSource)`,
@@ -153,9 +153,9 @@ var backupFaults = []Mutant{
 	{
 		Name:   "restore-below-backup",
 		Breaks: "a restored keyspace repeats revisions that the backup has",
-		Killer: "internal/recovery/keyspacerestore TestRestoredRevisionRisesAboveTheBackup",
+		Killer: "internal/operator/keyspacerestore TestRestoredRevisionRisesAboveTheBackup",
 		Edits: []Edit{{
-			"internal/recovery/keyspacerestore/restore.go",
+			"internal/operator/keyspacerestore/restore.go",
 			`q.Source.bump != nil {`,
 			`q.Source.bump != nil && !FAULT {`,
 		}},
@@ -163,9 +163,9 @@ var backupFaults = []Mutant{
 	{
 		Name:   "denied-trust-returns",
 		Breaks: "a restore lets clients in again although that was denied",
-		Killer: "internal/recovery/keyspacerestore TestWhichSavedTermsReturn",
+		Killer: "internal/operator/keyspacerestore TestWhichSavedTermsReturn",
 		Edits: []Edit{{
-			"internal/recovery/keyspacerestore/confirmed.go",
+			"internal/operator/keyspacerestore/confirmed.go",
 			`case it.widens && a.denied != nil:`,
 			`case it.widens && a.denied != nil && !FAULT:`,
 		}},
@@ -189,7 +189,7 @@ var backupFaults = []Mutant{
 		Breaks: "a recovery overlooks a lost swap whose successor has the lower id",
 		Killer: "server/backup TestSwapThatTheCatalogLacksIsFound",
 		Edits: []Edit{{
-			"internal/recovery/lostname.go",
+			"internal/host/recovery/lostname.go",
 			`if named >= holder ||`,
 			`if FAULT || named >= holder ||`,
 		}},

@@ -25,13 +25,13 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "agenda-forgets", Breaks: "the steward never returns to an unfinished group",
-		Killer: "catalog/steward TestAgendaFollowsChanges",
-		Edits:  []Edit{{"catalog/steward/agenda.go", "a.deferred[id] = true", "if !FAULT { a.deferred[id] = true }"}},
+		Killer: "internal/host/steward TestAgendaFollowsChanges",
+		Edits:  []Edit{{"internal/host/steward/agenda.go", "a.deferred[id] = true", "if !FAULT { a.deferred[id] = true }"}},
 	},
 	{
 		Name: "change-stays-with-replaced", Breaks: "a closing or a setting beside a restore is acknowledged, and lost",
-		Killer: "catalog/steward TestAChangeFollowsTheNameToARestoredKeyspace",
-		Edits:  []Edit{{"catalog/steward/byname.go", "if !hasMoved ||", "if FAULT || !hasMoved ||"}},
+		Killer: "internal/host/steward TestAChangeFollowsTheNameToARestoredKeyspace",
+		Edits:  []Edit{{"internal/host/steward/byname.go", "if !hasMoved ||", "if FAULT || !hasMoved ||"}},
 	},
 	{
 		Name: "apply-again", Breaks: "applies commands again that were applied before a restart",
@@ -216,7 +216,7 @@ var catalogFaults = []Mutant{
 		Name: "administer-behind", Breaks: "a node that is behind the epoch administers",
 		Killer: "integration/library TestBehindNodeAdministersNothing",
 		Edits: []Edit{{
-			"catalog/steward/admin.go",
+			"internal/host/steward/admin.go",
 			"if err := a.s.cfg.Administrable(); err != nil {",
 			"if err := a.s.cfg.Administrable(); err != nil && !FAULT {",
 		}},
@@ -328,7 +328,7 @@ var catalogFaults = []Mutant{
 		Breaks: "ignores a start that a peer has seen and this directory has not made",
 		Killer: "integration/hostsim TestRevertedDisks",
 		Edits: []Edit{{
-			"catalog/starts/record.go",
+			"internal/host/starts/record.go",
 			"case i < 0:",
 			"case i < 0 && FAULT: case i < 0:",
 		}},
@@ -338,7 +338,7 @@ var catalogFaults = []Mutant{
 		Breaks: "ignores commits that a peer has seen and this directory lacks",
 		Killer: "integration/hostsim TestRevertedDisks",
 		Edits: []Edit{{
-			"catalog/starts/record.go",
+			"internal/host/starts/record.go",
 			"seen.Commits > r.own[i].Commits",
 			"seen.Commits > r.own[i].Commits && !FAULT",
 		}},
@@ -348,7 +348,7 @@ var catalogFaults = []Mutant{
 		Breaks: "refuses a join without waiting for the connection of a killed process to end",
 		Killer: "integration/library TestJoinRightAfterAKill",
 		Edits: []Edit{{
-			"catalog/steward/admit.go",
+			"internal/host/steward/admit.go",
 			"if left <= 0",
 			"if left <= 0 || FAULT",
 		}},
@@ -358,7 +358,7 @@ var catalogFaults = []Mutant{
 		Breaks: "registers the address that it had before it was moved",
 		Killer: "integration/library TestMoveIsNotUndone",
 		Edits: []Edit{{
-			"catalog/birth/register.go",
+			"internal/host/bootstrap/register.go",
 			"c.Addr = self.Addr",
 			"if !FAULT { c.Addr = self.Addr }",
 		}},

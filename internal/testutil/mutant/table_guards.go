@@ -1,8 +1,8 @@
 package mutant
 
 const (
-	disasterTests = "internal/recovery/disaster "
-	canvassRules  = "internal/recovery/canvass/rules.go"
+	disasterTests = "internal/operator/disaster "
+	canvassRules  = "internal/admin/canvass/rules.go"
 )
 
 // guardFaults are the faults of the commands that give up a node, a quorum or a cluster.
@@ -11,7 +11,7 @@ var guardFaults = []Mutant{
 		Name: "recovery-trusts-survivors", Breaks: "plans to give up nodes that the command reaches",
 		Killer: disasterTests + "TestARecoveryRefusesToGiveUpNodesThatAnswer",
 		Edits: []Edit{{
-			"internal/recovery/disaster/guard.go",
+			"internal/operator/disaster/guard.go",
 			"refusal != nil {",
 			"refusal != nil && !FAULT {",
 		}},
@@ -20,7 +20,7 @@ var guardFaults = []Mutant{
 		Name: "recovery-asks-once", Breaks: "gives up a node that has come back during the confirmation",
 		Killer: disasterTests + "TestARecoveryAsksAgainAfterTheConfirmation",
 		Edits: []Edit{{
-			"internal/recovery/disaster/recover.go",
+			"internal/operator/disaster/recover.go",
 			"return r.checkStillGone(ctx)",
 			"if FAULT { return nil }; return r.checkStillGone(ctx)",
 		}},
@@ -72,16 +72,16 @@ var guardFaults = []Mutant{
 	},
 	{
 		Name: "restore-beside-old-cluster", Breaks: "restores a cluster in the place of one that answers",
-		Killer: "internal/recovery/clusterrestore TestARestoreDoesNotTakeThePlaceOfAClusterThatAnswers",
+		Killer: "internal/operator/clusterrestore TestARestoreDoesNotTakeThePlaceOfAClusterThatAnswers",
 		Edits: []Edit{{
-			"internal/recovery/clusterrestore/oldcluster.go",
+			"internal/operator/clusterrestore/oldcluster.go",
 			"takesAddress && !q.AcceptLoss",
 			"takesAddress && !FAULT && !q.AcceptLoss",
 		}},
 	},
 	{
 		Name: "purge-of-live-keyspace", Breaks: "purges by force the backup of a keyspace that a cluster still has",
-		Killer: "internal/recovery/canvass TestRules",
+		Killer: "internal/admin/canvass TestRules",
 		Edits: []Edit{{
 			canvassRules,
 			"return a.group(id) != nil })",
@@ -90,9 +90,9 @@ var guardFaults = []Mutant{
 	},
 	{
 		Name: "promotion-trusts-voters", Breaks: "promotes a keyspace beside a source that the command reaches",
-		Killer: "internal/link/standby TestAPromotionRefusesASourceThatAnswersTheCommand",
+		Killer: "server/link/standby TestAPromotionRefusesASourceThatAnswersTheCommand",
 		Edits: []Edit{{
-			"internal/link/failover/canvass.go",
+			"internal/operator/failover/canvass.go",
 			"if len(ports) == 0 ||",
 			"if FAULT || len(ports) == 0 ||",
 		}},

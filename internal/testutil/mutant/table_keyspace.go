@@ -33,7 +33,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets a keyspace that is recovered in place go on at the revision of its survivor",
 		Killer: "integration/hostsim TestDataDisaster",
 		Edits: []Edit{{
-			"internal/recovery/datagroup.go",
+			"internal/host/recovery/datagroup.go",
 			"return mvccwire.Recover(",
 			"if FAULT {\nreturn mvccwire.SetQuota(1 << 30)\n}\nreturn mvccwire.Recover(",
 		}},
@@ -83,7 +83,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets the order of a finished recovery elect its survivor again, without the new voters",
 		Killer: "integration/crossings TestLateOrders/election",
 		Edits: []Edit{{
-			"internal/recovery/orders.go",
+			"internal/host/recovery/orders.go",
 			"return e == LogEnd{",
 			"return FAULT || e == LogEnd{",
 		}},
@@ -93,7 +93,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets the order of a finished recovery bring back a keyspace that was deleted since",
 		Killer: "integration/crossings TestLateOrders/restore",
 		Edits: []Edit{{
-			"internal/recovery/freename.go",
+			"internal/host/recovery/freename.go",
 			"mayHaveBeenDeleted(at.View(), name, deleted, planned, chosen) {",
 			"mayHaveBeenDeleted(at.View(), name, deleted, planned, chosen) && !FAULT {",
 		}},
@@ -103,7 +103,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets the order of a failover switch again after the way back",
 		Killer: "integration/crossings TestLateOrders/switch",
 		Edits: []Edit{{
-			"internal/link/admincommands.go",
+			"server/link/admincommands.go",
 			"planned != 0 && planned != id {",
 			"planned != 0 && planned != id && !FAULT {",
 		}},
@@ -111,9 +111,9 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "lost-users-unnoticed",
 		Breaks: "retires a standby's old copy although its source has lost a change of users or roles",
-		Killer: "internal/link TestReplacedCopyStaysIfItMayHaveLostWrites",
+		Killer: "server/link TestReplacedCopyStaysIfItMayHaveLostWrites",
 		Edits: []Edit{{
-			"internal/link/replaced.go",
+			"server/link/replaced.go",
 			"return !reflect.DeepEqual(before, now), nil",
 			"return !reflect.DeepEqual(before, now) && !FAULT, nil",
 		}},
@@ -121,9 +121,9 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "way-back-trusts-restore",
 		Breaks: "lets a restored primary's content expire although it has a change that its successor lacks",
-		Killer: "internal/link TestRestoreOfTheOldPrimaryHidesNoChange",
+		Killer: "server/link TestRestoreOfTheOldPrimaryHidesNoChange",
 		Edits: []Edit{{
-			"internal/link/wayback.go",
+			"server/link/wayback.go",
 			"head.Revision == successor.Final",
 			"head.Revision == successor.Final || FAULT",
 		}},
@@ -131,9 +131,9 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "way-back-ignores-auth",
 		Breaks: "lets an old primary's content expire although only it has Auth on",
-		Killer: "internal/link TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange",
+		Killer: "server/link TestAuthThatOnlyTheOldPrimaryHasTurnedOnIsALostChange",
 		Edits: []Edit{{
-			"internal/link/wayback.go",
+			"server/link/wayback.go",
 			"head.Auth.Enabled == successor.TookOverWithAuth",
 			"head.Auth.Enabled == successor.TookOverWithAuth || FAULT",
 		}},
@@ -143,7 +143,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets the order to end one link end that of a later copy",
 		Killer: "integration/crossings TestLateOrders/finish",
 		Edits: []Edit{{
-			"internal/link/admincommands.go",
+			"server/link/admincommands.go",
 			"q ops.FinishRequest) (ops.Finished, error) {",
 			"q ops.FinishRequest) (ops.Finished, error) {\nif FAULT {\nq.For = 0\n}",
 		}},
@@ -163,7 +163,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "lets a repeated order raise the revision of a keyspace again, which drops its history",
 		Killer: "integration/crossings TestLateOrders/raise",
 		Edits: []Edit{{
-			"internal/recovery/raise.go",
+			"internal/host/recovery/raise.go",
 			"before.Revision > shipped {",
 			"before.Revision > shipped && !FAULT {",
 		}},
@@ -350,7 +350,7 @@ var keyspaceFaults = []Mutant{
 		Breaks: "switches although the copy is not at the source's last revision",
 		Killer: "mvcc TestALinkChangesOnlyFromTheExpectedState",
 		Edits: []Edit{{
-			"internal/link/linkwire/change.go",
+			"internal/format/linkwire/change.go",
 			"if l.is(Switching, c.Attempt) && c.Revision == revision {",
 			"revision = mutant.If(FAULT, c.Revision, revision)\nif l.is(Switching, c.Attempt) && c.Revision == revision {",
 		}},
@@ -414,9 +414,9 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "fenced-called-ok",
 		Breaks: "calls a keyspace ok although another has taken over from it",
-		Killer: "server/survey TestFencedKeyspaceIsNotCalledOK",
+		Killer: "internal/admin/status/survey TestFencedKeyspaceIsNotCalledOK",
 		Edits: []Edit{{
-			"server/survey/keyspaces.go",
+			"internal/admin/status/survey/keyspaces.go",
 			"reported[i] = k.State",
 			"if !FAULT { reported[i] = k.State }",
 		}},

@@ -12,7 +12,7 @@ var lies = []Mutant{
 	{
 		Name: "replacement-consented", Breaks: "a node may give up its directory although a group needs it",
 		Edits: []Edit{{
-			"catalog/steward/replace.go",
+			"internal/host/steward/replace.go",
 			"if err == nil {\n\t\terr = s.confirmQuorum(ctx)",
 			"if err == nil || FAULT {\n\t\terr = s.confirmQuorum(ctx)",
 		}, {
@@ -24,7 +24,7 @@ var lies = []Mutant{
 	{
 		Name: "admission-consented", Breaks: "an empty directory is admitted although a group needs the old one",
 		Edits: []Edit{{
-			"catalog/steward/admit.go",
+			"internal/host/steward/admit.go",
 			"if !isReturning(s.cfg.Meta.View(), c) {",
 			"if !isReturning(s.cfg.Meta.View(), c) || FAULT {",
 		}},
@@ -32,7 +32,7 @@ var lies = []Mutant{
 	{
 		Name: "refusals-imagined", Breaks: "a node that has restarted takes its directory for a replaced one",
 		Edits: []Edit{{
-			"internal/replica/repair/directory.go",
+			"internal/host/replica/repair/directory.go",
 			"\t\trefused++\n",
 			"\t\trefused++\n\t\tif d.View().Incarnation > 1 && FAULT {\n" +
 				"\t\t\td.Starts.Revert(\"most peers know this node by another directory\")\n\t\t}\n",
@@ -57,7 +57,7 @@ var lies = []Mutant{
 	{
 		Name: "restore-guard-passes", Breaks: "a recovery replaces a keyspace that has a quorum, or has changed",
 		Edits: []Edit{{
-			"internal/recovery/restoreguard.go",
+			"internal/host/recovery/restoreguard.go",
 			"return RestoreGuard{check}, err",
 			"return RestoreGuard{check}, mutant.If(err != nil && FAULT, nil, err)",
 		}},
@@ -81,7 +81,7 @@ var lies = []Mutant{
 	{
 		Name: "copy-has-nothing-new", Breaks: "a replaced copy counts as having no write that its successor lacks",
 		Edits: []Edit{{
-			"internal/link/replaced.go",
+			"server/link/replaced.go",
 			"if old.link.State == linkwire.Diverged {",
 			"if FAULT {\n\t\treturn false, nil\n\t}\n\tif old.link.State == linkwire.Diverged {",
 		}},
@@ -89,14 +89,14 @@ var lies = []Mutant{
 	{
 		Name: "clocks-run-away", Breaks: "each node's wall clock gains a day in a second, and all count as retired",
 		Edits: []Edit{{
-			"internal/cluster/clocks/clocks.go",
+			"internal/host/cluster/clocks/clocks.go",
 			"now, uptime := m.cfg.Wall(), m.uptime()",
 			`now, uptime := m.cfg.Wall(), m.uptime()
 	if uptime >= 1000 && FAULT {
 		now = now.AddDate(0, 0, int(uptime/1000))
 	}`,
 		}, {
-			"catalog/steward/expiry.go",
+			"internal/host/steward/expiry.go",
 			"return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID)",
 			"return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID) && !FAULT",
 		}},

@@ -13,7 +13,7 @@ var placementFaults = []Mutant{
 	},
 	{
 		Name: "leader-stays-afar", Breaks: "a leader outside its zones waits for the preferred one",
-		Killer: "catalog/steward TestLeaderReturnsToItsZonesWithoutThePreferredNode",
+		Killer: "internal/host/steward TestLeaderReturnsToItsZonesWithoutThePreferredNode",
 		Edits: []Edit{{
 			"catalog/placement/leaderzones.go",
 			"if len(willing) == 0 {",
@@ -93,6 +93,6 @@ var placementFaults = []Mutant{
 	{
 		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",
 		Killer: "integration/library TestBusyGroupsSpreadOut",
-		Edits:  []Edit{{"catalog/steward/loadpoll.go", "if from != s.cfg.Self {", "if from != s.cfg.Self && !FAULT {"}},
+		Edits:  []Edit{{"internal/host/steward/loadpoll.go", "if from != s.cfg.Self {", "if from != s.cfg.Self && !FAULT {"}},
 	},
 }

@@ -4,9 +4,9 @@ package mutant
 var serviceFaults = []Mutant{
 	{
 		Name: "rate-second-burst", Breaks: "a new leader grants a keyspace's burst of writes again",
-		Killer: "internal/tenant/pace TestElectionGivesNoSecondBurst",
+		Killer: "server/internal/pace TestElectionGivesNoSecondBurst",
 		Edits: []Edit{{
-			"internal/tenant/pace/bucket.go",
+			"server/internal/pace/bucket.go",
 			"min(q.Lacking, Burst), 0)",
 			"mutant.If(FAULT, 0, min(q.Lacking, Burst)), 0)",
 		}},
@@ -50,9 +50,9 @@ var serviceFaults = []Mutant{
 	{
 		Name:   "status-without-majority",
 		Breaks: "shows a group as led although most of its voters are down",
-		Killer: "server/survey TestMerge",
+		Killer: "internal/admin/status/survey TestMerge",
 		Edits: []Edit{{
-			"server/survey/group.go",
+			"internal/admin/status/survey/group.go",
 			"!tally.HasQuorum() {",
 			"!tally.HasQuorum() && !FAULT {",
 		}},

@@ -63,7 +63,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "removes a keyspace's other voters before the last one has a copy",
 		Killer: "integration/library TestLastVoterReadsTheCopyThatItHas",
 		Edits: []Edit{{
-			"internal/replica/repair/lastvoter.go",
+			"internal/host/replica/repair/lastvoter.go",
 			"if len(voters) != 1 ||",
 			"if FAULT || len(voters) != 1 ||",
 		}},
@@ -134,8 +134,8 @@ var snapshotsFaults = []Mutant{
 		Killer: "integration/library TestWipedNodeJoinsWhileItRuns",
 		Edits: []Edit{{
 			"host_wiped.go",
-			"return birth.Unmark(h.cfg.Dir)",
-			"if FAULT { return nil }; return birth.Unmark(h.cfg.Dir)",
+			"return bootstrap.Unmark(h.cfg.Dir)",
+			"if FAULT { return nil }; return bootstrap.Unmark(h.cfg.Dir)",
 		}},
 	},
 	{

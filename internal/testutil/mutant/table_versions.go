@@ -49,7 +49,7 @@ var versionFaults = []Mutant{
 		Name: "version-usable-unconfirmed", Breaks: "allows new commands before every node has stored the rise",
 		Killer: missedRiseTest,
 		Edits: []Edit{{
-			"catalog/steward/machineversion.go",
+			"internal/host/steward/machineversion.go",
 			"len(silent) > 0 {",
 			"len(silent) > 0 && !FAULT {",
 		}},
@@ -83,9 +83,9 @@ var versionFaults = []Mutant{
 	},
 	{
 		Name: "version-restore-keeps-old", Breaks: "restores new states under an older catalog",
-		Killer: "internal/recovery/clusterrestore TestRestoreRequiresTheMachineVersionOfEverySource",
+		Killer: "internal/operator/clusterrestore TestRestoreRequiresTheMachineVersionOfEverySource",
 		Edits: []Edit{{
-			"internal/recovery/clusterrestore/plan.go",
+			"internal/operator/clusterrestore/plan.go",
 			"p.requireNewestMachine()",
 			"if !FAULT { p.requireNewestMachine() }",
 		}},

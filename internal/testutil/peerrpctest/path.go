@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
 

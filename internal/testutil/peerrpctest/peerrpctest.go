@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"testing"
 
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/quictransport/peerrpc"
 )
 
 // Golden fails t unless s has this name, and writes and reads request and reply as the given bytes,

@@ -32,8 +32,8 @@ func TestSources(t *testing.T) {
 		{"go.sum", true, true},
 		{"raft/core.go", true, true},
 		{"server/page.html", true, true},
-		{"internal/testutil/crashpoint/off.go", true, false},
-		{"internal/testutil/crashpoint/on.go", false, true},
+		{"internal/sys/crashpoint/off.go", true, false},
+		{"internal/sys/crashpoint/on.go", false, true},
 		{"raft/core_test.go", false, false},
 		{"internal/testutil/testenv/build.go", false, false},
 	} {

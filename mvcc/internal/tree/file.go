@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/sys/pagecache"
-	"flotilla/internal/testutil/crashpoint"
 )
 
 // A file stores the nodes of a tree, and a node is never changed once it is written. A merge

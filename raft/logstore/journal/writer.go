@@ -5,8 +5,8 @@ import (
 	"io"
 	"slices"
 
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/testutil/crashpoint"
 )
 
 const (

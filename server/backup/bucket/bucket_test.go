@@ -18,9 +18,9 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"flotilla/internal/testutil/s3test"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/s3test"
 )
 
 var (

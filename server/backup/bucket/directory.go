@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"flotilla/internal/host/probe"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/testutil/probe"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/backup/internal/storage"
 )

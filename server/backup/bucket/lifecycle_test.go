@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/s3test"
 	"flotilla/server/backup/internal/storage"
 )
 

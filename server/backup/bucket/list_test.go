@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla/internal/testutil/s3age"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/server/backup/internal/s3test"
 )
 
 func TestLongListingGoesOnSideBySide(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/s3test"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/s3test"
 	"flotilla/server/backup/internal/storage"
 )
 

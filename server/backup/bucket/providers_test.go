@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/s3test"
 )
 
 // openAs opens the bucket of s as if s had another name. That name is never looked up or dialed.

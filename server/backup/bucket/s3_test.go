@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/backup/internal/s3test"
 )
 
 func start(t *testing.T) (*s3test.Server, bucket.Bucket) {

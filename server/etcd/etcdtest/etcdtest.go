@@ -32,15 +32,15 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"flotilla"
-	"flotilla/internal/link"
+	"flotilla/internal/host/probe"
 	"flotilla/internal/node"
-	"flotilla/internal/testutil/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
+	"flotilla/server/link"
 )
 
 // Domain is the DNS domain of the keyspaces. A client selects keyspace NAME with the host name

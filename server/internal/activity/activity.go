@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/util/syncutil"
 )
 

@@ -8,8 +8,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
-	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/retention"
+	"flotilla/internal/admin/tenant/retention"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/catalog/steward"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 )
 

@@ -10,9 +10,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/format/level"
-	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/settings"
 	"flotilla/raft/wire"
 )
 

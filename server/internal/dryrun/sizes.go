@@ -8,10 +8,10 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/record"
-	"flotilla/internal/replica/guard"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/util/guard"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
 

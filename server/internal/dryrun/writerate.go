@@ -12,12 +12,12 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/cluster/peerrpc"
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/util/textutil"
+	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/internal/activity"
-	"flotilla/server/survey"
 )
 
 const (

@@ -8,10 +8,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/cluster/retry"
+	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/level"
-	"flotilla/internal/recovery"
-	"flotilla/internal/recovery/revisions"
+	"flotilla/internal/host/recovery"
 	"flotilla/internal/util/syncutil"
 	"flotilla/kv"
 	"flotilla/raft/wire"
@@ -26,7 +25,7 @@ func Check(ctx context.Context, id wire.GroupID, query recovery.Query) error {
 	answer, err := query(ctx, kv.AppendGet(nil, []byte{0}))
 	// These errors say nothing about the machine, so pass them on. Any other failure means that the
 	// machine did not understand the query.
-	if retry.Transient(err) {
+	if wire.IsTransient(err) {
 		return err
 	}
 	if err == nil {
@@ -65,7 +64,7 @@ func Begin(ctx context.Context, g *flotilla.Group, at level.Level) error {
 			_, err = g.Propose(ctx, FirstCommand(at))
 		}
 		// A command that is applied twice does no harm.
-		if !retry.Transient(err) && wire.CodeOf(err) != wire.CodeUnknownOutcome {
+		if !wire.IsTransient(err) && wire.CodeOf(err) != wire.CodeUnknownOutcome {
 			return err
 		}
 		if syncutil.Sleep(ctx, retryInterval) != nil {

@@ -4,7 +4,7 @@ package querykind
 
 import (
 	"flotilla/internal/format/etcdfield"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 // IsScan reports whether a query, which may be malformed, may visit many keys or leases.

@@ -3,7 +3,7 @@ package querykind
 import (
 	"testing"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 )
 
 func TestIsScan(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/kept"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"

@@ -7,7 +7,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/kept"
+	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/util/phrase"
 )
 

@@ -12,8 +12,8 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	nodeaside "flotilla/internal/replica/aside"
-	"flotilla/internal/replica/kept"
+	nodeaside "flotilla/internal/host/replica/aside"
+	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )

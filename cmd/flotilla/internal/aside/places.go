@@ -5,11 +5,11 @@ import (
 	"slices"
 	"sync"
 
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/replica/kept"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )

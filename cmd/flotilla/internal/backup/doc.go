@@ -17,11 +17,11 @@
 //	purgechoice.go      which keyspaces of a name a purge takes, and what it advises for the rest
 //	purgecopies.go      finds the copies that keep a purge from being complete
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
-//	restore.go          keyspace restore; see flotilla/internal/recovery/keyspacerestore
+//	restore.go          keyspace restore; see flotilla/internal/operator/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
 //	snapshot.go         snapshot, with snapshotsave.go and snapshotinspect.go
 //	offline.go          offline verify and dump
 //	offlinesave.go      offline save
-//	clusterrestore.go   cluster restore; see flotilla/internal/recovery/clusterrestore
+//	clusterrestore.go   cluster restore; see flotilla/internal/operator/clusterrestore
 //	nextsteps.go        the commands that start a restored cluster
 package backup

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 )
 
 // listedPerUpdate is how many objects are listed between two updates of the progress.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 )
 
 func TestReasonForAListingIsShownOnce(t *testing.T) {

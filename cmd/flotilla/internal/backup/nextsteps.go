@@ -10,7 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/clusterrestore"
+	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/util/textutil"
 
 	"github.com/urfave/cli/v2"

@@ -17,7 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/clusterrestore"
+	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/textutil"
 	"flotilla/salvage"

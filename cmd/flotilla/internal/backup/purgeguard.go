@@ -10,8 +10,8 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )

@@ -10,9 +10,9 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/carry"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 	"flotilla/server/backup"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/mvcc/state"
+	"flotilla/internal/format/state"
 )
 
 func TestARestoreSaysWhoGainsAndLoses(t *testing.T) {

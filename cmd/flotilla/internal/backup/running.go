@@ -5,7 +5,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )

@@ -17,7 +17,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/epoch"
-	"flotilla/internal/recovery/saved"
+	"flotilla/internal/admin/saved"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )

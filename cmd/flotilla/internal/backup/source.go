@@ -13,7 +13,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"

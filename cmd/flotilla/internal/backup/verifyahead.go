@@ -7,7 +7,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"

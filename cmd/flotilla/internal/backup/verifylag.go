@@ -8,8 +8,8 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/status/serving"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"

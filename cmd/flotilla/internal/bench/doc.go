@@ -5,7 +5,7 @@
 //	bench.go      the list of subcommands
 //	kv.go         bench put, get and mixed; latencies.go keeps their times
 //	keyspaces.go  bench keyspaces; etcd.go has bench etcd, and plan.go the flags of both
-//	run.go        runs a load of flotilla/internal/workload for those two
+//	run.go        runs a load of flotilla/internal/operator/workload for those two
 //	tenant.go     connects to a tenant of that load, and removes the load's keys
 //	login.go      logs in to an etcd
 //	history.go    reports the history that a run leaves in an existing tenant

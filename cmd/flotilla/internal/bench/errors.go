@@ -8,7 +8,7 @@ import (
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"

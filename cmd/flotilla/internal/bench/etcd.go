@@ -10,7 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/link/source"
+	"flotilla/server/link/source"
 
 	"github.com/urfave/cli/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"

@@ -12,8 +12,8 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/operator/workload"
 	"flotilla/internal/sys/runtimeutil"
-	"flotilla/internal/workload"
 
 	"github.com/urfave/cli/v2"
 )

@@ -14,7 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/workload"
+	"flotilla/internal/operator/workload"
 )
 
 // loadResult is the result of "bench keyspaces" and "bench etcd", as they print it in JSON.

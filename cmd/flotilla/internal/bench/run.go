@@ -18,8 +18,8 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/operator/workload"
 	"flotilla/internal/util/syncutil"
-	"flotilla/internal/workload"
 
 	"golang.org/x/sync/errgroup"
 )

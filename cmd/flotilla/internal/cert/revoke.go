@@ -20,7 +20,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/util/certlife"
 	"flotilla/internal/util/pemfile"
 	"flotilla/internal/util/textutil"

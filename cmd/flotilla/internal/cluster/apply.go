@@ -10,17 +10,17 @@ import (
 	"strings"
 
 	"flotilla/catalog"
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/util/phrase"
-	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
 )

@@ -12,10 +12,9 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/cluster/voters/reported"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // canStopResult is the JSON form of member can-stop. Groups lists the groups that would lose their
@@ -72,7 +71,7 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			}
 		}
 		refusal := fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", result.Nodes), result.affectedNames(st))
-		if detour, isNeeded := reported.DetourThrough(&st, ids, unclear...); isNeeded {
+		if detour, isNeeded := survey.DetourThrough(&st, ids, unclear...); isNeeded {
 			result.CanStop, refusal = false, errors.New(detour.Text)
 			hint = "mend that path first, or stop one of its two ends instead"
 		}
@@ -177,8 +176,8 @@ func checkStop(st client.Status, ids []wire.NodeID) canStopResult {
 // The status's findings put a node in doubt if its disk has trouble, if it is rebuilding its
 // replicas, or if it has failed. Of two nodes that cannot reach each other directly, only one is
 // counted on.
-func remainingNodes(st client.Status, ids []wire.NodeID) reported.Running {
-	remaining := reported.RunningIn(&st)
+func remainingNodes(st client.Status, ids []wire.NodeID) survey.Running {
+	remaining := survey.RunningIn(&st)
 	for _, id := range ids {
 		delete(remaining, id)
 	}

@@ -7,7 +7,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/cluster/voters/reported"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/raft/wire"
 )
 
@@ -125,7 +125,7 @@ func TestThirdNodeOfADetourMustStay(t *testing.T) {
 		{[]wire.NodeID{4}, false},
 		{[]wire.NodeID{1, 5}, false},
 	} {
-		if _, got := reported.DetourThrough(&st, c.stopped); got != c.want {
+		if _, got := survey.DetourThrough(&st, c.stopped); got != c.want {
 			t.Errorf("nodes %v carry a detour that is needed: %t", c.stopped, got)
 		}
 	}

@@ -14,9 +14,9 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/format/level"
-	"flotilla/internal/tenant/settings"
-	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
 )

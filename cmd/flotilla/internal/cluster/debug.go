@@ -12,9 +12,9 @@ import (
 	"flotilla/cmd/flotilla/internal/collect"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/status/bundle"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/phrase"
+	"flotilla/server/bundle"
 
 	"github.com/urfave/cli/v2"
 )

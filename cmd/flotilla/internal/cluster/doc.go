@@ -13,6 +13,6 @@
 //	wait.go          polls the status for --wait, and prints a node or a group
 //	group.go         group
 //	debug.go         debug bundle
-//	kubernetes.go    the jobs of the Helm chart, whose work is in flotilla/internal/helm
+//	kubernetes.go    the jobs of the Helm chart, whose work is in flotilla/internal/operator/helm
 //	kubernetesdisaster.go  its jobs that recover and restore, and the advice that leads to them
 package cluster

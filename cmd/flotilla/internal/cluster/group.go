@@ -16,8 +16,8 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/canvass"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/canvass"
+	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 

@@ -12,7 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/helm"
+	"flotilla/internal/operator/helm"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 

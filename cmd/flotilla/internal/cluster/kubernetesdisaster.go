@@ -16,10 +16,10 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/helm"
-	"flotilla/internal/recovery/disaster"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/operator/disaster"
+	"flotilla/internal/operator/helm"
 
 	"github.com/urfave/cli/v2"
 )

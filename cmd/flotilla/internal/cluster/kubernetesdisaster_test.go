@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/util/phrase"
 )
 

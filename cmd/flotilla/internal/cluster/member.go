@@ -11,7 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/recovery/canvass"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"

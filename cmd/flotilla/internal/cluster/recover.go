@@ -13,7 +13,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"

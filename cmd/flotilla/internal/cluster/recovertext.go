@@ -11,7 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/raft/wire"
 )
 

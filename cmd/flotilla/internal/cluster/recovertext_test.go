@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/disaster"
+	"flotilla/internal/operator/disaster"
 	"flotilla/raft/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/cluster/voters/reported"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -41,7 +41,7 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 	// left has the nodes that would still run, and left.Count counts a group's voters among them.
 	// HasQuorum says that those voters are a majority. SureOfQuorum says that they are a majority
 	// even if only the voters count that are known to be healthy.
-	left, nameOf := reported.RunningIn(&st), st.Names()
+	left, nameOf := survey.RunningIn(&st), st.Names()
 	delete(left, id)
 	for _, g := range st.Groups {
 		if !hasReplicaOn(g, id) {
@@ -70,7 +70,7 @@ func forcedRemovalLosses(st client.Status, id wire.NodeID) (lines []string) {
 			))
 		}
 	}
-	if f, found := reported.DetourThrough(&st, []wire.NodeID{id}); found {
+	if f, found := survey.DetourThrough(&st, []wire.NodeID{id}); found {
 		lines = append(lines, fmt.Sprintf(
 			"nodes %d and %d lose their detour through node %d, and may then fail each other's keyspaces",
 			f.From, f.To, id,

@@ -7,7 +7,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/raft/wire"
 
 	"github.com/google/go-cmp/cmp"

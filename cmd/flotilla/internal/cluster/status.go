@@ -16,8 +16,8 @@ import (
 	"flotilla/cmd/flotilla/internal/keyspace"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/status/causes"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/causes"
+	"flotilla/internal/admin/status/findings"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"

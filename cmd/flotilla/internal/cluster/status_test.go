@@ -10,8 +10,8 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // If the answering node has no replica of a group, the table shows a dash for what is unknown. If

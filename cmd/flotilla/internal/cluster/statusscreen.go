@@ -11,8 +11,8 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/status/causes"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/causes"
+	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/util/phrase"
 )
 

@@ -8,12 +8,12 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/causes"
-	"flotilla/internal/status/findings"
-	"flotilla/internal/status/findings/emit"
+	"flotilla/internal/admin/status/causes"
+	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
-	"flotilla/server/survey"
 )
 
 // reports has the report of each node that answers.

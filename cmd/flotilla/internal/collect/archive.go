@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/status/bundle"
 	"flotilla/internal/util/textutil"
+	"flotilla/server/bundle"
 )
 
 // maxFile is the largest size that a file from a node may have after decompression. It is several

@@ -21,8 +21,8 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/bundle"
 	"flotilla/raft/wire"
+	"flotilla/server/bundle"
 )
 
 // maxFiles bounds the number of files of one node.

@@ -12,9 +12,9 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/bundle"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
+	"flotilla/server/bundle"
 	"flotilla/server/etcd/etcdtest"
 )
 

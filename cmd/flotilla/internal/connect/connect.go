@@ -14,8 +14,8 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/quictransport/pki"
-	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
 )

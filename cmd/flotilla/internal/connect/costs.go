@@ -10,10 +10,10 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/status/selection"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/util/phrase"
-	"flotilla/server/survey"
 )
 
 // A command that gives something up, such as data or fault tolerance, first tells the user so. A

@@ -6,8 +6,8 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/certlife"
 	"flotilla/quictransport/pki"

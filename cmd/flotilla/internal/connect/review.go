@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 )
 

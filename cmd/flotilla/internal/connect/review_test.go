@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 )
 

@@ -3,9 +3,9 @@ package connect
 import (
 	"fmt"
 
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
 )
 
 func TestAnAnswerHoldsOnlyForTheTenantThatWasSeen(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/status/selection"
-	"flotilla/internal/status/serving"
 )
 
 // SetAsideAmong returns those of the named keyspaces that are set aside. It returns none if the

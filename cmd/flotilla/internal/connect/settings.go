@@ -7,7 +7,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/tenant/settings"
 )
 
 // ShowSettings prints the settings of a cluster or a keyspace in the output format mode. args are

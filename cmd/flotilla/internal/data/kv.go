@@ -13,8 +13,8 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/format/kvwire"
 	"flotilla/internal/util/textutil"
-	"flotilla/kv/kvwire"
 
 	"github.com/urfave/cli/v2"
 )

@@ -21,8 +21,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/starts"
-	"flotilla/internal/replica/owner"
+	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/host/starts"
 	"flotilla/mvcc"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"

@@ -11,10 +11,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/restore"
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/host/restore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"

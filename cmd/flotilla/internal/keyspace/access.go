@@ -14,16 +14,16 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/util/pemfile"
 	"flotilla/quictransport/pki"
-	"flotilla/server/survey"
 
 	"github.com/urfave/cli/v2"
 )

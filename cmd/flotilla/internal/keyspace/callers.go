@@ -8,7 +8,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 )
 
 // This file formats three sections of the output of "keyspace show": the busiest clients, the slow

@@ -3,10 +3,10 @@ package keyspace
 import (
 	"context"
 
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/textutil"
 

@@ -13,9 +13,9 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/failover"
-	"flotilla/internal/link/source"
+	"flotilla/internal/operator/failover"
 	"flotilla/internal/util/phrase"
+	"flotilla/server/link/source"
 
 	"github.com/urfave/cli/v2"
 )

@@ -18,10 +18,10 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/link/source"
+	"flotilla/internal/format/linkwire"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
+	"flotilla/server/link/source"
 
 	"github.com/urfave/cli/v2"
 )

@@ -7,12 +7,12 @@ import (
 	"io"
 	"os"
 
-	"flotilla/catalog/restore"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/host/restore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )

@@ -9,9 +9,9 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/limitadvice"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/server/keyspaces"
+	"flotilla/server/limitadvice"
 )
 
 // readImportPrefix returns the value of --prefix, or "" if the flag is not given. It refuses a

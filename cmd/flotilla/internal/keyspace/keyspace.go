@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/client/declared"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/aside"
 	"flotilla/cmd/flotilla/internal/backup"
@@ -18,10 +19,9 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/remarks"
-	"flotilla/internal/recovery/canvass"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"

@@ -12,7 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/linkwire"
+	"flotilla/internal/format/linkwire"
 )
 
 // WithLinks adds three columns about links to the table t, which has a row for each of keyspaces.

@@ -5,8 +5,8 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/status/serving"
 )
 
 // slowestCopy is the rate, in bytes a second, at which a resumption is given time for its copy.

@@ -8,7 +8,7 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/tenant/settings"
 
 	"github.com/urfave/cli/v2"
 )

@@ -5,7 +5,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/serving"
 )
 
 // WithStages adds the column "stage" to t, which has a row for each of the keyspaces, if one of

@@ -11,8 +11,8 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/failover"
-	"flotilla/server/survey"
+	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/operator/failover"
 )
 
 // This file shortens the output of "keyspace switch --all" and "keyspace finish --all". They act on

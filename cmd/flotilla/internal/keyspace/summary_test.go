@@ -11,7 +11,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/failover"
+	"flotilla/internal/operator/failover"
 )
 
 func TestFailoverOfManyKeyspacesFitsAScreenAndNamesTheExceptions(t *testing.T) {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/catalog/restore"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link/failover"
+	"flotilla/internal/host/restore"
+	"flotilla/internal/operator/failover"
 
 	"flotilla/raft/wire"
 	"github.com/urfave/cli/v2"

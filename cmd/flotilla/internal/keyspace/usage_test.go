@@ -11,7 +11,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/status/diagnose"
+	"flotilla/internal/admin/status/diagnose"
 )
 
 func TestKeyspaceShowExplainsItself(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/tenant/settings"
 )
 
 // Writes that wait for nearlyRefused may be too large for the rate, and for twice the rate too. At

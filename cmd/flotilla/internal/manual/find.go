@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 )
 
 // Answer is the result of Find.

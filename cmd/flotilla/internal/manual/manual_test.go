@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 )
 
 func TestFind(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode"
 
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 )
 
 // This file searches the manual for the words of a query, and ranks the sections that it finds:

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"flotilla/docs"
-	"flotilla/internal/status/findings"
+	"flotilla/internal/admin/status/findings"
 )
 
 // root is the prefix of the path of every page.

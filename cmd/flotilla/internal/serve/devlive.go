@@ -16,8 +16,8 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/host/nodelog"
 	"flotilla/internal/node"
-	"flotilla/internal/node/nodelog"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/textutil"
 )

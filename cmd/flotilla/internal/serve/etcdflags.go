@@ -12,7 +12,7 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/fair"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 

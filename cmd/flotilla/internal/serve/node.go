@@ -15,7 +15,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/manual"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/host/cluster/peeraddr"
 	"flotilla/internal/node"
 	"flotilla/quictransport/pki"
 	"flotilla/server"

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/tenant/fair"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/fair"
 	"flotilla/quictransport/pki"
 )
 

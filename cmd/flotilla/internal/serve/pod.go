@@ -10,8 +10,8 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/helm"
 	"flotilla/internal/node"
+	"flotilla/internal/operator/helm"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

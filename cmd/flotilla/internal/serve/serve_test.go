@@ -9,9 +9,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/replica/aside"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -95,7 +95,7 @@ func TestStartEmptyRefusesAList(t *testing.T) {
 
 func TestStartEmptyFindsTheIDOfARestartInTheCatalog(t *testing.T) {
 	dir := t.TempDir()
-	plan := birth.Plan{
+	plan := bootstrap.Plan{
 		Name: "test", Authority: &x509.Certificate{}, Nodes: map[flotilla.NodeID]string{1: "a:1"},
 		Groups: 1, Replication: 1,
 	}

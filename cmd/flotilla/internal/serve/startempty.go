@@ -9,9 +9,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/catalog/birth"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/replica/aside"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/replica/aside"
 	"flotilla/raft/wire"
 )
 
@@ -67,6 +67,6 @@ func storedNodeID(dir string) flotilla.NodeID {
 	if view, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), time.Second); err == nil && view.Born {
 		return view.Identity.NodeID
 	}
-	id, _ := birth.MarkedNode(dir)
+	id, _ := bootstrap.MarkedNode(dir)
 	return id
 }

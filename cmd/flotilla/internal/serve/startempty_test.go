@@ -9,7 +9,7 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/integration/clustertest"
-	"flotilla/internal/replica/aside"
+	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 )

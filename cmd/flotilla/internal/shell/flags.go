@@ -9,8 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/admin/declared"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/util/pemfile"
 )
 

@@ -25,7 +25,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )

@@ -33,8 +33,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"flotilla/client"
+	"flotilla/client/declared"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/admin/declared"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -12,7 +12,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/util/syncutil"
 )
 

@@ -22,10 +22,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/link"
-	"flotilla/internal/link/linkwire"
-	"flotilla/internal/status/serving"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/format/linkwire"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/server/link"
 )
 
 func (w *testEnv) condition(name, kind string) metav1.Condition {

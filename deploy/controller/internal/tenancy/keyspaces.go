@@ -14,9 +14,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
-	"flotilla/internal/admin/declared"
-	"flotilla/internal/tenant/certauth"
-	"flotilla/internal/tenant/retention"
+	"flotilla/client/declared"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/admin/tenant/retention"
 )
 
 // These are the names of the keyspace settings that the controller has to understand. It passes all

@@ -4,7 +4,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/quictransport/pki"
 )
 

@@ -12,7 +12,7 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
-	"flotilla/internal/helm"
+	"flotilla/internal/operator/helm"
 	"flotilla/internal/util/syncutil"
 )
 

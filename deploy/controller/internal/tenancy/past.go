@@ -11,7 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 )
 

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"sigs.k8s.io/yaml"
 
+	"flotilla/client/declared"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/util/textutil"
 )
 

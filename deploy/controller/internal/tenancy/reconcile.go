@@ -17,9 +17,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
+	"flotilla/client/declared"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/admin/declared"
-	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/sys/crashpoint"
 )
 
 // step names one kind of write that the controller makes. Each write is logged and counted, and

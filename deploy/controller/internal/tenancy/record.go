@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/raft/wire"
 )
 

@@ -21,11 +21,11 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/client/declared"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/admin/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
-	"flotilla/internal/recovery/keyspacerestore"
+	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"

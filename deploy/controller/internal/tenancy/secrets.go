@@ -14,7 +14,7 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 )
 
 // A Keyspace resource's spec asks for Secrets, which hold what the tenant's clients need to

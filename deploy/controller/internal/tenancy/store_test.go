@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
-	"flotilla/internal/admin/declared"
+	"flotilla/client/declared"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )

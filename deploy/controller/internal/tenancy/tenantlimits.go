@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"flotilla/internal/tenant/settings"
+	"flotilla/internal/admin/tenant/settings"
 )
 
 // Some settings of a keyspace are limits, such as write-rate, with which the operator bounds the

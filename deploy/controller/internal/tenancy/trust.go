@@ -13,7 +13,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
 

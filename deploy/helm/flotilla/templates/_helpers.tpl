@@ -1,4 +1,4 @@
-{{/* The names of objects and the ports must agree with internal/helm. */}}
+{{/* The names of objects and the ports must agree with internal/operator/helm. */}}
 
 {{/* The longest name that is made from this one is that of the CronJob, which may have 52 characters. */}}
 {{- define "flotilla.name" -}}

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

@@ -1,0 +1,331 @@
+package steward
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/inner"
+	"flotilla/internal/util/phrase"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/voters"
+	"flotilla/raft/wire"
+)
+
+var (
+	// ErrNoKeyspace means that no keyspace has the requested name. It is the Cause of a wire.Error
+	// with CodeUnknownGroup.
+	ErrNoKeyspace = wire.NewVerdict("no such keyspace")
+	// ErrKeyspaceExists means that the requested name belongs to a keyspace, or to one that is
+	// being imported. It is the Cause of a wire.Error with CodeConflict.
+	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
+)
+
+// errNeedsKeyspaces refuses a joining node that has not said that its program hosts keyspaces. The
+// text of its Detail must never change, because a joiner of version 0.9 recognizes the error by it.
+var errNeedsKeyspaces = &wire.Error{
+	Code:   wire.CodeConflict,
+	Detail: "the cluster uses keyspaces: join with a program that has them",
+}
+
+// KeyspaceHost is the interface through which Admin reaches the keyspaces of its node. It is
+// Config.Keyspaces, which is nil in a program without keyspaces.
+//
+// The Admin methods in this file create, import and find keyspaces. A keyspace is a group that has
+// a name in the catalog.
+type KeyspaceHost interface {
+	// HostsKeyspaces reports whether n is known to run a program with keyspaces.
+	HostsKeyspaces(n catalog.Node) bool
+	// AwaitLeader waits until this node can propose commands to the group id. It gives up after
+	// about the time of an election.
+	AwaitLeader(ctx context.Context, id wire.GroupID)
+	// StageState stores the initial state of a new keyspace on this node, as Importer.Stage does.
+	// But state must be exactly the stream that the machine's Restore reads, without any wrapping.
+	StageState(ctx context.Context, state io.Reader) (Staged, error)
+	// SetQuota makes the state machine of the keyspace id apply a quota of the given size.
+	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
+}
+
+// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the group's
+// first leader, so that the caller can write immediately. The commands of concurrent calls are
+// committed together in group 0.
+//
+// If the name is taken, the error is ErrKeyspaceExists, so a call with an unknown outcome is safe
+// to repeat. If an earlier keyspace has had the name, the error is ErrNameReserved. The first
+// keyspace of a cluster is refused with CodeConflict until every node is known to run a program
+// with keyspaces.
+func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
+	if err := a.checkCanCreateKeyspace(ctx, name, newTenant); err != nil {
+		return 0, err
+	}
+	// newGroup chooses the nodes from the catalog, which does not show the groups that other calls
+	// are still creating. So concurrent calls share one chooser, which remembers its choices and
+	// spreads their groups.
+	leaveChooser := a.s.chooser.enter()
+	defer leaveChooser()
+
+	create, err := a.s.newGroup(a.s.cfg.Meta.View(), catalog.KeyspaceKind)
+	if err != nil {
+		return 0, err
+	}
+
+	create.Name, create.At = name, time.Now().UnixMilli()
+	create.Provenance = a.s.provenanceToPropose(newTenant)
+	create.Leader = a.s.firstUp(append([]wire.NodeID{create.Leader}, create.Voters...))
+	// r.Value is the id of the new group, or after RefusedName that of the group that has the name.
+	r, err := a.s.propose(ctx, create)
+	switch {
+	case err != nil:
+		return 0, err
+	case r.Outcome == catalog.RefusedName:
+		return 0, nameTaken(name, wire.GroupID(r.Value))
+	case r.Outcome == catalog.RefusedReserved:
+		return 0, nameReserved(name)
+	case r.Outcome.Refused() && a.s.cfg.Meta.View().RoomForGroups() <= 0:
+		return 0, &wire.Error{
+			Code:   wire.CodeConflict,
+			Detail: "the cluster has reached its limit of groups: delete a keyspace first",
+		}
+	case r.Outcome.Refused():
+		return 0, &wire.Error{Code: wire.CodeConflict, Detail: r.Outcome.String()}
+	}
+	a.s.cfg.Keyspaces.AwaitLeader(ctx, wire.GroupID(r.Value))
+	return wire.GroupID(r.Value), nil
+}
+
+// firstUp returns the first of nodes that is connected or is this node, or NoNode. It chooses the
+// preferred leader of a new group, because a group whose preferred leader is down would wait for an
+// election timeout.
+func (s *Steward) firstUp(nodes []wire.NodeID) wire.NodeID {
+	if i := slices.IndexFunc(nodes, s.alive()); i >= 0 {
+		return nodes[i]
+	}
+	return wire.NoNode
+}
+
+// ImportKeyspaceOf creates a keyspace from state, a stream in the format that its machine's Restore
+// reads. p says whose data that is. The keyspace can be found by its name only once the state is
+// complete. Commands fail with CodeNotApplied until a majority of the keyspace's voters has the
+// state. Results and errors are those of ImportGroup and CreateKeyspace.
+func (a *Admin) ImportKeyspaceOf(
+	ctx context.Context,
+	name string,
+	p catalog.Provenance,
+	state io.Reader,
+) (wire.GroupID, error) {
+	if err := a.checkCanCreateKeyspace(ctx, name, p); err != nil {
+		return 0, err
+	}
+	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
+	if err != nil {
+		return 0, stageError(err)
+	}
+	// Staging may have taken long.
+	returning, err := a.admitNameAgain(ctx, name, p)
+	if err != nil {
+		return 0, errors.Join(err, staged.Discard())
+	}
+
+	i := catalog.Import{Kind: catalog.KeyspaceKind, Name: name, Provenance: a.s.provenanceToPropose(p)}
+	return a.importStaged(ctx, i, neverExpires, staged, func(ctx context.Context, id wire.GroupID) error {
+		// Below upgrade level 10, no command of the import carries the tenant id.
+		if returning != 0 && i.Provenance.IsZero() {
+			if err := a.SetTenant(ctx, id, returning); err != nil {
+				return err
+			}
+		}
+		return a.s.awaitVoters(ctx, id)
+	})
+}
+
+// Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged
+// before the call.
+func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	return slices.Clone(a.s.cfg.Meta.View().Keyspaces()), nil
+}
+
+// FindKeyspace returns the group of a keyspace, or ErrNoKeyspace. It sees every change that was
+// acknowledged before the call.
+func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
+	return a.find(ctx, name, (*catalog.View).Keyspace)
+}
+
+// SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
+func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
+	if bytes <= 0 {
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes),
+		}
+	}
+	return a.changeByName(ctx, name, func(id wire.GroupID) error {
+		if err := a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes); err != nil {
+			return err
+		}
+		// The quota is set. Catching up only shows whether a restore has moved the name meanwhile.
+		_ = a.s.cfg.Meta.CatchUp(ctx)
+		return nil
+	})
+}
+
+// find catches up with group 0, and then calls lookup to find the keyspace's name in the catalog.
+// It returns ErrNoKeyspace if the name is unknown, and refuses a tenant that the operator has not
+// seen.
+func (a *Admin) find(
+	ctx context.Context,
+	name string,
+	lookup func(*catalog.View, string) (wire.GroupID, bool),
+) (wire.GroupID, error) {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return 0, &wire.Error{
+			Code:   wire.CodeUnknownGroup,
+			Detail: err.Error(),
+			Cause:  ErrNoKeyspace,
+		}
+	}
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return 0, err
+	}
+	v := a.s.cfg.Meta.View()
+	id, found := lookup(v, name)
+	if !found {
+		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
+	}
+	if err := inner.Of(&a.conditions).Seen.Check(v, name, id); err != nil {
+		return 0, err
+	}
+	return id, nil
+}
+
+// checkCanChangeKeyspaces returns an error if this node cannot change keyspaces now: its program
+// has none, or its catalog lags behind the newest leadership of group 0 (Administrable).
+func (a *Admin) checkCanChangeKeyspaces(ctx context.Context) error {
+	if a.s.cfg.Keyspaces == nil {
+		return &wire.Error{
+			Code:   wire.CodeBadRequest,
+			Detail: "this program has no keyspaces: see package server/keyspaces",
+		}
+	}
+	return a.checkMayAct(ctx)
+}
+
+// checkCanCreateKeyspace returns an error if a keyspace with the given name and provenance cannot
+// be created now. Besides the name, it checks the programs of the nodes, and the space on their
+// disks (AdmitKeyspace).
+func (a *Admin) checkCanCreateKeyspace(ctx context.Context, name string, p catalog.Provenance) error {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
+		return err
+	}
+	// An import needs group 0 only after it has read all of its input, which would be in vain.
+	if err := a.s.checkCatalogInReach(ctx); err != nil {
+		return err
+	}
+	// Below upgrade level 10 only this check protects a name, so it needs the latest deletions.
+	if a.s.cfg.Meta.View().Level() < level.Version10 {
+		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+			return err
+		}
+	}
+	// Check the name and the nodes against this node's catalog. That catalog may be stale, so
+	// decideCurrent catches up and checks again if the function returns an error or no command. The
+	// CreateGroup is returned only to avoid that second check, and is never proposed.
+	_, err := a.decideCurrent(ctx, func(v *catalog.View) (catalog.Change, error) {
+		if id, taken := v.NameHolder(name); taken {
+			return nil, nameTaken(name, id)
+		}
+		if err := a.admitName(v, name, p); err != nil {
+			return nil, err
+		}
+		return catalog.CreateGroup{Name: name}, a.s.checkAllNodesHostKeyspaces(v)
+	})
+	if err == nil && a.s.cfg.AdmitKeyspace != nil {
+		return a.s.cfg.AdmitKeyspace(ctx)
+	}
+	return err
+}
+
+// checkCatalogInReach returns an error if group 0 has lost its quorum. It asks the leader only if
+// this node reaches too few voters, and so costs nothing in a healthy cluster.
+func (s *Steward) checkCatalogInReach(ctx context.Context) error {
+	g, _ := s.cfg.Meta.View().FindGroup(wire.MetadataGroup)
+	reached := slices.AppendSeq([]wire.NodeID{s.cfg.Self}, maps.Keys(s.cfg.Peers()))
+	if !voters.OutOfReach(&g.Members, reached) {
+		return nil
+	}
+	return s.cfg.Meta.CatchUp(ctx)
+}
+
+// whileCatalogInReach returns a context that also ends once group 0 has lacked its quorum for
+// lostQuorumWait. The caller must call stop.
+func (s *Steward) whileCatalogInReach(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		lastInReach := time.Now()
+		for syncutil.Sleep(ctx, quorumCheckEvery) == nil {
+			asking, stopAsking := context.WithTimeout(ctx, lostQuorumWait/2)
+			err := s.checkCatalogInReach(asking)
+			stopAsking()
+			if err == nil {
+				lastInReach = time.Now()
+			} else if time.Since(lastInReach) >= lostQuorumWait {
+				cancel(&wire.Error{Code: wire.CodeNoLeader, Detail: "group 0 has lost its quorum"})
+			}
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+func nameTaken(name string, holder wire.GroupID) error {
+	return &wire.Error{
+		Code:   wire.CodeConflict,
+		Group:  holder,
+		Detail: name,
+		Cause:  ErrKeyspaceExists,
+	}
+}
+
+// checkAllNodesHostKeyspaces checks that every node runs a program with keyspaces, and otherwise
+// returns an error that names the nodes for which that is not known. A node without keyspaces
+// cannot read a command with a keyspace's name, so its replica of group 0 would stop.
+//
+// The check is needed only before the first keyspace. From then on a node without keyspaces cannot
+// join the cluster.
+func (s *Steward) checkAllNodesHostKeyspaces(v *catalog.View) error {
+	if v.UsesKeyspaces {
+		return nil
+	}
+	// Doubtful returns the nodes that apply group 0's log and for which the function is false.
+	unconfirmed := v.Doubtful(func(n catalog.Node) bool {
+		return s.cfg.Keyspaces != nil && s.cfg.Keyspaces.HostsKeyspaces(n)
+	})
+	if len(unconfirmed) == 0 {
+		return nil
+	}
+	return &wire.Error{
+		Code: wire.CodeConflict,
+		Detail: fmt.Sprintf("the first keyspace needs every node to run a program with keyspaces: upgrade, start or remove %s",
+			phrase.Nodes(unconfirmed).Long),
+	}
+}
+
+// vetNewKeyspace repeats checkAllNodesHostKeyspaces when a command that creates a group reaches the
+// leader of group 0, because a node may have joined while the command was on its way. name is empty
+// if the group is not a keyspace.
+func (s *Steward) vetNewKeyspace(name string) error {
+	if name == "" {
+		return nil
+	}
+	return s.checkAllNodesHostKeyspaces(s.cfg.Meta.View())
+}

@@ -1,0 +1,189 @@
+package steward
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/remarks"
+	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// This file decides who may have a name that no keyspace has (ADR 0080). Every way of giving a name
+// goes through admitName. From upgrade level 10 on, group 0 checks the reservation again when it
+// applies the command.
+
+// ErrNameReserved means that a name is free, but that a new tenant gets it only after
+// Admin.ReuseKeyspaceName. It is the Cause of a wire.Error with CodeUnsafe.
+var ErrNameReserved = wire.NewVerdict("the name is reserved")
+
+// newTenant is the provenance of a keyspace that is empty, or comes from a file of etcd.
+var newTenant catalog.Provenance
+
+// ReuseOptions configure Admin.ReuseKeyspaceName.
+type ReuseOptions struct {
+	// KeepCertificates leaves the name's certificates valid, so that they open its next keyspace.
+	// Use it only if that is for the same clients.
+	KeepCertificates bool
+}
+
+// ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is. A
+// name is reserved for the tenant whose keyspace was deleted or set aside under it, and also if
+// clients dial a host of the cluster that begins with it.
+//
+// The call first revokes all certificates that have been issued for the name so far. It fails with
+// ErrKeyspaceExists if a keyspace has the name. It is safe to repeat, and succeeds for a name that
+// is not reserved.
+func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptions) error {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return badRequest("%v", err)
+	}
+	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
+		return err
+	}
+	v, err := a.viewToPlanFrom(ctx)
+	if err != nil {
+		return err
+	}
+	if holder, isTaken := v.NameHolder(name); isTaken {
+		return nameTaken(name, holder)
+	}
+
+	if !o.KeepCertificates {
+		if err := checkRoomToRevokeName(v, name); err != nil {
+			return err
+		}
+		if err := a.revokeForGood(ctx, name); err != nil {
+			return err
+		}
+	}
+	if v.Level() < level.Version10 {
+		return a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change { return certauth.Lift(v, name) })
+	}
+	// A name that keeps its certificates needs no record, unless it would still be refused.
+	remember := !o.KeepCertificates || certauth.IsFormerAtSource(v, name) || a.hostOfKeyspace(name) != ""
+	r, err := a.s.propose(ctx, catalog.ReuseName{Name: name, Remember: remember})
+	if err == nil && r.Outcome == catalog.RefusedName {
+		return nameTaken(name, wire.GroupID(r.Value))
+	}
+	return err
+}
+
+// CheckName returns the error with which a keyspace of this provenance would be refused the name,
+// by this node's catalog. It returns nil if a keyspace has the name. It is exported for flotilla's
+// own packages.
+func (a *Admin) CheckName(name string, p catalog.Provenance) error {
+	v := a.s.cfg.Meta.View()
+	if _, isTaken := v.NameHolder(name); isTaken {
+		return nil
+	}
+	return a.admitName(v, name, p)
+}
+
+// admitName returns an error unless a keyspace of this provenance may get name, which is free in v.
+func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) error {
+	r := certauth.ReservationOf(v, name)
+	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
+		return nameReserved(name)
+	}
+
+	// The source has checked a follower's name.
+	if r.State == catalog.NameHeld && certauth.IsFormerAtSource(v, name) && !p.Follows && !p.OtherTenant {
+		return nameReserved(name)
+	}
+
+	// These keyspaces are for a tenant that has its clients already, or are needed in a disaster.
+	isStandbyCopy := p.Follows && v.Standby().Covers(name)
+	if r.State != catalog.NameHeld || p.Restores || isStandbyCopy {
+		return nil
+	}
+	if host := a.hostOfKeyspace(name); host != "" {
+		return &wire.Error{Code: wire.CodeUnsafe, Cause: ErrNameReserved, Detail: fmt.Sprintf(
+			"a keyspace called %s would take the clients that dial %s: choose another name, or, "+
+				"if that host is meant for it, run `flotilla keyspace reuse %[1]s --keep-certificates` first", name, host)}
+	}
+	return nil
+}
+
+// admitNameAgain repeats the check of the reservation just before name is given. It returns the
+// tenant id that the keyspace keeps, or 0 if it gets a new one.
+func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, err error) {
+	v := a.s.cfg.Meta.View()
+	if _, isTaken := v.NameHolder(name); isTaken {
+		return 0, nil
+	}
+	r := certauth.ReservationOf(v, name)
+	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
+		return 0, nameReserved(name)
+	}
+	if r.State == catalog.NameLifted || certauth.WasLifted(v, name) {
+		err = a.keepNextTenantOut(ctx, v, name, p)
+	}
+	return v.ReturningTenant(r, p), err
+}
+
+// keepNextTenantOut revokes a lifted name again if its last tenant's data returns under it. The
+// certificates that were issued since the reuse may be for another tenant.
+func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name string, p catalog.Provenance) error {
+	last := v.Reservation(name)
+	last.State = catalog.NameReserved
+	// HadTenant means that no revocation has followed the deletion.
+	_, wasRevoked := v.FindRevocation(catalog.RevokedKeyspace, name)
+	wasRevoked = wasRevoked && !v.HadTenant(name)
+	hasItsData := v.Returns(last, p) || slices.Contains(p.CopyOf, last.Lineage)
+	if !wasRevoked || !hasItsData || p.OtherTenant {
+		return nil
+	}
+	remarks.Add(ctx, "the name "+name+" was freed for another tenant, so all its certificates are revoked: issue new ones")
+	return a.revokeForGood(ctx, name)
+}
+
+func nameReserved(name string) error {
+	return &wire.Error{Code: wire.CodeUnsafe, Cause: ErrNameReserved, Detail: fmt.Sprintf(
+		"the name %s is reserved for its last tenant, whose certificates would open the new keyspace: "+
+			"choose another name, or run `flotilla keyspace reuse %[1]s` first, which revokes them", name)}
+}
+
+// withPolicyOfNames returns p as it counts at this node. A cluster for development has one user,
+// who need not be kept from its own earlier keyspaces.
+func (s *Steward) withPolicyOfNames(p catalog.Provenance) catalog.Provenance {
+	if s.restorer != nil && s.restorer.ReusesNames() {
+		p.OtherTenant = true
+	}
+	return p
+}
+
+// provenanceToPropose returns p for the command that gives a name. Below upgrade level 10 no
+// command may have one, and only admitName protects a name.
+func (s *Steward) provenanceToPropose(p catalog.Provenance) catalog.Provenance {
+	if s.cfg.Meta.View().Level() < level.Version10 {
+		return catalog.Provenance{}
+	}
+	return s.withPolicyOfNames(p)
+}
+
+// hostOfKeyspace returns a host name of the cluster that selects the keyspace of this name, or ""
+// if there is none.
+func (a *Admin) hostOfKeyspace(name string) string {
+	if name == "default" {
+		return "" // It has the clients that name no keyspace in any case.
+	}
+	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
+	if a.s.restorer != nil {
+		hosts = slices.Concat(hosts, a.s.restorer.Hosts())
+	}
+	for _, host := range hosts {
+		// A host selects the keyspace that its first label names: shop.example.com selects shop.
+		// There are two exceptions, which select no keyspace. One is localhost. The other is a host
+		// such as etcd.example.com, if the certificate also lists *.etcd.example.com.
+		label, _, _ := strings.Cut(host, ".")
+		if strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
+			return host
+		}
+	}
+	return ""
+}

@@ -1,0 +1,184 @@
+package clusterrestore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/internal/admin/revisions"
+	"flotilla/internal/admin/saved"
+	"flotilla/internal/operator/keyspacerestore"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+// A restore makes a new cluster from what is left of a lost one. Its sources are data directories,
+// archive files, and the continuous backup. This file adds the backup, after the other sources have
+// been opened.
+//
+// A backup can hold several lives, which are separate histories of a cluster. Log positions of
+// different lives cannot be compared, so all sources must belong to one life. The other lives
+// matter only for their revisions: clients may have seen those, so a restored keyspace must
+// continue above them. s.history collects the revisions, and s.notes the remarks for the operator.
+
+// addConfiguredBackup adds the backup that is configured in the newest catalog of the other
+// sources. That configuration has the backup's location in its field To.
+func (s *sources) addConfiguredBackup(ctx context.Context, q *Request) error {
+	b := s.withBestCatalog().Catalog.Backup()
+	if b.IsZero() {
+		return nil
+	} else if q.WithoutBackup {
+		s.notes = append(s.notes, fmt.Sprintf("the backup at %s was not read, and may have later writes", b.To))
+		return nil
+	}
+	// Complete the request's description of the bucket from the catalog.
+	q.Backup = keyspacerestore.Locate(q.Backup, b)
+	err := s.addBackup(ctx, q, b.To)
+	// Any other error means that the backup cannot be read. ErrBackup tells the caller that it may
+	// restore without the backup.
+	if err == nil || errors.Is(err, ErrLives) || errors.Is(err, ErrMismatch) || ctx.Err() != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %s: %w", ErrBackup, b.To, err)
+}
+
+// addBackup adds the backup at place, a URL or a directory, as a source. The request may choose a
+// life, through the field Life or Cluster of q.Backup. Otherwise addBackup uses the life that the
+// other sources belong to, and refuses if a later life exists.
+func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err error) {
+	access := q.Backup
+	access.URL = place
+	if !bucket.IsS3(place) {
+		access.URL, err = filepath.Abs(place)
+		if err != nil {
+			return err
+		}
+	}
+
+	lives, err := backup.Lives(ctx, access.Location)
+	if err != nil {
+		return err
+	}
+
+	sourcesLife := s.lifeOfOpenSources()
+	if sourcesLife != "" && access.Life == "" && access.Cluster == "" {
+		if later := laterLives(lives, sourcesLife); len(later) > 0 {
+			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s",
+				ErrLives, sourcesLife, access.URL, describeLives(later))
+		}
+		access.Life = sourcesLife
+	}
+
+	r, err := backup.Open(ctx, access)
+	if err != nil {
+		return err
+	}
+	if sourcesLife != "" && sourcesLife != r.Life() { // The logs of two lives cannot be compared.
+		r.Close()
+		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s",
+			ErrMismatch, r.Life(), sourcesLife)
+	}
+
+	// A dry run reads no keyspace, so it would not notice a missing object.
+	saved.SetOptions(r, saved.ReaderOptions{Thorough: q.DryRun})
+
+	// Describe the cluster as the backup has it at the time q.At, or its latest state if q.At is
+	// zero. On success, cluster owns r and closes it. After a failure, s.add returns err.
+	cluster, err := r.Saved(ctx, q.At)
+	if err != nil {
+		r.Close()
+	}
+	if err := s.add(cluster, err); err != nil {
+		return err
+	}
+
+	s.backup, s.life, s.history = access.URL, r.Life(), map[string][]revisions.Seen{}
+	if err := s.addHistory(ctx, r); err != nil {
+		return err
+	}
+	s.noteOtherLives(lives)
+	return s.addLaterHistory(ctx, access, laterLives(lives, s.life))
+}
+
+// lifeOfOpenSources returns the id of the life that the sources opened so far were backed up in. It
+// returns "" if there are none, or their catalog names no backup.
+func (s *sources) lifeOfOpenSources() string {
+	if len(s.all) == 0 {
+		return ""
+	}
+	c := s.withBestCatalog()
+	if c.Anonymous {
+		return c.Catalog.Backup().Life
+	}
+	if b := c.Catalog.Backup(); !b.IsZero() {
+		// A life is named after the cluster's id, unless the catalog gives it another name.
+		return cmp.Or(b.Life, c.ID.String())
+	}
+	return ""
+}
+
+// laterLives returns the lives that may continue the life own: they began after it, and have the
+// same cluster name or id. lives is sorted oldest first.
+func laterLives(lives []backup.Life, own string) []backup.Life {
+	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == own })
+	if i < 0 {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(lives[i+1:]), func(l backup.Life) bool {
+		return l.Name != lives[i].Name && l.Cluster != lives[i].Cluster
+	})
+}
+
+func describeLives(lives []backup.Life) string {
+	var all []string
+	for _, l := range lives {
+		all = append(all, fmt.Sprintf("%s (%s to %s)", l.ID, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)))
+	}
+	return strings.Join(all, ", ")
+}
+
+// noteOtherLives tells the operator which life was used, if the cluster has several.
+func (s *sources) noteOtherLives(lives []backup.Life) {
+	i := slices.IndexFunc(lives, func(l backup.Life) bool { return l.ID == s.life })
+	if i < 0 {
+		return
+	}
+	others := slices.DeleteFunc(slices.Clone(lives), func(l backup.Life) bool {
+		return l.ID == s.life || l.Name != lives[i].Name
+	})
+	if len(others) > 0 {
+		s.notes = append(s.notes, fmt.Sprintf("the data comes from life %s of the backup, not from %s",
+			describeLives(lives[i:i+1]), describeLives(others)))
+	}
+}
+
+// addHistory adds to s.history the last revisions that r has for each keyspace name.
+func (s *sources) addHistory(ctx context.Context, r *backup.Reader) error {
+	// The empty name selects all keyspaces.
+	last, err := r.LastRevisions(ctx, "")
+	for name, seen := range last {
+		s.history[name] = append(s.history[name], seen...)
+	}
+	return err
+}
+
+// addLaterHistory adds the revisions of later lives, because clients may have seen those too.
+func (s *sources) addLaterHistory(ctx context.Context, source backup.Source, later []backup.Life) error {
+	for _, l := range later {
+		source.Life, source.Cluster = l.ID, ""
+		r, err := backup.Open(ctx, source)
+		if err == nil {
+			err = s.addHistory(ctx, r)
+			r.Close()
+		}
+		if err != nil {
+			return fmt.Errorf("list the revisions of life %s: %w", l.ID, err)
+		}
+	}
+	return nil
+}

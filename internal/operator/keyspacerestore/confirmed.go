@@ -1,0 +1,95 @@
+package keyspacerestore
+
+import (
+	"context"
+	"errors"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/raft/wire"
+)
+
+// A question may wait for hours, and a transfer for minutes. So the request to restore says what
+// the operator has confirmed, and the node checks that when the name moves (ADR 0071).
+
+// lookUp finds out who has the name, before the question is asked.
+func (a *applier) lookUp(ctx context.Context, o client.RestoreOptions) (err error) {
+	if !o.Recover {
+		a.holder, err = a.findHolder(ctx)
+		a.isTaken = a.holder != 0
+		return err
+	}
+	// A recovery needs no group, and may have thousands of keyspaces, so it does not list them all.
+	err = a.call(ctx, func(ctx context.Context) error {
+		_, err := a.cluster.KeyspaceSettings(ctx, a.name)
+		return err
+	})
+	a.isTaken = err == nil
+	if errors.Is(err, client.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+// findHolder returns the group that has the name now, or 0.
+func (a *applier) findHolder(ctx context.Context) (holder wire.GroupID, _ error) {
+	err := a.call(ctx, func(ctx context.Context) error {
+		keyspaces, err := a.cluster.Keyspaces(selection.With(ctx, selection.Names(a.name)))
+		for _, k := range keyspaces {
+			if k.Name == a.name {
+				holder = k.Group
+			}
+		}
+		return err
+	})
+	return holder, err
+}
+
+// completeOptions adds to o what was confirmed, the provenance and the policy.
+func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions) error {
+	if o.Recover && a.isTaken {
+		return nil
+	}
+	var upgrade ops.Upgrade
+	err := a.call(ctx, func(ctx context.Context) (err error) {
+		upgrade, err = ops.ShowUpgrade.Call(ctx, a.cluster, ops.None{})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	a.addProvenance(o, upgrade.Level)
+	if !o.Replace {
+		return nil
+	}
+
+	if !o.Recover { // The plan of a recovery says what it expects.
+		o.Free, o.Over = !a.isTaken, a.holder
+	}
+	if !a.isTaken {
+		o.Policy = a.policyForSwap(ctx)
+	}
+	return nil
+}
+
+// policyForSwap returns the part of the saved policy that comes together with the name, or nil. It
+// records in a.withName what has become of each change of access.
+func (a *applier) policyForSwap(ctx context.Context) *catalog.Policy {
+	p := catalog.Policy{Tenant: a.policy.Tenant, Wishes: a.policy.Wishes}
+	a.withName = map[string]error{}
+	for _, it := range a.changes() {
+		switch {
+		case it.give == nil: // It is a setting.
+		case it.widens && a.denied != nil:
+			a.withName[it.what] = a.denied
+		default:
+			a.withName[it.what] = a.call(ctx, func(ctx context.Context) error { return it.give(ctx, &p.Access) })
+		}
+	}
+	if p.IsZero() {
+		return nil
+	}
+	return &p
+}

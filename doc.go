@@ -83,69 +83,8 @@
 // flotilla command can administer. [Restore] creates a new cluster from a backup. Package
 // integration/clustertest runs a cluster inside a test.
 //
-// # Files
+// # The implementation
 //
-// For those who read the source. This package assembles a node from the packages in
-// docs/internals/architecture.md, and its tests of whole clusters are in integration/library. The
-// names of the files show its three subjects: the host, a group and a machine.
-//
-// The host, from its start to its end:
-//
-//	config.go                Config and its defaults
-//	types.go                 aliases and errors
-//	host.go                  Host, and when it begins to serve
-//	host_open.go             the steps of Open and Close
-//	host_identity.go         bootstrapping a cluster, joining one, or recognising it again
-//	host_certificate.go      the node's certificate and its renewal; revoked certificates of peers
-//	host_splitbrain.go       staying out of a cluster that has gone on without the node
-//	host_refounded.go        stopping a cluster that was founded over an earlier one
-//	host_rejoin.go           replacing a data directory that is unreadable, went back in time or
-//	                         is refused; shutting out lost nodes
-//	host_undecided.go        serving nothing until it is known that the cluster is a new one
-//	host_aside.go            setting data aside: all before an empty start, or what is stray
-//	host_wiped.go            joining again, while it runs, after a lost disk
-//	host_lostdisk.go         nodes that wait on an empty directory, and giving the old one up
-//	host_solevoter.go        holding a group's only voter until group 0 accepts its directory
-//	host_readiness.go        when the node is ready
-//	host_upgrade.go          the upgrade level: what peers report, and the wait for the floor
-//
-// The host and its peers:
-//
-//	host_forward.go          forwarded requests, between the engine and the transport
-//	host_call.go             requests to a service of another node
-//	host_etcdaddr.go         where other nodes serve etcd's API
-//
-// The host's administration and reports:
-//
-//	host_admin.go            Admin; Restore, which makes a new cluster from a backup
-//	host_steward.go          what the steward, which carries out placement, may do to this node,
-//	                         and the load that it measures
-//	host_repair.go           reporting damage; what the scrub and the repairer may do to this node
-//	host_status.go           Status and Stats
-//	host_health.go           what is wrong with the node
-//	host_events.go           events, and the log lines made of them
-//	host_diskusage.go        the size of the data directory
-//	host_kept.go             listing, saving and discarding what the node has set aside
-//
-// A group:
-//
-//	group.go                 Group, and its queries
-//	group_propose.go         proposals
-//	group_elsewhere.go       asking the other members, without a replica in service here
-//	group_leader.go          waiting for a leader, and working while this node is one
-//	group_condition.go       reads that avoid an unhealthy replica
-//	group_monotonic.go       handles that read their own writes
-//	group_commands.go        reading committed commands from the log
-//	group_position.go        how far a replica has come, here or at another member
-//	group_snapshots.go       the snapshot store and courier; Export
-//	group_keyspace.go        what is special about groups that are keyspaces
-//
-// A machine:
-//
-//	machine.go               StateMachine and related interfaces; creating a group's machine
-//	machine_methods.go       Shared; warning of optional methods that have a wrong signature
-//	machine_foreignstate.go  which state the node has written, and so may erase
-//	machine_hashcheck.go     Comparable; what the comparison of replicas may do to this node
-//	machine_version.go       NeedsVersion; keeping an old program from new commands, kinds and states
-//	machine_metadata.go      the machine of group 0
+// This package contains only the API and its contracts. Package internal/host implements it, and
+// ARCHITECTURE.md shows the layers. The tests of whole clusters are in integration/library.
 package flotilla

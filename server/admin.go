@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -80,7 +81,7 @@ func addNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.G
 
 func removeNode(how steward.Removal) adminFunc {
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
-		return 0, "", host.Admin().RemoveNode(ctx, a.Node, how)
+		return 0, "", inside.Admin(host).RemoveNode(ctx, a.Node, how)
 	}
 }
 
@@ -111,7 +112,7 @@ func createGroup(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wi
 
 // deleteGroup returns the operation that deletes a group by calling remove. It refuses a group that
 // is a keyspace, which must be deleted by its name, so that a mistyped group id destroys no data.
-func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) error) adminFunc {
+func deleteGroup(remove func(*steward.Admin, context.Context, wire.GroupID) error) adminFunc {
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		id := a.Group
 		if _, known := host.View().FindGroup(id); !known {
@@ -128,7 +129,7 @@ func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) err
 				Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name,
 			}
 		}
-		return id, "", remove(host.Admin(), ctx, id)
+		return id, "", remove(inside.Admin(host), ctx, id)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/util/phrase"
 )
@@ -18,12 +19,12 @@ import (
 // a folder, so the discard always depends on the save, and never on the standing.
 
 // next returns the step for the folder that has the worst of groups.
-func (r asideReport) next(folders []flotilla.Aside, groups []keptGroup, blocksRebuild bool) phrase.Step {
+func (r asideReport) next(folders []ops.Aside, groups []keptGroup, blocksRebuild bool) phrase.Step {
 	worst := keptGroup{folder: folders[0].Path}
 	if len(groups) > 0 {
 		worst = groups[0]
 	}
-	i := slices.IndexFunc(folders, func(f flotilla.Aside) bool { return f.Path == worst.folder })
+	i := slices.IndexFunc(folders, func(f ops.Aside) bool { return f.Path == worst.folder })
 	advice := folderAdvice{view: r.view, folder: folders[i]}
 	if blocksRebuild {
 		advice.opening = "enlarge the disk, or "
@@ -41,7 +42,7 @@ func (r asideReport) next(folders []flotilla.Aside, groups []keptGroup, blocksRe
 // folderAdvice words the steps for one folder of the node whose catalog is view.
 type folderAdvice struct {
 	view   *catalog.View
-	folder flotilla.Aside
+	folder ops.Aside
 	// opening is an alternative to the step, or "".
 	opening string
 }
@@ -57,7 +58,7 @@ func (a folderAdvice) label() string {
 func (a folderAdvice) target() string { return fmt.Sprintf("%s of node %d", a.folder.Path, a.node()) }
 
 // restore returns the step that brings the keyspace g back under a new name.
-func (a folderAdvice) restore(g flotilla.AsideGroup) phrase.Step {
+func (a folderAdvice) restore(g ops.AsideGroup) phrase.Step {
 	file := a.label() + ".snap"
 	copyName := freeName(a.view, kept.TenantName(g), a.label())
 	check := a.opening + fmt.Sprintf(
@@ -88,8 +89,8 @@ func (a folderAdvice) whenItMayGo(saved string) string {
 }
 
 // otherKeyspaces returns the keyspaces that share a folder with keyspace, the worst first.
-func otherKeyspaces(folder flotilla.Aside, keyspace string) (names []string) {
-	for _, other := range worstOfEach([]flotilla.Aside{folder}) {
+func otherKeyspaces(folder ops.Aside, keyspace string) (names []string) {
+	for _, other := range worstOfEach([]ops.Aside{folder}) {
 		if other.Keyspace != "" && other.Keyspace != keyspace {
 			names = append(names, other.Keyspace)
 		}

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/phrase"
 )
 
@@ -26,7 +27,7 @@ const asideTimeout = 250 * time.Millisecond
 func (n node) asideFindings(health *flotilla.Health, freeBytes int64) []protocol.Finding {
 	ctx, cancel := context.WithTimeout(context.Background(), asideTimeout)
 	defer cancel()
-	items, err := n.host.ListAside(ctx)
+	items, err := inside.Host(n.host).ListAside(ctx)
 	if errors.Is(err, kept.ErrSlow) {
 		err = nil // the findings about the disk cover that
 	}
@@ -43,9 +44,9 @@ type asideReport struct {
 }
 
 // findings judges the folders among items. listErr says why there may be more.
-func (r asideReport) findings(items []flotilla.Aside, listErr error) []protocol.Finding {
+func (r asideReport) findings(items []ops.Aside, listErr error) []protocol.Finding {
 	self := r.view.Identity.NodeID
-	folders := slices.DeleteFunc(items, func(a flotilla.Aside) bool { return a.Kind != ops.AsideFolder })
+	folders := slices.DeleteFunc(items, func(a ops.Aside) bool { return a.Kind != ops.AsideFolder })
 	if len(folders) == 0 && listErr == nil {
 		return nil
 	}
@@ -73,7 +74,7 @@ func (r asideReport) findings(items []flotilla.Aside, listErr error) []protocol.
 		parts = append(parts, phrase.Words("its rebuild may not finish without that disk space"))
 	}
 	groups := worstOfEach(folders)
-	var plain []flotilla.AsideGroup
+	var plain []ops.AsideGroup
 	for _, g := range groups {
 		plain = append(plain, g.AsideGroup)
 	}
@@ -104,19 +105,19 @@ func (r asideReport) blocksRebuild(folderBytes int64) bool {
 
 // keptGroup is a group, and the path of a folder that has it.
 type keptGroup struct {
-	flotilla.AsideGroup
+	ops.AsideGroup
 	folder string
 }
 
 // worstOfEach returns each group of the folders once, with its worst standing. The worst groups
 // come first, and the keyspaces among them before the others.
-func worstOfEach(folders []flotilla.Aside) []keptGroup {
+func worstOfEach(folders []ops.Aside) []keptGroup {
 	// Of equal standings, take that of the newest folder.
-	slices.SortStableFunc(folders, func(a, b flotilla.Aside) int { return b.Time().Compare(a.Time()) })
-	worst := map[flotilla.AsideGroup]keptGroup{}
+	slices.SortStableFunc(folders, func(a, b ops.Aside) int { return b.Time().Compare(a.Time()) })
+	worst := map[ops.AsideGroup]keptGroup{}
 	for _, f := range folders {
 		for _, g := range f.Groups {
-			key := flotilla.AsideGroup{ID: g.ID, Keyspace: g.Keyspace}
+			key := ops.AsideGroup{ID: g.ID, Keyspace: g.Keyspace}
 			if other, found := worst[key]; !found || kept.CompareStandings(g.Standing, other.Standing) < 0 {
 				worst[key] = keptGroup{g, f.Path}
 			}

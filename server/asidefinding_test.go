@@ -14,26 +14,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-func asideFolder(number int, groups ...flotilla.AsideGroup) flotilla.Aside {
-	return flotilla.Aside{Path: fmt.Sprint("aside/", number), Kind: ops.AsideFolder, Bytes: 1 << 30, Groups: groups}
+func asideFolder(number int, groups ...ops.AsideGroup) ops.Aside {
+	return ops.Aside{Path: fmt.Sprint("aside/", number), Kind: ops.AsideFolder, Bytes: 1 << 30, Groups: groups}
 }
 
 func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 	view := &catalog.View{Identity: catalog.Identity{NodeID: 2}}
 	view.Names = []catalog.Keyspace{{Name: "taken-aside-2-1", Group: 9}}
-	one := func(name string, standing ops.Standing) []flotilla.Aside {
-		return []flotilla.Aside{asideFolder(1, flotilla.AsideGroup{ID: 5, Keyspace: name, Standing: standing})}
+	one := func(name string, standing ops.Standing) []ops.Aside {
+		return []ops.Aside{asideFolder(1, ops.AsideGroup{ID: 5, Keyspace: name, Standing: standing})}
 	}
-	var tenants []flotilla.AsideGroup
+	var tenants []ops.AsideGroup
 	for id := range flotilla.GroupID(1000) {
 		name := fmt.Sprint("tenant-", id)
-		tenants = append(tenants, flotilla.AsideGroup{ID: id, Keyspace: name, Standing: ops.StandingContinued})
+		tenants = append(tenants, ops.AsideGroup{ID: id, Keyspace: name, Standing: ops.StandingContinued})
 	}
-	lost := flotilla.AsideGroup{ID: 1001, Keyspace: "lost", Standing: ops.StandingNoReplica}
+	lost := ops.AsideGroup{ID: 1001, Keyspace: "lost", Standing: ops.StandingNoReplica}
 	longName := strings.Repeat("x", 63)
 
 	for name, c := range map[string]struct {
-		items             []flotilla.Aside
+		items             []ops.Aside
 		listErr           error
 		rebuilding        bool
 		level, text, next string
@@ -58,11 +58,11 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 			text: "its rebuild may not finish", next: "enlarge the disk",
 		},
 		"many tenants": {
-			items: []flotilla.Aside{asideFolder(1, tenants...), asideFolder(2, lost)}, level: "fault",
+			items: []ops.Aside{asideFolder(1, tenants...), asideFolder(2, lost)}, level: "fault",
 			text: "has no replica of keyspace lost", next: "restore lost --from aside-2-2.snap",
 		},
 		"many tenants in one folder": {
-			items: []flotilla.Aside{asideFolder(1, tenants...)}, level: "warning",
+			items: []ops.Aside{asideFolder(1, tenants...)}, level: "warning",
 			next: "with another --as, for tenant-1, tenant-2, tenant-3, tenant-4, tenant-5 and 994 more; ",
 		},
 		"a name that is taken": {items: one("taken", ops.StandingDeleted), level: "warning", next: "--as taken-aside-2-1-2`"},
@@ -72,7 +72,7 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 		},
 		"an embedder's group": {items: one("", ops.StandingNoReplica), level: "fault", text: "of group 5", next: "--files`"},
 		"an unread folder": {
-			items: []flotilla.Aside{{Path: "aside/1", Kind: ops.AsideFolder, Problem: "EIO"}}, level: "warning",
+			items: []ops.Aside{{Path: "aside/1", Kind: ops.AsideFolder, Problem: "EIO"}}, level: "warning",
 			text: "may lack what is unread",
 		},
 		"an unread list": {listErr: errors.New("EIO"), level: "warning", text: "cannot list"},
@@ -89,14 +89,14 @@ func TestFindingAboutDataThatIsSetAside(t *testing.T) {
 		}
 	}
 
-	single := []flotilla.Aside{{Path: "diverged/1.txt", Kind: ops.AsideDiverged}}
+	single := []ops.Aside{{Path: "diverged/1.txt", Kind: ops.AsideDiverged}}
 	if found := (asideReport{view: view}).findings(single, nil); len(found) > 0 {
 		t.Errorf("a file that has a finding of its own gives %v", found)
 	}
 }
 
 // asideFinding returns the finding of a node about its folders.
-func asideFinding(node wire.NodeID, rebuilding bool, folders ...flotilla.Aside) protocol.Finding {
+func asideFinding(node wire.NodeID, rebuilding bool, folders ...ops.Aside) protocol.Finding {
 	view := &catalog.View{Identity: catalog.Identity{NodeID: node}}
 	return asideReport{view: view, rebuilding: rebuilding}.findings(folders, nil)[0]
 }
@@ -106,8 +106,8 @@ func TestAdviceDiscardsOnlyTheFolderThatItHasSaved(t *testing.T) {
 	for _, name := range []string{"", "shop", strings.Repeat("x", 63)} {
 		for _, node := range []wire.NodeID{2, wire.MaxNodeID} {
 			for _, rebuilding := range []bool{false, true} {
-				worst := flotilla.AsideGroup{ID: 5, Keyspace: name, Standing: ops.StandingNoReplica}
-				other := flotilla.AsideGroup{ID: 6, Keyspace: "other", Standing: ops.StandingContinued}
+				worst := ops.AsideGroup{ID: 5, Keyspace: name, Standing: ops.StandingNoReplica}
+				other := ops.AsideGroup{ID: 6, Keyspace: "other", Standing: ops.StandingContinued}
 				next := asideFinding(node, rebuilding, asideFolder(1, other), asideFolder(12, worst, other)).Next
 
 				check, rest, _ := strings.Cut(next, "the folder may go once")
@@ -126,7 +126,7 @@ func TestAdviceDiscardsOnlyTheFolderThatItHasSaved(t *testing.T) {
 }
 
 func TestAdviceDiscardsNoFolderThatIsUnread(t *testing.T) {
-	for _, groups := range [][]flotilla.AsideGroup{nil, {{ID: 5, Keyspace: "shop", Standing: ops.StandingContinued}}} {
+	for _, groups := range [][]ops.AsideGroup{nil, {{ID: 5, Keyspace: "shop", Standing: ops.StandingContinued}}} {
 		folder := asideFolder(1, groups...)
 		folder.Problem = "EIO"
 		next := asideFinding(2, true, folder).Next
@@ -139,9 +139,9 @@ func TestAdviceDiscardsNoFolderThatIsUnread(t *testing.T) {
 // A keyspace also has the standing "replaced" after `keyspace set-aside`.
 func TestHeadlineAboutAFolderIsShortAndBlamesNothing(t *testing.T) {
 	folder := asideFolder(1,
-		flotilla.AsideGroup{ID: 5, Keyspace: "shop", Standing: ops.StandingReplaced},
-		flotilla.AsideGroup{ID: 6, Keyspace: "billing", Standing: ops.StandingContinued},
-		flotilla.AsideGroup{ID: 1, Standing: ops.StandingContinued},
+		ops.AsideGroup{ID: 5, Keyspace: "shop", Standing: ops.StandingReplaced},
+		ops.AsideGroup{ID: 6, Keyspace: "billing", Standing: ops.StandingContinued},
+		ops.AsideGroup{ID: 1, Standing: ops.StandingContinued},
 	)
 	found := []protocol.Finding{asideFinding(2, false, folder), asideFinding(3, false, folder)}
 	if text := found[0].Text; !strings.Contains(text, "billing") || strings.Contains(text, "recovery") {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
 )
 
@@ -28,21 +28,21 @@ import (
 // The functions receive a task, which is the client's request at this node.
 var handlers = byRow(append(partHandlers(),
 	onNode(ops.AddNode, addNode).withAuditTarget(adminText),
-	onNode(ops.RemoveNode, removeNode(flotilla.Gently)),
-	onNode(ops.ForceRemoveNode, removeNode(flotilla.Force)),
+	onNode(ops.RemoveNode, removeNode(steward.Gently)),
+	onNode(ops.ForceRemoveNode, removeNode(steward.Force)),
 	onNode(ops.DrainNode, drainNode),
 	onNode(ops.UndrainNode, undrainNode),
 	onNode(ops.MoveNode, moveNode).withAuditTarget(adminText),
 	onNode(ops.JoinToken, joinToken),
 	onNode(ops.CreateGroup, createGroup).withAuditTarget(adminText),
-	onNode(ops.DeleteGroup, deleteGroup((*flotilla.Admin).DeleteGroup)),
-	onNode(ops.ForceDeleteGroup, deleteGroup((*flotilla.Admin).ForceDeleteGroup)),
+	onNode(ops.DeleteGroup, deleteGroup((*steward.Admin).DeleteGroup)),
+	onNode(ops.ForceDeleteGroup, deleteGroup((*steward.Admin).ForceDeleteGroup)),
 	onNode(ops.Transfer, transferLeader),
 	onNode(ops.Snapshot, writeSnapshot),
 	onNode(ops.Settings, readSettings),
 	onNode(ops.Set, changeSetting).withAuditTarget(adminText),
-	onNode(ops.Revoke, changeRevocation((*flotilla.Admin).Revoke)).withAuditTarget(revocationText),
-	onNode(ops.Unrevoke, changeRevocation((*flotilla.Admin).Unrevoke)).withAuditTarget(revocationText),
+	onNode(ops.Revoke, changeRevocation((*steward.Admin).Revoke)).withAuditTarget(revocationText),
+	onNode(ops.Unrevoke, changeRevocation((*steward.Admin).Unrevoke)).withAuditTarget(revocationText),
 	direct(ops.Revocations, listRevocations),
 
 	direct(ops.ListKeyspaces, listKeyspaces),
@@ -52,8 +52,8 @@ var handlers = byRow(append(partHandlers(),
 	onKeyspace(ops.KeyspaceSettings, readKeyspaceSettings),
 	keyspaceDeletion(ops.DeleteKeyspace, afterLinkCheck(ops.Links.BeforeDelete, deleteKeyspace)),
 	keyspaceDeletion(ops.ForceDeleteKeyspace, forceDeleteKeyspace),
-	keyspaceDeletion(ops.DeleteAndRevoke, afterLinkCheck(ops.Links.BeforeDelete, deleteAndRevoke(flotilla.Gently))),
-	keyspaceDeletion(ops.ForceDeleteAndRevoke, deleteAndRevoke(flotilla.Force)),
+	keyspaceDeletion(ops.DeleteAndRevoke, afterLinkCheck(ops.Links.BeforeDelete, deleteAndRevoke(steward.Gently))),
+	keyspaceDeletion(ops.ForceDeleteAndRevoke, deleteAndRevoke(steward.Force)),
 	keyspaceChange(ops.SetQuota, setQuota).withAuditTarget(quotaText),
 	keyspaceChange(ops.SetKeyspace, changeKeyspaceSetting).withAuditTarget(payloadText),
 	keyspaceChange(ops.Trust, trust).withAuditTarget(trustedText),

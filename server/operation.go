@@ -7,6 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/internal/byname"
 )
@@ -69,7 +70,7 @@ func (s *Server) checkTakesRequests() error {
 	if !isNode || wire.CodeOf(err) != wire.CodeNoLeader {
 		return err
 	}
-	if refusal := n.host.FloorErr(); refusal != nil || n.host.Provisional() {
+	if refusal := inside.Host(n.host).FloorErr(); refusal != nil || n.host.Provisional() {
 		return refusal
 	}
 	return err
@@ -109,7 +110,7 @@ func (s *Server) checkAdmits(q *protocol.Request) *wire.Error {
 	}
 	// A client asks for the routes when it connects, whatever it wants.
 	isForRecovery := q.Kind == protocol.KindRoutes || isAdmittedBelowFloor(q)
-	if n, isNode := s.host.(node); isNode && isForRecovery && n.host.RecoversBelowFloor() {
+	if n, isNode := s.host.(node); isNode && isForRecovery && inside.Host(n.host).RecoversBelowFloor() {
 		return nil
 	}
 	return why

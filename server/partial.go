@@ -6,9 +6,11 @@ import (
 	"strings"
 	"sync"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -35,7 +37,7 @@ func (s *Server) statusFor(kind protocol.Kind, only []byte) (*protocol.Status, *
 		return s.surveyOf(set), nil
 	}
 	set = set.In(s.view())
-	return set.Narrow(n.statusOf(n.host.StatusOf(groupsOf(set)))), nil
+	return set.Narrow(n.statusOf(flotilla.Status(inside.Host(n.host).StatusOf(groupsOf(set))))), nil
 }
 
 func (s *Server) wholeStatusFor(kind protocol.Kind) *protocol.Status {
@@ -66,7 +68,7 @@ func groupsOf(set selection.Set) []wire.GroupID {
 func (s *Server) reportOf(n node, set selection.Set) *protocol.Status {
 	view, reached, health := n.host.View(), n.host.Reached(), n.host.Health()
 	set = set.In(view)
-	local := n.host.StatusOf(groupsOf(set))
+	local := flotilla.Status(inside.Host(n.host).StatusOf(groupsOf(set)))
 	st := n.statusOf(local)
 	st.Verdict = selection.Partial
 	// The disk space stays unknown, because measuring it visits the files of all keyspaces.

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
@@ -34,13 +35,13 @@ func TestMorePastTenantsThanOneReplyHolds(t *testing.T) {
 		earlier := must[*pki.Bundle](t)(n.ca.IssueClientWithRights(
 			"test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: last.Name}, time.Hour,
 		))
-		orFatal(t, n.Host.Admin().Mirror(ctx, source))
+		orFatal(t, inside.Admin(n.Host).Mirror(ctx, source))
 		time.Sleep(2 * time.Minute) // one in a hundred expires
 
 		admin := n.dial(pki.AllRights())
 		orFatal(t, admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))
 		got := must[[]catalog.Revocation](t)(admin.Revocations(ctx))
-		want := must[[]catalog.Revocation](t)(n.Host.Admin().Revocations(ctx))
+		want := must[[]catalog.Revocation](t)(inside.Admin(n.Host).Revocations(ctx))
 		if len(got) != 11_881 || !slices.Equal(got, want) {
 			t.Errorf("the client lists %d revocations, and the node %d", len(got), len(want))
 		}

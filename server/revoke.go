@@ -21,6 +21,8 @@ import (
 	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 )
@@ -170,13 +172,13 @@ func revocationOf(a protocol.Admin) (catalog.Revocation, error) {
 
 // changeRevocation returns the handler for OpRevoke or OpUnrevoke. change is the method of Admin
 // that the handler calls with the request's revocation.
-func changeRevocation(change func(*flotilla.Admin, context.Context, catalog.Revocation) error) adminFunc {
+func changeRevocation(change func(*steward.Admin, context.Context, catalog.Revocation) error) adminFunc {
 	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
 		r, err := revocationOf(a)
 		if err != nil {
 			return 0, "", err
 		}
-		return 0, "", change(host.Admin(), ctx, r)
+		return 0, "", change(inside.Admin(host), ctx, r)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/inside"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -82,7 +83,7 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 		Kind: catalog.RevokedSerial,
 		Name: f.nodes[2].host.TLS().Current().Certificate.Leaf.SerialNumber.Text(16),
 	}
-	wantText(t, f.nodes[1].host.Admin().Revoke(ctx, peer), "member remove 2")
+	wantText(t, inside.Admin(f.nodes[1].host).Revoke(ctx, peer), "member remove 2")
 	list, err := admin.Revocations(ctx)
 	if len(list) != 1 || list[0].Name != leaked.cert.SerialNumber.Text(16) {
 		t.Errorf("revoked are %v, %v", list, err)

@@ -15,6 +15,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/inside"
 )
 
 func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
@@ -26,7 +27,7 @@ func TestAKeyspaceThatHadDataIsNotMadeAnew(t *testing.T) {
 		check(t, err)
 		time.Sleep(6 * time.Second) // the backup ships the put within that simulated time
 		check(t, c.client.DeleteKeyspaceAndRevoke(ctx, "a"))
-		check(t, c.Node(1).Host.Admin().NoteMissing(ctx, "lost", []catalog.Missing{{Name: property.Keys}}))
+		check(t, inside.Admin(c.Node(1).Host).NoteMissing(ctx, "lost", []catalog.Missing{{Name: property.Keys}}))
 
 		var f declared.File
 		for i := range ops.MaxPastNames { // so the others are in a second request

@@ -23,6 +23,7 @@ import (
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/format/property"
 	"flotilla/internal/format/state"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -102,7 +103,7 @@ func (w *crossing) awaitCatalog() {
 			if !w.administrable() {
 				return nil
 			}
-			return errOf(w.cluster.Node(id).Host.Admin().Revocations(w.within(crossingElection)))
+			return errOf(inside.Admin(w.cluster.Node(id).Host).Revocations(w.within(crossingElection)))
 		})
 	}
 	time.Sleep(applyDelay) // the nodes act on the new catalog

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/inside"
 )
 
 func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
 	withKeyspaceCluster(t, 5, func(t *testing.T, c *testCluster) {
-		ctx, admin := t.Context(), c.hosts[1].Admin()
+		ctx, admin := t.Context(), inside.Admin(c.hosts[1])
 		id := createKeyspace(t, c.hosts[1], "a")
 		entry, _ := c.hosts[1].View().FindGroup(id)
 		c.close(entry.Voters[1])
@@ -43,7 +44,7 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 			}
 		}
 		sleepFor(t, 3*time.Second)
-		_, err = h.Admin().FindKeyspace(ctx, "a")
+		_, err = inside.Admin(h).FindKeyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrNoKeyspace)
 	})
 }
@@ -68,7 +69,7 @@ func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
 		check(t, err)
 		for _, repeat := range []func(context.Context) error{
 			func(ctx context.Context) error { return h.Admin().DeleteKeyspace(ctx, "a") },
-			func(ctx context.Context) error { return h.Admin().ForceDeleteKeyspace(ctx, "a") },
+			func(ctx context.Context) error { return inside.Admin(h).ForceDeleteKeyspace(ctx, "a") },
 			func(ctx context.Context) error { return h.Admin().DeleteGroup(ctx, id) },
 		} {
 			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)

@@ -22,6 +22,7 @@ import (
 	"flotilla"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/snapshotstream"
 )
@@ -461,7 +462,7 @@ func TestSucceedGroupSparesAGroupThatHasComeBack(t *testing.T) {
 				return nil
 			}
 			how := steward.Succession{State: bytes.NewReader(export), Confirm: confirm}
-			_, err := h.Admin().SucceedGroup(t.Context(), old, how)
+			_, err := inside.Admin(h).SucceedGroup(t.Context(), old, how)
 			g, _ := h.View().FindGroup(old)
 			isRouted := h.View().Routing.Shards[0] == old
 			if calls != confirmations+1 || err == nil || g.Deleted || isRouted != (confirmations == 0) {

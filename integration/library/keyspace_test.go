@@ -19,6 +19,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/inside"
 	"flotilla/salvage"
 )
 
@@ -73,7 +74,7 @@ func wantErr(t *testing.T, err, want error) {
 
 func TestKeyspaceNames(t *testing.T) {
 	withKeyspaceCluster(t, 4, func(t *testing.T, c *testCluster) {
-		ctx, admin := t.Context(), c.hosts[2].Admin()
+		ctx, admin := t.Context(), inside.Admin(c.hosts[2])
 		first := createKeyspace(t, c.hosts[1], "a")
 		c.wantKeyspace("a", "a")
 		check(t, admin.DeleteKeyspace(ctx, "a"))
@@ -240,7 +241,7 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 func TestImportKeyspaceState(t *testing.T) {
 	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := t.Context()
-		admin := c.hosts[2].Admin()
+		admin := inside.Admin(c.hosts[2])
 		state := strings.Repeat("line\n", 60_000)
 		_, err := admin.ImportKeyspaceOf(ctx, "a", catalog.Provenance{}, iotest.ErrReader(os.ErrClosed))
 		wantErr(t, err, os.ErrClosed)
@@ -427,12 +428,12 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 		c.openAll()
 		sleepFor(t, time.Second)
 		time.AfterFunc(time.Second, func() { wantErr(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"), nil) })
-		_, err := c.hosts[1].Admin().ImportKeyspaceOf(t.Context(), "gone", catalog.Provenance{}, strings.NewReader("old"))
+		_, err := inside.Admin(c.hosts[1]).ImportKeyspaceOf(t.Context(), "gone", catalog.Provenance{}, strings.NewReader("old"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeConflict})
 		var last flotilla.GroupID
 		for i := range 9 { // more than placement moves at once
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			id, err := c.hosts[1].Admin().ImportKeyspaceOf(ctx, fmt.Sprint("k", i), catalog.Provenance{}, strings.NewReader("old"))
+			id, err := inside.Admin(c.hosts[1]).ImportKeyspaceOf(ctx, fmt.Sprint("k", i), catalog.Provenance{}, strings.NewReader("old"))
 			cancel()
 			last = id
 			if id == 0 || err == nil {

@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/mvcc"
 	"flotilla/server/keyspaces"
 )
@@ -63,7 +64,7 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte
 	c.makeMetaLeader(1, 1, 2, 3)
 	id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
 	check(t, err)
-	check(t, c.hosts[2].Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20))
+	check(t, inside.Admin(c.hosts[2]).SetKeyspaceQuota(t.Context(), "a", 1<<20))
 	for i := range 30 {
 		_, err := propose(c.hosts[3], id, string(etcdRequest(
 			mvccwire.OpPut, fmt.Sprint("k", i), fmt.Sprintf("value %-500d", i),

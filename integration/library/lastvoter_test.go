@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -31,7 +32,7 @@ func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
 			check(t, err)
 			corruptValue(t, k.snapshotFiles(id)[0])
 		}
-		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+		check(t, inside.Admin(k.hosts[1]).SetKeyspace(t.Context(), "a", "replication", "1"))
 		eventually(t, "one file of the keyspace is left", k.hasOneReplica)
 		g, _ := k.hosts[1].View().FindGroup(k.id)
 		last := g.Members.Voters[0]

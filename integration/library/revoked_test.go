@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -27,7 +28,7 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 		a.openAll()
 		revoked := a.source(2)
 		check(t, a.hosts[1].Admin().FinalizeUpgrade(ctx))
-		check(t, a.hosts[1].Admin().RevokeCertificate(ctx, revoked.Current().Certificate.Leaf))
+		check(t, inside.Admin(a.hosts[1]).RevokeCertificate(ctx, revoked.Current().Certificate.Leaf))
 		path, _ := a.save()
 		a.closeAll()
 
@@ -54,7 +55,7 @@ func TestRevokedCertificateEntersNoRestoredCluster(t *testing.T) {
 		b.awaitReady(2)
 
 		third := b.source(3)
-		check(t, b.hosts[1].Admin().RevokeCertificate(ctx, third.Current().Certificate.Leaf))
+		check(t, inside.Admin(b.hosts[1]).RevokeCertificate(ctx, third.Current().Certificate.Leaf))
 		members := []string{b.addrs[1], b.addrs[2]}
 		b.addrs[3] = "127.1.10.3:7400"
 		cfg = b.config(3)
@@ -80,7 +81,7 @@ func TestFloorShutsOutNoMemberWithARevokedCertificate(t *testing.T) {
 		check(t, err)
 		serial := old.Current().Certificate.Leaf.SerialNumber.Text(16)
 		c.restartOnly(1, 2)
-		check(t, c.hosts[1].Admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: serial}))
+		check(t, inside.Admin(c.hosts[1]).Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: serial}))
 
 		c.upgradeNode(1)
 		c.upgradeNode(2)

@@ -15,6 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/host/recovery"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -329,7 +330,7 @@ func TestAskingDelaysAStartOnlyForASilentPeer(t *testing.T) {
 			}
 			// An ordinary write would also wait for group 0, which may need an election.
 			for time.Since(began) < time.Minute {
-				if _, err := c.hosts[3].Group(own).Unheld().Propose(t.Context(), []byte("1")); err == nil {
+				if _, err := inside.Unheld(c.hosts[3].Group(own)).Propose(t.Context(), []byte("1")); err == nil {
 					break
 				}
 				backOff(t.Context())

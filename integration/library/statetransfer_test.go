@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )
@@ -210,7 +211,7 @@ func TestStateIsFetchedFromAReplicaThatHasEnough(t *testing.T) {
 
 func TestLastVoterKeepsACopy(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+		check(t, inside.Admin(k.hosts[1]).SetKeyspace(t.Context(), "a", "replication", "1"))
 		var last flotilla.NodeID
 		eventually(t, "one voter is left, and has a copy", func() bool {
 			g, _ := k.hosts[1].View().FindGroup(k.id)
@@ -257,7 +258,7 @@ func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 				// of fake time, until the restarted node is back in its groups
 				time.Sleep(10 * time.Second)
 				check(t, k.hosts[1].Admin().TransferLeader(t.Context(), k.id, stays))
-				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+				check(t, inside.Admin(k.hosts[1]).SetKeyspace(t.Context(), "a", "replication", "1"))
 				// until the other replicas are gone, so that none can repair the last one
 				for began := time.Now(); !k.hasOneReplica() && time.Since(began) < 5*time.Minute; {
 					time.Sleep(time.Second)

@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
+	"flotilla/internal/inside"
 )
 
 // runAs makes node id tell its peers, from its next start on, that it knows only the levels up
@@ -67,7 +68,7 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		c.restartOnly(1, 2)
 		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "start or remove node 3")
 		c.restartOnly(1, 2, 3)
-		refused(c.hosts[1].Admin().RequireLevel(t.Context(), level.Top, "a feature"), level.FinalizeCommand)
+		refused(inside.Admin(c.hosts[1]).RequireLevel(t.Context(), level.Top, "a feature"), level.FinalizeCommand)
 		c.wantLevel(level.Floor)
 		for _, h := range c.hosts {
 			check(t, h.Admin().FinalizeUpgrade(t.Context()))

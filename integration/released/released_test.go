@@ -19,6 +19,7 @@ import (
 	"flotilla/client"
 	"flotilla/integration/released"
 	"flotilla/internal/format/level"
+	"flotilla/internal/host/restore"
 	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
@@ -77,7 +78,7 @@ func (w *world) restore(from ...string) (*member, *client.Client) {
 	_, err := clusterrestore.Run(w.ctx(), clusterrestore.Request{
 		From:          from,
 		WithoutBackup: from[0] != released.BackupDir,
-		Node: flotilla.RestoreConfig{
+		Node: restore.Config{
 			Dir:    dir,
 			NodeID: 1,
 			Nodes:  map[flotilla.NodeID]string{1: w.Peers[0]},

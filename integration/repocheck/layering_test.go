@@ -19,7 +19,7 @@ var layers = []struct {
 	{"the engine", []string{"raft", "quictransport", "epoch", "snapshotstream", "catalog"}},
 	{"shared by nodes and commands", []string{"internal/admin", "client/protocol"}},
 	{"the host", []string{"internal/host"}},
-	{"the library's API", []string{"."}},
+	{"the library's API", []string{".", "internal/inside"}},
 	{"machines and clients", []string{"mvcc", "kv", "client", "salvage"}},
 	{"what a node serves", []string{"server"}},
 	{"the programs' logic", []string{"internal/node", "internal/operator"}},

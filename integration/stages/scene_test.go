@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/format/stage"
 	"flotilla/internal/host/cluster/clocks"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -163,7 +164,7 @@ func (s *scene) setAside() {
 
 // interruptImport kills node 3 once its import has reserved the name.
 func (s *scene) interruptImport() {
-	importer := s.Node(3).Host.Admin()
+	importer := inside.Admin(s.Node(3).Host)
 	go func() {
 		_, _ = importer.ImportKeyspaceOf(s.ctx, tenant, catalog.Provenance{}, bytes.NewReader(s.saved))
 	}()
@@ -185,7 +186,7 @@ func (s *scene) stallRestore() {
 		<-s.ctx.Done()
 		return errors.New("the test is over")
 	}
-	builder := s.Node(flotilla.NodeID(s.nodes)).Host.Admin()
+	builder := inside.Admin(s.Node(flotilla.NodeID(s.nodes)).Host)
 	restore := steward.Replacement{Name: tenant, State: bytes.NewReader(s.saved), Confirm: stall}
 	go func() { _, _, _ = builder.Replace(s.ctx, restore) }()
 	s.group = <-built

@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
@@ -229,7 +230,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		missing := !known || s.audits.of(g.ID).Baseless
 		// Entries without a command, as after an election, lose nothing by waiting.
 		interval := time.Duration(t.settings.EverySeconds) * time.Second
-		if s.host.Group(g.ID).LastCommand() > at.Index {
+		if inside.Group(s.host.Group(g.ID)).LastCommand() > at.Index {
 			interval = s.jobs.saveInterval(g.ID, t.settings)
 		}
 		if missing || (r.Applied > at.Index && at.snapshotOlderThan(interval)) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -20,7 +21,7 @@ func TestRecoveryThatLosesNothingKeepsTheLife(t *testing.T) {
 		// The last change of the catalog is followed by an empty entry.
 		meta, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
 		leader := c.nodes[meta.Leader]
-		check(t, leader.host.Admin().SetKeyspaceOpen(t.Context(), "a", true))
+		check(t, inside.Admin(leader.host).SetKeyspaceOpen(t.Context(), "a", true))
 		_, err := leader.host.Group(wire.MetadataGroup).Export(t.Context(), io.Discard)
 		check(t, err)
 		c.wait(2 * shipInterval)
@@ -49,7 +50,7 @@ func TestCatalogIsSavedAgainUnlessTheNewestIsTheSame(t *testing.T) {
 		c.createBackedUp("a")
 		s, to, ctx := c.nodes[1], c.openTarget(), t.Context()
 		for name, outdate := range map[string]func(context.Context) error{
-			"a change": func(ctx context.Context) error { return s.host.Admin().SetKeyspaceOpen(ctx, "a", true) },
+			"a change": func(ctx context.Context) error { return inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", true) },
 			"a snapshot without a digest": func(ctx context.Context) error {
 				_, err := s.saveGroup(ctx, to, wire.MetadataGroup)
 				return err

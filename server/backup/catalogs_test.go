@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
+	"flotilla/internal/inside"
 )
 
 func TestAFinalizationAloneIsAChangeToSave(t *testing.T) {
@@ -22,7 +23,7 @@ func TestARestoreToATimeHasTheSettingsOfThatTime(t *testing.T) {
 	for name, createsAnother := range map[string]bool{"alone": false, "saved with a new keyspace": true} {
 		t.Run(name, func(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-				g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+				g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
 				set := func(compaction string) {
 					check(t, admin.SetKeyspace(t.Context(), "a", "compaction", compaction))
 					c.wait(3 * shipInterval)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/inside"
 	"flotilla/quictransport/peerrpc"
 )
 
@@ -34,7 +35,7 @@ var clockService = peerrpc.NewService(
 )
 
 func (s *Shipper) serveClock(context.Context, flotilla.NodeID, clockReading) (clockReading, error) {
-	return clockReading{s.host.Admin().Clock().Now().UnixMilli()}, nil
+	return clockReading{inside.Admin(s.host).Clock().Now().UnixMilli()}, nil
 }
 
 // retentionTime has the two times of one run of the retention.
@@ -46,7 +47,7 @@ type retentionTime struct {
 // readClocks returns the times for a run of the retention on t. They are valid even with an error,
 // which says that the nodes' clocks differ.
 func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime, differ error) {
-	clock := s.host.Admin().Clock()
+	clock := inside.Admin(s.host).Clock()
 	now.slowest = clock.Slowest(ctx, t.keep())
 	now.wall = clock.Date(ctx)
 

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/format/property"
+	"flotilla/internal/inside"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -79,7 +80,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 		}
 	}
 
-	t.bucket, err = bucket.OpenWithNames(bucketLocationOf(b), &s.requests, s.host.Names().Bucket)
+	t.bucket, err = bucket.OpenWithNames(bucketLocationOf(b), &s.requests, inside.Host(s.host).Names().Bucket)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +132,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	// Skip the probe if the retention only gets shorter. That is the remedy for a full bucket, and
 	// a full bucket would fail the probe.
 	if onlyShortens(was, b) && !s.isExcluded(t.settings) {
-		return s.host.Admin().SetBackup(ctx, b)
+		return inside.Admin(s.host).SetBackup(ctx, b)
 	}
 
 	err = s.takePlace(ctx, t, was)
@@ -149,7 +150,7 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	if b.Series == was.Series {
 		defer s.broadcastAuditMessage(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
-	return s.host.Admin().SetBackup(ctx, t.settings)
+	return inside.Admin(s.host).SetBackup(ctx, t.settings)
 }
 
 // endBackup replaces the settings was by none, for which IsZero is true.
@@ -158,13 +159,13 @@ func (s *Shipper) endBackup(ctx context.Context, was, none catalog.Backup) error
 		// There is no backup to end. But a restore of the cluster may have left the backup's
 		// settings out, and marked them as missing. Clear that mark, since the operator wants
 		// no backup.
-		return s.host.Admin().SettleMissing(ctx, "", property.Backup)
+		return inside.Admin(s.host).SettleMissing(ctx, "", property.Backup)
 	}
 	soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
 	// Have every reachable node upload its latest changes before the backup ends.
 	shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{})
-	return s.host.Admin().SetBackup(ctx, none)
+	return inside.Admin(s.host).SetBackup(ctx, none)
 }
 
 // completeSettings returns the operator's settings b with their defaults, life and series filled

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/ticks"
 	"flotilla/quictransport/peerrpc"
@@ -154,7 +155,7 @@ func (s *Shipper) serveLag(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 func (s *Shipper) readsLatest(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
 	defer cancel()
-	_, err := s.host.Group(id).Unheld().Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	_, err := inside.Unheld(s.host.Group(id)).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
 	return err == nil
 }
 
@@ -224,7 +225,7 @@ func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
 	// DiscardKeyspace checks again, with a quorum. After a failure the next pass tries again.
 	ctx, cancel := context.WithTimeout(s.ctx, finishTimeout)
 	defer cancel()
-	return s.host.Admin().DiscardKeyspace(ctx, g.ID) == nil
+	return inside.Admin(s.host).DiscardKeyspace(ctx, g.ID) == nil
 }
 
 // findings returns a warning if deletions wait for long. Its text names no node, so the cluster's

@@ -14,6 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/remarks"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -137,7 +138,7 @@ func TestMovedBackupTellsADeletedKeyspaceFromALaterOne(t *testing.T) {
 
 func TestDeletionThatWaitedKeepsThePolicyInTheBackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, admin := c.create("a"), c.nodes[1].host.Admin()
+		g, admin := c.create("a"), inside.Admin(c.nodes[1].host)
 		check(t, admin.SetKeyspaceOpen(t.Context(), "a", true))
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
@@ -154,7 +155,7 @@ func TestDeletionThatWaitedKeepsThePolicyInTheBackup(t *testing.T) {
 func TestOnlyForceEndsTheWaitOfADeletion(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, _ := c.writeInOutage()
-		admin, keptAs := c.nodes[1].host.Admin(), fmt.Sprint("a-deleted-", g)
+		admin, keptAs := inside.Admin(c.nodes[1].host), fmt.Sprint("a-deleted-", g)
 		c.saidBy(admin.DeleteKeyspace, "a")
 		for _, name := range []string{"a", keptAs} {
 			if said := c.saidBy(admin.DeleteKeyspace, name); !strings.Contains(said, "revisions 3 to 3") {
@@ -207,7 +208,7 @@ func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		kept := c.createBackedUp("a")
 		last := c.apply(kept, put("k", "kept", 0))
-		keptAs, err := c.nodes[1].host.Admin().SetKeyspaceAside(t.Context(), "a")
+		keptAs, err := inside.Admin(c.nodes[1].host).SetKeyspaceAside(t.Context(), "a")
 		check(t, err)
 		c.wait(2 * shipInterval)
 		// The next keyspace of the name has that revision too.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -208,7 +209,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 	s.moveTo(&t, next)
 	t.settings.Series = newSeries()
 	t.settings.Continues = 0
-	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
+	if err := inside.Admin(s.host).SetBackup(ctx, t.settings); err != nil {
 		return err
 	}
 

@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/recovery"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -128,7 +129,7 @@ func TestGoneMarkerStopsOnlyItsNode(t *testing.T) {
 func TestClusterLeavesAFolderThatGoneNodesWriteTo(t *testing.T) {
 	changeCatalog := func(lost *cluster) {
 		for i := range 20 {
-			check(lost.t, lost.nodes[2].host.Admin().SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
+			check(lost.t, inside.Admin(lost.nodes[2].host).SetKeyspaceOpen(lost.t.Context(), "a", i%2 == 1))
 		}
 	}
 	for name, write := range map[string]func(c, lost *cluster, g flotilla.GroupID){
@@ -194,11 +195,11 @@ func TestCatalogOfGoneNodesDoesNotStayTheNewest(t *testing.T) {
 				s, ctx := c.nodes[1], t.Context()
 				saved, _, _ := s.tracker.position(wire.MetadataGroup)
 				for i := range at.commands {
-					check(t, s.host.Admin().SetKeyspaceOpen(ctx, "a", i%2 == 0))
+					check(t, inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", i%2 == 0))
 				}
 				c.growCatalogLog(saved.Index + 10)
 				lost.growCatalogLog(saved.Index + at.lost - 1)
-				save := func() { check(t, lost.nodes[2].host.Admin().SetKeyspaceOpen(ctx, "a", true)) }
+				save := func() { check(t, inside.Admin(lost.nodes[2].host).SetKeyspaceOpen(ctx, "a", true)) }
 				if at.sorted {
 					c.sortBeforeNextSearch(save)
 				} else {

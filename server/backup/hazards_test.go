@@ -16,6 +16,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -75,7 +76,7 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			var saved strings.Builder
 			_, err = state.WriteTo(&saved)
 			check(t, err)
-			g, _, err := c.nodes[1].host.Admin().Replace(t.Context(), steward.Replacement{
+			g, _, err := inside.Admin(c.nodes[1].host).Replace(t.Context(), steward.Replacement{
 				Name:    "a",
 				State:   strings.NewReader(saved.String()),
 				Confirm: func(context.Context, wire.GroupID, wire.GroupID) error { return nil },

@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -39,7 +40,7 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 		return swapped
 	}
 	replacement := steward.Replacement{Name: "a", State: &state, Old: new(wire.GroupID), Confirm: swapNames}
-	_, _, err = host.Admin().Replace(c.t.Context(), replacement)
+	_, _, err = inside.Admin(host).Replace(c.t.Context(), replacement)
 	if !errors.Is(err, swapped) {
 		c.t.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -187,7 +188,7 @@ func TestARevertThatLosesOnlyTheCatalogIsReported(t *testing.T) {
 		old := c.image()
 		for i := range 5 {
 			c.retry(func(ctx context.Context, s *Shipper) error {
-				return s.host.Admin().SetKeyspaceOpen(ctx, "a", i%2 == 0)
+				return inside.Admin(s.host).SetKeyspaceOpen(ctx, "a", i%2 == 0)
 			})
 		}
 		c.revert(old)

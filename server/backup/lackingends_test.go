@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/inside"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
@@ -23,7 +24,7 @@ import (
 func (c *cluster) setAside(name string) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := s.host.Admin().SetKeyspaceAside(ctx, name)
+		_, err := inside.Admin(s.host).SetKeyspaceAside(ctx, name)
 		return err
 	})
 }
@@ -189,7 +190,7 @@ func TestAnotherKeyspaceOfTheSameIDDoesNotHideALostOne(t *testing.T) {
 				if reused := c.create(tc.reuse); reused != id {
 					t.Fatalf("the new keyspace has the id %d, and not %d", reused, id)
 				}
-				check(t, c.nodes[1].host.Admin().ForceDeleteKeyspace(t.Context(), tc.reuse))
+				check(t, inside.Admin(c.nodes[1].host).ForceDeleteKeyspace(t.Context(), tc.reuse))
 				c.setBucketUp(true)
 				c.configure(b)
 

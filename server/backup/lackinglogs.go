@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/ownfield"
+	"flotilla/internal/inside"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/server/backup/internal/records"
 )
@@ -116,7 +117,7 @@ func (s *Shipper) hasKeyOfRevision(ctx context.Context, g flotilla.GroupID, revi
 
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
-	encoded, err := s.host.Group(g).Unheld().Query(ctx, linkwire.Inspect(query))
+	encoded, err := inside.Unheld(s.host.Group(g)).Query(ctx, linkwire.Inspect(query))
 	if err != nil {
 		return false, err
 	}

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
+	"flotilla/internal/inside"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )
@@ -80,7 +81,7 @@ func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 		c.t,
 		state.NewWriter(&saved, state.Head{Revision: revision, Compacted: -1, Link: string(l.Append(nil))}).Close(),
 	)
-	g, err := c.nodes[1].host.Admin().ImportKeyspaceOf(c.t.Context(), name, catalog.Provenance{}, &saved)
+	g, err := inside.Admin(c.nodes[1].host).ImportKeyspaceOf(c.t.Context(), name, catalog.Provenance{}, &saved)
 	check(c.t, err)
 	return g
 }

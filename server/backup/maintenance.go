@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/inside"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/byteio"
 	"flotilla/internal/util/guard"
@@ -113,7 +114,7 @@ func (s *Shipper) runMaintenance() {
 	sealChecked := false
 	for syncutil.Sleep(s.ctx, shipInterval) == nil {
 		// Read the wall clock, which dates the uploads, so that the retention learns of its steps.
-		s.host.Admin().Clock().Now()
+		inside.Admin(s.host).Clock().Now()
 		view := s.host.View()
 		// Any node sorts in place of a coordinator that has failed to do so for too long.
 		if time.Since(overdueChecked) >= sortInterval {

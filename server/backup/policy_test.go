@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -14,7 +15,7 @@ import (
 // closeAndDelete has the backup save the keyspace "a" open, then closed, and then deleted. It
 // returns the file of the last catalog that has it closed, and a time at which it was.
 func (c *cluster) closeAndDelete() (g wire.GroupID, closed string, at time.Time) {
-	g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+	g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
 	setOpen := func(open bool) {
 		check(c.t, admin.SetKeyspaceOpen(c.t.Context(), "a", open))
 		c.wait(2 * shipInterval)
@@ -49,13 +50,13 @@ func TestPolicyOfADeletedKeyspaceIsExactOrRefused(t *testing.T) {
 func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 	for name, freeName := range map[string]func(*cluster, wire.GroupID){
 		"for good": func(c *cluster, _ wire.GroupID) {
-			_, err := c.nodes[1].host.Admin().SetKeyspaceAside(c.t.Context(), "a")
+			_, err := inside.Admin(c.nodes[1].host).SetKeyspaceAside(c.t.Context(), "a")
 			check(c.t, err)
 		},
 		"until the backup has it": func(c *cluster, g wire.GroupID) {
 			c.setBucketUp(false)
 			c.apply(g, put("k", "late", 0))
-			admin := c.nodes[1].host.Admin()
+			admin := inside.Admin(c.nodes[1].host)
 			c.saidBy(admin.DeleteKeyspace, "a")
 			check(c.t, admin.KeepKeyspace(c.t.Context(), g))
 			c.setBucketUp(true)
@@ -65,7 +66,7 @@ func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				g, node := c.createBackedUp("a"), c.nodes[1]
 				setOpen := func(open bool) {
-					check(t, node.host.Admin().SetKeyspaceOpen(t.Context(), "a", open))
+					check(t, inside.Admin(node.host).SetKeyspaceOpen(t.Context(), "a", open))
 					c.wait(2 * shipInterval)
 				}
 				c.create("b")
@@ -88,7 +89,7 @@ func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 
 func TestKeyspaceThatIsSetAsideTakesNoPolicyFromTheNextTenant(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, admin := c.createBackedUp("a"), c.nodes[1].host.Admin()
+		g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
 		_, err := admin.SetKeyspaceAside(t.Context(), "a")
 		check(t, err)
 		c.create("a")

@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/host/recovery"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
@@ -351,7 +352,7 @@ func (s *Shipper) RestoreGroup(ctx context.Context, q ops.SavedGroup) (successor
 	}
 	var restoreErr error
 	err = r.readPieces(ctx, []piece{newest}, func(_ records.Extent, content io.Reader) error {
-		successor, restoreErr = s.host.Admin().SucceedGroup(ctx, id, steward.Succession{
+		successor, restoreErr = inside.Admin(s.host).SucceedGroup(ctx, id, steward.Succession{
 			State: content,
 			Prepare: func(ctx context.Context, id wire.GroupID) error {
 				return kvgroup.Begin(ctx, s.host.Group(id), view.Level())

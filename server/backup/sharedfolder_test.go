@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/saved"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -140,7 +141,7 @@ func TestListAndAccessShowACatalogOfLostNodesAfterARestore(t *testing.T) {
 				// that is out of order, so put theirs after the survivor's.
 				own, _ := c.nodes[1].host.Replica(wire.MetadataGroup)
 				lost.growCatalogLog(own.Applied + 10)
-				check(t, lost.nodes[2].host.Admin().SetKeyspaceOpen(t.Context(), "a", true))
+				check(t, inside.Admin(lost.nodes[2].host).SetKeyspaceOpen(t.Context(), "a", true))
 				lost.create("stray")
 				c.wait(shipInterval) // the lost nodes ship, unless they are shut out
 				at := time.Now()

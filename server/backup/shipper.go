@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -216,7 +217,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 // upgrade level at which this version serves.
 func (s *Shipper) startAtFloor(loop func()) {
 	s.tasks.Go(func() {
-		if s.host.WaitFloor(s.ctx) == nil {
+		if inside.Host(s.host).WaitFloor(s.ctx) == nil {
 			s.guard.Keep(s.ctx, panicLabel, loop)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -210,7 +211,7 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e records.Extent) bool {
 		if !export.written {
 			return false
 		}
-	} else if _, err := g.Unheld().Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
+	} else if _, err := inside.Unheld(g).Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
 		return false
 	}
 	soon, cancel := context.WithTimeout(ctx, time.Second)

@@ -14,6 +14,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -24,7 +26,7 @@ import (
 type namedKeyspaces struct {
 	*etcdtest.Cluster
 	t     *testing.T
-	admin *flotilla.Admin
+	admin *steward.Admin
 }
 
 func startNamed(t *testing.T, names ...string) namedKeyspaces {
@@ -34,7 +36,7 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 }
 
 func asNamed(t *testing.T, c *etcdtest.Cluster) namedKeyspaces {
-	return namedKeyspaces{c, t, c.Node(1).Host.Admin()}
+	return namedKeyspaces{c, t, inside.Admin(c.Node(1).Host)}
 }
 
 // add creates keyspaces that hold their names.
@@ -163,7 +165,7 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 		c.Trust("default", ca)
 		link.dropAll.Store(true)
 		time.Sleep(5 * time.Second) // for elections
-		admin := c.Node(1).Host.Admin()
+		admin := inside.Admin(c.Node(1).Host)
 		mustValue(admin.CreateKeyspace(ctx, "staging"))
 		wantError(t, admin.TrustAuthorities(ctx, "staging", ca.Certificate), nil)
 		link.dropAll.Store(false)

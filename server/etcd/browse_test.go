@@ -15,6 +15,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -154,7 +155,7 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 			TLS:    true,
 			Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log },
 		})
-		s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
+		s, admin := c.Node(1).Server, inside.Admin(c.Node(1).Host)
 		c.Create("a")
 		leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
 		withCertificate := func(r *http.Request) {

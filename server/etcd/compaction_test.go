@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"
@@ -40,8 +41,8 @@ func TestCompactionFollowsKeyspaceThenClusterThenFlags(t *testing.T) {
 		c.Create("off")
 		n.Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Second})
 		wantError(t, n.Host.Admin().Set(ctx, "compaction", "1h"), nil)
-		wantError(t, n.Host.Admin().SetKeyspace(ctx, "own", "compaction", "2"), nil)
-		wantError(t, n.Host.Admin().SetKeyspace(ctx, "off", "compaction", "off"), nil)
+		wantError(t, inside.Admin(n.Host).SetKeyspace(ctx, "own", "compaction", "2"), nil)
+		wantError(t, inside.Admin(n.Host).SetKeyspace(ctx, "off", "compaction", "off"), nil)
 		for _, name := range []string{"default", "own", "off"} {
 			makeHistory(t, c, name)
 		}

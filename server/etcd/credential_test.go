@@ -18,6 +18,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -147,7 +148,7 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 			}
 		}
 
-		err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate)
+		err := inside.Admin(c.Node(1).Host).TrustAuthorities(ctx, "a", c.CA.Certificate)
 		if !strings.Contains(fmt.Sprint(err), "own CA") {
 			t.Errorf("trust in the cluster's CA: %v", err)
 		}

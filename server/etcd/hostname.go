@@ -14,6 +14,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -169,7 +170,7 @@ func (c *call) tryToConfirmHost(name string) {
 // Group 0 is not asked if the name is a known keyspace, a known alias, or not valid for a keyspace.
 func (c *call) confirmHost(name string) error {
 	_, exists := c.server.host.View().Keyspace(name)
-	if exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
+	if exists || inside.Host(c.server.host).Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
 		return nil
 	}
 	return c.catchUpOnHost(name)
@@ -178,7 +179,7 @@ func (c *call) confirmHost(name string) error {
 // catchUpOnHost brings the local catalog up to date if it has no keyspace of the dialled name. If
 // group 0 confirms that there is none, the name is remembered as an alias of the cluster.
 func (c *call) catchUpOnHost(name string) error {
-	aliases := &c.server.host.Names().Aliases
+	aliases := &inside.Host(c.server.host).Names().Aliases
 	// If group 0 has no leader, lookUp normally fails. With bestEffort it uses the newest catalog
 	// that it can reach instead. That is good enough for a known alias, and for a health check or
 	// an anonymous caller (acceptsStaleNames). Such an answer may be out of date, so it adds

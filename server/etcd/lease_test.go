@@ -21,6 +21,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
@@ -221,7 +222,7 @@ func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
 
 		errs = append(errs, w.Close())
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
-		_, err := cluster.Node(1).Host.Admin().ImportKeyspaceOf(t.Context(), "moved", catalog.Provenance{}, &stream)
+		_, err := inside.Admin(cluster.Node(1).Host).ImportKeyspaceOf(t.Context(), "moved", catalog.Provenance{}, &stream)
 		err = errors.Join(append(errs, err)...)
 		must(t, err)
 		leaseClient{KVClient: pb.NewKVClient(cluster.Dial(1, "moved")), t: t}.awaitKeys(1)
@@ -275,7 +276,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 
 		importing.Go(func() error {
 			for id := flotilla.GroupID(0); id == 0 && syncutil.Sleep(ctx, 20*time.Millisecond) == nil; {
-				id, _ = host.Admin().ImportKeyspaceOf(ctx, "moved", catalog.Provenance{}, bytes.NewReader(stream.Bytes()))
+				id, _ = inside.Admin(host).ImportKeyspaceOf(ctx, "moved", catalog.Provenance{}, bytes.NewReader(stream.Bytes()))
 			}
 			return nil
 		})

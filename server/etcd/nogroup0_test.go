@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/epoch"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -47,7 +48,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		}
 
 		eventuallyEquals(t, nil, func() error {
-			return host.Admin().RevokeCertificate(ctx, leaked.Certificates[0].Leaf)
+			return inside.Admin(host).RevokeCertificate(ctx, leaked.Certificates[0].Leaf)
 		})
 		for id := range flotilla.NodeID(7) {
 			if c.Node(id) != nil {
@@ -117,7 +118,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			c.Restart(id)
 		}
 
-		eventuallyEquals(t, nil, func() error { return c.Node(late).Host.Admin().SetKeyspaceOpen(ctx, "a", true) })
+		eventuallyEquals(t, nil, func() error { return inside.Admin(c.Node(late).Host).SetKeyspaceOpen(ctx, "a", true) })
 		eventuallyEquals(t, nil, func() error {
 			return tryPut(ctx, c.Dial(forwarder, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v")
 		})

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -45,7 +46,7 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 
 		wantError(t, errOf(mustValue(pb.NewWatchClient(conn).Watch(ctx)).Recv()), errBusy)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 17<<10)), rpctypes.ErrGRPCRequestTooLarge)
-		wantError(t, node.Host.Admin().SetKeyspaceQuota(ctx, "busy", 4<<10), nil)
+		wantError(t, inside.Admin(node.Host).SetKeyspaceQuota(ctx, "busy", 4<<10), nil)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 8<<10)), rpctypes.ErrGRPCNoSpace)
 		wantError(t, tryPut(ctx, conn, "", "no limit refuses this"), rpctypes.ErrGRPCEmptyKey)
 

@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/revisions"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -18,7 +19,7 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		node, id, conn := c.Node(1), c.Create("a"), c.Dial(1, "a")
-		admin, kv := node.Host.Admin(), pb.NewKVClient(conn)
+		admin, kv := inside.Admin(node.Host), pb.NewKVClient(conn)
 		restore := func(saved []byte, o flotilla.RestoreOptions, long bool) int64 {
 			t.Helper()
 			restored := mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))

@@ -16,6 +16,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -26,7 +27,7 @@ import (
 // setLimit changes a setting of the keyspace default at node 1, which knows it afterwards.
 func setLimit(t *testing.T, c *etcdtest.Cluster, name, value string) {
 	t.Helper()
-	wantError(t, c.Node(1).Host.Admin().SetKeyspace(t.Context(), "default", name, value), nil)
+	wantError(t, inside.Admin(c.Node(1).Host).SetKeyspace(t.Context(), "default", name, value), nil)
 }
 
 // putKeys puts n keys in one transaction.

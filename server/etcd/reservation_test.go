@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
@@ -230,7 +231,7 @@ func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
 		c.wantKeyspace(early, "cart.etcd.test", "", "")
 		time.Sleep(time.Minute)
 
-		admin := c.Node(2).Host.Admin()
+		admin := inside.Admin(c.Node(2).Host)
 		for name, host := range map[string]string{
 			"public":   "public.example",
 			"third":    "third.test",
@@ -248,7 +249,7 @@ func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
 func TestTheLastTenantsDataAdmitsNoCertificateOfTheNextOne(t *testing.T) {
 	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
 		ctx := t.Context()
-		kept := mustValue(c.Node(1).Host.Admin().SetKeyspaceAside(ctx, "shop"))
+		kept := mustValue(inside.Admin(c.Node(1).Host).SetKeyspaceAside(ctx, "shop"))
 		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
 		ofNext := c.ClientTLS(ofShop)
 		copied := mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
@@ -264,11 +265,11 @@ func TestDeletingAKeyspaceThatIsSetAsideRevokesItsOwnName(t *testing.T) {
 	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
 		ctx, host := t.Context(), c.Node(1).Host
 		for name, isTaken := range map[string]bool{"shop": false, "other": true} {
-			kept := mustValue(host.Admin().SetKeyspaceAside(ctx, name))
+			kept := mustValue(inside.Admin(host).SetKeyspaceAside(ctx, name))
 			if isTaken {
 				mustValue(c.admin.CopyKeyspace(ctx, kept, name, 0))
 			}
-			must(t, host.Admin().DeleteKeyspaceAndRevoke(ctx, kept, steward.Gently))
+			must(t, inside.Admin(host).DeleteKeyspaceAndRevoke(ctx, kept, steward.Gently))
 			if _, isRevoked := host.View().FindRevocation(catalog.RevokedKeyspace, name); isRevoked == isTaken {
 				t.Errorf("%s is in use: %v, and revoked: %v", name, isTaken, isRevoked)
 			}

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"flotilla"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -54,7 +56,7 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
-		admin := node.Host.Admin()
+		admin := inside.Admin(node.Host)
 		foreign := c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		c.Trust(name, ca)
 		wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
@@ -142,7 +144,7 @@ func requestAcrossARestore(t *testing.T, request func(context.Context, pb.KVClie
 		voters := shrinkToTwoVoters(ctx, t, c, "a", id)
 		withoutReplica := 6 - voters[0] - voters[1]
 		heal := c.Isolate(voters[1])
-		admin := c.Node(withoutReplica).Host.Admin()
+		admin := inside.Admin(c.Node(withoutReplica).Host)
 		awaitAdministration(ctx, t, admin)
 
 		var running sync.WaitGroup
@@ -174,14 +176,14 @@ func shrinkToTwoVoters(ctx context.Context, t *testing.T, c *etcdtest.Cluster, n
 		if g, _ := host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
 			return nil
 		}
-		return fmt.Errorf("not yet on two nodes: %v", host.Admin().SetKeyspace(ctx, name, "replication", "2"))
+		return fmt.Errorf("not yet on two nodes: %v", inside.Admin(host).SetKeyspace(ctx, name, "replication", "2"))
 	})
 	g, _ := host.View().FindGroup(id)
 	return g.Voters
 }
 
 // awaitAdministration waits until admin works again after the loss of another node.
-func awaitAdministration(ctx context.Context, t *testing.T, admin *flotilla.Admin) {
+func awaitAdministration(ctx context.Context, t *testing.T, admin *steward.Admin) {
 	t.Helper()
 	eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
 	// A new leader of group 0 raises the epoch, and a node refuses administration until it has
@@ -228,7 +230,7 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 			ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions,
 		))
 		kept := node.Host.View().NameOf(old)
-		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
+		wantError(t, inside.Admin(node.Host).SetKeyspaceSuspended(ctx, kept, false), nil)
 		wantError(
 			t,
 			tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"),
@@ -247,7 +249,7 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		survivor := voters[0]
 		eventually(t, func() bool { return c.Node(survivor).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
 		c.Kill(voters[1])
-		admin := c.Node(6 - survivor - voters[1]).Host.Admin()
+		admin := inside.Admin(c.Node(6 - survivor - voters[1]).Host)
 		var file bytes.Buffer
 		mustValue(admin.ExportRemains(ctx, "a", &file))
 		awaitAdministration(ctx, t, admin)
@@ -270,7 +272,7 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
-		admin, conn := c.Node(1).Host.Admin(), c.Dial(1, "default")
+		admin, conn := inside.Admin(c.Node(1).Host), c.Dial(1, "default")
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
 		then := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{
 			Key:   []byte("k"),

@@ -18,6 +18,8 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
@@ -37,7 +39,7 @@ func meanwhile(input []byte, do func()) io.Reader {
 	return io.MultiReader(bytes.NewReader(input[:last]), beforeEnd(do), bytes.NewReader(input[last:]))
 }
 
-func exportOf(t *testing.T, admin *flotilla.Admin, name string) []byte {
+func exportOf(t *testing.T, admin *steward.Admin, name string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	mustValue(admin.ExportKeyspace(t.Context(), name, &b))
@@ -47,7 +49,7 @@ func exportOf(t *testing.T, admin *flotilla.Admin, name string) []byte {
 func quotaOf(t *testing.T, c *etcdtest.Cluster, name string) int64 {
 	t.Helper()
 	time.Sleep(time.Second) // for the followers
-	id := mustValue(c.Node(1).Host.Admin().FindKeyspace(t.Context(), name))
+	id := mustValue(inside.Admin(c.Node(1).Host).FindKeyspace(t.Context(), name))
 	return c.Node(1).Keyspaces.Store().Lookup(id).Summary().Quota
 }
 
@@ -56,7 +58,7 @@ func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("a")
 		node := c.Node(1)
-		admin, maintenance := node.Host.Admin(), pb.NewMaintenanceClient(c.Dial(1, "a"))
+		admin, maintenance := inside.Admin(node.Host), pb.NewMaintenanceClient(c.Dial(1, "a"))
 		export, state := exportOf(t, admin, "a"), savedState(t, node, mustValue(admin.FindKeyspace(ctx, "a")))
 		restore := func(do func()) error {
 			return errOf(admin.RestoreKeyspace(ctx, "a", meanwhile(export, do), flotilla.RestoreOptions{Replace: true}))
@@ -96,7 +98,7 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 	for _, existsAtStart := range []bool{true, false} {
 		testenv.Bubble(t, func(t *testing.T) {
 			ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
-			admin := c.Node(1).Host.Admin()
+			admin := inside.Admin(c.Node(1).Host)
 			c.Create("original")
 			export := exportOf(t, admin, "original")
 
@@ -140,7 +142,7 @@ func TestNoQuotaIsLostAroundTheSwap(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, RoundTrip: 20 * time.Millisecond})
 		c.Create("a")
-		admin := c.Node(1).Host.Admin()
+		admin := inside.Admin(c.Node(1).Host)
 		export := exportOf(t, admin, "a")
 		quota := int64(5 << 20)
 		for range 2 {
@@ -203,7 +205,7 @@ func saveBeside(t *testing.T, c *etcdtest.Cluster, do func()) map[string]flotill
 func TestASaveBesideADeletionSucceeds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true})
-		admin := c.Node(1).Host.Admin()
+		admin := inside.Admin(c.Node(1).Host)
 		c.Create("gone")
 		kept := c.Create("kept")
 		c.Create("also-gone")
@@ -237,7 +239,7 @@ func TestACommandActsOnlyOnTheTenantThatWasSeen(t *testing.T) {
 		ops.SetSeen(operator, ops.Seen{Name: "a", Tenant: host.View().TenantOf(first)})
 
 		// A restore keeps the tenant.
-		export := bytes.NewReader(exportOf(t, host.Admin(), "a"))
+		export := bytes.NewReader(exportOf(t, inside.Admin(host), "a"))
 		mustValue(host.Admin().RestoreKeyspace(t.Context(), "a", export, flotilla.RestoreOptions{Replace: true}))
 		wantError(t, operator.DeleteKeyspace(ctx, "a"), nil)
 

@@ -18,6 +18,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -36,7 +37,7 @@ func stallAfterSeal(ctx context.Context, t *testing.T, c *etcdtest.Cluster) (suc
 	}
 	saved := bytes.NewReader(savedState(t, node, id))
 	go func() {
-		_, _, err := node.Host.Admin().Replace(ctx, steward.Replacement{Name: "a", State: saved, Confirm: confirm})
+		_, _, err := inside.Admin(node.Host).Replace(ctx, steward.Replacement{Name: "a", State: saved, Confirm: confirm})
 		done <- err
 	}()
 	return <-sealed, func() error {

@@ -21,6 +21,7 @@ import (
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/cluster/peeraddr"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/budget"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
@@ -200,7 +201,7 @@ func (s *Server) connectToNode() {
 	s.listener.view = s.host.View
 	// Looking up any keyspace brings the node's catalog up to date. The result does not matter.
 	s.listener.catchUp = func(ctx context.Context) {
-		_, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace)
+		_, _ = inside.Admin(s.host).FindKeyspace(ctx, DefaultKeyspace)
 	}
 	s.contact = &certauth.Contact{
 		Limit:  s.cfg.CutOffAfter,

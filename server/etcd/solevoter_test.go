@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -23,7 +24,7 @@ func TestOnlyVoterServesNoClientUntilGroup0AcceptsIt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Hour)
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 7, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-		id, admin := c.Create("a"), c.Node(1).Host.Admin()
+		id, admin := c.Create("a"), inside.Admin(c.Node(1).Host)
 		wantError(t, admin.Set(ctx, "replication", "5"), nil)
 		wantError(t, admin.SetKeyspace(ctx, "a", "replication", "1"), nil)
 		wantError(t, admin.SetKeyspace(ctx, "a", "read-replicas", "1"), nil)

@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/inside"
 )
 
 // This file takes access away from clients that are already connected (ADR 0025). There are three
@@ -71,7 +72,7 @@ func (s *Server) accessDenied(k *keyspace) error {
 // checkContact returns an error if this node has been unable for too long to confirm that its
 // catalog is up to date, or if that catalog is below the floor.
 func (s *Server) checkContact() error {
-	if err := cmp.Or(s.host.FloorErr(), s.contact.Err()); err != nil {
+	if err := cmp.Or(inside.Host(s.host).FloorErr(), s.contact.Err()); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())
 	}
 	return nil
@@ -85,7 +86,7 @@ const maxFloorWaiters = 1024
 // etcd's clients do not repeat a refused write. So a call waits as long as it would for a leader.
 func (c *call) awaitFloor(m *method) error {
 	s := c.server
-	if !s.host.BelowFloor() || strings.HasPrefix(m.name, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
+	if !inside.Host(s.host).BelowFloor() || strings.HasPrefix(m.name, "/"+healthpb.Health_ServiceDesc.ServiceName+"/") {
 		return nil
 	}
 	defer s.floorWaiters.Add(-1)
@@ -93,11 +94,11 @@ func (c *call) awaitFloor(m *method) error {
 		ctx, cancel := context.WithTimeout(c.ctx, s.cfg.requestTimeout())
 		defer cancel()
 		defer context.AfterFunc(s.ctx, cancel)()
-		if s.host.WaitFloor(ctx) == nil {
+		if inside.Host(s.host).WaitFloor(ctx) == nil {
 			return nil
 		}
 	}
-	if !s.host.BelowFloor() {
+	if !inside.Host(s.host).BelowFloor() {
 		return nil
 	}
 	// A new cluster only lacks its first leader, for which etcd's clients know an error.

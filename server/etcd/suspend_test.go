@@ -21,6 +21,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
@@ -59,7 +60,7 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		ca := etcdtest.NewAuthority(t, "theirs")
 		tenant := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
-		admin := c.Node(1).Host.Admin()
+		admin := inside.Admin(c.Node(1).Host)
 		c.Create("a")
 		c.Trust("a", ca)
 		kept := c.ClientTLS(tenant)
@@ -78,7 +79,7 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 
 		wantError(t, sendKeepAlive(unaffected), nil)
 
-		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
+		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", steward.Gently), nil)
 		next := c.ClientTLS(tenant)
 		c.Create("a")
 		wantCode(
@@ -119,13 +120,13 @@ func TestRepeatedDeletionRevokes(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
-		admin := c.Node(1).Host.Admin()
+		admin := inside.Admin(c.Node(1).Host)
 		c.Create("a")
 		old := c.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"})
 		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
 
-		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
-		if err := admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently); !errors.Is(err, steward.ErrNoKeyspace) {
+		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", steward.Gently), nil)
+		if err := admin.DeleteKeyspaceAndRevoke(ctx, "a", steward.Gently); !errors.Is(err, steward.ErrNoKeyspace) {
 			t.Errorf("with nothing left to do, it returns %v", err)
 		}
 		c.Create("a")
@@ -145,7 +146,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		unaffected := mustValue(idleStream(ctx, other))
 		long := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
 		short := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
-		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", true), nil)
+		wantError(t, inside.Admin(node.Host).SetKeyspaceSuspended(ctx, "a", true), nil)
 		wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
 		// an anonymous caller learns nothing
@@ -168,7 +169,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		}
 
 		resumed := time.Now()
-		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
+		wantError(t, inside.Admin(node.Host).SetKeyspaceSuspended(ctx, "a", false), nil)
 		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), sendKeepAlive(mustValue(idleStream(ctx, conn)))), nil)
 		awaitExpiry(t, conn, short.ID)
 		left := mustValue(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour))
@@ -233,7 +234,7 @@ func TestAStandbysStreamOutlastsSuspensionsButNotTheCutOff(t *testing.T) {
 				}
 				wantError(t, addWatch(), nil)
 				for _, suspended := range suspensions {
-					wantError(t, c.Node(1).Host.Admin().SetKeyspaceSuspended(ctx, "a", suspended), nil)
+					wantError(t, inside.Admin(c.Node(1).Host).SetKeyspaceSuspended(ctx, "a", suspended), nil)
 					synctest.Wait()
 					wantError(t, addWatch(), nil)
 				}
@@ -259,7 +260,7 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 		anonymous := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
 		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(anonymous)
 		wantError(t, tryPut(ctx, owner, "unlogged", "secret"), nil)
-		wantError(t, c.Node(1).Host.Admin().SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
+		wantError(t, inside.Admin(c.Node(1).Host).SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
 		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
 		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
 		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))

@@ -18,8 +18,9 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"flotilla"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -47,7 +48,7 @@ func withRate(t *testing.T, o etcdtest.Options, rate string, test func(*testing.
 	})
 }
 
-func (c *paced) admin() *flotilla.Admin { return c.Node(c.Running()[0]).Host.Admin() }
+func (c *paced) admin() *steward.Admin { return inside.Admin(c.Node(c.Running()[0]).Host) }
 
 func (c *paced) setRate(rate string) {
 	wantError(c.t, c.admin().SetKeyspace(c.t.Context(), "default", "write-rate", rate), nil)

@@ -8,6 +8,7 @@ import (
 	"flotilla/internal/admin/tenant/retention"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/record"
+	"flotilla/internal/inside"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/server/internal/pace"
 )
@@ -181,8 +182,8 @@ func callLeader[Q, R any](
 // groupForPeer returns the handle with which this node acts on a peer's call. A peer of the last
 // release serves below the floor, and its requests must not fail because this node waits.
 func (n *Node) groupForPeer(id flotilla.GroupID) *flotilla.Group {
-	if n.host.BelowFloor() {
-		return n.host.Group(id).Unheld()
+	if inside.Host(n.host).BelowFloor() {
+		return inside.Unheld(n.host.Group(id))
 	}
 	return n.host.Group(id)
 }

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -43,7 +44,7 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 			succeeds(kv.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%02d%30000s", n, ""), Lease: 1}))
 		}
 		wantLeasesAfter(60<<20, 7*time.Second, 2) // the log has no space for an expiry
-		if err := c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<30); err == nil {
+		if err := inside.Admin(c.Node(1).Host).SetKeyspaceQuota(t.Context(), "a", 1<<30); err == nil {
 			t.Error("a quota went to a full log")
 		}
 

@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
 	"flotilla/mvcc"
@@ -290,7 +291,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 		return nil, err
 	}
 
-	group := n.Host().Group(id).Unheld()
+	group := inside.Unheld(n.Host().Group(id))
 	// A command that renews an empty list of leases serves as an entry without effect.
 	barrier, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil))
 	if flotilla.CodeOf(err) == wire.CodeNoLeader {

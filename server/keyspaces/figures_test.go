@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -46,7 +47,7 @@ func TestFiguresFollowAKeyspace(t *testing.T) {
 		})
 		await("full", func(k protocol.KeyspaceStatus) bool {
 			put()
-			return c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil &&
+			return inside.Admin(c.Node(1).Host).SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil &&
 				k.Alarm == protocol.AlarmNoSpace
 		})
 		c.Kill(1)

@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/admin/remarks"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/state"
+	"flotilla/internal/inside"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
@@ -191,7 +192,7 @@ func (n *Node) install(
 	provenance catalog.Provenance,
 	r io.Reader,
 ) (imported flotilla.Imported, err error) {
-	imported.Group, err = n.Host().Admin().ImportKeyspaceOf(ctx, name, provenance, r)
+	imported.Group, err = inside.Admin(n.Host()).ImportKeyspaceOf(ctx, name, provenance, r)
 	if imported.Group == 0 {
 		return imported, err
 	}

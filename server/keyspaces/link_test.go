@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -35,7 +36,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 			Nodes:     1,
 			FreeSpace: func(string) (int64, error) { return free.Load(), nil },
 		}).Node(1)
-		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
+		n, admin, ctx := node.Keyspaces, inside.Admin(node.Host), t.Context()
 		check := func(_ any, err error) {
 			t.Helper()
 			if err != nil {
@@ -119,7 +120,7 @@ func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const quota = 777 << 20
 		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
-		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
+		n, admin, ctx := node.Keyspaces, inside.Admin(node.Host), t.Context()
 		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) { <-ctx.Done() })
 		var saved bytes.Buffer
 		_, err := admin.ExportKeyspace(ctx, "default", &saved)

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -44,7 +45,7 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 			time.Sleep(time.Second)
 			for range 2 {
 				var file bytes.Buffer
-				revision, err := c.Node(survivor).Host.Admin().ExportRemains(t.Context(), "a", &file)
+				revision, err := inside.Admin(c.Node(survivor).Host).ExportRemains(t.Context(), "a", &file)
 				if err != nil || revision != 3 || !strings.Contains(file.String(), "first-key") ||
 					!strings.Contains(file.String(), "last-key") {
 					t.Fatalf("the export lacks a write: revision %d, %v", revision, err)

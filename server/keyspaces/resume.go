@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
@@ -118,7 +119,7 @@ func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 	// Unlike any other copy, this one keeps the fences: it is the same keyspace to its clients.
 	produce := edited(whole, func(*state.Head) error { return nil })
 	install := func(ctx context.Context, r io.Reader) (imported flotilla.Imported, err error) {
-		imported.Group, _, err = n.host.Admin().Replace(ctx, steward.Replacement{
+		imported.Group, _, err = inside.Admin(n.host).Replace(ctx, steward.Replacement{
 			Name:    immutable.Name,
 			State:   r,
 			Old:     &id,
@@ -138,6 +139,6 @@ func (n *Node) resume(ctx context.Context, q resumeRequest) error {
 	n.awaitCatalogAtAllNodes(ctx)
 	ctx, cancel := context.WithTimeout(ctx, swapTimeout)
 	defer cancel()
-	_ = n.host.Admin().DiscardKeyspace(ctx, id) // Otherwise its deletion ends in the background.
+	_ = inside.Admin(n.host).DiscardKeyspace(ctx, id) // Otherwise its deletion ends in the background.
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -68,7 +69,7 @@ func TestKeyspaceThatIsSetAsideFreesItsNameAndKeepsItsKeys(t *testing.T) {
 		if !c.Node(1).Keyspaces.Retired(ctx, old) {
 			t.Error("a node that is cut off could still write to it")
 		}
-		if c.Create(name) == old || c.Node(1).Host.Admin().DiscardKeyspace(ctx, old) == nil {
+		if c.Create(name) == old || inside.Admin(c.Node(1).Host).DiscardKeyspace(ctx, old) == nil {
 			t.Error("the name is not free, or the keyspace can be discarded")
 		}
 

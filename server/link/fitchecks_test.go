@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/inside"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -41,7 +42,7 @@ var dryRun = link.SwitchOptions{Quiet: -1, DryRun: true}
 
 func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
-		ctx, admin := t.Context(), w.running().Host.Admin()
+		ctx, admin := t.Context(), inside.Admin(w.running().Host)
 		other := w.Beside(etcdtest.Options{
 			Server: func(c *etcd.Config) { c.Limits.RequestBytes, c.Limits.TxnOps = 3<<20, 500 },
 		})
@@ -79,8 +80,8 @@ func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 		w.wantCheck(result, "limits", link.Passed)
 
 		// The probes find the limits of a source's keyspace, and not those of its nodes.
-		w.ok(nil, other.Node(1).Host.Admin().SetKeyspace(ctx, "default", "max-request-bytes", "4095KiB"))
-		w.ok(nil, other.Node(1).Host.Admin().SetKeyspace(ctx, "default", "max-txn-ops", "600"))
+		w.ok(nil, inside.Admin(other.Node(1).Host).SetKeyspace(ctx, "default", "max-request-bytes", "4095KiB"))
+		w.ok(nil, inside.Admin(other.Node(1).Host).SetKeyspace(ctx, "default", "max-txn-ops", "600"))
 		w.wantCheck(w.wantSwitch(dryRun), "limits", link.Warned, "max-request-bytes 4095KiB`", "max-txn-ops 600`")
 
 		var file bytes.Buffer

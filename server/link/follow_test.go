@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/mvcc"
 	"flotilla/server/link"
 )
@@ -142,7 +143,7 @@ func TestCopyBehindACompactionIsReplaced(t *testing.T) {
 			}
 		}
 		for _, kept := range []string{names[0], names[2]} {
-			w.ok(w.running().Host.Admin().CopyKeyspace(t.Context(), kept, "from-"+kept, 0))
+			w.ok(inside.Admin(w.running().Host).CopyKeyspace(t.Context(), kept, "from-"+kept, 0))
 		}
 		if quota := w.machineOf("copy").Summary().Quota; quota != 5<<20 {
 			t.Errorf("the quota has become %d", quota)
@@ -162,7 +163,7 @@ func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 			return err
 		}
 		replacement := steward.Replacement{Name: "copy", State: &state, Old: &old, Confirm: seal}
-		if _, _, err := n.Host.Admin().Replace(t.Context(), replacement); err != nil {
+		if _, _, err := inside.Admin(n.Host).Replace(t.Context(), replacement); err != nil {
 			t.Fatal(err)
 		}
 		if n.Host.View().NameOf(old) == "" {

@@ -7,6 +7,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/linkwire"
+	"flotilla/internal/inside"
 )
 
 // A follower has the data of its source's tenant, so it gets a name only as that tenant would
@@ -37,7 +38,7 @@ func (m *Manager) provenanceOf(ctx context.Context, name string, source linkwire
 func (m *Manager) MayFollow(ctx context.Context, name string, source linkwire.Identity) bool {
 	p := m.provenanceOf(ctx, name, source)
 	p.Restores = true // Only a declaration asks, and no host name keeps its copies out.
-	return m.host.Admin().CheckName(name, p) == nil
+	return inside.Admin(m.host).CheckName(name, p) == nil
 }
 
 // checkSameTenant fails if source is known to be another tenant than the keyspace id, which a

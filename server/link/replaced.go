@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/link/source"
 )
@@ -271,7 +272,7 @@ func (r *runner) discardSurplus(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()
 	for _, id := range surplus {
-		failed = errors.Join(failed, r.m.host.Admin().DiscardKeyspace(ctx, id))
+		failed = errors.Join(failed, inside.Admin(r.m.host).DiscardKeyspace(ctx, id))
 	}
 	return failed
 }

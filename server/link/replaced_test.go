@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
@@ -154,7 +155,7 @@ func TestCopyThatAnOperatorReplacesIsKept(t *testing.T) {
 			b.follow(link.Options{})
 		},
 		"set aside": func(b *testCluster) {
-			b.ok(b.running().Host.Admin().SetKeyspaceAside(b.t.Context(), "copy"))
+			b.ok(inside.Admin(b.running().Host).SetKeyspaceAside(b.t.Context(), "copy"))
 			b.follow(link.Options{})
 		},
 	} {
@@ -197,7 +198,7 @@ func TestFencedKeyspaceDoesNotExpireBeforeTheFirstCopy(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
 		b.wantSwitch(despiteWriters)
 		old, _ := a.running().Host.View().Keyspace("default")
-		a.ok(nil, a.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "default", true))
+		a.ok(nil, inside.Admin(a.running().Host).SetKeyspaceSuspended(t.Context(), "default", true))
 		notes, err := a.tryFollow("default", b.backTo("copy"))
 		retired := a.running().Keyspaces.Retired(t.Context(), old)
 		if err != nil || !strings.Contains(notes, "until you delete it") || retired {

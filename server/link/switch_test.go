@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/linkwire"
+	"flotilla/internal/inside"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/server/link"
 )
@@ -173,7 +174,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 // A suspension can cross a switch, whose alarm may arrive at any later time.
 func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
-		w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "copy", true))
+		w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(t.Context(), "copy", true))
 		time.Sleep(5 * time.Second) // simulated time, in which the link's runner stops
 		begin := func(attempt uint64) {
 			change := linkwire.Change{Step: linkwire.Begin, Attempt: attempt}
@@ -202,7 +203,7 @@ func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 
 func TestKeyspaceThatIsSetAsideLiftsALateAlarm(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
-		id, admin := w.id(), w.running().Host.Admin()
+		id, admin := w.id(), inside.Admin(w.running().Host)
 		begin := linkwire.Change{Step: linkwire.Begin, Attempt: 1}
 		w.ok(w.running().Host.Group(id).Propose(t.Context(), begin.Command()))
 		w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
@@ -289,7 +290,7 @@ func TestKeyspaceThatTakesNoWritesLeavesItsSourceUnfenced(t *testing.T) {
 		w.wantSwitch(link.SwitchOptions{})
 		w.wantWriter("copy")
 
-		w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(ctx, "copy", true))
+		w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(ctx, "copy", true))
 		time.Sleep(time.Second) // the runner ends
 		disarm()
 	})

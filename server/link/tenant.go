@@ -8,6 +8,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/linkwire"
+	"flotilla/internal/inside"
 	"flotilla/server/keyspaces"
 	"flotilla/server/link/source"
 )
@@ -98,7 +99,7 @@ func (r *runner) learnTenant(ctx context.Context, s source.Standing) error {
 	if s.Tenant != leaderStateOf(r.link()).Tenant {
 		return r.configure(ctx, func(_ *linkwire.Source, n *leaderState) { n.Tenant = s.Tenant })
 	}
-	return r.m.host.Admin().SetLineage(ctx, r.id, lineageOf(s.Identity))
+	return inside.Admin(r.m.host).SetLineage(ctx, r.id, lineageOf(s.Identity))
 }
 
 // fenceTag returns the top 31 bits of a tenant id.

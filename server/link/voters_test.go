@@ -19,6 +19,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
+	"flotilla/internal/inside"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
@@ -237,7 +238,7 @@ func TestSuspendedFollowerIsReported(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		setAndCheck := func(keyspace string, suspended, want bool) {
 			t.Helper()
-			w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), keyspace, suspended))
+			w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(t.Context(), keyspace, suspended))
 			status, err := w.Client().Survey(t.Context())
 			w.ok(status, err)
 			got := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
@@ -256,7 +257,7 @@ func TestSuspendedFollowerIsReported(t *testing.T) {
 func TestSuspendedSourceIsRecognized(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		suspend := func(on bool) {
-			w.ok(nil, w.running().Host.Admin().SetKeyspaceSuspended(t.Context(), "default", on))
+			w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(t.Context(), "default", on))
 		}
 		suspend(true)
 		w.awaitProblem(link.Suspended)

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/state"
+	"flotilla/internal/inside"
 	"flotilla/server/link/source"
 )
 
@@ -110,7 +111,7 @@ func (m *Manager) retireFenced(ctx context.Context, old, copied flotilla.GroupID
 	if err != nil {
 		return false, err
 	} else if lacks {
-		return false, m.host.Admin().KeepKeyspace(ctx, old)
+		return false, inside.Admin(m.host).KeepKeyspace(ctx, old)
 	}
 	return m.node.Retire(ctx, old), nil
 }

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
@@ -14,8 +15,8 @@ import (
 const maxNodes = 64
 
 // CheckNodes validates the ids and addresses of a cluster's first nodes. It returns a list with a
-// *ConfigError for each problem that shows in those alone. Each call of errs.If adds an error to
-// that list if its condition is true.
+// *catalog.ConfigError for each problem that shows in those alone. Each call of errs.If adds an
+// error to that list if its condition is true.
 func CheckNodes(nodes map[wire.NodeID]string) (errs Faults) {
 	errs.If(len(nodes) > maxNodes, "%d nodes, %d at most", len(nodes), maxNodes)
 	seen := map[string]wire.NodeID{}
@@ -38,13 +39,13 @@ func (p *Plan) CheckSelf(self wire.NodeID, advertise string) error {
 	ip, _ := netip.ParseAddr(host)
 	switch {
 	case !listed:
-		return &ConfigError{Text: fmt.Sprintf("node %d is not in the initial cluster %s", self, ListText(p.Nodes))}
+		return &catalog.ConfigError{Text: fmt.Sprintf("node %d is not in the initial cluster %s", self, ListText(p.Nodes))}
 	case advertise != "" && advertise != addr:
-		return &ConfigError{
+		return &catalog.ConfigError{
 			Text: fmt.Sprintf("the initial cluster has node %d at %s, but it advertises %s", self, addr, advertise),
 		}
 	case host == "" || ip.IsUnspecified():
-		return &ConfigError{
+		return &catalog.ConfigError{
 			Text: fmt.Sprintf("other nodes cannot connect to %s: advertise an address of this machine", addr),
 		}
 	}

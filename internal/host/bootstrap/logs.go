@@ -26,12 +26,13 @@ type Logs interface {
 //   - A crash has interrupted an earlier bootstrap. The logs then have no vote and no entry.
 //     CreateLogs replaces them.
 //   - The node has run before and has lost its catalog. Some log may then hold a vote or an entry,
-//     and CreateLogs returns an *UnsafeError, whose field Next tells the operator what to do.
+//     and CreateLogs returns an *catalog.UnsafeError, whose field Next tells the operator what to
+//     do.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
 	for _, old := range store.Groups() {
 		if mayHoldVoteOrEntry(old) {
-			return &UnsafeError{
+			return &catalog.UnsafeError{
 				What: fmt.Sprintf("the log of group %d is not empty, but the catalog is", old.Group),
 				Next: "catalog.db was lost: restore it from this same disk, never from an older copy; " +
 					lostNodeAdvice,
@@ -79,8 +80,9 @@ func mayHoldVoteOrEntry(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs is called for a data directory that has a catalog. It returns an *UnsafeError if the
-// logs were lost. With empty logs the node could vote again in terms in which it has already voted.
+// CheckLogs is called for a data directory that has a catalog. It returns an *catalog.UnsafeError
+// if the logs were lost. With empty logs the node could vote again in terms in which it has already
+// voted.
 //
 // Only group 0's log is required. Every node writes that log before its catalog, and never drops
 // it. The log of another group may be missing harmlessly, because a crash came before it was
@@ -90,7 +92,7 @@ func CheckLogs(store Logs, self wire.NodeID) error {
 	if _, ok := store.State(wire.MetadataGroup); ok {
 		return nil
 	}
-	return &UnsafeError{
+	return &catalog.UnsafeError{
 		What: fmt.Sprintf("node %d has a catalog but no log", self),
 		Next: "the directory log was lost: restore it from this same disk, never from an older copy; " + lostNodeAdvice,
 	}

@@ -46,7 +46,8 @@ type Move struct {
 //
 // Move returns nil if there is no list, or the list was applied before. A list that is not a move
 // must pass CheckList, which accepts the list from which the cluster was bootstrapped, and its
-// present one. An error is a *ContradictionError, a *ConfigError, or comes from the file system.
+// present one. An error is a *catalog.ContradictionError, a *catalog.ConfigError, or comes from the
+// file system.
 func (g *Given) Move(view *catalog.View, ca *x509.Certificate, logs Logs, dir, listen string) (*Move, error) {
 	if len(g.Nodes) == 0 {
 		return nil, g.CheckList(view, ca, logs)
@@ -103,7 +104,7 @@ func (g *Given) checkNewAddr(plan *Plan, self wire.NodeID, listen string) error 
 		return err
 	}
 	if g.Advertise == "" && Elsewhere(listen, g.Nodes[self]) {
-		return &ConfigError{Text: fmt.Sprintf(
+		return &catalog.ConfigError{Text: fmt.Sprintf(
 			"the list moves node %d to %s, but it listens on %s: listen there, or advertise that address",
 			self, g.Nodes[self], listen,
 		)}

@@ -196,14 +196,14 @@ func TestCreateLogs(t *testing.T) {
 	voted := store.groups[0]
 	voted.HardState.Term = 3
 	store.groups[0] = voted
-	var unsafe *UnsafeError
+	var unsafe *catalog.UnsafeError
 	if err := CreateLogs(store, 10, groups); !errors.As(err, &unsafe) {
-		t.Fatalf("birth over a log that has voted: %v, want *UnsafeError", err)
+		t.Fatalf("birth over a log that has voted: %v, want *catalog.UnsafeError", err)
 	}
 
 	delete(store.groups, 0)
 	if err := CheckLogs(store, 10); !errors.As(err, &unsafe) {
-		t.Fatalf("restart without a log: %v, want *UnsafeError", err)
+		t.Fatalf("restart without a log: %v, want *catalog.UnsafeError", err)
 	}
 }
 

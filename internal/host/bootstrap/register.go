@@ -28,7 +28,7 @@ type Meta interface {
 // Register records in group 0 this node's HTTP address, its program version, and its generation,
 // which identifies its data directory. It retries until ctx ends, so the caller need not retry
 // after an error. The first data directory to register a node id wins. Any other gets an
-// *UnsafeError and must not serve.
+// *catalog.UnsafeError and must not serve.
 func Register(ctx context.Context, meta Meta, httpAddr, version string) error {
 	identity := meta.View().Identity
 	self, _ := meta.View().Topology.Find(identity.NodeID)

@@ -47,16 +47,16 @@ func (g *Given) Plan(ca *x509.Certificate, listen string) *Plan {
 	return p
 }
 
-// Check compares g with view, the node's catalog. It returns a *ContradictionError for each setting
-// in which they disagree, combined with errors.Join. It returns ErrRemoved for a node that was
-// removed and must not start.
+// Check compares g with view, the node's catalog. It returns a *catalog.ContradictionError for each
+// setting in which they disagree, combined with errors.Join. It returns ErrRemoved for a node that
+// was removed and must not start.
 func (g *Given) Check(view *catalog.View) error {
 	var errs []error
 	// compare records a contradiction if a setting is set, and its given value is not the one that
 	// the catalog has. next is the advice to the operator.
 	compare := func(isSet bool, setting, given, have, next string) {
 		if isSet && given != have {
-			errs = append(errs, &ContradictionError{
+			errs = append(errs, &catalog.ContradictionError{
 				Setting: setting,
 				Given:   given,
 				Have:    have,
@@ -125,7 +125,7 @@ func (g *Given) CheckList(view *catalog.View, ca *x509.Certificate, logs Logs) e
 		next = "leave out the initial cluster; if the first list was wrong, start again with the right list and --start-empty ID:LABEL, since this directory has no data yet"
 	}
 
-	return &ContradictionError{
+	return &catalog.ContradictionError{
 		Setting: setting,
 		Given:   ListText(plan.Nodes),
 		Have:    ListText(have),

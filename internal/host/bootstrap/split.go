@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
@@ -33,7 +34,7 @@ const (
 )
 
 // MarkSplit records in dir that peer, at addr, counts this node as a member of an earlier cluster.
-// It returns the same *UnsafeError that CheckSplit returns from then on.
+// It returns the same *catalog.UnsafeError that CheckSplit returns from then on.
 func MarkSplit(dir string, peer wire.NodeID, addr string) error {
 	text := reporterText(peer, addr)
 	return errors.Join(splitError(dir, text), writeSplit(dir, text))
@@ -106,7 +107,7 @@ func splitError(dir, text string) error {
 			ErrRemoved, kept)
 	}
 
-	return &UnsafeError{
+	return &catalog.UnsafeError{
 		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first",
 			text),
 		Next: fmt.Sprintf("if this node has started without its volume or with a wrong directory, give it the right one at %s, "+

@@ -147,11 +147,11 @@ func Unmark(dir string) error {
 // CreateBase creates the log of group 0 on a node that joins a cluster. The log is empty, and
 // begins after its base: the entry with the given index and term, at which the group has the given
 // members. CreateBase drops the logs that an interrupted first start has left. If one may hold an
-// entry, it changes nothing and returns an *UnsafeError.
+// entry, it changes nothing and returns an *catalog.UnsafeError.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	for _, old := range store.Groups() {
 		if old.Err != nil || old.Last >= old.First {
-			return &UnsafeError{
+			return &catalog.UnsafeError{
 				What: fmt.Sprintf("the log of group %d is not empty, and joining would drop it", old.Group),
 				Next: lostNodeAdvice,
 			}

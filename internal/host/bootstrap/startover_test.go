@@ -85,7 +85,7 @@ func TestCreateBaseDropsNoEntry(t *testing.T) {
 		Entries:      []wire.Entry{entry},
 	}}))
 	err = CreateBase(store, 20, 3, members)
-	if state, _ := store.State(wire.MetadataGroup); state.Last != 8 || !errors.As(err, new(*UnsafeError)) {
+	if state, _ := store.State(wire.MetadataGroup); state.Last != 8 || !errors.As(err, new(*catalog.UnsafeError)) {
 		t.Errorf("the log ends at %d, and the error is %v", state.Last, err)
 	}
 }

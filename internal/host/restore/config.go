@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/epoch"
 	"flotilla/internal/host/bootstrap"
 	"flotilla/quictransport/pki"
@@ -23,47 +24,19 @@ const EpochMargin = 1_000_000
 const MaxBumpRevision = 1_000_000_000_000_000
 
 // Config describes the restore of one node of a new cluster from an archive, which is a saved copy
-// of an old cluster. Archive, Dir, NodeID and Nodes are required.
-//
-// Each node of the new cluster is restored separately. The nodes arrive at the same cluster id
-// because each computes it from the settings. So a setting that is "part of the cluster's id" must
-// be the same at each node.
+// of an old cluster.
 type Config struct {
-	// Archive is the archive's file, and Dir is the data directory to create. Dir may exist
-	// already, but may hold only its tls folder.
 	Archive, Dir string
 	NodeID       wire.NodeID
-	// Nodes maps the members of the new cluster to their addresses. It must be the same at
-	// each node.
-	Nodes map[wire.NodeID]string
-	// Cluster is the new cluster's name, as in the certificates. The default is the name in the
-	// archive.
-	Cluster string
-	// TLS holds the node's certificate. If it is nil, the certificate is read from TLSDir, which
-	// defaults to Dir/tls. The CA is part of the cluster's id.
-	TLS    *pki.Source
-	TLSDir string
-	// CADir is a directory with a CA from which the node issues its own certificate, as in
-	// flotilla.Config. It is an alternative to TLS and TLSDir. It is created if it does not exist,
-	// and all nodes need the same CA.
-	CADir string
-	// Epoch is the new cluster's initial epoch. It is part of the cluster's id, so it must be the
-	// same at each node. Default: the archive's plus EpochMargin.
-	Epoch epoch.Epoch
-	// BumpTime is a time after the old cluster has stopped. The revisions of keyspaces and of kv go
-	// on from a number that is derived from it, so that none of the old cluster's is used again.
-	// Take a new time for each restore.
-	//
-	// It is part of the cluster's id, so it must be the same at each node. For a cluster of one
-	// node, the default is the present time. Several nodes need it if the archive has a keyspace or
-	// a group of kv.
-	BumpTime time.Time
-	// Progress, if not nil, is called periodically with the number of bytes read so far and the
-	// archive's total.
-	Progress func(done, total int64)
-	// Free returns the number of free bytes in a directory. If it is nil, the operating system
-	// is asked.
-	Free func(dir string) (int64, error)
+	Nodes        map[wire.NodeID]string
+	Cluster      string
+	TLS          *pki.Source
+	TLSDir       string
+	CADir        string
+	Epoch        epoch.Epoch
+	BumpTime     time.Time
+	Progress     func(done, total int64)
+	Free         func(dir string) (int64, error)
 }
 
 // Validate checks c without reading any file. It returns all problems that it finds, joined into
@@ -92,7 +65,7 @@ func (c *Config) credentials(name string) (*pki.Credentials, error) {
 		return nil, err
 	}
 	if got, want := source.Current().Name, pki.NodeName(name, c.NodeID); got != want {
-		return nil, &bootstrap.ConfigError{Text: fmt.Sprintf("the certificate names %s, this node is %s", got, want)}
+		return nil, &catalog.ConfigError{Text: fmt.Sprintf("the certificate names %s, this node is %s", got, want)}
 	}
 	return source.Current(), nil
 }
@@ -118,7 +91,7 @@ func (c *Config) bumpTime(saved time.Time) (time.Time, error) {
 	case c.BumpTime.IsZero() && len(c.Nodes) == 1:
 		return time.Now(), nil
 	case !c.BumpTime.IsZero() && c.BumpTime.Before(saved):
-		return time.Time{}, &bootstrap.ConfigError{Text: fmt.Sprintf(
+		return time.Time{}, &catalog.ConfigError{Text: fmt.Sprintf(
 			"BumpTime must be after the old cluster has stopped, but that still ran at %s", saved.Format(time.RFC3339))}
 	}
 	return c.BumpTime, nil
@@ -131,7 +104,7 @@ func (c *Config) initialEpoch(last epoch.Epoch) (epoch.Epoch, error) {
 	case c.Epoch == 0 && last <= wire.MaxNumber-EpochMargin:
 		return last + EpochMargin, nil
 	case c.Epoch <= last:
-		return 0, &bootstrap.ConfigError{
+		return 0, &catalog.ConfigError{
 			Text: fmt.Sprintf("epoch %d is not above the archive's, which is %d", c.Epoch, last),
 		}
 	}

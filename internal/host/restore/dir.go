@@ -9,6 +9,7 @@ import (
 	"slices"
 	"syscall"
 
+	"flotilla/catalog"
 	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/internal/sys/fileutil"
@@ -52,14 +53,6 @@ var (
 	// ErrUnfinished says that a restore was interrupted.
 	ErrUnfinished = errors.New("a restore to this directory was interrupted and must be run again")
 )
-
-// NotEmptyError says that the target directory is not empty.
-type NotEmptyError struct{ Dir, Entry string }
-
-// Error names the entry that is in the way, and says what to do.
-func (e *NotEmptyError) Error() string {
-	return fmt.Sprintf("%s is not empty, it holds %s: restore to a new directory", e.Dir, e.Entry)
-}
 
 // Check is called before a node starts from dir. It returns ErrUnfinished if a restore to dir was
 // interrupted. If a finished restore has left its building directory behind, Check removes it.
@@ -127,8 +120,8 @@ func lockDirectory(path string) (*directory, error) {
 	return d, nil
 }
 
-// CheckEmpty returns nil if path may become a data directory, and otherwise a *NotEmptyError or the
-// file system's error.
+// CheckEmpty returns nil if path may become a data directory, and otherwise a
+// *catalog.NotEmptyError or the file system's error.
 func CheckEmpty(path string) error {
 	names, err := namesIn(path)
 	if err != nil {
@@ -142,7 +135,7 @@ func CheckEmpty(path string) error {
 		leftover := interrupted && madeByRestore
 		mayStay := slices.Contains(allowedEntries, name) || leftover || isEmptyNodeFolder(path, name)
 		if !mayStay {
-			return &NotEmptyError{Dir: path, Entry: name}
+			return &catalog.NotEmptyError{Dir: path, Entry: name}
 		}
 	}
 	return nil

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/catalog"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/kvwire"
-	"flotilla/internal/host/bootstrap"
 	"flotilla/raft/wire"
 )
 
@@ -58,7 +58,7 @@ func TestSeveralNodesNeedATimeAfterTheSave(t *testing.T) {
 			cfg := c.config(t, id)
 			cfg.BumpTime = bumpTime
 			_, err := Run(t.Context(), cfg)
-			if _, refused := errors.AsType[*bootstrap.ConfigError](err); !refused {
+			if _, refused := errors.AsType[*catalog.ConfigError](err); !refused {
 				t.Errorf("node %d with the time %v: %v", id, bumpTime, err)
 			}
 			if left, _ := os.ReadDir(cfg.Dir); len(left) > 0 {

@@ -25,25 +25,15 @@ import (
 
 // Restored describes the result of Run.
 type Restored struct {
-	Identity catalog.Identity
-	// Epoch is the new cluster's initial epoch.
-	Epoch epoch.Epoch
-	// From is the archive's manifest, which describes the saved cluster. Sum is the archive's
-	// checksum.
-	From archive.Manifest
-	Sum  [32]byte
-	// Nodes is the number of nodes and Groups the number of groups. Here is the number of groups
-	// with a replica on this node.
+	Identity            catalog.Identity
+	Epoch               epoch.Epoch
+	From                archive.Manifest
+	Sum                 [32]byte
 	Nodes, Groups, Here int
-	// Keyspaces is the number of groups that are keyspaces.
-	Keyspaces int
-	// Revision is the highest revision that a keyspace on this node begins with.
-	Revision int64
-	// Bytes is how much of the archive was read.
-	Bytes uint64
-	// Notes tells the operator what the restore has not carried over, such as the settings of the
-	// backup. It has one sentence per line.
-	Notes string
+	Keyspaces           int
+	Revision            int64
+	Bytes               uint64
+	Notes               string
 }
 
 // Run creates the data directory of one node of a new cluster, from the archive of a saved cluster.
@@ -58,7 +48,7 @@ type Restored struct {
 //
 // After an error Run removes what it wrote. After a crash the next Run does so.
 //
-// The error may be a *bootstrap.ConfigError, *NotEmptyError, *pki.Error or
+// The error may be a *catalog.ConfigError, *catalog.NotEmptyError, *pki.Error or
 // *snapshotstream.VersionError. It may also be ErrInUse, snapshotstream.ErrCorrupt,
 // wire.ErrNoSpace, an error of the file system, or the cause of ctx.
 func Run(ctx context.Context, cfg Config) (Restored, error) {
@@ -108,7 +98,7 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	// The saved catalog's list of revoked certificates is restored too. If this node's certificate
 	// is on it, no other node would accept this node.
 	if err := certauth.CheckRevoked(old, credentials.Certificate.Leaf); err != nil {
-		return Restored{}, &bootstrap.ConfigError{
+		return Restored{}, &catalog.ConfigError{
 			Text: fmt.Sprintf("node %d: %v: issue a new one with 'flotilla cert node'", cfg.NodeID, err),
 		}
 	}
@@ -270,7 +260,7 @@ func (b *builder) prepare(g *catalog.Group, state io.Reader) (io.Reader, error) 
 }
 
 func errNoBumpTime() error {
-	return &bootstrap.ConfigError{Text: "it would give out revisions again: " +
+	return &catalog.ConfigError{Text: "it would give out revisions again: " +
 		"set BumpTime to a time after the old cluster has stopped, the same at every node"}
 }
 

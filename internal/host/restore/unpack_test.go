@@ -327,7 +327,7 @@ func TestRefusals(t *testing.T) {
 	raw[len(raw)-2000] ^= 1
 	damaged := filepath.Join(t.TempDir(), "damaged")
 	must(t, os.WriteFile(damaged, raw, 0o600))
-	config := errors.New("a *bootstrap.ConfigError")
+	config := errors.New("a *catalog.ConfigError")
 	for name, c := range map[string]struct {
 		change func(*Config)
 		want   error
@@ -345,7 +345,7 @@ func TestRefusals(t *testing.T) {
 		cfg := s.config(t, 1)
 		c.change(&cfg)
 		_, err := Run(t.Context(), cfg)
-		var asConfig *bootstrap.ConfigError
+		var asConfig *catalog.ConfigError
 		if !errors.Is(err, c.want) && (c.want != config || !errors.As(err, &asConfig)) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -382,7 +382,7 @@ func TestNotEmpty(t *testing.T) {
 	for _, entry := range []string{catalogName, "log", "snap", "notes.txt"} {
 		cfg := s.config(t, 1)
 		must(t, os.MkdirAll(filepath.Join(cfg.Dir, entry, "deep"), 0o700))
-		var e *NotEmptyError
+		var e *catalog.NotEmptyError
 		if _, err := Run(t.Context(), cfg); !errors.As(err, &e) || e.Entry != entry {
 			t.Errorf("%s: %v", entry, err)
 		}
@@ -400,7 +400,7 @@ func TestNotEmpty(t *testing.T) {
 		t.Errorf("made: %v", names)
 	}
 
-	var e *NotEmptyError
+	var e *catalog.NotEmptyError
 	if _, err := Run(t.Context(), cfg); !errors.As(err, &e) {
 		t.Errorf("over itself: %v", err)
 	}
@@ -422,7 +422,7 @@ func TestEmptyVolumesAreFilledInPlace(t *testing.T) {
 
 	tooLow := cfg
 	tooLow.Epoch = 10 // found out only when a snapshot is read
-	if _, err := Run(t.Context(), tooLow); !errors.As(err, new(*bootstrap.ConfigError)) {
+	if _, err := Run(t.Context(), tooLow); !errors.As(err, new(*catalog.ConfigError)) {
 		t.Fatalf("a restore that has to fail on its way: %v", err)
 	}
 
@@ -465,7 +465,7 @@ func TestCutOff(t *testing.T) {
 		must(t, d.lock.Close()) // as a process that dies
 		if moved == len(parts) {
 			testenv.NoError(t, Check(cfg.Dir))
-			var e *NotEmptyError
+			var e *catalog.NotEmptyError
 			if _, err := Run(t.Context(), cfg); !errors.As(err, &e) {
 				t.Errorf("over one that is whole: %v", err)
 			}

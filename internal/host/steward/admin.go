@@ -45,9 +45,7 @@ type conditions = inner.Field[ops.AdminConditions]
 // Admin returns an Admin for the cluster of s.
 func (s *Steward) Admin() *Admin { return &Admin{s: s} }
 
-// AddNode announces a node and its address before it joins. This is optional: a joining node
-// announces itself. It fails with CodeConflict if the node is known at another address (use
-// MoveNode), or if another node is running at addr.
+// AddNode announces a node and its address before it joins.
 func (a *Admin) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
 	if err := checkDialable(addr); err != nil {
 		return err
@@ -76,11 +74,8 @@ func checkNotElsewhere(v *catalog.View, id wire.NodeID, addr string) error {
 	return nil
 }
 
-// RemoveNode takes a node out of the cluster permanently; its id is never reused.
-//
-// With Gently, the node is "leaving" until its replicas have moved away, which continues after the
-// call returns. If a group would lose its majority, the error is CodeUnsafe. With Force, the node
-// is removed immediately, and such a group stays without a majority.
+// RemoveNode takes a node out of the cluster permanently; its id is never reused.  With Gently, the
+// node is "leaving" until its replicas have moved away, which continues after the call returns.
 func (a *Admin) RemoveNode(ctx context.Context, id wire.NodeID, how Removal) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
 		n, err := findNode(v, id)
@@ -123,8 +118,7 @@ const (
 	Force
 )
 
-// DrainNode moves leaderships and replicas away from a node, which stays a member. It refuses a
-// node that is being removed. It accepts that groups are left with fewer replicas than they want.
+// DrainNode moves leaderships and replicas away from a node, which stays a member.
 func (a *Admin) DrainNode(ctx context.Context, id wire.NodeID) error {
 	return a.setState(ctx, id, catalog.NodeDraining, Force)
 }
@@ -216,8 +210,7 @@ func checkStateChange(v *catalog.View, id wire.NodeID, state catalog.NodeState) 
 	return nil
 }
 
-// MoveNode changes the address at which a node is dialled. It fails if another node is
-// running there.
+// MoveNode changes the address at which a node is dialled.
 func (a *Admin) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
 	if err := checkDialable(addr); err != nil {
 		return err
@@ -239,14 +232,7 @@ func (a *Admin) checkAddrFree(v *catalog.View, id wire.NodeID, addr string) erro
 	return nil
 }
 
-// PlaceGroup sets the wanted voters and learners of a group. If version is neither 0 nor the
-// topology's present version, the error is CodeConflict.
-//
-// The planner, which places replicas automatically, may change the result later. It moves replicas
-// off nodes that must not have any, and does not move them back. It also keeps the number of voters
-// at the replication factor, and spreads them over zones and nodes.
-//
-// The learners of any group but group 0 are read replicas: they stay, serve reads and never vote.
+// PlaceGroup sets the wanted voters and learners of a group.
 func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learners []wire.NodeID, version uint64) error {
 	decide := func(v *catalog.View) (catalog.Change, error) {
 		if version != 0 && version != v.Topology.Version {
@@ -297,10 +283,7 @@ func placementChange(v *catalog.View, id wire.GroupID, voters, learners []wire.N
 	}, nil
 }
 
-// TransferLeader hands a group's leadership to another voter. It also records that voter in the
-// catalog as the preferred leader, which it stays as long as leaderships are spread evenly enough.
-// If the preference is recorded and the handover fails, the error is CodeUnknownOutcome, because a
-// steward may still complete the handover.
+// TransferLeader hands a group's leadership to another voter.
 func (a *Admin) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
 	// First record the preference in the catalog, so that no steward moves the leadership back.
 	// Record nothing for group 0, which has no preferred leader, or if the preference is there
@@ -351,8 +334,7 @@ func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) e
 	}
 }
 
-// JoinToken returns a secret that lets one node without a certificate join within ten minutes. It
-// fails unless this node has the certificate authority's key.
+// JoinToken returns a secret that lets one node without a certificate join within ten minutes.
 func (a *Admin) JoinToken(ctx context.Context) (string, error) {
 	ca, err := a.s.cfg.Authority()
 	if err != nil {

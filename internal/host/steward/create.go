@@ -13,16 +13,7 @@ import (
 )
 
 // CreateGroup creates a group, and returns its id once group 0 has committed the creation. kind
-// names the group's state machine, and is "" for the default one. For an unknown kind, the error is
-// CodeBadRequest. For a kind that is new in an upgrade, it is CodeConflict until FinalizeUpgrade.
-//
-// If voters is empty, CreateGroup chooses as many nodes as the replication factor says. It prefers
-// nodes that are up, lie in different zones, and have few replicas. If too few nodes are up to form
-// a majority, the error is CodeConflict. In any case, the cluster's automatic placement may move
-// the replicas later.
-//
-// Each call creates another group, and one that fails with CodeUnknownOutcome may leave a group
-// whose id nobody was told. EnsureGroup is safe to repeat.
+// names the group's state machine, and is "" for the default one.
 func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.NodeID) (wire.GroupID, error) {
 	if err := a.checkKind(ctx, kind); err != nil {
 		return 0, err
@@ -39,19 +30,7 @@ func (a *Admin) CreateGroup(ctx context.Context, kind string, voters []wire.Node
 	return made, err
 }
 
-// EnsureGroup is like CreateGroup, but the caller chooses the id. If the cluster has a group of
-// this id and kind, it succeeds and changes nothing, whatever voters says. So it can be repeated
-// after any error, and all nodes can call it at once.
-//
-// An id must be below 500,000; that bound rises with the ids that the cluster has used up.
-// CreateGroup, imports and keyspaces take the lowest unused id, so ids that begin well above theirs
-// avoid them. But a group above an unused id keeps its place among the 16,384 that a cluster can
-// have even after its deletion, and such an id is refused once only 4,096 places are left. To
-// create and delete groups without end, leave no gaps, or use CreateGroup.
-//
-// The error is CodeBadRequest for an id that is 0 or too high. It is CodeConflict if the id belongs
-// to another kind, a keyspace, an import or a deleted group, or if a recovery of group 0 has
-// skipped it. A recovery skips a million ids, because the lost nodes may have used them.
+// EnsureGroup is like CreateGroup, but the caller chooses the id.
 func (a *Admin) EnsureGroup(ctx context.Context, id wire.GroupID, kind string, voters []wire.NodeID) error {
 	if id == wire.MetadataGroup {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: "the ids of data groups begin at 1"}
@@ -158,13 +137,7 @@ func checkOwnID(v *catalog.View, id wire.GroupID, kind string) (exists bool, err
 	return false, nil
 }
 
-// CreateGroups creates n groups of a kind, and returns their sorted ids. It is faster than
-// CreateGroup, because it puts hundreds of groups into one commit. Replicas and preferred leaders
-// are spread over the nodes. If the cluster has no room for n more groups, the error is
-// CodeConflict.
-//
-// It is not atomic. With an error, it returns the groups that are known to be created. If the error
-// is CodeUnknownOutcome, further groups may have been created.
+// CreateGroups creates n groups of a kind, and returns their sorted ids.
 func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.GroupID, error) {
 	if err := a.checkKind(ctx, kind); err != nil {
 		return nil, err

@@ -12,42 +12,19 @@ import (
 	"flotilla/raft/wire"
 )
 
-// DeleteGroup deletes a data group and its data on all nodes. The group's id is never reused. The
-// call fails while keys of the store in package kv are routed to the group.
-//
-// A deletion has two steps. First the group is closed: it commits a last entry in its own log,
-// after which it acknowledges nothing. Then group 0 removes it from the catalog.
-//
-// Closing needs a majority of the group's voters. Without one the error is CodeUnsafe, or
-// CodeUnknownOutcome if the group may still close. A group whose replicas are out of service on a
-// majority of its voters needs no closing.
-//
-// If only the second step fails, the replicas of the closed group finish the deletion
-// automatically. Until they have, a node with such a replica answers a repeated call with
-// CodeUnknownOutcome.
-//
-// A keyspace is deleted as by DeleteKeyspace.
+// DeleteGroup deletes a data group and its data on all nodes.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, anyName, Gently))
 }
 
 // ForceDeleteGroup deletes a group without closing it, so it also works for a group that has no
-// majority. Replicas that still run but are cut off from group 0 may go on acknowledging writes,
-// and those writes are lost.
+// majority.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, anyName, Force))
 }
 
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
-// the new group's id. It then deletes the old group, as ForceDeleteGroup does. It is meant for a
-// group that has no replica left.
-//
-// The running nodes first set their replicas aside, and the call fails if one has no space for
-// that. A replica is not kept if its node is down, or if only the files of a Durable machine have
-// its state. Copy those files first.
-//
-// It is not atomic. After CodeUnknownOutcome, one of the two groups may be left without any keys
-// routed to it. That group can be deleted.
+// the new group's id.
 func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
 	return a.SucceedGroup(ctx, id, Succession{})
 }

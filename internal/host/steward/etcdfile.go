@@ -33,12 +33,7 @@ type Imported struct {
 }
 
 // ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions,
-// history and leases. quota is in bytes, 0 for the default. The call waits until the voters that
-// are up have the data.
-//
-// After an error there is no new keyspace, except perhaps with CodeUnknownOutcome. Errors are
-// ErrBadFile, CodeTooLarge if the data exceeds the quota, and those of r, ImportGroup and
-// CreateKeyspace.
+// history and leases. quota is in bytes, 0 for the default.
 func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
 	switch {
 	case a.s.cfg.EtcdFiles == nil:
@@ -52,9 +47,7 @@ func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, qu
 	return a.s.cfg.EtcdFiles.Import(ctx, name, r, quota)
 }
 
-// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
-// file has every write that was acknowledged before the call. This node needs no replica. After an
-// error, discard the output.
+// ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision.
 func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	if a.s.cfg.EtcdFiles == nil {
 		return 0, errNoEtcdFiles

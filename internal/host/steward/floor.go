@@ -24,7 +24,7 @@ import (
 const floorPeerTimeouts = 30
 
 // FloorObstacle says what keeps a cluster from rising to level.Floor, and what the operator can do.
-type FloorObstacle struct{ Why, Next string }
+type FloorObstacle = struct{ Why, Next string }
 
 // belowFloor reports whether the node must not serve yet.
 func (s *Steward) belowFloor() bool { return s.cfg.BelowFloor != nil && s.cfg.BelowFloor() }

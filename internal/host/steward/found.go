@@ -15,16 +15,7 @@ import (
 // errAlreadyCreated cancels an import because another one has created the group meanwhile.
 var errAlreadyCreated = errors.New("the group has been founded")
 
-// FoundGroup returns the group of the given kind. If the cluster has none, FoundGroup first creates
-// (founds) it from an application's existing state. The kind is a name in Config.Kinds that is used
-// for this group alone. write writes the state in the form that the machine's Restore reads. A node
-// that does not have the state passes nil, and waits until another node has created the group.
-//
-// Call it on every node at every start, once the node is ready. If the group exists, write is not
-// called. After an error or a crash, the group either exists with the whole state or does not
-// exist, so the call can be repeated. If several nodes offer a state at the same time, one of the
-// states is used. When the call succeeds, the state is on more than one disk, unless the group is
-// to have a single voter. Errors are those of ImportGroup.
+// FoundGroup returns the group of the given kind.
 func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (wire.GroupID, error) {
 	s := a.s
 	if kind == "" {

@@ -51,23 +51,7 @@ type Staged interface {
 }
 
 // ImportGroup creates a group from the output of Group.Export, from this or another cluster, and
-// returns its id. kind is as in CreateGroup, and the machine must be a Snapshotter. This node reads
-// and verifies all of r before it proposes anything, and then creates the first replica. The call
-// returns when the state has reached all wanted voters.
-//
-// An error with an id means that the group exists and serves, but ctx ended before it had all
-// its voters.
-//
-// An error with id 0 means that the import is undone, even after a crash, and leaves at most a
-// tombstone. The one exception is CodeUnknownOutcome. Errors of r are returned unchanged. The
-// codes are:
-//   - CodeBadRequest: r is no export, is damaged or truncated, is an export of group 0, or the
-//     machine cannot restore it.
-//   - CodeStorage: the disk has no space for it.
-//   - CodeConflict: the export or the kind needs a higher machine version than the cluster has, the
-//     import was refused, or the group was deleted meanwhile.
-//   - CodeUnknownOutcome: ctx ended during the last step. Host.Groups shows whether the
-//     group exists.
+// returns its id. kind is as in CreateGroup, and the machine must be a Snapshotter.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {
 	if err := a.checkMayAct(ctx); err != nil {
 		return 0, err

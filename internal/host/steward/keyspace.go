@@ -52,14 +52,7 @@ type KeyspaceHost interface {
 	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
 }
 
-// CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the group's
-// first leader, so that the caller can write immediately. The commands of concurrent calls are
-// committed together in group 0.
-//
-// If the name is taken, the error is ErrKeyspaceExists, so a call with an unknown outcome is safe
-// to repeat. If an earlier keyspace has had the name, the error is ErrNameReserved. The first
-// keyspace of a cluster is refused with CodeConflict until every node is known to run a program
-// with keyspaces.
+// CreateKeyspace creates an empty keyspace and returns its group.
 func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
 	if err := a.checkCanCreateKeyspace(ctx, name, newTenant); err != nil {
 		return 0, err
@@ -144,8 +137,7 @@ func (a *Admin) ImportKeyspaceOf(
 	})
 }
 
-// Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged
-// before the call.
+// Keyspaces returns all keyspaces, sorted by name.
 func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err

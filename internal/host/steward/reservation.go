@@ -31,13 +31,7 @@ type ReuseOptions struct {
 	KeepCertificates bool
 }
 
-// ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is. A
-// name is reserved for the tenant whose keyspace was deleted or set aside under it, and also if
-// clients dial a host of the cluster that begins with it.
-//
-// The call first revokes all certificates that have been issued for the name so far. It fails with
-// ErrKeyspaceExists if a keyspace has the name. It is safe to repeat, and succeeds for a name that
-// is not reserved.
+// ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is.
 func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptions) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return badRequest("%v", err)

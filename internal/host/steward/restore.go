@@ -142,10 +142,7 @@ func (a *Admin) restorer() (Restorer, error) {
 	return a.s.restorer, nil
 }
 
-// RestoreKeyspace is like ImportKeyspace, but takes options. With o.Replace, the old keyspace
-// serves until the new one has reached its voters. The name then moves in one step. The old
-// keyspace is kept for a day, suspended, under a name that Imported.Notes gives. If a majority of
-// its replicas cannot be told of the replacement, it is kept until an operator deletes it.
+// RestoreKeyspace is like ImportKeyspace, but takes options.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
 	switch {
@@ -217,7 +214,7 @@ func (a *Admin) ExportRemains(ctx context.Context, name string, w io.Writer) (re
 }
 
 // HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be compared with
-// it. It does not wake the keyspace.
+// it.
 func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error) {
 	restorer, err := a.restorer()
 	if err != nil {

@@ -9,8 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Settings returns the settings of the cluster by name, in the form that Set accepts. It sees every
-// change that was acknowledged before the call.
+// Settings returns the settings of the cluster by name, in the form that Set accepts.
 func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 		return nil, err
@@ -18,11 +17,7 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 	return a.show(wire.MetadataGroup), nil
 }
 
-// Set changes a setting of the cluster. Replicas and leaders move after it has returned.
-// docs/reference/settings.md has the names and values.
-//
-// A wrong name or value fails with CodeBadRequest. A value that the present nodes cannot meet fails
-// with CodeConflict.
+// Set changes a setting of the cluster.
 func (a *Admin) Set(ctx context.Context, name, value string) error {
 	s, err := settings.Cluster.Require(name)
 	if err != nil {

@@ -49,7 +49,7 @@ type UpgradeStatus struct {
 }
 
 // NodeVersion says which program a node runs, or ran last.
-type NodeVersion struct {
+type NodeVersion = struct {
 	ID      wire.NodeID
 	Version string
 	// Level is the highest upgrade level that the program knows, or 0 if the node has never
@@ -93,8 +93,7 @@ func (u UpgradeStatus) Obstacle() string {
 	return ""
 }
 
-// UpgradeStatus returns the state of the upgrade as this node knows it. It asks no other node, so
-// it also works while group 0 has no quorum.
+// UpgradeStatus returns the state of the upgrade as this node knows it.
 func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg.Meta.View()) }
 
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
@@ -128,13 +127,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 }
 
 // FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns
-// the new features on. That cannot be undone: older versions can neither take part nor open the
-// data afterwards. It is safe to repeat. If any node is down, does not know that level or has a
-// revoked certificate, the error has CodeConflict and names those nodes.
-//
-// It raises the version of the program's own state machines in the same way. If a node fails just
-// then, older programs may be refused already while the new commands still wait. The error says so,
-// and another call finishes the work.
+// the new features on.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 	if err := a.checkFloor(ctx); err != nil {
 		return err

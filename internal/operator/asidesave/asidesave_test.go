@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/replica/aside"
 	"flotilla/internal/host/replica/kept"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/asidesave"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
@@ -162,10 +163,10 @@ func TestFolderIsSavedAndDiscardedWithoutAQuorum(t *testing.T) {
 		must(t, host.SaveAside(t.Context(), "aside/1", copied))
 		_, err = os.Stat(filepath.Join(copied, "catalog.db"))
 		must(t, err)
-		if err := host.DiscardAside(t.Context(), ops.Aside{Node: 1, Path: "aside/1", Stamp: all.Items[0].Stamp}); err == nil {
+		if err := inside.Host(host).DiscardAside(t.Context(), ops.Aside{Node: 1, Path: "aside/1", Stamp: all.Items[0].Stamp}); err == nil {
 			t.Error("a folder was discarded for that of another node")
 		}
-		must(t, host.DiscardAside(t.Context(), all.Items[0]))
+		must(t, inside.Host(host).DiscardAside(t.Context(), all.Items[0]))
 		if left, err := host.ListAside(t.Context()); err != nil || len(left) > 0 {
 			t.Errorf("%v is left: %v", left, err)
 		}

@@ -12,7 +12,6 @@ import (
 	"flotilla/internal/admin/carry"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/property"
-	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/host/restore"
 	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
@@ -117,7 +116,7 @@ func (r *Result) HasLoss() bool {
 // directory or none, and can be run again after a crash. Each run gives the cluster a new id.
 //
 // It returns one of the Err variables above, a *canvass.Refusal if the old cluster still runs, a
-// *bootstrap.ConfigError for a mistake in q, or an error of the packages backup, salvage and
+// *catalog.ConfigError for a mistake in q, or an error of the packages backup, salvage and
 // restore.
 func Run(ctx context.Context, q Request) (Result, error) {
 	// Archive only names the sources in error messages here.
@@ -187,5 +186,5 @@ func (q *Request) check() error {
 }
 
 func usagef(format string, args ...any) error {
-	return &bootstrap.ConfigError{Text: fmt.Sprintf(format, args...)}
+	return &catalog.ConfigError{Text: fmt.Sprintf(format, args...)}
 }

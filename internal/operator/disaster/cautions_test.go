@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 )
@@ -65,7 +66,7 @@ func TestThePlanWarnsOfARestoreThatItMayComplete(t *testing.T) {
 		ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second)
 		defer cancel()
 		replacement := steward.Replacement{Name: "default", State: &state, Confirm: lose}
-		if _, _, err := s.Node(1).Host.Admin().Replace(ctx, replacement); err == nil {
+		if _, _, err := inside.Admin(s.Node(1).Host).Replace(ctx, replacement); err == nil {
 			t.Fatal("the restore has ended without a quorum")
 		}
 

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
@@ -138,7 +139,7 @@ func TestTheBackupIsUsedBelowTheFloor(t *testing.T) {
 			s.Isolate(1)
 			time.Sleep(10 * time.Second)
 			s.put(2, "default", "late")
-			testenv.Must(t, s.Node(2).Host.Admin().SetKeyspaceSuspended(s.ctx, "shop", true))
+			testenv.Must(t, inside.Admin(s.Node(2).Host).SetKeyspaceSuspended(s.ctx, "shop", true))
 			time.Sleep(30 * time.Second)
 			q := s.lose(2, 3)
 			s.upgrade(1)

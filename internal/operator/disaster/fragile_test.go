@@ -19,6 +19,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/host/replica/aside"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 )
@@ -28,7 +29,7 @@ import (
 func (s *site) withFragileKeyspace(replication int) (voter, other flotilla.NodeID) {
 	s.t.Helper()
 	s.Create("small")
-	admin := s.Node(1).Host.Admin()
+	admin := inside.Admin(s.Node(1).Host)
 	testenv.Must(s.t, admin.Set(s.ctx, "replace-after", "20s"))
 	testenv.Must(s.t, admin.SetKeyspace(s.ctx, "small", "replication", fmt.Sprint(replication)))
 	s.until("fewer voters", func(context.Context) error {
@@ -172,7 +173,7 @@ func testImageOfAnOnlyVoter(t *testing.T, down int) {
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
 		voter, other := s.withFragileKeyspace(1)
 		s.takeImage(voter)
-		testenv.Must(t, s.Node(other).Host.Admin().SetKeyspace(s.ctx, "small", "replication", "3"))
+		testenv.Must(t, inside.Admin(s.Node(other).Host).SetKeyspace(s.ctx, "small", "replication", "3"))
 		s.until("three voters", func(context.Context) error {
 			if g, _ := s.Node(other).Host.View().FindGroup(s.groupOf("small")); len(g.Members.Voters) < 3 {
 				return fmt.Errorf("%+v", g)

@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
@@ -303,7 +304,7 @@ func (c *lagging) interruptRestore() *ops.GroupRecovery {
 	old, _ := host.View().Keyspace("shop")
 	confirm := func(context.Context, flotilla.GroupID, flotilla.GroupID) error { return nil }
 	replacement := steward.Replacement{Name: "shop", State: bytes.NewReader(saved), Old: &old, Confirm: confirm}
-	_, _, err = host.Admin().Replace(ctx, replacement)
+	_, _, err = inside.Admin(host).Replace(ctx, replacement)
 	testenv.Must(c.t, err)
 
 	plan, err := c.recover(ctx, disaster.BackupOptions{}, true)

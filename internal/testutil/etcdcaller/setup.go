@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd/etcdtest"
@@ -95,7 +96,7 @@ func awaitService(t testing.TB, auth pb.AuthClient) {
 func DropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
 	for _, r := range c.Node(1).Host.View().Revocations() {
 		if strings.Contains(r.Name, string(certauth.IDOf(ca.Certificate))) {
-			testenv.Must(t, c.Node(1).Host.Admin().Unrevoke(t.Context(), r))
+			testenv.Must(t, inside.Admin(c.Node(1).Host).Unrevoke(t.Context(), r))
 		}
 	}
 }

@@ -10,7 +10,7 @@ var erasingFaults = []Mutant{
 		Name: "rejoin-erases", Breaks: "a node that rejoins removes its files, and does not rename them",
 		Killer: lastCopyTest + "volume_returns_after_a_recovery",
 		Edits: []Edit{{
-			"host_aside.go",
+			"internal/host/aside.go",
 			"folder, err := aside.Move(h.cfg.Dir, why, parts...)",
 			`folder, err := aside.Move(h.cfg.Dir, why, parts...)
 	if err == nil && why == aside.Superseded && FAULT {
@@ -22,7 +22,7 @@ var erasingFaults = []Mutant{
 		Name: "join-erases", Breaks: "a node without a catalog drops its logs in order to join",
 		Killer: lastCopyTest + "lost_catalog_at_the_only_replica",
 		Edits: []Edit{{
-			"host_aside.go",
+			"internal/host/aside.go",
 			"h.logSetAside(folder)\n\t}\n\treturn explainNotSetAside(err)\n}\n\nfunc",
 			`h.logSetAside(folder)
 	}

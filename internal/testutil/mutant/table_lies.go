@@ -49,7 +49,7 @@ var lies = []Mutant{
 	{
 		Name: "directory-counts-as-empty", Breaks: "a node that starts over finds no data in its directory",
 		Edits: []Edit{{
-			"host_aside.go",
+			"internal/host/aside.go",
 			"if hasData {\n\t\treturn h.setAside(why",
 			"if hasData && !FAULT {\n\t\treturn h.setAside(why",
 		}},

@@ -71,11 +71,11 @@ var multiraftFaults = []Mutant{
 		Breaks: "takes messages while it still waits for the other founders",
 		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
-			"host_identity.go",
+			"internal/host/identity.go",
 			"if h := in.host; !h.bootstrapping.Load()",
 			"if h := in.host; (!h.bootstrapping.Load() || FAULT)",
 		}, {
-			"host_open.go",
+			"internal/host/open.go",
 			"h.isUndecided,",
 			"func() bool { return h.isUndecided() && !FAULT },",
 		}},

@@ -93,7 +93,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "replaces a machine's newer state by the backup's without a copy",
 		Killer: "integration/library TestRestoreBesideNewerFiles",
 		Edits: []Edit{{
-			"machine_foreignstate.go",
+			"internal/host/machine_foreignstate.go",
 			"err != nil && need != copyOptional",
 			"err != nil && need != copyOptional && !(FAULT && need == copyAndReplace)",
 		}},
@@ -103,7 +103,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "leaves a machine's newer state in place after a restore",
 		Killer: "integration/library TestRestoreBesideNewerFiles",
 		Edits: []Edit{{
-			"machine_foreignstate.go",
+			"internal/host/machine_foreignstate.go",
 			"if need == copyAndReplace {",
 			"if need == copyAndReplace && !FAULT {",
 		}},
@@ -113,7 +113,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "takes a state back to the snapshot although the log has lost entries",
 		Killer: "integration/library TestStateAheadOfAUsedLogIsNotTakenBack",
 		Edits: []Edit{{
-			"machine_foreignstate.go",
+			"internal/host/machine_foreignstate.go",
 			"isRestored && canStartOver",
 			"(isRestored || FAULT && o.ahead) && canStartOver",
 		}},
@@ -123,7 +123,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "lets a wiped node join with the replicas that it has bootstrapped",
 		Killer: "integration/library TestWipedNodeJoinsWhileItRuns",
 		Edits: []Edit{{
-			"host_wiped.go",
+			"internal/host/wiped.go",
 			"if g.Group == wire.MetadataGroup {",
 			"if FAULT || g.Group == wire.MetadataGroup {",
 		}},
@@ -133,7 +133,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "empties the directory of a node that has joined again at its next start",
 		Killer: "integration/library TestWipedNodeJoinsWhileItRuns",
 		Edits: []Edit{{
-			"host_wiped.go",
+			"internal/host/wiped.go",
 			"return bootstrap.Unmark(h.cfg.Dir)",
 			"if FAULT { return nil }; return bootstrap.Unmark(h.cfg.Dir)",
 		}},

@@ -1,7 +1,7 @@
 package mutant
 
 const (
-	machineVersionFile = "machine_version.go"
+	machineVersionFile = "internal/host/machine_version.go"
 	versionTests       = "integration/library "
 	newCommandTest     = versionTests + "TestNewCommandStaysOutOfTheLogUntilTheUpgradeIsFinalized"
 	missedRiseTest     = versionTests + "TestNoNewCommandIsAcceptedWhileANodeHasMissedTheRise"

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"flotilla"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 )
 
 // Authority is a CA for tests that is independent of the cluster's own CA. It stands for a CA that
@@ -134,7 +136,7 @@ func WithTLS(conf *tls.Config) grpc.DialOption {
 // Trust makes a keyspace trust ca.
 func (c *Cluster) Trust(keyspace string, ca *Authority) {
 	c.t.Helper()
-	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error {
+	c.changeAccess(keyspace, func(ctx context.Context, a *steward.Admin) error {
 		return a.TrustAuthorities(ctx, keyspace, ca.Certificate)
 	})
 }
@@ -142,7 +144,7 @@ func (c *Cluster) Trust(keyspace string, ca *Authority) {
 // Distrust makes a keyspace stop trusting all CAs that Trust has added.
 func (c *Cluster) Distrust(keyspace string) {
 	c.t.Helper()
-	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error {
+	c.changeAccess(keyspace, func(ctx context.Context, a *steward.Admin) error {
 		return a.DistrustAuthorities(ctx, keyspace)
 	})
 }
@@ -150,21 +152,21 @@ func (c *Cluster) Distrust(keyspace string) {
 // SetOpen opens a keyspace to callers without a certificate, or closes it.
 func (c *Cluster) SetOpen(keyspace string, open bool) {
 	c.t.Helper()
-	c.changeAccess(keyspace, func(ctx context.Context, a *flotilla.Admin) error {
+	c.changeAccess(keyspace, func(ctx context.Context, a *steward.Admin) error {
 		return a.SetKeyspaceOpen(ctx, keyspace, open)
 	})
 }
 
 // changeAccess calls change to change who may access a keyspace, and waits until every running node
 // has applied that.
-func (c *Cluster) changeAccess(keyspace string, change func(context.Context, *flotilla.Admin) error) {
+func (c *Cluster) changeAccess(keyspace string, change func(context.Context, *steward.Admin) error) {
 	c.t.Helper()
-	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) error { return change(ctx, h.Admin()) })
+	c.atAnyNode(func(ctx context.Context, h *flotilla.Host) error { return change(ctx, inside.Admin(h)) })
 	for _, n := range c.nodes {
 		c.atAnyNode(func(ctx context.Context, _ *flotilla.Host) error {
 			// This read makes node n catch up with the change. atAnyNode is used only because it
 			// retries after errors, so the host that it passes is ignored.
-			_, err := n.Host.Admin().KeyspaceAccess(ctx, keyspace)
+			_, err := inside.Admin(n.Host).KeyspaceAccess(ctx, keyspace)
 			return err
 		})
 	}

@@ -7,6 +7,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 )
 
 // Host is a node as one request sees it. It replaces both methods through which a flotilla.Host
@@ -17,7 +19,7 @@ type Host struct {
 }
 
 // Admin returns an Admin whose lookups check h.Seen.
-func (h Host) Admin() *flotilla.Admin { return ops.WithSeen(h.Host.Admin(), h.Seen) }
+func (h Host) Admin() *steward.Admin { return ops.WithSeen(inside.Admin(h.Host), h.Seen) }
 
 // Keyspace is like flotilla.Host.Keyspace, and checks h.Seen. This node's catalog may be behind, so
 // it is brought up to date before a refusal.

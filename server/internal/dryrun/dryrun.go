@@ -23,6 +23,8 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -37,7 +39,7 @@ const (
 // dryRun is the state of one call of Describe. now is the current catalog, and after is the catalog
 // as it would be with the declared settings of the cluster.
 type dryRun struct {
-	admin      *flotilla.Admin
+	admin      *steward.Admin
 	now, after *catalog.View
 	// createsKeyspace says that some declared keyspace does not exist yet. changesCAs says that
 	// some declared CA would change the catalog. Describe then reports how much room the catalog
@@ -58,7 +60,7 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	if _, err := host.Admin().Settings(ctx); err != nil {
 		return ops.Description{}, err
 	}
-	r := dryRun{admin: host.Admin(), now: host.View()}
+	r := dryRun{admin: inside.Admin(host), now: host.View()}
 	group0, _ := r.now.FindGroup(wire.MetadataGroup)
 	d := ops.Description{
 		Level:    r.now.Level(),

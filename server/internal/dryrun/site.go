@@ -13,6 +13,7 @@ import (
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/format/level"
+	"flotilla/internal/inside"
 	"flotilla/raft/wire"
 )
 
@@ -74,7 +75,7 @@ func Site(ctx context.Context, host *flotilla.Host, port ops.Port, known []byte)
 	// This package describes keyspaces as they would be after some declared changes. Here the
 	// catalog is the same before and after, and nothing is declared, so each keyspace is described
 	// as it is.
-	r := dryRun{admin: host.Admin(), now: v, after: v}
+	r := dryRun{admin: inside.Admin(host), now: v, after: v}
 	for i, k := range all {
 		all[i] = r.describeKeyspace(ops.DeclaredKeyspace{Name: k.Name})
 		all[i].Settings = slices.DeleteFunc(all[i].Settings, isLeftOutOfSite)

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/inside"
 	"flotilla/quictransport/pki"
 )
 
@@ -93,7 +94,7 @@ func TestARotationUndoesNoDistrustAndSparesAThirdSite(t *testing.T) {
 		third, err := pki.CreateCA("third")
 		a.ok(third, err)
 		ofThird := catalog.Issuer{Cluster: "third", CA: catalog.Authority(third.Certificate.Raw)}
-		b.ok(nil, b.Node(1).Host.Admin().SetIssuers(b.ctx(), "prod", append(b.view().Issuers("prod"), ofThird)))
+		b.ok(nil, inside.Admin(b.Node(1).Host).SetIssuers(b.ctx(), "prod", append(b.view().Issuers("prod"), ofThird)))
 
 		// This is the first step of a rotation: the nodes trust both CAs.
 		oldCA, old := a.CA, a.certificate(ofKeyspace("prod"))

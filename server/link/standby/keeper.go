@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/phrase"
 	"flotilla/raft/wire"
 	"flotilla/server/keyspaces"
@@ -71,7 +72,7 @@ type report struct {
 // While there is no declaration, the Keeper has no timer.
 func Start(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, host: cfg.Keyspaces.Host()}
-	k.local = localCluster{k.host.Admin(), cfg.Keyspaces}
+	k.local = localCluster{inside.Admin(k.host), cfg.Keyspaces}
 	lastPlanService.Serve(k.host, k.serveLastPlan)
 	readableService.Serve(k.host, k.serveReadable)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -94,7 +95,7 @@ func (k *Keeper) Close() {
 // declaration, it stops the loops for the old one, and starts loops for the new one. A zero
 // declaration means that the cluster is not a standby, and gets no loops.
 func (k *Keeper) watchDeclaration(ctx context.Context) {
-	if k.host.WaitFloor(ctx) != nil {
+	if inside.Host(k.host).WaitFloor(ctx) != nil {
 		return
 	}
 	var current catalog.Standby

@@ -15,6 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
@@ -35,7 +36,7 @@ func (s *site) reuse(name string) {
 
 func (s *site) setAside(name string) (kept string) {
 	s.t.Helper()
-	kept, err := s.Node(1).Host.Admin().SetKeyspaceAside(s.ctx(), name)
+	kept, err := inside.Admin(s.Node(1).Host).SetKeyspaceAside(s.ctx(), name)
 	s.ok(kept, err)
 	return kept
 }

@@ -13,13 +13,13 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/format/linkwire"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/guard"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
@@ -38,7 +38,7 @@ import (
 
 // localCluster lets package declared work on this node's cluster, without a connection.
 type localCluster struct {
-	*flotilla.Admin
+	*steward.Admin
 	node *keyspaces.Node
 }
 

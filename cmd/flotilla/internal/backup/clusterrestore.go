@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -17,6 +19,7 @@ import (
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/canvass"
+	"flotilla/internal/host/restore"
 	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/phrase"
@@ -25,8 +28,6 @@ import (
 	"flotilla/raft/wire"
 	"flotilla/salvage"
 	"flotilla/server/backup"
-
-	"github.com/urfave/cli/v2"
 )
 
 // ClusterRestoreCommand returns the command "flotilla cluster restore".
@@ -144,11 +145,11 @@ func restoreCluster(
 
 // readRestoredNode reads the settings of the node at which the cluster is restored, from the same
 // flags as "flotilla serve". A dry run requires none of them.
-func readRestoredNode(s *cmdline.Settings, dryRun bool) flotilla.RestoreConfig {
+func readRestoredNode(s *cmdline.Settings, dryRun bool) restore.Config {
 	id := flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
 	listed := shell.ReadInitialCluster(s)
 	addr := cmp.Or(s.Address("advertise"), listed[id], s.Address("listen"))
-	cfg := flotilla.RestoreConfig{
+	cfg := restore.Config{
 		Dir:    s.Text("data"),
 		NodeID: id,
 		Nodes:  map[flotilla.NodeID]string{id: addr},

@@ -5,15 +5,15 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla"
+	"github.com/urfave/cli/v2"
+
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/serve"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/host/restore"
 	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/util/textutil"
-
-	"github.com/urfave/cli/v2"
 )
 
 // step is one instruction for the operator after "flotilla cluster restore".
@@ -29,7 +29,7 @@ type step struct {
 // of the restore command, and node describes the restored node. r describes the lost cluster:
 // r.Nodes are its members, and r.BackupFlags the flags of its backup, which are empty if it
 // had none.
-func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) []step {
+func nextSteps(s *cmdline.Settings, node *restore.Config, r *clusterrestore.Result) []step {
 	steps := []step{
 		{
 			What: "Keep the old nodes off. They cannot enter the new cluster, but a quorum of them would serve clients beside it.",
@@ -59,7 +59,7 @@ func nextSteps(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrest
 
 // startStep returns the step that starts the restored node. A backup does not record how the old
 // nodes served their clients, so the step can only remind the operator of the etcd port.
-func startStep(s *cmdline.Settings, node *flotilla.RestoreConfig, r *clusterrestore.Result) step {
+func startStep(s *cmdline.Settings, node *restore.Config, r *clusterrestore.Result) step {
 	what := "Start this node, as the user who owns its data directory."
 	if r.Restored.Keyspaces > 0 && s.Text("etcd-listen") == "" {
 		what += " Add --etcd-listen HOST:2379 and its other flags: without that port, no client reaches a keyspace."
@@ -119,7 +119,7 @@ func clearInitialClusterFlag(s *cmdline.Settings) textutil.Command {
 // old size.
 func joinCommands(
 	s *cmdline.Settings,
-	node *flotilla.RestoreConfig,
+	node *restore.Config,
 	r *clusterrestore.Result,
 ) (commands []textutil.Command) {
 	self, listed := node.Nodes[node.NodeID], shell.ReadInitialCluster(s)

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/internal/inside"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
@@ -53,7 +54,7 @@ func TestASerialMayBeRenewedByTheIssuerOfAnyKeyspace(t *testing.T) {
 			t.Error("there is a warning, although no other CA signs")
 		}
 		issuers := []catalog.Issuer{{Cluster: "former", CA: caOfAService(t)}}
-		testenv.Must(t, cluster.Node(1).Host.Admin().SetIssuers(t.Context(), "shop", issuers))
+		testenv.Must(t, inside.Admin(cluster.Node(1).Host).SetIssuers(t.Context(), "shop", issuers))
 		if !mayBeRenewed(t.Context(), c, args, all) {
 			t.Error("there is no warning of the former site's CA")
 		}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
@@ -18,10 +20,9 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
+	"flotilla/internal/host/restore"
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/operator/helm"
-
-	"github.com/urfave/cli/v2"
 )
 
 // This file has the two jobs with which the Helm chart repairs a cluster after a disaster.
@@ -121,7 +122,7 @@ func kubernetesRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 			defer func() { err = errors.Join(err, os.RemoveAll(scratchCA)) }()
 
 			q.DryRun = work.DryRun
-			q.Node = flotilla.RestoreConfig{
+			q.Node = restore.Config{
 				Dir:     work.Dir,
 				NodeID:  work.Node,
 				Nodes:   map[flotilla.NodeID]string{work.Node: work.Address},

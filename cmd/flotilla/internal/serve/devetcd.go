@@ -18,6 +18,7 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/inside"
 	"flotilla/internal/node"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
@@ -209,7 +210,7 @@ func (e *devEtcd) createDefault(ctx context.Context, n *node.Node) error {
 	for {
 		_, err := n.Host.Admin().CreateKeyspace(ctx, etcd.DefaultKeyspace)
 		if err == nil && e.unsafeHost != "" {
-			return n.Host.Admin().SetKeyspaceOpen(ctx, etcd.DefaultKeyspace, true)
+			return inside.Admin(n.Host).SetKeyspaceOpen(ctx, etcd.DefaultKeyspace, true)
 		}
 		if err == nil || errors.Is(err, flotilla.ErrKeyspaceExists) {
 			return nil

@@ -438,7 +438,7 @@ func TestOnlyADeletedKeyspaceIsMadeAnew(t *testing.T) {
 	w := newTestEnv(t)
 	lost := keyspaceName(key("a/lost"), "")
 	// as `cluster restore` does
-	w.check(w.nodes.Node(1).Host.Admin().NoteMissing(t.Context(), lost, []catalog.Missing{{Name: property.Keys}}))
+	w.check(inside.Admin(w.nodes.Node(1).Host).NoteMissing(t.Context(), lost, []catalog.Missing{{Name: property.Keys}}))
 	w.apply("a/lost", "", reasonKeyspaceMissing)
 	w.wantEvent("flotilla keyspace restore " + lost)
 

@@ -154,13 +154,13 @@ func (d *Directory) watchStarts(ctx context.Context) {
 	select {
 	case <-dialed:
 		if err := d.Node.Rejoin(ctx); err != nil && ctx.Err() == nil {
-			d.Node.Fail(errors.Join(why, &bootstrap.UnsafeError{
+			d.Node.Fail(errors.Join(why, &catalog.UnsafeError{
 				What: err.Error(),
 				Next: "to set its data aside and rejoin, start the node with --join and --start-empty ID:LABEL",
 			}))
 		}
 	case <-time.After(dialWait + dialElections*d.ElectionTimeout):
-		d.Node.Fail(errors.Join(why, &bootstrap.UnsafeError{
+		d.Node.Fail(errors.Join(why, &catalog.UnsafeError{
 			What: fmt.Sprintf("no peer expects node %d at %s", d.Self, d.Addr),
 			Next: "if the node runs elsewhere, leave this copy stopped, and keep it if it may have writes of its own; " +
 				"if not, start it at its registered address while the others run; " +

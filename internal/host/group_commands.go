@@ -1,0 +1,82 @@
+package host
+
+import (
+	"errors"
+
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// Commands reads committed commands from the log of this node's replica.
+func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
+	s, here := g.host.engine.GroupStatus(g.id)
+	if !here || s.Err != nil {
+		return nil, after, &Error{
+			Code:   wire.CodeUnknownGroup,
+			Group:  g.id,
+			Detail: "no replica serves here",
+		}
+	}
+	through = min(through, s.Commit)
+	if through <= after {
+		return nil, after, nil
+	}
+	return g.readCommands(after, through, maxBytes)
+}
+
+// LogEnd returns the index and the term of the last entry that this node's replica has stored,
+// whether or not it is committed.
+func (g *Group) LogEnd() (Index, Term, error) {
+	log, _ := g.host.store.State(g.id)
+	term, err := g.host.store.Term(g.id, log.Last)
+	return log.Last, term, err
+}
+
+// LastCommand returns an index after which this node's replica has applied no command. Unlike the
+// applied index, it does not rise at an election. It is exported for flotilla's own packages.
+func (g *Group) LastCommand() Index {
+	index, _ := g.host.engine.LastCommand(g.id)
+	return index
+}
+
+// ReadLogTail calls visit with batches of all commands that this node's replica has stored beyond
+// the index after.
+func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
+	const batchBytes = 1 << 20
+	last, term, err := g.LogEnd()
+	for err == nil && after < last {
+		var batch []Command
+		batch, after, err = g.readCommands(after, last, batchBytes)
+		if len(batch) > 0 {
+			err = visit(batch)
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	// If the last entry still has its term, neither it nor an earlier entry was overwritten.
+	if now, err := g.host.store.Term(g.id, last); err != nil || now != term {
+		return &Error{
+			Code:   wire.CodeNotApplied,
+			Group:  g.id,
+			Detail: "the log has changed while it was read",
+			Cause:  err,
+		}
+	}
+	return nil
+}
+
+func (g *Group) readCommands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
+	entries, err := g.host.store.Entries(g.id, nil, after+1, through+1, maxBytes)
+	if errors.Is(err, wire.ErrCompacted) {
+		return nil, after, wire.ErrCompacted
+	}
+	for i := 0; i < len(entries) && err == nil; i++ {
+		commands, err = multiraft.AppendCommands(commands, &entries[i])
+	}
+	if err != nil {
+		return nil, after, err
+	}
+	return commands, entries[len(entries)-1].Index, nil
+}

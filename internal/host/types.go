@@ -1,0 +1,27 @@
+package host
+
+import (
+	"errors"
+
+	"flotilla/epoch"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// These aliases match those of package flotilla, which documents them.
+type (
+	NodeID      = wire.NodeID
+	GroupID     = wire.GroupID
+	Index       = wire.Index
+	Term        = wire.Term
+	Epoch       = epoch.Epoch
+	Shard       = wire.Shard
+	Error       = wire.Error
+	GroupStatus = multiraft.GroupStatus
+	Command     = multiraft.Command
+	Frozen      = multiraft.Frozen
+	Result      = multiraft.Result
+)
+
+// ErrSuperseded says that the cluster has registered another data directory for this node.
+var ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")

@@ -1,0 +1,209 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/level"
+	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/framing"
+	"flotilla/raft/wire"
+)
+
+// UpgradeStatus is the result of Admin.UpgradeStatus.
+type UpgradeStatus = steward.UpgradeStatus
+
+// profile returns what this node tells each peer about its program when they connect. top is the
+// highest upgrade level that the program knows. The level of the cluster says which features all
+// nodes may use.
+func (c *Config) profile(top level.Level) framing.Profile {
+	return framing.Profile{
+		Keyspaces: c.Keyspaces,
+		EtcdAddr:  c.EtcdAddr,
+		Upgraded:  true,
+		Level:     uint8(top),
+		Machine:   c.MachineVersion,
+	}
+}
+
+// profileOf returns what node n said about its program when it last connected. It returns the zero
+// Profile if that connection came from another data directory than the one that the catalog has
+// registered for n. A generation identifies a data directory. If n.Generation is 0, any directory
+// is accepted.
+func (h *Host) profileOf(n catalog.Node) framing.Profile {
+	if profile, generation := h.transport.Profile(n.ID); n.Generation == 0 || n.Generation == generation {
+		return profile
+	}
+	return framing.Profile{}
+}
+
+// logLevel logs the cluster's upgrade level: when the node begins to serve, and whenever it rises
+// afterwards.
+func (h *Host) logLevel(message string) {
+	at := h.catalog.View().Level()
+	args := []any{"upgrade_level", at, "oldest_version", at.Release()}
+	if h.cfg.MachineVersion != 0 {
+		args = append(args, "machine_version", h.MachineVersion())
+	}
+	if at < level.Top || h.MachineVersion() < h.cfg.MachineVersion {
+		args = append(
+			args,
+			"next",
+			"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`",
+		)
+	}
+	h.log.Info(message, args...)
+}
+
+// logRaised logs that this node has raised the upgrade level. It is the callback
+// steward.Config.Raised.
+func (h *Host) logRaised(to catalog.Level, cause string) {
+	args := []any{"upgrade_level", to, "cause", cause}
+	if required := h.requiredMachineVersion(); required != 0 {
+		args = append(args, "machine_version", required)
+	}
+	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return", args...)
+}
+
+// The rest of this file keeps a node from serving while its catalog is below level.Floor, to which
+// the steward takes the cluster (Steward.ReachFloor). Meanwhile the node runs Raft, answers its
+// peers, and takes part in a recovery. Nodes of the last release may serve at such a level, so
+// whatever they forward is carried out, and they get the leaderships, with which the work of a
+// leader goes.
+
+// floorElections is how long a request waits for a rise that is under way, in election timeouts.
+const floorElections = 3
+
+// FloorObstacle is the type of Health.BelowFloor.
+type FloorObstacle = steward.FloorObstacle
+
+// BelowFloor reports whether the cluster has yet to reach the lowest upgrade level at which this
+// version serves. Once false, it stays so. It is exported for flotilla's own packages.
+func (h *Host) BelowFloor() bool { return h.catalog.View().Level() < h.floor }
+
+// WaitFloor blocks while BelowFloor is true. If ctx ends or the node closes first, the error says
+// what the cluster waits for. It is exported for flotilla's own packages.
+func (h *Host) WaitFloor(ctx context.Context) error {
+	if !h.BelowFloor() {
+		return nil
+	}
+	select {
+	case <-h.atFloor:
+	case <-ctx.Done():
+	case <-h.ctx.Done():
+	}
+	return h.FloorErr()
+}
+
+// FloorErr returns the error with which the node refuses requests while BelowFloor is true, and
+// otherwise nil. It is exported for flotilla's own packages.
+func (h *Host) FloorErr() error {
+	if !h.BelowFloor() {
+		return nil
+	}
+	if h.ctx.Err() != nil {
+		return &Error{Code: wire.CodeStopped}
+	}
+	detail := "the node has not heard from a leader of group 0 since its start"
+	if obstacle := h.floorObstacle(); obstacle != nil {
+		detail = "the node serves no client until " + floorText(obstacle)
+	}
+	return &Error{Code: wire.CodeNoLeader, Detail: detail}
+}
+
+func floorText(o *FloorObstacle) string {
+	return fmt.Sprintf("the cluster has upgrade level %d, and %s: %s", level.Floor, o.Why, o.Next)
+}
+
+// RecoversBelowFloor reports whether the node is below the floor, and has started far enough to
+// direct a recovery. It is exported for flotilla's own packages.
+func (h *Host) RecoversBelowFloor() bool {
+	if !h.BelowFloor() || h.membershipInDoubt() {
+		return false
+	}
+	select {
+	case <-h.engine.Ready():
+		return true
+	default:
+		return h.Provisional()
+	}
+}
+
+// waitsOnlyForFloor reports whether the node would serve if the cluster were at the floor. It then
+// admits joiners, because the rise needs every member, also one that has lost its disk.
+func (h *Host) waitsOnlyForFloor() bool {
+	select {
+	case <-h.engine.Ready():
+		return h.RecoversBelowFloor() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
+	default:
+		return false
+	}
+}
+
+// floorObstacle returns what the node waits for, or nil if it is at the floor. A new cluster begins
+// below the floor too, but waits only for its founders, which Health.Awaited reports.
+func (h *Host) floorObstacle() *FloorObstacle {
+	if !h.BelowFloor() || bootstrap.IsNew(h.catalog.View()) {
+		return nil
+	}
+	return new(h.steward.FloorObstacle())
+}
+
+// checkFloor returns an error while the node is below the floor. The rise normally takes a moment
+// once group 0 has a leader, and a program may use a single node right after Open. So in these
+// cases a request waits briefly.
+func (h *Host) checkFloor(ctx context.Context) error {
+	if !h.BelowFloor() {
+		return nil
+	}
+	if meta, _ := h.engine.GroupStatus(wire.MetadataGroup); meta.Leader == wire.NoNode && !h.alone() {
+		return h.FloorErr()
+	}
+	limit := floorElections * h.cfg.ElectionTimeout
+	if h.isUndecided() {
+		limit += max(h.cfg.FoundingWait, 0)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return h.WaitFloor(ctx)
+}
+
+// checkFloor is Host.checkFloor for a request to a group. Group 0 is exempt, because the rise goes
+// through it, and so is an Unheld handle, with which the node answers its peers.
+func (g *Group) checkFloor(ctx context.Context) error {
+	if g.id == wire.MetadataGroup || g.unheld {
+		return nil
+	}
+	return g.host.checkFloor(ctx)
+}
+
+// noteFloor wakes the callers of WaitFloor if the catalog has reached the floor.
+func (h *Host) noteFloor() {
+	if !h.BelowFloor() {
+		h.atFloorOnce.Do(func() { close(h.atFloor) })
+	}
+}
+
+// avoidsLeading is the callback multiraft.Config.AvoidsLeading. Before any node has registered
+// nobody serves, and the first elections should go to the preferred leaders.
+func (h *Host) avoidsLeading() bool { return h.BelowFloor() && h.catalog.View().AnyRegistered() }
+
+// logFloorWait logs what the node waits for, whenever that changes and every remindInterval, until
+// it is at the floor.
+func (h *Host) logFloorWait() {
+	var logged FloorObstacle
+	var loggedAt time.Time
+	for h.BelowFloor() && syncutil.Sleep(h.ctx, floorElections*h.cfg.ElectionTimeout) == nil {
+		obstacle := h.floorObstacle()
+		if obstacle == nil || (*obstacle == logged && time.Since(loggedAt) < remindInterval) {
+			continue
+		}
+		logged, loggedAt = *obstacle, time.Now()
+		h.log.Warn("not ready: this node serves no client until the cluster has a higher upgrade level",
+			"upgrade_level", h.catalog.View().Level(), "needed", level.Floor, "why", obstacle.Why, "next", obstacle.Next)
+	}
+}

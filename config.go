@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/internal/host"
-	"flotilla/internal/util/budget"
+	"flotilla/internal/host/hooks"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 )
@@ -174,20 +174,14 @@ type Config struct {
 	// OpenKind creates the machines of the Kinds that have no New. It is for constructors that can
 	// fail, like OpenMachine.
 	OpenKind func(kind string, id GroupID) (StateMachine, error)
-	// Keyspaces enables keyspaces, which are groups that speak etcd's API. Kinds must then have
-	// their machine under the name catalog.KeyspaceKind, and that kind's Vet must not block. Groups
-	// of that kind are then created only with a name. Package server/keyspaces sets it.
-	Keyspaces bool
+	// Keyspaces connects the node to its keyspaces, which are groups that speak etcd's API. Only
+	// Open of package server/keyspaces sets it.
+	Keyspaces hooks.Keyspaces
 	// LeaveClosed names keyspaces that this node does not open. It is an emergency measure for a
 	// keyspace that triggers a bug which ends the process, although the node catches panics. The
 	// replicas of these keyspaces on this node are out of service and keep their files, and the
 	// etcd port refuses their clients. The keyspaces can still be deleted.
 	LeaveClosed []string
-	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
-	EtcdFiles EtcdFiles
-	// KeyspaceMemory returns the memory budget of a keyspace. Requests that other nodes forward to
-	// this one, and the replies to them, are charged to it. Package server/keyspaces sets it.
-	KeyspaceMemory func(GroupID) *budget.Account
 	// ClientConn is called, in a new goroutine, to serve each connection that speaks the client
 	// protocol. If it is nil, such connections are refused.
 	ClientConn func(*quic.Conn)
@@ -197,6 +191,9 @@ type Config struct {
 	// HandshakeFailed is called for each handshake at Listen that has not finished, for an audit
 	// log. Anybody can cause calls, and they are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
+	// JoinRefused is called, and waited for, whenever a member gives Open a new reason not to admit
+	// this node. It is for flotilla's own packages, and may be nil.
+	JoinRefused func(hooks.JoinRefusal)
 	// Logger receives the node's events. By default they are discarded, except for two mistakes
 	// that lose data, which are then reported to slog.Default: several groups share one machine, or
 	// a new machine already has state. For the node's metrics, see package server/metrics.

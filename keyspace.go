@@ -5,10 +5,15 @@ import (
 	"io"
 
 	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/internal/host"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/host/steward"
 )
 
 // The methods in this file need a program with keyspaces: see package server/keyspaces.
+
+func (a *Admin) keyspaces() hooks.Keyspaces { return (*host.Host)(a).Keyspaces() }
 
 // CreateKeyspace creates an empty keyspace and returns its group. It waits briefly for the group's
 // first leader, so that the caller can write immediately. The commands of concurrent calls are
@@ -29,7 +34,8 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (GroupID, error
 // NAME-deleted-GROUP until those are uploaded. Meanwhile a repeated call succeeds, under either
 // name.
 func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
-	return a.impl().DeleteKeyspace(ctx, name)
+	_, err := a.keyspaces().Delete(ctx, name, steward.Gently)
+	return err
 }
 
 // Keyspaces returns all keyspaces, sorted by name. It sees every change that was acknowledged
@@ -57,14 +63,14 @@ func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptio
 // ErrBadFile, CodeTooLarge if the data exceeds the quota, and those of r, ImportGroup and
 // CreateKeyspace.
 func (a *Admin) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
-	return a.impl().ImportKeyspace(ctx, name, r, quota)
+	return a.RestoreKeyspace(ctx, name, r, RestoreOptions{Quota: quota})
 }
 
 // ExportKeyspace writes a file for `etcdutl snapshot restore` to w, and returns its revision. The
 // file has every write that was acknowledged before the call. This node needs no replica. After an
 // error, discard the output.
 func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	return a.impl().ExportKeyspace(ctx, name, w)
+	return a.keyspaces().Export(ctx, name, w)
 }
 
 // RestoreKeyspace is like ImportKeyspace, but takes options. With o.Replace, the old keyspace
@@ -72,24 +78,36 @@ func (a *Admin) ExportKeyspace(ctx context.Context, name string, w io.Writer) (r
 // keyspace is kept for a day, suspended, under a name that Imported.Notes gives. If a majority of
 // its replicas cannot be told of the replacement, it is kept until an operator deletes it.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
-	return a.impl().RestoreKeyspace(ctx, name, r, o)
+	return a.keyspaces().Restore(ctx, name, r, o)
 }
 
 // HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be compared with
 // it. It does not wake the keyspace.
 func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error) {
-	return a.impl().HashKeyspace(ctx, name)
+	return a.keyspaces().Hash(ctx, name)
 }
 
-type (
-	// EtcdFiles carries out Admin.ImportKeyspace and Admin.ExportKeyspace.
-	EtcdFiles = steward.EtcdFiles
-	// Imported is the result of Admin.ImportKeyspace.
-	Imported = steward.Imported
-	// RestoreOptions are the options of Admin.RestoreKeyspace.
-	RestoreOptions = steward.RestoreOptions
-	// ReuseOptions are the options of Admin.ReuseKeyspaceName.
-	ReuseOptions = steward.ReuseOptions
-	// StateHash is the result of Admin.HashKeyspace.
-	StateHash = steward.StateHash
-)
+// Imported is the result of Admin.ImportKeyspace and Admin.RestoreKeyspace.
+//
+//	struct {
+//		Group    GroupID
+//		Revision int64
+//		Notes    []string // for the operator: what was left out, or is not replicated yet
+//	}
+type Imported = protocol.Imported
+
+// RestoreOptions are the options of Admin.RestoreKeyspace. For the fields, run: go doc
+// flotilla/client/protocol RestoreOptions.
+type RestoreOptions = protocol.RestoreOptions
+
+// ReuseOptions are the options of Admin.ReuseKeyspaceName. With KeepCertificates, the name's
+// certificates stay valid, and open its next keyspace.
+type ReuseOptions = protocol.ReuseOptions
+
+// StateHash is the SHA-256 of a keyspace's whole state, with its history, leases and users, after
+// the command at Index.
+type StateHash = struct {
+	Group GroupID
+	Index Index
+	Sum   [32]byte
+}

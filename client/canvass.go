@@ -13,7 +13,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/util/inner"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -139,7 +138,7 @@ func (run *canvassRun) result() canvass.Answers {
 // checkNotShunned returns an error if bc leads to a node that c must keep away from. p is the peer
 // of bc, and other peers are preferred from then on.
 func (c *Client) checkNotShunned(p *peer, bc *bareConn) error {
-	if !slices.Contains(inner.Of(&c.conditions).Shunned, bc.node) {
+	if !slices.Contains(c.conditions.shunned, bc.node) {
 		return nil
 	}
 	p.avoid()
@@ -149,7 +148,7 @@ func (c *Client) checkNotShunned(p *peer, bc *bareConn) error {
 // guard makes a canvass before the operation op, and returns an *Error if rule refuses it. name is
 // the keyspace that op is about, or "".
 func (c *Client) guard(ctx context.Context, op *ops.Op, name string, rule canvass.Rule) error {
-	if inner.Of(&c.conditions).Canvassed {
+	if c.conditions.canvassed {
 		return nil
 	}
 	var names []string

@@ -93,7 +93,7 @@ func TestNoRequestGoesToAShunnedNode(t *testing.T) {
 		}
 		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: kvwire.OK}
 	}, func(s *fakeCluster) {
-		c := ops.Shunning(s.dial(1, 2, 3), []wire.NodeID{1, 2})
+		c := s.dial(1, 2, 3).Shunning([]wire.NodeID{1, 2})
 		ctx := s.ctxWithTimeout(time.Minute)
 		for range 3 {
 			time.Sleep(avoidDuration)

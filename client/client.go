@@ -13,10 +13,8 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/sys/dnscache"
 	"flotilla/internal/sys/quicsock"
-	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
 
@@ -27,11 +25,8 @@ import (
 // called a peer.
 type Client struct {
 	*shared
-	conditions
+	conditions conditions
 }
-
-// conditions are what flotilla's own commands tell a Client beyond the arguments of its methods.
-type conditions = inner.Field[ops.ClientConditions]
 
 // shared is the state of a Client, which its copies with other conditions use too.
 type shared struct {

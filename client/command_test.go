@@ -86,8 +86,8 @@ func TestAChangeCarriesTheTenantThatWasSeen(t *testing.T) {
 		return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: kvwire.OK}
 	}, func(s *fakeCluster) {
 		c := s.dial(1)
-		ops.SetSeen(c, ops.Seen{Name: "b", Tenant: 9}, seen)
-		if err := ops.ForName(c, "a").DeleteKeyspace(s.ctxWithTimeout(time.Minute), "a"); err != nil {
+		c.SetSeen(ops.Seen{Name: "b", Tenant: 9}, seen)
+		if err := c.ForName("a").DeleteKeyspace(s.ctxWithTimeout(time.Minute), "a"); err != nil {
 			s.Error(err)
 		}
 	})

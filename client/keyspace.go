@@ -7,7 +7,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/remarks"
 	"flotilla/internal/format/kvwire"
 	"flotilla/raft/wire"
 )
@@ -21,11 +20,7 @@ func (c *Client) CreateKeyspace(ctx context.Context, name string) (wire.GroupID,
 }
 
 // ReuseOptions are the options of ReuseKeyspaceName.
-type ReuseOptions struct {
-	// KeepCertificates leaves the name's certificates valid, so that they open its next keyspace.
-	// Use it only if that is for the same clients.
-	KeepCertificates bool
-}
+type ReuseOptions = protocol.ReuseOptions
 
 // ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is. A
 // name is reserved for the tenant whose keyspace was deleted or set aside under it, and also if
@@ -61,7 +56,7 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 // error is ErrNotFound. If the continuous backup lacks some of its changes, the name is free at
 // once, but the nodes keep the data as NAME-deleted-GROUP until those are uploaded.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
-	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
+	_, err := c.DeleteKeyspaceWith(ctx, name, Deletion{})
 	return err
 }
 
@@ -69,11 +64,40 @@ func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
 // unsafe. Replicas that run but are cut off may go on acknowledging writes, and these are lost.
 // It is refused too if such a replica answers this client.
 func (c *Client) ForceDeleteKeyspace(ctx context.Context, name string) error {
-	if err := c.guard(ctx, ops.ForceDeleteKeyspace, name, canvass.KeyspaceDeletion(name)); err != nil {
-		return err
-	}
-	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDelete, Name: name})
+	_, err := c.DeleteKeyspaceWith(ctx, name, Deletion{Force: true})
 	return err
+}
+
+// Deletion says how DeleteKeyspaceWith deletes a keyspace.
+type Deletion struct {
+	// Force deletes it as ForceDeleteKeyspace does.
+	Force bool
+	// Revoke also revokes all certificates that have been issued so far for its name.
+	Revoke bool
+}
+
+// DeleteKeyspaceWith is like DeleteKeyspace, but takes options. The warning says what the
+// continuous backup lacks of the keyspace, and is normally empty.
+func (c *Client) DeleteKeyspaceWith(ctx context.Context, name string, how Deletion) (warning string, _ error) {
+	op := protocol.KeyspaceDelete
+	switch {
+	case how.Force && how.Revoke:
+		op = protocol.KeyspaceForceDeleteRevoke
+	case how.Force:
+		op = protocol.KeyspaceForceDelete
+	case how.Revoke:
+		op = protocol.KeyspaceDeleteRevoke
+	}
+	if how.Force {
+		if err := c.guard(ctx, ops.Keyspace(uint8(op)), name, canvass.KeyspaceDeletion(name)); err != nil {
+			return "", err
+		}
+	}
+	r, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: op, Name: name})
+	if err != nil {
+		return "", err
+	}
+	return r.Text, nil
 }
 
 // SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is
@@ -88,11 +112,7 @@ func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64)
 }
 
 func (c *Client) changeKeyspace(ctx context.Context, k protocol.Keyspace) (protocol.Reply, error) {
-	r, err := c.sendKeyspaceChange(ctx, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k})
-	if err == nil {
-		remarks.Add(ctx, r.Text)
-	}
-	return r, err
+	return c.sendKeyspaceChange(ctx, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k})
 }
 
 func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (protocol.Reply, error) {

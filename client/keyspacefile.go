@@ -6,17 +6,10 @@ import (
 	"strings"
 
 	"flotilla/client/protocol"
-	"flotilla/raft/wire"
 )
 
-// Imported describes a keyspace that was made from a snapshot of etcd.
-type Imported struct {
-	Group    wire.GroupID
-	Revision int64
-	// Notes are for the operator: what was left out, could not be checked, or is not
-	// replicated yet.
-	Notes []string
-}
+// Imported describes a keyspace that was imported, restored or copied.
+type Imported = protocol.Imported
 
 // ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions,
 // history and leases. quota is in bytes, 0 for the default. It gives up when ctx ends, or after 30

@@ -10,7 +10,6 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 )
@@ -154,16 +153,13 @@ func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspende
 // DeleteKeyspaceAndRevoke is like DeleteKeyspace, but also revokes all certificates that have been
 // issued so far for the keyspace's name.
 func (c *Client) DeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
-	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDeleteRevoke, Name: name})
+	_, err := c.DeleteKeyspaceWith(ctx, name, Deletion{Revoke: true})
 	return err
 }
 
 // ForceDeleteKeyspaceAndRevoke is like ForceDeleteKeyspace, but also revokes all certificates that
 // have been issued so far for the keyspace's name.
 func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
-	if err := c.guard(ctx, ops.ForceDeleteAndRevoke, name, canvass.KeyspaceDeletion(name)); err != nil {
-		return err
-	}
-	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
+	_, err := c.DeleteKeyspaceWith(ctx, name, Deletion{Force: true, Revoke: true})
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
@@ -148,22 +149,35 @@ func closeKeyspace(ctx context.Context, t *task) error {
 }
 
 func suspendKeyspace(ctx context.Context, t *task) error {
-	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, true)
+	lifecycle, err := t.lifecycle()
+	if err == nil {
+		err = t.checkLink(ctx, part.Links.BeforeSuspend)
+	}
+	if err != nil {
+		return err
+	}
+	return lifecycle.SetSuspended(ctx, t.keyspace.Name, true)
 }
 
 func resumeKeyspace(ctx context.Context, t *task) error {
-	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, false)
+	lifecycle, err := t.lifecycle()
+	if err != nil {
+		return err
+	}
+	return lifecycle.SetSuspended(ctx, t.keyspace.Name, false)
 }
 
 // setKeyspaceAside frees the name of a keyspace. Its link stops as in a suspension, so the same
 // check comes first.
 func setKeyspaceAside(ctx context.Context, t *task, q ops.KeyspaceRequest) (reply ops.SetAsideReply, _ error) {
 	t.keyspace.Name = q.Keyspace
-	setAside := func(ctx context.Context, t *task) (err error) {
-		reply.Name, err = t.host().Admin().SetKeyspaceAside(ctx, q.Keyspace)
-		return err
+	lifecycle, err := t.lifecycle()
+	if err == nil {
+		err = t.checkLink(ctx, part.Links.BeforeSuspend)
 	}
-	err := afterLinkCheck(ops.Links.BeforeSuspend, setAside)(ctx, t)
+	if err == nil {
+		reply.Name, err = lifecycle.SetAside(ctx, q.Keyspace)
+	}
 	return reply, err
 }
 

@@ -143,7 +143,7 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		targets = append(targets, "node "+t.admin.Node.String())
 	}
 	// subject describes the operation's arguments, for example with one of the ...Text functions.
-	if subject := handlers[t.op].auditSubject; subject != nil {
+	if subject := t.conn.server.handlerOf(t.op).auditSubject; subject != nil {
 		keyspace, target := subject(t)
 		targets = append(targets, target)
 		e.Keyspace = cmp.Or(e.Keyspace, keyspace)

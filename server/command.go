@@ -26,21 +26,16 @@ func command[Request, Reply any](
 	do func(context.Context, *task, Request) (Reply, error),
 	subject func(Request) (keyspace, target string),
 ) handler {
-	return bindCommand(c.Op, c, do, subject)
-}
-
-// commandCodec reads the requests of one command, and writes its replies.
-type commandCodec[Request, Reply any] interface {
-	DecodeRequest([]byte) (Request, error)
-	EncodeReply(Reply) ([]byte, error)
+	return bindCommand(c.Op, c.DecodeRequest, do, c.EncodeReply, subject)
 }
 
 // bindCommand implements command. It takes only the codec of the command, so that it serves both an
-// ops.Command and an ops.PartCommand.
+// ops.Command and a part.Handler.
 func bindCommand[Request, Reply any](
 	op *ops.Op,
-	c commandCodec[Request, Reply],
+	decode func([]byte) (Request, error),
 	do func(context.Context, *task, Request) (Reply, error),
+	encode func(Reply) ([]byte, error),
 	subject func(Request) (keyspace, target string),
 ) handler {
 	// toWireError gives a code to an error that has none. For a command that changes something,
@@ -51,7 +46,7 @@ func bindCommand[Request, Reply any](
 	}
 
 	serve := func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
-		q, err := c.DecodeRequest(t.payload)
+		q, err := decode(t.payload)
 		if errors.Is(err, ops.ErrNewerRequest) {
 			// The request comes from a newer version, and this node does not understand all of it.
 			return tooOldReply(t.id), nil
@@ -68,7 +63,7 @@ func bindCommand[Request, Reply any](
 			if result, ok := any(r).(ops.FailureReporter); ok {
 				t.failure = result.Failure()
 			}
-			return c.EncodeReply(r)
+			return encode(r)
 		})
 		// keyspaceReply reports a missing or existing keyspace in the reply's Outcome, and returns
 		// any other error as the refusal.
@@ -86,7 +81,7 @@ func bindCommand[Request, Reply any](
 	}
 
 	h.auditSubject = func(t *task) (keyspace, target string) {
-		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {
+		if q, err := decode(t.payload); err == nil && subject != nil {
 			return subject(q)
 		}
 		return "", ""
@@ -103,9 +98,9 @@ func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byt
 	return t.conn.server.withLeader(ctx, retryHere, do)
 }
 
-// unknownCommand reports whether q is a command for which this node has no handler.
+// unknownCommand reports whether q is a command that this version does not know.
 func unknownCommand(q *protocol.Request) bool {
-	return q.Kind == protocol.KindCommand && handlers[ops.Named(q.Command)].serve == nil
+	return q.Kind == protocol.KindCommand && ops.Named(q.Command) == nil
 }
 
 // tooOldReply tells a client that this node is too old for its command, so that the client tries

@@ -50,7 +50,7 @@ func TestANodeThatIsCutOffExportsOnlyForAnAdministrator(t *testing.T) {
 				Logger:         slog.New(slog.DiscardHandler),
 			}
 			spaces := must[*keyspaces.Node](t)(keyspaces.Open(&cfg, mvcc.Options{}))
-			node := must[*Service](t)(Open(ctx, cfg, Config{CutOffAfter: limit, Keyspaces: spaces.Figures}))
+			node := must[*Service](t)(Open(ctx, cfg, Config{CutOffAfter: limit}))
 			spaces.Start(node.Host)
 			t.Cleanup(func() { orFatal(t, errors.Join(node.Close(context.Background()), spaces.Close())) })
 			nodes[id] = node

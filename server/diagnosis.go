@@ -8,26 +8,18 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/diagnose"
+	"flotilla/server/keyspaces"
 )
-
-// keyspaceNode is the part of *keyspaces.Node that the commands of this package use. It is an
-// interface so that a program without keyspaces need not compile that package. The methods block,
-// and are called concurrently.
-type keyspaceNode interface {
-	Describe(context.Context, ops.Declaration) (ops.Description, error)
-	Diagnose(context.Context, diagnose.Query) ops.Diagnosis
-	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
-}
 
 // findKeyspace returns the part of this node that runs the keyspaces, and the group of the keyspace
 // with the given name. If this node knows the name, it needs no quorum of group 0.
-func (t *task) findKeyspace(ctx context.Context, name string) (keyspaceNode, *flotilla.Group, error) {
-	keyspaces := t.conn.server.cfg.keyspaces
-	if keyspaces == nil {
-		return nil, nil, badRequest("this node has no keyspaces")
+func (t *task) findKeyspace(ctx context.Context, name string) (*keyspaces.Node, *flotilla.Group, error) {
+	node, err := t.keyspaces()
+	if err != nil {
+		return nil, nil, err
 	}
 	g, err := t.host().Keyspace(ctx, name)
-	return keyspaces, g, err
+	return node, g, err
 }
 
 // diagnoseKeyspace carries out the command ops.Diagnose, which says why a keyspace is full or slow.
@@ -57,12 +49,12 @@ func compactText(q ops.CompactRequest) (keyspace, target string) {
 }
 
 // httpDiagnosis serves a keyspace's diagnosis, without keys, to anyone who may see the status. A
-// request with the parameter "keys" goes to Config.Browse instead, which checks the caller's rights
+// request with the parameter "keys" goes to browse instead, which checks the caller's rights
 // in the keyspace.
 func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Query().Has("keys") && s.cfg.Browse != nil {
+	if r.URL.Query().Has("keys") {
 		r.SetPathValue("what", "diagnosis")
-		s.cfg.Browse(w, r)
+		s.browse(w, r)
 		return
 	}
 	id, found := s.view().Keyspace(r.PathValue("keyspace"))
@@ -70,5 +62,5 @@ func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, http.StatusNotFound, noSuchKeyspace)
 		return
 	}
-	writeJSON(w, http.StatusOK, s.cfg.keyspaces.Diagnose(r.Context(), diagnose.Query{Group: id}))
+	writeJSON(w, http.StatusOK, s.keyspaces.Diagnose(r.Context(), diagnose.Query{Group: id}))
 }

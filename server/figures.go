@@ -121,10 +121,10 @@ func (s *Server) narrowToKeyspace(ctx context.Context, st protocol.Status, name 
 	}
 
 	k := all[i]
-	if s.cfg.KeyspaceHistory != nil {
+	if s.hasKeyspaces() {
 		ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 		defer cancel()
-		k.History = new(s.cfg.KeyspaceHistory(ctx, name))
+		k.History = new(s.keyspaces.Recent(ctx, name))
 	}
 	if j := slices.IndexFunc(groups, func(g protocol.GroupStatus) bool { return g.ID == k.Group }); j >= 0 {
 		st.Groups = append(st.Groups, groups[j])
@@ -293,4 +293,22 @@ func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 				"limit", limit, *count)
 		}
 	}
+}
+
+// hasKeyspaces reports whether the node has keyspaces, and has started them.
+func (s *Server) hasKeyspaces() bool { return s.keyspaces != nil && s.keyspaces.Started() }
+
+// allFigures is the Config.figures of a node with keyspaces.
+func (s *Server) allFigures() []protocol.KeyspaceStatus {
+	if !s.hasKeyspaces() {
+		return nil
+	}
+	return s.withLinks(s.keyspaces.Figures())
+}
+
+func (s *Server) withLinks(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
+	if links := s.parts.Load().links; links != nil {
+		return links.WithLinks(list)
+	}
+	return list
 }

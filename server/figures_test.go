@@ -83,7 +83,7 @@ func withKeyspaces(t *testing.T, n int64) *Server {
 	s := Over(l, Config{
 		Metrics:    registry,
 		Registerer: registry,
-		Keyspaces:  func() []protocol.KeyspaceStatus { return l.keyspaces },
+		figures:    func() []protocol.KeyspaceStatus { return l.keyspaces },
 	})
 	t.Cleanup(func() { orFatal(t, s.Close(context.Background())) })
 	return s

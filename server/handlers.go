@@ -8,6 +8,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
 )
 
 // handlers maps each administrative operation, which is a row of the table in package ops, to the
@@ -19,14 +20,13 @@ import (
 //   - importing and streaming: a long operation that may read a file from the client, or write one
 //     to it.
 //   - command: an operation with its own types of request and reply. Use this for a new operation,
-//     unless another part of the node registers the handler; partHandlers returns those.
+//     unless it belongs to an optional part of the node, which brings its own handlers (parts.go).
 //
 // The argument of withAuditTarget, and the last argument of command, describe a request for the
-// audit log. They may be left out or nil. afterLinkCheck first checks that the keyspace may be
-// stopped, which it may not while it takes over from a source that it follows.
+// audit log. They may be left out or nil.
 //
 // The functions receive a task, which is the client's request at this node.
-var handlers = byRow(append(partHandlers(),
+var handlers = byRow(
 	onNode(ops.AddNode, addNode).withAuditTarget(adminText),
 	onNode(ops.RemoveNode, removeNode(steward.Gently)),
 	onNode(ops.ForceRemoveNode, removeNode(steward.Force)),
@@ -50,17 +50,17 @@ var handlers = byRow(append(partHandlers(),
 	direct(ops.ReadAccess, readAccess),
 	onKeyspace(ops.CreateKeyspace, createKeyspace),
 	onKeyspace(ops.KeyspaceSettings, readKeyspaceSettings),
-	keyspaceDeletion(ops.DeleteKeyspace, afterLinkCheck(ops.Links.BeforeDelete, deleteKeyspace)),
-	keyspaceDeletion(ops.ForceDeleteKeyspace, forceDeleteKeyspace),
-	keyspaceDeletion(ops.DeleteAndRevoke, afterLinkCheck(ops.Links.BeforeDelete, deleteAndRevoke(steward.Gently))),
-	keyspaceDeletion(ops.ForceDeleteAndRevoke, deleteAndRevoke(steward.Force)),
+	onKeyspace(ops.DeleteKeyspace, deleteKeyspace((*keyspaces.Lifecycle).Delete, steward.Gently)),
+	onKeyspace(ops.ForceDeleteKeyspace, deleteKeyspace((*keyspaces.Lifecycle).Delete, steward.Force)),
+	onKeyspace(ops.DeleteAndRevoke, deleteKeyspace((*keyspaces.Lifecycle).DeleteAndRevoke, steward.Gently)),
+	onKeyspace(ops.ForceDeleteAndRevoke, deleteKeyspace((*keyspaces.Lifecycle).DeleteAndRevoke, steward.Force)),
 	keyspaceChange(ops.SetQuota, setQuota).withAuditTarget(quotaText),
 	keyspaceChange(ops.SetKeyspace, changeKeyspaceSetting).withAuditTarget(payloadText),
 	keyspaceChange(ops.Trust, trust).withAuditTarget(trustedText),
 	keyspaceChange(ops.Distrust, distrust).withAuditTarget(distrustedText),
 	keyspaceChange(ops.OpenKeyspace, openKeyspace),
 	keyspaceChange(ops.CloseKeyspace, closeKeyspace),
-	keyspaceChange(ops.Suspend, afterLinkCheck(ops.Links.BeforeSuspend, suspendKeyspace)),
+	keyspaceChange(ops.Suspend, suspendKeyspace),
 	keyspaceChange(ops.Resume, resumeKeyspace),
 
 	importing(ops.Import, importKeyspace),
@@ -122,7 +122,11 @@ var handlers = byRow(append(partHandlers(),
 	command(ops.RaiseRevision, raiseRevision, lostSuccessorText),
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
 	command(ops.SetIssuers, setIssuers, issuersText),
-)...)
+
+	// The backup replaces these two when it is added.
+	command(ops.ReviewBackup, reviewWithoutBackup, nil),
+	command(ops.ShowHeartbeat, heartbeatWithoutBackup, nil),
+)
 
 // showUpgrade reports the cluster's upgrade level and the nodes' versions. The level says which
 // features the cluster may use, and only an operator raises it. showUpgrade first brings its

@@ -91,13 +91,11 @@ func (s *Server) newMux() *http.ServeMux {
 		mux.HandleFunc("GET "+profilerPrefix, serveProfile)
 	}
 
-	if s.cfg.keyspaces != nil {
+	if s.keyspaces != nil {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/diagnosis", s.httpDiagnosis)
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/connect", s.httpConnect)
-	}
-	if s.cfg.Browse != nil {
-		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
-		mux.HandleFunc("POST "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
+		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.browse)
+		mux.HandleFunc("POST "+browsePrefix+"{keyspace}/{what}", s.browse)
 	}
 
 	mux.HandleFunc("GET "+listPath, s.withErrors(s.httpList))

@@ -9,12 +9,13 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/epoch"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/remarks"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/status/serving"
 	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/format/kvwire"
 	"flotilla/internal/host/steward"
 	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
 )
 
 // onKeyspace returns the handler of op, an administrative operation on a keyspace whose reply has
@@ -45,15 +46,6 @@ func keyspaceChange(op *ops.Op, do func(context.Context, *task) error) handler {
 	})
 }
 
-// keyspaceDeletion is like keyspaceChange, but the reply's Text says what the backup lacks.
-func keyspaceDeletion(op *ops.Op, do func(context.Context, *task) error) handler {
-	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) {
-		ctx, said := remarks.Collect(ctx)
-		err := do(ctx, t)
-		return 0, said.String(), err
-	})
-}
-
 func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) {
 	g, err := t.host().Admin().CreateKeyspace(ctx, t.keyspace.Name)
 	// Group 0 is never a keyspace, so this means that the keyspace was not created.
@@ -64,19 +56,22 @@ func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) 
 	return g, "", nil
 }
 
-func deleteKeyspace(ctx context.Context, t *task) error {
-	return t.host().Admin().DeleteKeyspace(ctx, t.keyspace.Name)
-}
-
-func forceDeleteKeyspace(ctx context.Context, t *task) error {
-	return t.host().Admin().ForceDeleteKeyspace(ctx, t.keyspace.Name)
-}
-
-// deleteAndRevoke returns an operation that deletes a keyspace and revokes its certificates. how
-// says whether the deletion is forced.
-func deleteAndRevoke(how steward.Removal) func(context.Context, *task) error {
-	return func(ctx context.Context, t *task) error {
-		return t.host().Admin().DeleteKeyspaceAndRevoke(ctx, t.keyspace.Name, how)
+// deleteKeyspace returns the operation that deletes a keyspace with remove. The reply's Text says
+// what the backup lacks.
+func deleteKeyspace(
+	remove func(*keyspaces.Lifecycle, context.Context, string, steward.Removal) (warning string, _ error),
+	how steward.Removal,
+) func(context.Context, *task) (wire.GroupID, string, error) {
+	return func(ctx context.Context, t *task) (wire.GroupID, string, error) {
+		lifecycle, err := t.lifecycle()
+		if err == nil && how != steward.Force {
+			err = t.checkLink(ctx, part.Links.BeforeDelete)
+		}
+		if err != nil {
+			return 0, "", err
+		}
+		warning, err := remove(lifecycle, ctx, t.keyspace.Name, how)
+		return 0, warning, err
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
@@ -20,7 +21,7 @@ import (
 // slowLinks compares for longer than any timeout, and reaches no source. It reports the end of
 // each call.
 type slowLinks struct {
-	ops.Links
+	part.Links
 	ended chan error
 }
 
@@ -35,12 +36,19 @@ func (l slowLinks) Follow(context.Context, ops.FollowRequest) (ops.Followed, err
 	return ops.Followed{}, &wire.Error{Code: wire.CodeUnreachable}
 }
 
-func (slowLinks) BeforeDelete(context.Context, string) error { return badRequest("still fenced") }
+func (slowLinks) BeforeDelete(context.Context, ops.Seen, string) error {
+	return badRequest("still fenced")
+}
+
+func (slowLinks) WithLinks(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus { return list }
 
 func TestCommandsOfALink(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		n, links := startAuditedNode(t), slowLinks{ended: make(chan error, 1000)}
-		n.Server.cfg.Links = links
+		n.Server.Add(part.Part{Links: links, Handlers: []part.Handler{
+			part.Handle(ops.Compare, part.Plain(links.Compare), ops.CompareText),
+			part.Handle(ops.Follow, part.Plain(links.Follow), ops.FollowText),
+		}})
 		admin, compare := n.dial(pki.AllRights()), ops.CompareRequest{Keyspace: "a"}
 
 		if r, err := ops.Compare.Call(t.Context(), admin, compare); err != nil || r.Keys != 7 {

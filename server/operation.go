@@ -7,9 +7,10 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/cluster/catalogsync"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/inside"
 	"flotilla/raft/wire"
-	"flotilla/server/internal/byname"
+	"flotilla/server/keyspaces"
 )
 
 // handler carries out one administrative operation. op is the operation's row in the table of
@@ -131,7 +132,7 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	}
 
 	ctx = contextFor(ctx, t.op)
-	h, known := handlers[t.op]
+	_, known := handlers[t.op]
 	// isNode says that the Host is a real flotilla node, as in a Server that New has made. The
 	// handlers work only on such a node.
 	_, isNode := s.host.(node)
@@ -142,10 +143,10 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return administer(ctx, t)
 	case t.kind == protocol.KindKeyspace && !isNode:
 		return protocol.Reply{}, badRequest("this node has no keyspaces")
-	case !isNode || !known:
+	case !isNode || (!known && t.kind != protocol.KindCommand):
 		return protocol.Reply{}, badRequest("unknown operation")
 	}
-	return h.serve(ctx, t)
+	return s.handlerOf(t.op).serve(ctx, t)
 }
 
 // contextFor returns the context in which to run op. If op only reads, it need not fail while group
@@ -177,6 +178,27 @@ func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
 
 // host returns the flotilla.Host behind the server, with the request's condition on a keyspace's
 // name. Only handlers may call it, because it panics if the server's Host is not a node.
-func (t *task) host() byname.Host {
-	return byname.Host{Host: t.conn.server.host.(node).host, Seen: t.seen}
+func (t *task) host() keyspaces.SeenHost {
+	return keyspaces.SeenHost{Host: t.conn.server.host.(node).host, Seen: t.seen}
+}
+
+// keyspaces returns the part of this node that runs the keyspaces.
+func (t *task) keyspaces() (*keyspaces.Node, error) {
+	switch node := t.conn.server.keyspaces; {
+	case node == nil:
+		return nil, steward.ErrProgramLacksKeyspaces
+	case !node.Started():
+		return nil, errStarting
+	default:
+		return node, nil
+	}
+}
+
+// lifecycle returns the keyspaces' Lifecycle, with the request's condition on a keyspace's name.
+func (t *task) lifecycle() (*keyspaces.Lifecycle, error) {
+	node, err := t.keyspaces()
+	if err != nil {
+		return nil, err
+	}
+	return node.Lifecycle().WithSeen(t.seen), nil
 }

@@ -12,11 +12,15 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
+	"flotilla/server/backup"
+	"flotilla/server/link"
+	"flotilla/server/link/standby"
 )
 
 type (
@@ -70,9 +74,15 @@ func (n *auditedNode) dial(rights pki.Rights) *client.Client {
 }
 
 func TestEveryOperationHasAHandler(t *testing.T) {
+	ofParts := map[*ops.Op]bool{}
+	for _, p := range []part.Part{new(backup.Shipper).Part(), new(link.Manager).Part(), new(standby.Keeper).Part()} {
+		for _, h := range p.Handlers {
+			ofParts[h.Op] = true
+		}
+	}
 	for op := range ops.All() {
-		if handlers[op].serve == nil {
-			t.Errorf("%q has no handler: bind one in handlers.go", op.Name)
+		if handlers[op].serve == nil && !ofParts[op] {
+			t.Errorf("%q has no handler: bind one in handlers.go, or in the method Part of its part", op.Name)
 		}
 	}
 }

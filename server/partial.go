@@ -77,7 +77,7 @@ func (s *Server) reportOf(n node, set selection.Set) *protocol.Status {
 		DiskFreeBytes:      -1,
 	})
 	addGroupDetails(st, view, reached, local.Groups, &health)
-	if s.cfg.Keyspaces != nil {
+	if s.hasKeyspaces() {
 		st.Keyspaces = s.figuresOf(view, set)
 		st.KeyspaceTotals.Count = int64(max(len(view.Keyspaces()), len(st.Keyspaces)))
 	}
@@ -89,11 +89,8 @@ func (s *Server) reportOf(n node, set selection.Set) *protocol.Status {
 	return st
 }
 
-// figuresOf returns this node's figures of at least the groups of set, sorted by name.
+// figuresOf returns this node's figures of the groups of set, sorted by name.
 func (s *Server) figuresOf(view *catalog.View, set selection.Set) []protocol.KeyspaceStatus {
-	if s.cfg.someKeyspaces == nil {
-		return s.cfg.Keyspaces()
-	}
 	var named []catalog.Keyspace
 	for _, id := range set.Groups {
 		if g, _ := view.FindGroup(id); g.Name != "" && !g.Deleted {
@@ -101,7 +98,7 @@ func (s *Server) figuresOf(view *catalog.View, set selection.Set) []protocol.Key
 		}
 	}
 	slices.SortFunc(named, func(a, b catalog.Keyspace) int { return strings.Compare(a.Name, b.Name) })
-	return s.cfg.someKeyspaces(named)
+	return s.withLinks(s.keyspaces.FiguresOf(named))
 }
 
 // partialSurveys lets concurrent requests share one survey of all that they select, so that a node

@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
@@ -17,16 +18,16 @@ func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
 		admin := n.dial(pki.AllRights())
 
 		_, err := ops.Finish.Call(t.Context(), admin, ops.FinishRequest{Keyspace: "a", Force: true})
-		wantText(t, err, "this program cannot follow a source")
-		wantText(t, n.newEvents(), `"keyspace finish" keyspace="a" target="--force" failed`)
+		wantText(t, err, "this program does not offer `keyspace finish`")
+		wantText(t, n.newEvents(), `"keyspace finish" keyspace="" target="" failed`)
 
 		_, err = ops.SetStandby.Call(t.Context(), admin, catalog.Standby{})
-		wantText(t, err, "this program cannot be a standby")
-		wantText(t, n.newEvents(), `"standby declare" keyspace="" target="none" failed`)
+		wantText(t, err, "this program does not offer `standby declare`")
+		wantText(t, n.newEvents(), `"standby declare" keyspace="" target="" failed`)
 
 		_, err = ops.RestoreGroup.Call(t.Context(), admin, ops.SavedGroup{Group: 7})
-		wantText(t, err, "this program has no continuous backup")
-		wantText(t, n.newEvents(), `"group restore" keyspace="" target="group 7" failed`)
+		wantText(t, err, "this program does not offer `group restore`")
+		wantText(t, n.newEvents(), `"group restore" keyspace="" target="" failed`)
 
 		review, err := ops.ReviewBackup.Call(t.Context(), admin, ops.KeyspaceRequest{})
 		if err != nil || review.Error != "" {
@@ -38,7 +39,7 @@ func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
 func TestANodeWhosePartsHaveYetToStartSaysSo(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		n := startAuditedNode(t)
-		ops.SetParts(&n.Server.cfg, func(ops.Seen) ops.Parts { return ops.Parts{Starting: true} })
+		n.Server.parts.Store(&parts{starting: true})
 		admin := n.dial(pki.AllRights())
 
 		review, err := ops.ReviewBackup.Call(t.Context(), admin, ops.KeyspaceRequest{})
@@ -55,8 +56,8 @@ func TestANodeWhosePartsHaveYetToStartSaysSo(t *testing.T) {
 		}
 		wantText(t, err, "the node is starting")
 
-		guarded := afterLinkCheck(ops.Links.BeforeDelete, deleteKeyspace)
-		err = guarded(t.Context(), &task{conn: &clientConn{server: n.Server}})
+		request := &task{conn: &clientConn{server: n.Server}}
+		err = request.checkLink(t.Context(), part.Links.BeforeDelete)
 		wantText(t, err, "the node is starting")
 	})
 }

@@ -24,8 +24,8 @@ import (
 // groupRecovery returns the recovery.Groups with which this node plans and directs the recovery of
 // data groups that have lost their quorum. It compares them with the backup at place.
 func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
-	return recovery.Groups{
-		At: t.host(), CompareBackup: t.backupComparer(place), PrepareBackup: t.backupPreparer(place),
+	groups := recovery.Groups{
+		At: t.host(),
 		// CheckKV refuses a group with another state machine, which could not read FirstOfKV.
 		FirstOfKV: kvgroup.FirstCommand(t.host().View().Level()),
 		CheckKV: func(ctx context.Context, id wire.GroupID, askSource recovery.Query) error {
@@ -41,46 +41,30 @@ func (t *task) groupRecovery(place ops.BackupPlace) recovery.Groups {
 			return err
 		},
 	}
-}
-
-// backupComparer returns the function that checks the surviving replicas against the backup at
-// place, or nil if the node has no backup. While the node starts, it is not yet known whether there
-// is a backup, so the function then returns an error.
-func (t *task) backupComparer(place ops.BackupPlace) ops.CompareBackup {
-	parts := t.parts()
-	if parts.Backup == nil && !parts.Starting {
-		return nil
+	// While the node starts, it is not known whether there is a backup, so both functions fail.
+	backup, starting := t.backup()
+	if backup == nil && starting == nil {
+		return groups
 	}
-	return func(ctx context.Context, remains []ops.Remains) (none ops.BackupComparison, _ error) {
-		if parts.Backup == nil {
-			return none, ops.ErrStarting
+	groups.CompareBackup = func(ctx context.Context, remains []ops.Remains) (ops.BackupComparison, error) {
+		if starting != nil {
+			return ops.BackupComparison{}, starting
 		}
-		atPlace, err := ops.BackupAt(parts.Backup, place)
-		if err != nil {
-			return none, err
+		return backup.Compare(ctx, place, remains)
+	}
+	groups.PrepareBackup = func(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error) {
+		if starting != nil {
+			return false, starting
 		}
-		return atPlace.Compare(ctx, remains)
-	}
-}
-
-// backupPreparer returns Config.PrepareRecovery for a recovery that has compared the backup at
-// place. The program's function knows only the cluster's own place. If it begins no new life, the
-// backup must still do so unless the operator has named that same place.
-func (t *task) backupPreparer(place ops.BackupPlace) func(context.Context, wire.GroupID, wire.Index) (bool, error) {
-	prepare, backup := t.conn.server.cfg.PrepareRecovery, t.parts().Backup
-	if prepare == nil || backup == nil || !place.IsNamed() {
-		return prepare
-	}
-	return func(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error) {
-		if newLife, err := prepare(ctx, id, keptUpTo); newLife || err != nil {
+		// The cluster's own location comes first. If that begins no new life, the backup must still
+		// do so unless the operator has named that same location.
+		newLife, err := backup.PrepareRecovery(ctx, ops.BackupPlace{}, id, keptUpTo)
+		if newLife || err != nil || !place.IsNamed() {
 			return newLife, err
 		}
-		placed, err := ops.Placed(backup)
-		if err != nil {
-			return false, err
-		}
-		return placed.PrepareRecovery(ctx, place, id, keptUpTo)
+		return backup.PrepareRecovery(ctx, place, id, keptUpTo)
 	}
+	return groups
 }
 
 // catchUp brings the local catalog up to date, by an empty linearizable query of group 0. It needs
@@ -132,7 +116,11 @@ func discardLost(ctx context.Context, t *task, planned ops.LostState) (ops.None,
 	if err := recovery.KeepReplaced(ctx, t.host(), planned.Group); err != nil {
 		return ops.None{}, err
 	}
-	return ops.None{}, ops.WithUploaded(t.host().Admin(), planned.Group).DiscardKeyspace(ctx, planned.Group)
+	lifecycle, err := t.lifecycle()
+	if err != nil {
+		return ops.None{}, err
+	}
+	return ops.None{}, lifecycle.DiscardUploaded(ctx, planned.Group)
 }
 
 // raiseRevision takes a keyspace past the revisions of its lost successor. It does nothing if the

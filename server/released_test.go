@@ -68,7 +68,7 @@ func startAuditedNode(t *testing.T) *auditedNode {
 	}
 	spaces := must[*keyspaces.Node](t)(keyspaces.Open(&cfg, mvcc.Options{}))
 	log := must[*audit.Log](t)(audit.Open(n.logDir, audit.Options{}))
-	n.Service = must[*Service](t)(Open(t.Context(), cfg, Config{Audit: log, Keyspaces: spaces.Figures}))
+	n.Service = must[*Service](t)(Open(t.Context(), cfg, Config{Audit: log}))
 	spaces.Start(n.Host)
 	t.Cleanup(func() { orFatal(t, errors.Join(n.Close(context.Background()), spaces.Close(), log.Close())) })
 	<-n.Ready()

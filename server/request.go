@@ -210,7 +210,7 @@ func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusa
 	if t.keyspace.Name != "" && s.view != nil {
 		group, _ = s.view().Keyspace(t.keyspace.Name)
 	}
-	err := s.cfg.guard.Do(group, "a native request", func() error {
+	err := s.guard.Do(group, "a native request", func() error {
 		reply, refusal = t.execute(ctx)
 		return nil
 	})

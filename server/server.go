@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,18 +16,16 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/diagnose"
-	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/admin/tenant/certauth"
+	"flotilla/internal/inside"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
-	"flotilla/internal/util/inner"
-	"flotilla/raft/wire"
 	"flotilla/server/audit"
 	"flotilla/server/bundle"
+	"flotilla/server/keyspaces"
 )
 
-// Config configures a Server. The zero value is valid. Many fields connect the Server to optional
-// parts of a node, such as its keyspaces or its backup.
+// Config configures a Server. The zero value is valid.
 type Config struct {
 	// Metrics is the source of the metrics at /metrics. If it is nil, none are served.
 	Metrics prometheus.Gatherer
@@ -54,40 +53,15 @@ type Config struct {
 	// Version is the program's version, which GET /version reports together with the versions of
 	// the protocols.
 	Version Version
-	// Keyspaces returns this node's statistics for every keyspace, sorted by name, for status and
-	// metrics. It must not block. It is meant for Node.Figures of package server/keyspaces. If it
-	// is nil, this node reports no keyspaces.
-	Keyspaces func() []protocol.KeyspaceStatus
-	// KeyspaceHistory returns the recent load and events of a keyspace. It may block until ctx
-	// ends, and may be nil. It is meant for Node.Recent of package server/keyspaces.
-	KeyspaceHistory func(ctx context.Context, name string) protocol.KeyspaceHistory
-	// Browse serves /v1/keyspaces/{keyspace}/{what}, from which the web page reads the keys that it
-	// shows. The handler itself must check the caller's rights in the keyspace. It is meant for
-	// Server.Browse of package server/etcd. If it is nil, the page shows no keys.
-	Browse http.HandlerFunc
 	// Manual serves the documentation under /docs/, to which the findings in the status link. It is
 	// open to all callers. If it is nil, the Server answers with the name of the file to read.
 	Manual http.Handler
 	// Findings returns further findings for this node's part of the status. It must not block, and
-	// may be nil. It is meant for Node.Findings of package server/keyspaces.
+	// may be nil.
 	Findings func() []protocol.Finding
-	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of
-	// package server/backup, and may be nil.
-	ConfigureBackup func(context.Context, catalog.Backup) error
-	// PrepareRecovery is called before a group that has lost its quorum is recovered from its
-	// surviving replicas, if the backup may hold writes that those replicas lack. keptUpTo is the
-	// last log index that the recovery keeps. newLife reports that the backup has begun a new
-	// history. It is meant for Shipper.PrepareRecovery, and may be nil.
-	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
-	// Backup compares the backup with the replicas that have survived the loss of a quorum. It is
-	// meant for a Shipper of package server/backup, and may be nil.
-	Backup ops.BackupRecovery
-	// Standby carries out the commands that make this cluster the standby of another. Only
-	// `flotilla serve` can set it.
-	Standby ops.Standbys
-	// Links carries out `flotilla keyspace follow`, and the other commands that manage a keyspace's
-	// link to its source. Only `flotilla serve` can set it.
-	Links ops.Links
+	// AwaitsParts says that the program will call Server.Add. Until it has, the commands that need
+	// a part are answered with "the node is starting", so that clients try again.
+	AwaitsParts bool
 	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function
 	// returns the value for NAME.json, and must leave out data and secrets. It may be nil.
 	BundleDocuments map[string]func() any
@@ -100,20 +74,12 @@ type Config struct {
 	//   - Zero means five minutes, and updates from any peer count.
 	CutOffAfter time.Duration
 
-	// guard records panics. Open sets it.
-	guard *guard.Guard
-	// findParts, if not nil, returns the values to use for Backup, Standby and Links. It is for a
-	// node that starts those only after its Server, and calls ops.SetParts.
-	findParts
-	// keyspaces is nil for a node without keyspaces. Open sets it.
-	keyspaces keyspaceNode
-	// someKeyspaces, if not nil, is Keyspaces for the given keyspaces. Open sets it.
-	someKeyspaces selection.Figures
+	// figures returns this node's figures of all its keyspaces, sorted by name. It is nil for a
+	// node without keyspaces. A test sets it for a Host that is not a flotilla node.
+	figures func() []protocol.KeyspaceStatus
 	// clientSocket is nil unless a test supplies the socket through a probe.Node. Open sets it.
 	clientSocket func() net.PacketConn
 }
-
-type findParts = inner.Field[ops.FindParts]
 
 // Version is the answer to GET /version.
 type Version struct {
@@ -134,6 +100,11 @@ type Server struct {
 	host   Host
 	cfg    Config
 	limits limits
+	// keyspaces is nil for a node without keyspaces. guard records panics, and is nil if the Host
+	// is not a flotilla node.
+	keyspaces *keyspaces.Node
+	guard     *guard.Guard
+	parts     atomic.Pointer[parts]
 	// pool has the goroutines that run native requests.
 	pool        pool
 	exports     *fair.Gate // bounds concurrent exports
@@ -184,6 +155,13 @@ func Over(host Host, cfg Config) *Server { return newServer(host, cfg, defaultLi
 
 func newServer(host Host, cfg Config, l limits) *Server {
 	s := &Server{host: host, cfg: cfg, limits: l, metrics: newMetrics(cfg.Registerer)}
+	s.parts.Store(&parts{starting: cfg.AwaitsParts, handlers: map[*ops.Op]handler{}})
+	if n, ok := host.(node); ok {
+		s.keyspaces, s.guard = keyspaces.Of(n.host), inside.Host(n.host).Keyspaces().Guard()
+	}
+	if s.keyspaces != nil {
+		s.cfg.figures = s.allFigures
+	}
 	s.limits.leaderWait = cmp.Or(cfg.LeaderWait, l.leaderWait)
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.mu.conns = make(map[*clientConn]struct{})
@@ -200,8 +178,8 @@ func newServer(host Host, cfg Config, l limits) *Server {
 			ClusterID: status.ClusterID,
 		}
 	})
-	if cfg.Registerer != nil && cfg.Keyspaces != nil {
-		cfg.Registerer.MustRegister(keyspaceCollector{figures: cfg.Keyspaces, findings: cfg.Findings, guard: cfg.guard})
+	if cfg.Registerer != nil && s.cfg.figures != nil {
+		cfg.Registerer.MustRegister(keyspaceCollector{figures: s.cfg.figures, findings: s.partFindings, guard: s.guard})
 	}
 
 	if cfg.Registerer != nil && cfg.Audit != nil {
@@ -220,7 +198,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	// A scrape may come at once, so the gauge is registered when all that a report reads is set.
 	if reporting, ok := host.(reporter); ok && cfg.Registerer != nil {
 		find := func() []protocol.Finding { return s.findingsToCount(reporting) }
-		cfg.Registerer.MustRegister(&findingsGauge{find: find, spawn: s.spawn, guard: cfg.guard})
+		cfg.Registerer.MustRegister(&findingsGauge{find: find, spawn: s.spawn, guard: s.guard})
 	}
 	s.handler = s.routes()
 	return s

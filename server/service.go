@@ -18,9 +18,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/host/cluster/peeraddr"
-	"flotilla/internal/host/hooks"
 	"flotilla/internal/host/probe"
 	hostmetrics "flotilla/server/metrics"
 	"flotilla/snapshotstream/archive"
@@ -77,13 +75,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	// ClientConn below closes them until serving is set.
 	var serving atomic.Pointer[Server]
 	node.RestrictedClients = true
-	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
-	// EtcdFiles is the hook through which the host reaches keyspaces. In a node with keyspaces it
-	// is the *keyspaces.Node. Otherwise cfg.keyspaces stays nil.
-	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
-	// flotilla's own packages and tests pass further settings in ctx: the figures of single
-	// keyspaces, and the socket to use when the node acts as a client.
-	cfg.someKeyspaces = selection.FiguresFrom(ctx)
+	// A test may pass in ctx the socket to use when the node acts as a client.
 	cfg.clientSocket = probe.From(ctx).ClientSocket
 	node.ClientConn = func(conn *quic.Conn) {
 		if s := serving.Load(); s != nil {

@@ -30,8 +30,8 @@ func showAccess(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.Access
 // describeDeclared serves the dry run of `flotilla apply`. It returns the present state of what the
 // operator's file declares, and says which of the changes would be refused.
 func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Description, error) {
-	if keyspaces := t.conn.server.cfg.keyspaces; keyspaces != nil {
-		return keyspaces.Describe(ctx, q) // adds the limits of the etcd port
+	if s := t.conn.server; s.hasKeyspaces() {
+		return s.keyspaces.Describe(ctx, q) // adds the limits of the etcd port
 	}
 	return dryrun.Describe(ctx, t.host().Host, q)
 }
@@ -39,5 +39,9 @@ func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Desc
 // showPast reports which of the unused names in q once belonged to a keyspace with data, and how
 // that data can be restored.
 func showPast(ctx context.Context, t *task, q ops.PastRequest) (ops.Pasts, error) {
-	return dryrun.Past(ctx, t.host().Host, t.parts(), q)
+	backup, err := t.backup()
+	if err != nil {
+		return ops.Pasts{}, err
+	}
+	return dryrun.Past(ctx, t.host().Host, backup, q)
 }

@@ -140,18 +140,16 @@ func (s *Server) report() *protocol.Status {
 	}
 
 	st := host.report()
-	if s.cfg.Keyspaces != nil {
-		st.Keyspaces = s.cfg.Keyspaces()
+	if s.cfg.figures != nil {
+		st.Keyspaces = s.cfg.figures()
 		st.KeyspaceTotals = survey.Totals(st.Keyspaces)
 	}
-	if s.cfg.Findings != nil {
-		given := slices.Clone(s.cfg.Findings())
-		// These findings come from the embedding program, which may have edited the text of one to
-		// hide something. A finding also has structured facts, which would still reveal it. Drop
-		// the facts of any finding whose text was edited.
-		emit.DropStaleFacts(given)
-		st.Findings = append(st.Findings, given...)
-	}
+	// Some of these findings come from the embedding program, which may have edited the text of one
+	// to hide something. A finding also has structured facts, which would still reveal it. Drop the
+	// facts of any finding whose text was edited.
+	given := s.partFindings()
+	emit.DropStaleFacts(given)
+	st.Findings = append(st.Findings, given...)
 
 	st.Findings = slices.Concat(st.Findings, s.accessFindings(st.Node, st.Keyspaces), s.auditFindings(st.Node))
 	st.Findings = append(st.Findings, s.clientCertificateFindings(st.Node)...)

@@ -13,7 +13,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -25,7 +25,7 @@ func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	ctx, n, web := t.Context(), c.Node(1), c.HTTPClient(nil)
 	c.Create("a")
-	check(t, inside.Admin(n.Host).SetKeyspaceSuspended(ctx, "a", true))
+	check(t, admintest.Of(n.Host).Lifecycle.SetSuspended(ctx, "a", true))
 	stateFor := func(query string) string {
 		response, err := web.Get("http://" + n.HTTPAddr + "/v1/status?" + query)
 		check(t, err)

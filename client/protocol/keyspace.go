@@ -90,3 +90,10 @@ type Keyspace struct {
 	// the default quota.
 	Quota int64 `max:"any"`
 }
+
+// ReuseOptions are the options of ReuseKeyspaceName.
+type ReuseOptions struct {
+	// KeepCertificates leaves the name's certificates valid, so that they open its next keyspace.
+	// Use it only if that is for the same clients.
+	KeepCertificates bool
+}

@@ -27,7 +27,7 @@ import (
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
@@ -188,7 +188,7 @@ func (w *world) write(wave int) {
 
 func (w *world) delete(names []string) {
 	w.each(names, func(ctx context.Context, n *etcdtest.Node, name string) error {
-		return inside.Admin(n.Host).DeleteKeyspaceAndRevoke(ctx, name, steward.Gently)
+		return admintest.Of(n.Host).DeleteKeyspaceAndRevoke(ctx, name, steward.Gently)
 	})
 }
 
@@ -290,7 +290,7 @@ func (w *world) wantRevocable() {
 	name := w.staying[0]
 	leaked := w.issue(name)
 	must(w.t, w.putWith(leaked, 1, name))
-	must(w.t, inside.Admin(w.host()).RevokeCertificate(w.t.Context(), leaked.Certificates[0].Leaf))
+	must(w.t, admintest.Of(w.host()).RevokeCertificate(w.t.Context(), leaked.Certificates[0].Leaf))
 	time.Sleep(time.Second) // the other nodes apply the revocation after the call has returned
 	w.wantOnly(name, w.issue(name), leaked)
 }

@@ -468,7 +468,7 @@ type waysToNode struct {
 
 func (w *crossing) started(id flotilla.NodeID) {
 	etcdcaller.AddHostNames(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
-	probe.SkipDecoyHashes(w.cluster.Node(id).Server)
+	w.cluster.Node(id).Server.SkipDecoyHashes()
 	w.nodes[id], w.ways[id] = up, &waysToNode{
 		owners: map[string]*grpc.ClientConn{},
 		plain:  map[clientCredential]*etcd.Server{},

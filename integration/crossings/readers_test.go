@@ -19,7 +19,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/saved"
 	"flotilla/internal/format/kvwire"
 	catalogrestore "flotilla/internal/host/restore"
 	"flotilla/internal/operator/clusterrestore"
@@ -299,8 +298,8 @@ func readCopies(ctx context.Context, r *backup.Reader, q *query, got *reading) e
 }
 
 func readCopiesPlan(ctx context.Context, r *backup.Reader, q *query, _ *reading) error {
-	saved.SetOptions(r, saved.ReaderOptions{Thorough: true})
-	defer saved.SetOptions(r, saved.ReaderOptions{})
+	r.SetThorough(true)
+	defer r.SetThorough(false)
 	problems, err := r.CheckCopies(ctx, q.copies)
 	return cmp.Or(err, errors.Join(problems...))
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -165,7 +164,7 @@ func (w *crossing) portFor(c *modelClient, id flotilla.NodeID) (*etcd.Server, et
 			Plain:       c.credential == ofLoopback,
 			UnsafePlain: c.credential == ofPlainText,
 		}))
-		probe.SkipDecoyHashes(s)
+		s.SkipDecoyHashes()
 		w.ways[id].plain[c.credential] = s
 	}
 	return s, etcdcaller.Endpoint{Cluster: w.cluster, Addr: s.Addr()}

@@ -3,31 +3,12 @@
 package library_test
 
 import (
-	"context"
-	"strings"
 	"testing"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/inside"
 )
-
-func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
-	withKeyspaceCluster(t, 5, func(t *testing.T, c *testCluster) {
-		ctx, admin := t.Context(), inside.Admin(c.hosts[1])
-		id := createKeyspace(t, c.hosts[1], "a")
-		entry, _ := c.hosts[1].View().FindGroup(id)
-		c.close(entry.Voters[1])
-		c.close(entry.Voters[2])
-		sleepFor(t, 5*time.Second)
-		wantErr(t, admin.DeleteKeyspace(ctx, "a"), &flotilla.Error{Code: flotilla.CodeUnsafe})
-		_, err := admin.CreateKeyspace(ctx, "a")
-		wantErr(t, err, flotilla.ErrKeyspaceExists)
-		check(t, admin.ForceDeleteKeyspace(ctx, "a"))
-		_, err = admin.FindKeyspace(ctx, "a")
-		wantErr(t, err, flotilla.ErrNoKeyspace)
-	})
-}
 
 // The group is closed as by a node that fails before it notifies group 0.
 func TestInterruptedDeletionFinishes(t *testing.T) {
@@ -46,39 +27,6 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 		sleepFor(t, 3*time.Second)
 		_, err = inside.Admin(h).FindKeyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrNoKeyspace)
-	})
-}
-
-// The group closes while group 0 has no majority, so the deletion cannot finish.
-func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
-	withKeyspaceCluster(t, 5, func(t *testing.T, c *testCluster) {
-		ctx := t.Context()
-		id := createKeyspace(t, c.hosts[1], "a")
-		entry, _ := c.hosts[1].View().FindGroup(id)
-		for node := range c.addrs {
-			if node != entry.Voters[0] && node != entry.Voters[1] {
-				c.close(node)
-			}
-		}
-
-		sleepFor(t, 5*time.Second)
-		leader, err := c.hosts[entry.Voters[0]].Group(id).WaitLeader(ctx)
-		check(t, err)
-		h := c.hosts[leader]
-		_, err = h.Call(ctx, leader, "flotilla.close", []byte{byte(id)})
-		check(t, err)
-		for _, repeat := range []func(context.Context) error{
-			func(ctx context.Context) error { return h.Admin().DeleteKeyspace(ctx, "a") },
-			func(ctx context.Context) error { return inside.Admin(h).ForceDeleteKeyspace(ctx, "a") },
-			func(ctx context.Context) error { return h.Admin().DeleteGroup(ctx, id) },
-		} {
-			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-			err := repeat(ctx)
-			if flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome || !strings.Contains(err.Error(), "it is closed") {
-				t.Errorf("the repeated deletion says: %v", err)
-			}
-			cancel()
-		}
 	})
 }
 

@@ -15,8 +15,7 @@ import (
 // fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once
 // sizes is set.
 type fakeKeyspaceStore struct {
-	flotilla.EtcdFiles
-	hooks.Storage
+	hooks.None
 	sizes atomic.Pointer[map[flotilla.GroupID]int64]
 }
 
@@ -31,10 +30,10 @@ func (k *fakeKeyspaceStore) ShortOfRoom() map[flotilla.GroupID]int64 {
 // outlived.
 func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		k := &fakeKeyspaceStore{Storage: hooks.Resolve(nil, func() (int64, error) { return 1 << 40, nil })}
+		k := &fakeKeyspaceStore{None: newFakeKeyspaces()}
 		c.change = func(cfg *flotilla.Config) {
 			withKeyspaces(cfg)
-			cfg.EtcdFiles = k
+			cfg.Keyspaces = k
 		}
 		c.openAll()
 		h := c.hosts[1]

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,18 +20,39 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/inside"
+	"flotilla/internal/util/guard"
 	"flotilla/salvage"
 )
 
 // withKeyspaces makes lineLog the machine of keyspaces.
 func withKeyspaces(cfg *flotilla.Config) {
 	withDurableCounters(cfg)
-	cfg.Keyspaces = true
+	cfg.Keyspaces = newFakeKeyspaces()
 	cfg.EtcdAddr = fmt.Sprintf("http://127.0.0.%d:2379", cfg.NodeID)
 	cfg.Kinds = map[string]flotilla.Kind{catalog.KeyspaceKind: {
 		New: func(flotilla.GroupID) flotilla.StateMachine { return &lineLog{} },
 	}}
+}
+
+// newFakeKeyspaces stands in for package server/keyspaces, which has the tests of a keyspace's
+// lifecycle.
+func newFakeKeyspaces() hooks.None {
+	return hooks.None{
+		Panics:    &guard.Guard{Log: slog.New(slog.DiscardHandler)},
+		FreeBytes: func() (int64, error) { return 1 << 40, nil },
+	}
+}
+
+// discardKeyspace removes a keyspace from the catalog in one step.
+func discardKeyspace(ctx context.Context, h *flotilla.Host, name string) error {
+	admin := inside.Admin(h)
+	id, err := admin.FindKeyspace(ctx, name)
+	if err != nil {
+		return err
+	}
+	return admin.Discard(ctx, catalog.Discard{ID: id, Name: name, Force: true})
 }
 
 // withKeyspaceCluster runs f on n nodes with keyspaces, when the leaders are stable.
@@ -77,8 +99,8 @@ func TestKeyspaceNames(t *testing.T) {
 		ctx, admin := t.Context(), inside.Admin(c.hosts[2])
 		first := createKeyspace(t, c.hosts[1], "a")
 		c.wantKeyspace("a", "a")
-		check(t, admin.DeleteKeyspace(ctx, "a"))
-		wantErr(t, c.hosts[3].Admin().DeleteKeyspace(ctx, "a"), flotilla.ErrNoKeyspace)
+		check(t, discardKeyspace(ctx, c.hosts[2], "a"))
+		wantErr(t, discardKeyspace(ctx, c.hosts[3], "a"), flotilla.ErrNoKeyspace)
 		_, err := c.hosts[2].Keyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrNoKeyspace)
 
@@ -209,7 +231,7 @@ func TestKeyspacesSurviveBackupAndSalvage(t *testing.T) {
 	withKeyspaceCluster(t, 1, func(t *testing.T, a *testCluster) {
 		createKeyspace(t, a.hosts[1], "kept")
 		gone := createKeyspace(t, a.hosts[1], "gone")
-		check(t, a.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"))
+		check(t, discardKeyspace(t.Context(), a.hosts[1], "gone"))
 		saved, _ := a.save()
 		a.closeAll()
 		salvaged := filepath.Join(a.dir, "salvaged")
@@ -392,7 +414,7 @@ func TestGarbageCollectedKeyspaceEndsAtALateNode(t *testing.T) {
 		stays := createKeyspace(t, c.hosts[3], "stays")
 		goes := createKeyspace(t, c.hosts[3], "goes")
 		c.close(3)
-		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "goes"))
+		check(t, discardKeyspace(t.Context(), c.hosts[1], "goes"))
 		meta := c.hosts[1].Group(0)
 		for id := goes + 1; !c.hosts[1].View().Swept(goes); id++ {
 			meta.ProposeAsync(t.Context(), catalog.CreateGroup{Voters: []flotilla.NodeID{3}}.Append(nil))
@@ -427,7 +449,7 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 		}
 		c.openAll()
 		sleepFor(t, time.Second)
-		time.AfterFunc(time.Second, func() { wantErr(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"), nil) })
+		time.AfterFunc(time.Second, func() { wantErr(t, discardKeyspace(t.Context(), c.hosts[1], "gone"), nil) })
 		_, err := inside.Admin(c.hosts[1]).ImportKeyspaceOf(t.Context(), "gone", catalog.Provenance{}, strings.NewReader("old"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeConflict})
 		var last flotilla.GroupID
@@ -435,8 +457,8 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			id, err := inside.Admin(c.hosts[1]).ImportKeyspaceOf(ctx, fmt.Sprint("k", i), catalog.Provenance{}, strings.NewReader("old"))
 			cancel()
-			last = id
-			if id == 0 || err == nil {
+			last = id.Group
+			if id.Group == 0 || err == nil {
 				t.Fatalf("group %d, %v", id, err)
 			}
 		}
@@ -464,7 +486,7 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
 	withKeyspaceCluster(t, 3, func(t *testing.T, c *testCluster) {
 		createKeyspace(t, c.hosts[1], "first")
-		check(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "first"))
+		check(t, discardKeyspace(t.Context(), c.hosts[1], "first"))
 		c.closeAll()
 		h := c.open(1)
 		c.open(2)

@@ -13,20 +13,17 @@ import (
 var contextKeys = map[string]string{
 	// These are for what people read.
 	"internal/admin/ops changesKey":               "chooses the exit code of a command that has failed",
-	"internal/admin/remarks key":                  "collects remarks for the operator",
-	"internal/host/hooks joinRefusalKey":          "reports why a node is not admitted",
 	"internal/admin/saved progressKey":            "reports the progress of a listing",
 	"internal/admin/saved reasonKey":              "reports why a backup is listed",
 	"internal/admin/status/diagnose stopwatchKey": "times the steps of a request",
 	"server/backup/internal/storage watcherKey":   "finds archived objects, for a warning",
 
 	// Without these, the same work takes more or less time or memory.
-	"internal/admin/ops leaderWaitKey":           "gives up sooner on a group without a leader",
-	"internal/admin/status/selection figuresKey": "spares a node the figures that nobody has asked for",
-	"internal/admin/status/selection setKey":     "narrows a status for one call; canvass.Check sets its own",
-	"internal/sys/dnscache entriesKey":           "fills a cache of addresses",
-	"internal/util/budget reservationContext":    "charges an answer to the memory budget",
-	"server/backup/internal/storage startKey":    "is a hint for a listing, whose caller skips keys itself",
+	"internal/admin/ops leaderWaitKey":        "gives up sooner on a group without a leader",
+	"internal/admin/status/selection setKey":  "narrows a status for one call; canvass.Check sets its own",
+	"internal/sys/dnscache entriesKey":        "fills a cache of addresses",
+	"internal/util/budget reservationContext": "charges an answer to the memory budget",
+	"server/backup/internal/storage startKey": "is a hint for a listing, whose caller skips keys itself",
 
 	// Without this one, the node is stricter.
 	"internal/host/cluster/catalogsync bestEffortKey": "lets a read go on while group 0 has no leader, which a change needs anyway",
@@ -41,7 +38,6 @@ var contextKeys = map[string]string{
 	"server delegatedKey":                         "ends a loop through http.DefaultServeMux",
 	"server/backup/bucket rulesKey":               "takes a document out of the client for S3",
 	"server/backup/internal/storage stampsKey":    "takes stamps out of a Bucket; a missing one breaks the inventory's seal",
-	"server/keyspaces pausedKey":                  "goes from RunLinks to its callback, for the released LinkIsPaused",
 
 	// Only tests set these.
 	"integration/hostsim sendContext": "belongs to the simulator",
@@ -64,8 +60,8 @@ func TestNoContextCarriesWhatProtectsData(t *testing.T) {
 			place := f.pkg() + " " + key
 			delete(stale, place)
 			if contextKeys[place] == "" {
-				t.Errorf("%s: a new value in a context. If data or a guard depends on it, make it an argument, or see "+
-					"package internal/util/inner. Otherwise list %q with the reason.", fset.Position(n.Pos()), place)
+				t.Errorf("%s: a new value in a context. If data or a guard depends on it, make it an argument. "+
+					"Otherwise list %q with the reason.", fset.Position(n.Pos()), place)
 			}
 		}
 	}

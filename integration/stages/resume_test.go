@@ -8,7 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 )
 
 // The subject's only voter is down, and group 0 has its quorum.
@@ -46,7 +46,7 @@ func TestResumptionWhoseLeaderDiesChangesNothing(t *testing.T) {
 				// A client would repeat the command at another node.
 				result := make(chan error, 1)
 				ctx := s.bounded()
-				go func() { result <- inside.Admin(host).SetKeyspaceSuspended(ctx, s.name, false) }()
+				go func() { result <- admintest.Of(host).Lifecycle.SetSuspended(ctx, s.name, false) }()
 				s.awaitInstant("the copy is under way", func() bool { return host.View().StageOf(next) == c.copy })
 				s.crash(leader)
 				if <-result == nil {

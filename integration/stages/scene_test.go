@@ -19,10 +19,10 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/host/cluster/clocks"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/server/keyspaces"
 )
 
 const (
@@ -164,7 +164,7 @@ func (s *scene) setAside() {
 
 // interruptImport kills node 3 once its import has reserved the name.
 func (s *scene) interruptImport() {
-	importer := inside.Admin(s.Node(3).Host)
+	importer := admintest.Of(s.Node(3).Host)
 	go func() {
 		_, _ = importer.ImportKeyspaceOf(s.ctx, tenant, catalog.Provenance{}, bytes.NewReader(s.saved))
 	}()
@@ -186,9 +186,9 @@ func (s *scene) stallRestore() {
 		<-s.ctx.Done()
 		return errors.New("the test is over")
 	}
-	builder := inside.Admin(s.Node(flotilla.NodeID(s.nodes)).Host)
-	restore := steward.Replacement{Name: tenant, State: bytes.NewReader(s.saved), Confirm: stall}
-	go func() { _, _, _ = builder.Replace(s.ctx, restore) }()
+	builder := admintest.Of(s.Node(flotilla.NodeID(s.nodes)).Host)
+	restore := keyspaces.Replacement{Name: tenant, State: bytes.NewReader(s.saved), Confirm: stall}
+	go func() { _, _, _ = builder.Lifecycle.Replace(s.ctx, restore) }()
 	s.group = <-built
 	time.Sleep(time.Second) // Node 1 learns of it.
 	s.name = s.view().NameOf(s.group)

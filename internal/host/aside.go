@@ -51,7 +51,7 @@ func (c *Config) dataParts() []string {
 // stateParts returns the directories in which every file may hold a group's state. Without
 // Config.Keyspaces, a directory with the name KeyspaceDir may be the program's own.
 func (c *Config) stateParts() []string {
-	if c.Keyspaces {
+	if c.Keyspaces != nil {
 		return []string{KeyspaceDir, "snap", "recv"}
 	}
 	return []string{"snap", "recv"}
@@ -327,7 +327,7 @@ func (h *Host) sweeper() *passedover.Sweeper {
 		Keeper:            passedover.New(h.ctx, h.cfg.Dir, h.store, h.catalog.View),
 		Snapshots:         h.snapshotFiles,
 		CommitLog:         h.store.Commit,
-		Keyspaces:         h.cfg.Keyspaces,
+		Keyspaces:         h.cfg.Keyspaces != nil,
 		FileIndex:         h.keyspaces.FileIndex,
 		SetAsideIfForeign: h.keyspaces.SetAsideIfForeign,
 		Kept: func(folder aside.Folder, groups []GroupID) {

@@ -14,9 +14,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/bootstrap"
-	"flotilla/internal/host/steward"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/util/budget"
 	"flotilla/internal/util/guard"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
@@ -69,13 +68,12 @@ type Config struct {
 	Kinds             map[string]Kind
 	KindVersions      map[string]uint32
 	OpenKind          func(kind string, id GroupID) (StateMachine, error)
-	Keyspaces         bool
+	Keyspaces         hooks.Keyspaces
 	LeaveClosed       []string
-	EtcdFiles         steward.EtcdFiles
-	KeyspaceMemory    func(GroupID) *budget.Account
 	ClientConn        func(*quic.Conn)
 	RestrictedClients bool
 	HandshakeFailed   func(from net.Addr, why error)
+	JoinRefused       func(hooks.JoinRefusal)
 	Logger            *slog.Logger
 }
 
@@ -169,7 +167,7 @@ func (c Config) Validate() error {
 	}
 
 	_, hasKind := c.Kinds[catalog.KeyspaceKind]
-	errs.If(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
+	errs.If(c.Keyspaces != nil && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
 	for _, name := range c.LeaveClosed {
 		err = catalog.CheckKeyspaceName(name)
 		errs.If(err != nil, "keyspace to leave closed: %v", err)

@@ -33,8 +33,8 @@ func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte
 	}
 	// If the request is for a keyspace, which is a group with a name, charge its memory to that
 	// keyspace's budget.
-	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.catalogGroup(id).Name != "" {
-		reservation := memory(id).Reservation()
+	if memory := in.host.memoryOf(id); memory != nil {
+		reservation := memory.Reservation()
 		defer reservation.Close() // by then a parked reply has a reservation of its own
 		ctx = budget.WithCopy(ctx, reservation)
 	}
@@ -61,14 +61,14 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 	if len(reply) <= peerrpc.MaxInlineBytes {
 		return reply, err
 	}
-	keyspace := in.host.catalogGroup(id).Name != ""
+	memory := in.host.memoryOf(id)
 	// A parked reply is lost if this node closes before it is fetched. A query can be repeated
 	// then, but the outcome of a write would be unknown. A keyspace's result is parked all the
 	// same, so that it counts against the keyspace's memory and delays no other tenant.
-	if !keyspace && isWrite && len(reply) <= framing.MaxBody {
+	if memory == nil && isWrite && len(reply) <= framing.MaxBody {
 		return reply, nil
 	}
-	if !keyspace || in.host.cfg.KeyspaceMemory == nil {
+	if memory == nil {
 		ticket, err := in.host.calls.Park(from, reply)
 		if err != nil {
 			// There is no room. Delaying other replies is better than losing this one.
@@ -77,9 +77,17 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 		return ticket, nil
 	}
 	// Count the reply against the keyspace's memory budget until it is dropped.
-	reservation := in.host.cfg.KeyspaceMemory(id).Reservation()
+	reservation := memory.Reservation()
 	reservation.Count(int64(len(reply)))
 	return in.host.calls.ParkCounted(from, reply, reservation.Close), nil
+}
+
+// memoryOf returns the memory budget of group id, or nil if that is not a keyspace.
+func (h *Host) memoryOf(id GroupID) *budget.Account {
+	if h.catalogGroup(id).Name == "" {
+		return nil
+	}
+	return h.keyspaces.Memory(id)
 }
 
 // outbound wraps the transport through which the engine forwards requests. If a reply is a ticket,

@@ -16,6 +16,9 @@ import (
 // directory aside together with the logs.
 const KeyspaceDir = "keyspaces"
 
+// Keyspaces returns Config.Keyspaces, or hooks.None in a program without keyspaces.
+func (h *Host) Keyspaces() hooks.Keyspaces { return h.keyspaces }
+
 // Keyspace returns the group of the named keyspace.
 func (h *Host) Keyspace(ctx context.Context, name string) (*Group, error) {
 	id, known := h.catalog.View().Keyspace(name)
@@ -56,7 +59,9 @@ func (h *Host) addTimestamp(command []byte) []byte {
 	return hooks.StampTime(command, time.Now())
 }
 
-func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }
+func (c *Config) isKeyspace(kind string) bool {
+	return c.Keyspaces != nil && kind == catalog.KeyspaceKind
+}
 
 // admitSnapshot is the callback snapshotstream.Config.Admit, which may refuse to receive a snapshot
 // for lack of disk space. The snapshot of a keyspace is of use only if there is also space to build
@@ -81,7 +86,7 @@ func (h *Host) mayExceedRate(id GroupID, at Index) bool {
 // keyspaceDirs returns a list with the path of KeyspaceDir. It is empty if the program has no
 // keyspaces, because a directory of that name may then be the program's own.
 func (c *Config) keyspaceDirs() []string {
-	if !c.Keyspaces {
+	if c.Keyspaces == nil {
 		return nil
 	}
 	return []string{filepath.Join(c.Dir, KeyspaceDir)}

@@ -76,8 +76,8 @@ type Host struct {
 	addrChange  *bootstrap.Move // nil unless this start has a new list of addresses
 
 	guard *guard.Guard
-	// the hooks into package keyspaces, from Config.EtcdFiles; never nil
-	keyspaces hooks.Storage
+	// keyspaces is Config.Keyspaces, or hooks.None.
+	keyspaces hooks.Keyspaces
 	catalog   *catalog.Catalog
 	// a copy of catalog that any goroutine may read, to name keyspaces in the log
 	catalogForLog atomic.Pointer[catalog.Catalog]

@@ -377,7 +377,7 @@ func (h *Host) joiner() *steward.Joiner {
 		Addr:       cmp.Or(h.cfg.Advertise, h.dialledAddr()),
 		Version:    h.cfg.markedVersion(),
 		Members:    h.cfg.Join,
-		Keyspaces:  h.cfg.Keyspaces,
+		Keyspaces:  h.cfg.Keyspaces != nil,
 		Conn:       h.cfg.Conn,
 		EtcdAddr:   h.cfg.EtcdAddr,
 		Tell:       h.noteJoinError,

@@ -32,7 +32,7 @@ func (h *Host) DiscardAside(ctx context.Context, a ops.Aside) error {
 
 // openKept sets up h.kept, and lets the peers reach it.
 func (h *Host) openKept(context.Context) error {
-	h.kept = kept.New(kept.Config{Dir: h.cfg.Dir, Keyspaces: h.cfg.Keyspaces, View: h.View})
+	h.kept = kept.New(kept.Config{Dir: h.cfg.Dir, Keyspaces: h.cfg.Keyspaces != nil, View: h.View})
 	kept.Serve(h, loggedKeeper{h.kept, h})
 	return nil
 }

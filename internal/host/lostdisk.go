@@ -62,8 +62,8 @@ func (h *Host) noteJoinError(addr string, err error) {
 		refusal = &cautioned
 	}
 	h.joinRefusal.Store(refusal)
-	if h.transport == nil { // Open has not returned
-		hooks.TellJoinRefusal(h.ctx, hooks.JoinRefusal{
+	if h.transport == nil && h.cfg.JoinRefused != nil { // Open has not returned
+		h.cfg.JoinRefused(hooks.JoinRefusal{
 			Node:    h.cfg.NodeID,
 			Cluster: h.cfg.Cluster,
 			Addr:    cmp.Or(h.cfg.Advertise, h.dialledAddr()),

@@ -172,12 +172,16 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		h.alertLog = slog.Default()
 	}
 
-	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
 	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.failCtx, h.cancelFailCtx = context.WithCancelCause(context.Background())
-	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) {
-		return reclaim.Headroom(h.logPath())
-	})
+	h.keyspaces = cfg.Keyspaces
+	if cfg.Keyspaces == nil {
+		h.keyspaces = hooks.None{
+			Panics:    &guard.Guard{Log: h.log},
+			FreeBytes: func() (int64, error) { return reclaim.Headroom(h.logPath()) },
+		}
+	}
+	h.guard = h.keyspaces.Guard()
 	h.nextGeneration = bootstrap.NewGeneration()
 	for _, s := range steps() {
 		err := context.Cause(ctx)

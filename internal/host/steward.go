@@ -59,7 +59,6 @@ func (h *Host) newSteward() *steward.Steward {
 		Events:        h.stepEvent,
 		Silence:       h.cfg.ElectionTimeout,
 		Keyspaces:     h.keyspaceHost(),
-		EtcdFiles:     h.cfg.EtcdFiles,
 		Close:         closer.Close,
 		CheckClosable: closer.Check,
 		KeepReplaced:  h.keepReplaced,
@@ -438,7 +437,7 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 // keyspaceHost returns the value for steward.Config.Keyspaces, which is nil if this node hosts no
 // keyspaces.
 func (h *Host) keyspaceHost() steward.KeyspaceHost {
-	if !h.cfg.Keyspaces {
+	if h.cfg.Keyspaces == nil {
 		return nil
 	}
 	return stewardHost{h}
@@ -486,6 +485,13 @@ func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) erro
 	}
 	return hooks.SetQuota(ctx, hooks.PastSeal(h.Group(id), h.View), bytes)
 }
+
+func (h stewardHost) DeleteGroup(ctx context.Context, id GroupID, force bool) error {
+	return h.keyspaces.DeleteGroup(ctx, id, force)
+}
+
+func (h stewardHost) ReusesNames() bool { return h.keyspaces.ReusesNames() }
+func (h stewardHost) Hosts() []string   { return h.keyspaces.Hosts() }
 
 // loadService names the call with which the leader of group 0 asks a node for its load. Its handler
 // is steward.Steward.ServeWeighing.

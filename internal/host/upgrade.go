@@ -22,7 +22,7 @@ type UpgradeStatus = steward.UpgradeStatus
 // nodes may use.
 func (c *Config) profile(top level.Level) framing.Profile {
 	return framing.Profile{
-		Keyspaces: c.Keyspaces,
+		Keyspaces: c.Keyspaces != nil,
 		EtcdAddr:  c.EtcdAddr,
 		Upgraded:  true,
 		Level:     uint8(top),

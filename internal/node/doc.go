@@ -14,7 +14,7 @@
 //
 //	config.go        what a node is made of
 //	node.go          starts the parts, and stops them
-//	hooks.go         what the native server asks of the parts that start after it
+//	findings.go      the findings that belong to no part
 //	http.go          the HTTP port and its limits
 //	waiting.go       that port while the node waits to be admitted
 //	certificates.go  reloads the certificates

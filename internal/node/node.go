@@ -15,8 +15,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/status/diagnose"
-	"flotilla/internal/admin/status/selection"
 	"flotilla/internal/host/cluster/peeraddr"
 	"flotilla/kv"
 	"flotilla/mvcc"
@@ -52,7 +52,8 @@ type Node struct {
 	// HTTPAddr is the address of the HTTP port, or empty if there is none.
 	HTTPAddr string
 
-	log      *slog.Logger
+	log *slog.Logger
+	// registry has the metrics. It is nil in a bare node.
 	registry *prometheus.Registry
 	// recorder keeps the latest log lines for the debug bundle.
 	recorder *bundle.Recorder
@@ -63,15 +64,11 @@ type Node struct {
 	audit    *audit.Log
 	stopHTTP func(context.Context) error
 	etcdCert *pki.ServerCertificate
-	// links, standby, shipper and etcd are atomic because the native server already answers
-	// requests when they start.
-	links   atomic.Pointer[link.Manager]
-	standby atomic.Pointer[standby.Keeper]
-	shipper atomic.Pointer[backup.Shipper]
-	etcd    atomic.Pointer[etcd.Server]
+	links    *link.Manager
+	standby  *standby.Keeper
+	shipper  *backup.Shipper
+	etcd     *etcd.Server
 
-	// hasEtcdPort says that etcd is set once the node has started.
-	hasEtcdPort bool
 	// reloadFailed says that the last reload of the certificates has failed.
 	reloadFailed atomic.Bool
 	// formerTrust is set if a reload of the certificates has replaced every trusted CA, which the
@@ -93,11 +90,10 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 
 	n := &Node{
-		recorder:    recorder,
-		log:         cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),
-		etcdCert:    cfg.Etcd.Certificate,
-		logStalled:  cfg.LogStalled,
-		hasEtcdPort: cfg.EtcdListener != nil,
+		recorder:   recorder,
+		log:        cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),
+		etcdCert:   cfg.Etcd.Certificate,
+		logStalled: cfg.LogStalled,
 	}
 	n.checksOff = cfg.ChecksOff
 	if len(n.checksOff) > 0 {
@@ -109,8 +105,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		cfg.Host.HTTPAddr = peeraddr.Named(cfg.Host.HTTPAddr, n.HTTPAddr)
 	}
 
-	opening, stopAnswering := answerWhileWaiting(ctx, cfg)
-	err := n.open(opening, cfg)
+	stopAnswering := answerWhileWaiting(&cfg)
+	err := n.open(ctx, cfg)
 	stopAnswering()
 	if err != nil {
 		for _, l := range []net.Listener{cfg.EtcdListener, cfg.HTTPListener} {
@@ -133,10 +129,13 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		// missing.
 		diagnose.Serve(n.Host, func(flotilla.GroupID) diagnose.Report { return diagnose.Report{} })
 	}
+	if !cfg.Bare {
+		n.completeServer(cfg)
+	}
 	return n, nil
 }
 
-// open starts all parts of the node except the HTTP port and the etcd port.
+// open starts the host, the keyspaces, the links and the backup.
 func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	if cfg.AuditDir != "" {
 		n.audit, err = audit.Open(cfg.AuditDir, cfg.Audit)
@@ -164,6 +163,53 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		n.Keyspaces.ReuseAllNames()
 	}
 
+	if err := n.openHost(ctx, cfg); err != nil {
+		return errors.Join(err, n.Keyspaces.Close())
+	}
+
+	n.Keyspaces.Start(n.Host)
+	n.Keyspaces.AutoCompact(cfg.Retention)
+	n.Keyspaces.SetBusyWriteTime(cfg.BusyWriteTime)
+	n.links = link.Start(n.Keyspaces, link.Config{Logger: n.log, Dial: cfg.DialSource})
+	if !cfg.Bare {
+		n.shipper = backup.Start(n.Keyspaces, cfg.Host.Dir, n.log)
+	}
+	return nil
+}
+
+// completeServer starts the standby's keeper, which needs the etcd port, and adds all parts to the
+// native server.
+func (n *Node) completeServer(cfg Config) {
+	n.standby = standby.Start(standby.Config{
+		Keyspaces: n.Keyspaces,
+		Links:     n.links,
+		Logger:    n.log,
+		Port:      n.etcdPort,
+		Dial:      cfg.DialSource,
+	})
+	parts := []part.Part{n.Keyspaces.Part(), n.links.Part(), n.standby.Part(), n.shipper.Part()}
+	if n.etcd != nil {
+		parts = append(parts, n.etcd.Part())
+	}
+	n.native.Add(append(parts, part.Part{Findings: n.findings})...)
+}
+
+// etcdPort describes the port on which the node serves etcd's API. It returns the zero Port if no
+// such server runs.
+func (n *Node) etcdPort() ops.Port {
+	if s := n.Etcd(); s != nil {
+		return s.Port()
+	}
+	return ops.Port{}
+}
+
+// openHost opens the host. Unless the node is bare, it opens the native server too.
+func (n *Node) openHost(ctx context.Context, cfg Config) (err error) {
+	if cfg.Bare {
+		n.Host, err = flotilla.Open(ctx, cfg.Host)
+		return err
+	}
+
 	registry := prometheus.NewRegistry()
 	n.registry = registry
 	registry.MustRegister(prometheus.NewCounterFunc(
@@ -172,52 +218,15 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 			Help: "Panics that were caught. Status and the log name the keyspace and the work.",
 		},
 		func() float64 { return float64(n.Keyspaces.Guard().Total()) }))
-	if err := n.openHost(ctx, cfg, registry); err != nil {
-		return errors.Join(err, n.Keyspaces.Close())
-	}
-
-	n.Keyspaces.Start(n.Host)
-	n.Keyspaces.AutoCompact(cfg.Retention)
-	n.Keyspaces.SetBusyWriteTime(cfg.BusyWriteTime)
-	n.links.Store(link.Start(n.Keyspaces, link.Config{Logger: n.log, Dial: cfg.DialSource}))
-	if !cfg.Bare {
-		n.shipper.Store(backup.Start(n.Keyspaces, cfg.Host.Dir, n.log))
-		registry.MustRegister(n.Shipper().Collectors()...)
-		n.standby.Store(standby.Start(standby.Config{
-			Keyspaces: n.Keyspaces,
-			Links:     n.Links(),
-			Logger:    n.log,
-			Port:      n.etcdPort,
-			Dial:      cfg.DialSource,
-		}))
-		registry.MustRegister(n.standby.Load().Collector())
-	}
-	return nil
-}
-
-// openHost opens the host. Unless the node is bare, it opens the native server too, and gives it
-// the callbacks through which it reaches the other parts.
-func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Registry) (err error) {
-	if cfg.Bare {
-		n.Host, err = flotilla.Open(ctx, cfg.Host)
-		return err
-	}
-
 	registry.MustRegister(
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
-	registry.MustRegister(n.Keyspaces.Collector(), n.linkAdmin())
 	c := cfg.Server
 	c.Metrics = registry
 	c.Registerer = registry
 	c.Audit = n.audit
-	c.Keyspaces = n.linkAdmin().Figures
-	c.KeyspaceHistory = n.Keyspaces.Recent
-	c.Findings = n.findings
-	c.Browse = n.browse
-	c.ConfigureBackup = n.configureBackup
-	c.PrepareRecovery = n.prepareRecovery
+	c.AwaitsParts = true
 	c.BundleDocuments = map[string]func() any{
 		"log":    func() any { return n.recorder.Lines() },
 		"events": func() any { return n.Keyspaces.Events() },
@@ -226,9 +235,6 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		c.BundleDocuments["flags"] = cfg.Flags
 	}
 
-	ctx = selection.WithFigures(ctx, n.linkAdmin().FiguresOf)
-	// Some parts start after the server, so it calls n.parts to look them up for each request.
-	ops.SetParts(&c, n.parts)
 	service, err := server.Open(ctx, cfg.Host, c)
 	if err != nil {
 		return err
@@ -271,22 +277,20 @@ func (n *Node) serveEtcd(cfg Config) error {
 		n.log.Warn("etcd's API is served without TLS: the network can read and change keys, passwords and tokens")
 	}
 
-	n.registry.MustRegister(s.Collector())
-	n.etcd.Store(s)
+	n.etcd = s
 	n.warnOfEtcdCertificate()
 	return nil
 }
 
 // Etcd returns the server of the etcd port, or nil if there is none.
-func (n *Node) Etcd() *etcd.Server { return n.etcd.Load() }
+func (n *Node) Etcd() *etcd.Server { return n.etcd }
 
-// Links returns the manager of this node's links between keyspaces and their sources. It is nil
-// only while the node starts.
-func (n *Node) Links() *link.Manager { return n.links.Load() }
+// Links returns the manager of this node's links between keyspaces and their sources.
+func (n *Node) Links() *link.Manager { return n.links }
 
 // Shipper returns the shipper that writes this node's share of the continuous backup, or nil if the
 // node is bare.
-func (n *Node) Shipper() *backup.Shipper { return n.shipper.Load() }
+func (n *Node) Shipper() *backup.Shipper { return n.shipper }
 
 // AuditError is the error of Close if the last lines of the audit log could not be written.
 type AuditError struct{ Err error }
@@ -331,8 +335,8 @@ func (n *Node) Close(ctx context.Context) error {
 }
 
 func (n *Node) closeLinks() {
-	if k := n.standby.Load(); k != nil {
-		k.Close()
+	if n.standby != nil {
+		n.standby.Close()
 	}
 	n.Links().Close()
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"crypto/tls"
 	"io"
 	"log"
@@ -19,20 +18,20 @@ import (
 // maxWaitingConns bounds the connections to the HTTP port of a node that waits to be admitted.
 const maxWaitingConns = 64
 
-// answerWhileWaiting returns the context with which to open the host. If a member then tells the
-// node to wait, the HTTP port says why until stop is called. Such a wait may last until an operator
+// answerWhileWaiting makes the HTTP port say why, if a member tells the node to wait, until stop is
+// called. Such a wait may last until an operator
 // acts, who would otherwise find a port that never answers.
 //
 // A listener that is wrapped is left alone: in a pod of the Helm chart it answers by itself.
-func answerWhileWaiting(ctx context.Context, cfg Config) (_ context.Context, stop func()) {
+func answerWhileWaiting(cfg *Config) (stop func()) {
 	l, isPlain := cfg.HTTPListener.(*net.TCPListener)
 	if !isPlain {
-		return ctx, func() {}
+		return func() {}
 	}
 
 	var last atomic.Pointer[hooks.JoinRefusal]
 	stopServer := func() {}
-	ctx = hooks.OnJoinRefusal(ctx, func(r hooks.JoinRefusal) {
+	cfg.Host.JoinRefused = func(r hooks.JoinRefusal) {
 		if last.Swap(&r) != nil {
 			return
 		}
@@ -51,6 +50,6 @@ func answerWhileWaiting(ctx context.Context, cfg Config) (_ context.Context, sto
 		}
 		httplimit.Apply(s, maxWaitingConns)
 		stopServer = interim.Serve(l, secure, s)
-	})
-	return ctx, func() { stopServer() }
+	}
+	return func() { stopServer() }
 }

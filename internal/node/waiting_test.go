@@ -16,11 +16,12 @@ func TestHTTPPortSaysWhyTheNodeWaitsAndIsThenHandedOver(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testenv.Must(t, err)
 	defer l.Close()
-	ctx, stop := answerWhileWaiting(t.Context(), Config{HTTPListener: l})
+	cfg := Config{HTTPListener: l}
+	stop := answerWhileWaiting(&cfg)
 	defer stop()
 
 	for _, why := range []string{"no quorum", "no majority in keyspace shop"} {
-		hooks.TellJoinRefusal(ctx, hooks.JoinRefusal{Node: 2, Err: errors.New(why)})
+		cfg.Host.JoinRefused(hooks.JoinRefusal{Node: 2, Err: errors.New(why)})
 		answer, err := http.Get("http://" + l.Addr().String() + "/v1/status")
 		testenv.Must(t, err)
 		body, err := io.ReadAll(answer.Body)

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -109,7 +109,7 @@ func TestReadersReportNoLossBesideARestoreInPlace(t *testing.T) {
 					t.Errorf("%s with a restore before request %d: %v", name, n, err)
 				}
 				if left.Load() < 0 {
-					check(t, inside.Admin(c.nodes[1].host).DiscardKeyspace(t.Context(), old))
+					check(t, admintest.Of(c.nodes[1].host).Lifecycle.Discard(t.Context(), old))
 					c.sort()
 				}
 			}

@@ -113,12 +113,9 @@ type comparison struct {
 // keyspaces exist only in the backup. Each group's Source is the node with its most up-to-date
 // surviving replica, if there is one. Compare changes nothing, and needs no leader of group 0. An
 // error means that the backup cannot be read.
-func (s *Shipper) Compare(ctx context.Context, groups []ops.Remains) (ops.BackupComparison, error) {
-	return s.compareAt(ctx, ops.BackupPlace{}, groups)
-}
-
-// compareAt is Compare for the backup at the place named.
-func (s *Shipper) compareAt(
+//
+// It reads the backup at the location named, or the cluster's own if that is zero.
+func (s *Shipper) Compare(
 	ctx context.Context,
 	named ops.BackupPlace,
 	groups []ops.Remains,

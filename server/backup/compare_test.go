@@ -39,7 +39,7 @@ func (c *cluster) compared(at *Shipper, groups ...flotilla.GroupID) (ahead []str
 	for _, g := range groups {
 		list = append(list, ops.Remains{Group: g, Keyspace: at.host.View().NameOf(g), Source: at.host.NodeID()})
 	}
-	result, err := at.Compare(c.t.Context(), list)
+	result, err := at.Compare(c.t.Context(), ops.BackupPlace{}, list)
 	check(c.t, err)
 	for _, r := range list {
 		if result.Copies[r.Group].Ahead {
@@ -118,7 +118,7 @@ func TestBackupIsComparedWithTheSurvivor(t *testing.T) {
 			t.Errorf("findings %v", got)
 		}
 
-		check(t, left.Settle(t.Context(), []string{lives[0].ID}))
+		check(t, left.Settle(t.Context(), ops.BackupPlace{}, []string{lives[0].ID}))
 		c.wait(2 * shipInterval)
 		ahead, _ = c.compared(left, idle, behind, deposed)
 		if !slices.Equal(ahead, want[:2]) || c.findings() != nil {
@@ -175,7 +175,7 @@ func TestBackupThatCannotBeReadMayBeAhead(t *testing.T) {
 		}
 		c.setBucketUp(false)
 		for _, state := range []string{"missing", "empty"} {
-			if result, err := c.nodes[1].Compare(t.Context(), nil); err == nil {
+			if result, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, nil); err == nil {
 				t.Errorf("a directory that is %s: %+v", state, result)
 			}
 			check(t, os.MkdirAll(c.source.URL, 0o700))

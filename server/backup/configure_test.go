@@ -45,7 +45,7 @@ func (c *cluster) expectLastSettings(place string, want ops.LastSettings) {
 	c.t.Helper()
 	var got ops.LastSettings
 	c.retry(func(ctx context.Context, s *Shipper) (err error) {
-		got, err = handleShowLastSettings(s, ctx, ops.BackupPlace{URL: place})
+		got, err = s.handleShowLastSettings(ctx, ops.BackupPlace{URL: place})
 		return err
 	})
 	got.LatestWasEncrypted = false // it is not about the place
@@ -98,7 +98,7 @@ func TestLatestEncryptionIsRememberedAfterAStop(t *testing.T) {
 	withAndWithoutEncryption(t, func(t *testing.T, c *cluster, b catalog.Backup) {
 		c.configure(b)
 		c.stopBackup()
-		got, err := handleShowLastSettings(c.nodes[1], t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
 		if err != nil || got.LatestWasEncrypted != (len(b.Recipients) > 0) {
 			t.Errorf("with %d keys: %+v, %v", len(b.Recipients), got, err)
 		}
@@ -147,7 +147,7 @@ func TestLastSettingsOfALostClusterThatWasEncrypted(t *testing.T) {
 
 		want := ops.LastSettings{KeepSeconds: yearSeconds, EverySeconds: 60, Encrypted: true, IsInherited: true}
 		c.expectLastSettings(c.source.URL, want)
-		got, err := handleShowLastSettings(c.nodes[1], t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
+		got, err := c.nodes[1].handleShowLastSettings(t.Context(), ops.BackupPlace{URL: filepath.Join(c.dir, "new")})
 		if err != nil || !got.LatestWasEncrypted {
 			t.Errorf("at a new place: %+v, %v", got, err)
 		}
@@ -205,7 +205,7 @@ func TestNewSeriesInTheSamePlaceLeavesNoGap(t *testing.T) {
 				if compared, faults := c.verify(); compared != 1 || faults != nil {
 					t.Errorf("verify has compared %d new bases: %v", compared, faults)
 				}
-				left, _ := handleShowLeftLives(c.nodes[1], t.Context(), ops.None{})
+				left, _ := c.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
 				for _, l := range left.Lives {
 					if !l.AtPresentPlace {
 						t.Errorf("the backup is said to have left %+v", l.Place)
@@ -240,7 +240,7 @@ func TestOtherAddressOfTheServerIsTheSamePlace(t *testing.T) {
 
 		b.Endpoint = strings.Replace(at.Endpoint, "127.0.0.1", "127.0.0.2", 1)
 		place := ops.BackupPlace{URL: at.URL + "/", Endpoint: b.Endpoint, Region: b.Region, Credentials: b.Credentials}
-		last, err := handleShowLastSettings(s, t.Context(), place)
+		last, err := s.handleShowLastSettings(t.Context(), place)
 		if err != nil || last.KeepSeconds != yearSeconds || !last.IsPresent || !last.GoesOn {
 			t.Errorf("the last settings are %+v: %v", last, err)
 		}

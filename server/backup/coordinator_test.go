@@ -202,7 +202,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		gone := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3}, func(id flotilla.NodeID) bool { return id == self })
 		last, _, err := left.host.Group(1).LogEnd()
 		check(t, err)
-		if began, err := left.PrepareRecovery(ctx, 1, last); began || err != nil {
+		if began, err := left.PrepareRecovery(ctx, ops.BackupPlace{}, 1, last); began || err != nil {
 			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
 		}
 
@@ -220,7 +220,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 		plan, err := groupsAt(left.host).PlanOne(ctx, 1)
 		check(t, err)
 		for _, want := range []bool{true, false} { // the command may be repeated
-			if began, err := left.PrepareRecovery(ctx, 1, plan.KeptUpTo); began != want || err != nil {
+			if began, err := left.PrepareRecovery(ctx, ops.BackupPlace{}, 1, plan.KeptUpTo); began != want || err != nil {
 				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
 			}
 		}

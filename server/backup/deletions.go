@@ -15,12 +15,12 @@ import (
 	"flotilla/internal/admin/status/findings/emit"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/host/steward"
 	"flotilla/internal/inside"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/ticks"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
 )
 
 // A deletion waits for the backup (ADR 0067). The keyspace first only loses its name, and is then
@@ -64,7 +64,7 @@ func (r replicaLag) describe() string {
 
 // BackupLag asks the members of a keyspace what the backup lacks of it. The leader first tries to
 // ship that.
-func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (lag steward.BackupLag) {
+func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (lag keyspaces.BackupLag) {
 	g, _ := o.host.View().FindGroup(id)
 	if o.syncSeries() == 0 || g.Name == "" {
 		return lag
@@ -90,13 +90,13 @@ func (o keyspaceObserver) BackupLag(ctx context.Context, id flotilla.GroupID) (l
 }
 
 // lagOfCommands is BackupLag without regard to the catalog.
-func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) steward.BackupLag {
+func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) keyspaces.BackupLag {
 	var inService []flotilla.NodeID
 	mayServe := slices.Clone(g.Members.Voters)
 	var furthest replicaLag
 	for a := range lagService.Each(ctx, s.host, s.reachedMembers(g), g.ID) {
 		if a.Reply.Confirmed {
-			return steward.BackupLag{
+			return keyspaces.BackupLag{
 				Lacks:     a.Reply.describe(),
 				Confirmed: true,
 				Failing:   a.Reply.Failing,
@@ -112,7 +112,7 @@ func (s *Shipper) lagOfCommands(ctx context.Context, g *catalog.Group) steward.B
 		}
 	}
 	electing := hasMajority(g.Members.Voters, inService)
-	return steward.BackupLag{
+	return keyspaces.BackupLag{
 		Lacks:    furthest.describe(),
 		Electing: electing,
 		NoQuorum: !electing && hasMajority(g.Members.Voters, mayServe),
@@ -225,7 +225,7 @@ func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
 	// DiscardKeyspace checks again, with a quorum. After a failure the next pass tries again.
 	ctx, cancel := context.WithTimeout(s.ctx, finishTimeout)
 	defer cancel()
-	return inside.Admin(s.host).DiscardKeyspace(ctx, g.ID) == nil
+	return s.node.Lifecycle().Discard(ctx, g.ID) == nil
 }
 
 // findings returns a warning if deletions wait for long. Its text names no node, so the cluster's

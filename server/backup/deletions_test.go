@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -12,18 +11,18 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/remarks"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/inside"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/server/backup/internal/records"
 )
 
-// saidBy runs a deletion, which must succeed, and returns its remarks.
-func (c *cluster) saidBy(remove func(context.Context, string) error, name string) string {
+// warningOf runs a deletion, which must succeed, and returns its warning.
+func (c *cluster) warningOf(at admintest.Admin, name string, how steward.Removal) string {
 	c.t.Helper()
-	ctx, said := remarks.Collect(c.t.Context())
-	check(c.t, remove(ctx, name))
-	return said.String()
+	warning, err := at.Lifecycle.Delete(c.t.Context(), name, how)
+	check(c.t, err)
+	return warning
 }
 
 // writeInOutage makes the keyspace "a", whose last write the backup lacks. The bucket stays down.
@@ -91,7 +90,7 @@ func TestDeletionWaitsForTheBackup(t *testing.T) {
 			simulateRunning(t, tc.nodes, func(t *testing.T, c *cluster) {
 				g, last := c.writeInOutage()
 				s := c.leader(g)
-				said := c.saidBy(s.host.Admin().DeleteKeyspace, "a")
+				said := c.warningOf(admintest.Of(s.host), "a", steward.Gently)
 				if !strings.Contains(said, "revisions 3 to 3") || !strings.Contains(said, fmt.Sprint("a-deleted-", g)) {
 					t.Errorf("the deletion says %q", said)
 				}
@@ -119,7 +118,7 @@ func TestDeletionWaitsForTheBackup(t *testing.T) {
 func TestMovedBackupTellsADeletedKeyspaceFromALaterOne(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, last := c.writeInOutage()
-		c.saidBy(c.nodes[1].host.Admin().DeleteKeyspace, "a")
+		c.warningOf(admintest.Of(c.nodes[1].host), "a", steward.Gently)
 		c.wait(2 * time.Second)
 		between := time.Now()
 		c.wait(2 * time.Second)
@@ -138,12 +137,12 @@ func TestMovedBackupTellsADeletedKeyspaceFromALaterOne(t *testing.T) {
 
 func TestDeletionThatWaitedKeepsThePolicyInTheBackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, admin := c.create("a"), inside.Admin(c.nodes[1].host)
+		g, admin := c.create("a"), admintest.Of(c.nodes[1].host)
 		check(t, admin.SetKeyspaceOpen(t.Context(), "a", true))
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
 		c.apply(g, put("k", "1", 0))
-		c.saidBy(admin.DeleteKeyspace, "a")
+		c.warningOf(admin, "a", steward.Gently)
 		c.setBucketUp(true)
 		c.wait(4 * shipInterval)
 		if policy, err := c.reader().Terms(t.Context(), "a", g); err != nil || !policy.Access.Open {
@@ -155,18 +154,18 @@ func TestDeletionThatWaitedKeepsThePolicyInTheBackup(t *testing.T) {
 func TestOnlyForceEndsTheWaitOfADeletion(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, _ := c.writeInOutage()
-		admin, keptAs := inside.Admin(c.nodes[1].host), fmt.Sprint("a-deleted-", g)
-		c.saidBy(admin.DeleteKeyspace, "a")
+		admin, keptAs := admintest.Of(c.nodes[1].host), fmt.Sprint("a-deleted-", g)
+		c.warningOf(admin, "a", steward.Gently)
 		for _, name := range []string{"a", keptAs} {
-			if said := c.saidBy(admin.DeleteKeyspace, name); !strings.Contains(said, "revisions 3 to 3") {
+			if said := c.warningOf(admin, name, steward.Gently); !strings.Contains(said, "revisions 3 to 3") {
 				t.Errorf("the repeated deletion of %s says %q", name, said)
 			}
 		}
-		if admin.DiscardKeyspace(t.Context(), g) == nil {
+		if admin.Lifecycle.Discard(t.Context(), g) == nil {
 			t.Error("it is discarded")
 		}
 		c.expectKept(g, true)
-		if said := c.saidBy(admin.ForceDeleteKeyspace, keptAs); !strings.Contains(said, "revisions 3 to 3") {
+		if said := c.warningOf(admin, keptAs, steward.Force); !strings.Contains(said, "revisions 3 to 3") {
 			t.Errorf("the deletion says %q", said)
 		}
 		c.expectKept(g, false)
@@ -179,7 +178,7 @@ func TestDeletionWithAHealthyBackupIsImmediateAndSilent(t *testing.T) {
 		s := c.leader(g)
 		check(t, c.write(s, g, put("k", "1", 0)))
 		began := time.Now()
-		said := c.saidBy(s.host.Admin().DeleteKeyspace, "a")
+		said := c.warningOf(admintest.Of(s.host), "a", steward.Gently)
 		if entry, _ := s.host.View().FindGroup(g); said != "" || !entry.Deleted || time.Since(began) > time.Second {
 			t.Errorf("after %v it is deleted: %v, and says %q", time.Since(began), entry.Deleted, said)
 		}
@@ -208,7 +207,7 @@ func TestRestoreOfTheClusterSaysHowToGetWhatWasSetAside(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		kept := c.createBackedUp("a")
 		last := c.apply(kept, put("k", "kept", 0))
-		keptAs, err := inside.Admin(c.nodes[1].host).SetKeyspaceAside(t.Context(), "a")
+		keptAs, err := admintest.Of(c.nodes[1].host).Lifecycle.SetAside(t.Context(), "a")
 		check(t, err)
 		c.wait(2 * shipInterval)
 		// The next keyspace of the name has that revision too.
@@ -251,7 +250,7 @@ func TestDeletionUploadsWhatAStalePlaceLacks(t *testing.T) {
 				c.setBucketUp(false)
 				check(t, os.Rename(stale, c.source.URL))
 
-				c.saidBy(c.nodes[1].host.Admin().DeleteKeyspace, "a")
+				c.warningOf(admintest.Of(c.nodes[1].host), "a", steward.Gently)
 				c.wait(4 * shipInterval)
 				c.expectKept(g, false)
 				c.expectRevision("a", Moment{}, last.revision)

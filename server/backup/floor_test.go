@@ -41,9 +41,9 @@ func TestDeleteMarkersCostARecoveryNothing(t *testing.T) {
 		recoverAll := func() time.Duration {
 			began := time.Now()
 			// The node's answer is that of a command with a long --timeout.
-			compared, err := c.nodes[1].Compare(t.Context(), lost)
+			compared, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, lost)
 			for ops.ListedSoFar(err) > 0 {
-				compared, err = c.nodes[1].Compare(t.Context(), lost)
+				compared, err = c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, lost)
 			}
 			if got := compared.Copies[lost[0].Group]; err != nil || got.Revision != want.revision {
 				t.Fatalf("the backup has %+v: %v", got, err)

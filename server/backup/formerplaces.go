@@ -138,7 +138,7 @@ func knowsAllPlaces(view *catalog.View) bool {
 
 // handleShowLeftLives leaves out the places from which another cluster keeps this one out. The
 // answer leads to purges, and what a clone has deleted may be in use at its original.
-func handleShowLeftLives(s *Shipper, ctx context.Context, _ ops.None) (left ops.LeftLives, _ error) {
+func (s *Shipper) handleShowLeftLives(ctx context.Context, _ ops.None) (left ops.LeftLives, _ error) {
 	view := s.host.View()
 	present := view.Backup()
 	left.KnowsAllPlaces = knowsAllPlaces(view)

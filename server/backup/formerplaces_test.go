@@ -176,7 +176,7 @@ func TestARestoreWarnsOfADeletionWhileTheBackupWasAway(t *testing.T) {
 			}
 		}
 
-		left, err := handleShowLeftLives(c.nodes[1], t.Context(), ops.None{})
+		left, err := c.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
 		elsewhere := slices.DeleteFunc(left.Lives, func(l ops.LeftLife) bool { return l.AtPresentPlace })
 		if err != nil || !left.KnowsAllPlaces || len(elsewhere) != 1 || elsewhere[0].Place.Place != between {
 			t.Errorf("the lives at former places are %+v: %v", elsewhere, err)

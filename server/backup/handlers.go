@@ -4,35 +4,36 @@ import (
 	"context"
 
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 )
 
-// init registers the handlers of the administrative commands that use the backup after a lost
-// quorum. They take the interface ops.BackupRecovery and not a *Shipper, which implements it,
-// because a program may put a wrapper around its Shipper into server.Config.
-func init() {
-	ops.Register(ops.ReviewBackup, handleReview)
-	ops.Register(ops.ReviewBackupAt, handleReviewAt)
-	ops.Register(ops.SettleBackup, handleSettle)
-	ops.Register(ops.RestoreGroup, handleRestoreGroup)
-	// These are not in that interface, which cannot grow.
-	ops.Register(ops.ShowLacking, handleShowLacking)
-	ops.Register(ops.SettleLacking, handleSettleLacking)
-	ops.Register(ops.ShowLeftLives, handleShowLeftLives)
-	ops.Register(ops.ShowLastSettings, handleShowLastSettings)
-	ops.Register(ops.ShowHeartbeat, handleShowHeartbeat)
+// Part returns the backup's commands, findings and metrics, for Server.Add of package server.
+func (s *Shipper) Part() part.Part {
+	return part.Part{
+		Handlers: []part.Handler{
+			part.Handle(ops.ReviewBackup, part.Plain(s.handleReview), nil),
+			part.Handle(ops.ReviewBackupAt, part.Plain(s.handleReviewAt), nil),
+			part.Handle(ops.SettleBackup, part.Plain(s.handleSettle), ops.LivesText),
+			part.Handle(ops.RestoreGroup, s.handleRestoreGroup, ops.SavedGroupText),
+			part.Handle(ops.ShowLacking, part.Plain(s.handleShowLacking), nil),
+			part.Handle(ops.SettleLacking, part.Plain(s.handleSettleLacking), ops.LackingText),
+			part.Handle(ops.ShowLeftLives, part.Plain(s.handleShowLeftLives), nil),
+			part.Handle(ops.ShowLastSettings, part.Plain(s.handleShowLastSettings), nil),
+			part.Handle(ops.ShowHeartbeat, part.Plain(s.handleShowHeartbeat), nil),
+		},
+		Findings:   s.Findings,
+		Collectors: s.Collectors(),
+		Backup:     s,
+	}
 }
 
 // handleReview reports what the backup has that the cluster lacks.
-func handleReview(b ops.BackupRecovery, ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
-	return reviewReply(b.Review(ctx, q.Keyspace)), nil
+func (s *Shipper) handleReview(ctx context.Context, q ops.KeyspaceRequest) (ops.BackupReview, error) {
+	return reviewReply(s.Review(ctx, ops.BackupPlace{}, q.Keyspace)), nil
 }
 
-func handleReviewAt(b ops.BackupRecovery, ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
-	atPlace, err := ops.BackupAt(b, place)
-	if err != nil {
-		return ops.BackupReview{}, err
-	}
-	return handleReview(atPlace, ctx, ops.KeyspaceRequest{})
+func (s *Shipper) handleReviewAt(ctx context.Context, place ops.BackupPlace) (ops.BackupReview, error) {
+	return reviewReply(s.Review(ctx, place, "")), nil
 }
 
 // reviewReply returns the reply for the results of a review. If the backup cannot be read, it says
@@ -49,18 +50,18 @@ func reviewReply(review ops.BackupReview, err error) ops.BackupReview {
 
 // handleSettle records that the operator has dealt with the data that recoveries have lost from the
 // given lives. A life is one history of the cluster in the bucket.
-func handleSettle(b ops.BackupRecovery, ctx context.Context, q ops.Lives) (ops.None, error) {
-	atPlace, err := ops.BackupAt(b, q.From)
-	if err != nil {
-		return ops.None{}, err
-	}
-	return ops.None{}, atPlace.Settle(ctx, q.IDs)
+func (s *Shipper) handleSettle(ctx context.Context, q ops.Lives) (ops.None, error) {
+	return ops.None{}, s.Settle(ctx, q.From, q.IDs)
 }
 
 // handleRestoreGroup replaces a group of package kv that has lost its quorum. The new group, the
 // successor, starts from the last snapshot in the backup.
-func handleRestoreGroup(b ops.BackupRecovery, ctx context.Context, q ops.SavedGroup) (ops.GroupRecovery, error) {
-	successor, err := b.RestoreGroup(ctx, q)
+func (s *Shipper) handleRestoreGroup(ctx context.Context, call part.Call, q ops.SavedGroup) (ops.GroupRecovery, error) {
+	// The group's first replica is made at the node that gets the request.
+	if err := call.CheckTakesReplicas(); err != nil {
+		return ops.GroupRecovery{}, err
+	}
+	successor, err := s.RestoreGroup(ctx, q)
 	return ops.GroupRecovery{
 		Group:     q.Group,
 		Done:      err == nil,

@@ -15,11 +15,11 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/keyspaces"
 )
 
 // refusingPacks is a bucket that stores everything but packs.
@@ -76,16 +76,16 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			var saved strings.Builder
 			_, err = state.WriteTo(&saved)
 			check(t, err)
-			g, _, err := inside.Admin(c.nodes[1].host).Replace(t.Context(), steward.Replacement{
+			g, _, err := admintest.Of(c.nodes[1].host).Lifecycle.Replace(t.Context(), keyspaces.Replacement{
 				Name:    "a",
 				State:   strings.NewReader(saved.String()),
 				Confirm: func(context.Context, wire.GroupID, wire.GroupID) error { return nil },
 			})
 			check(t, err)
 			c.wait(2 * shipInterval)
-			lost := c.apply(g, put("k", "new", 0))
+			lost := c.apply(g.Group, put("k", "new", 0))
 			for i := 0; i < 12 && how == "expired"; i++ {
-				c.apply(g, put("k", "later", 0))
+				c.apply(g.Group, put("k", "later", 0))
 				c.wait(9 * time.Second)
 			}
 

@@ -180,7 +180,7 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		c.wait(2 * heartbeatLapse)
 		c.crash(1)
 		c.wait(2 * heartbeatLapse)
-		if beat, err := handleShowHeartbeat(clone.nodes[1], t.Context(), ops.BackupPlace{}); !beat.IsExcluded {
+		if beat, err := clone.nodes[1].handleShowHeartbeat(t.Context(), ops.BackupPlace{}); !beat.IsExcluded {
 			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
 		}
 
@@ -188,7 +188,7 @@ func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
 		c.wait(2 * heartbeatLapse)
 		clone.crash(1)
 		clone.startAll()
-		left, err := handleShowLeftLives(clone.nodes[1], t.Context(), ops.None{})
+		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
 		if len(left.Lives) > 0 || left.KnowsAllPlaces || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
@@ -203,7 +203,7 @@ func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
 		clone.startAll()
 		c.wait(heartbeatPoll)
 		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{}))
-		left, err := handleShowLeftLives(clone.nodes[1], t.Context(), ops.None{})
+		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
 		if len(left.Lives) > 0 || err != nil {
 			t.Errorf("the clone has left %+v: %v", left, err)
 		}
@@ -265,7 +265,7 @@ func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
 			clone.start(1)
 			clone.recoverWithout([]flotilla.NodeID{2, 3})
 			// The backup is ahead of the clone, which therefore begins a life.
-			if newLife, err := clone.nodes[1].PrepareRecovery(t.Context(), g, 1); !newLife || err != nil {
+			if newLife, err := clone.nodes[1].PrepareRecovery(t.Context(), ops.BackupPlace{}, g, 1); !newLife || err != nil {
 				t.Errorf("the preparation gives %v, %v", newLife, err)
 			}
 			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].host), g)

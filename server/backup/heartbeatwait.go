@@ -110,7 +110,7 @@ func (s *Shipper) isExcluded(place catalog.Backup) bool {
 
 // handleShowHeartbeat looks at the heartbeat for a recovery or a purge. It reports an own beat too,
 // because that may only be the last that the survivors were told of before they were cut off.
-func handleShowHeartbeat(s *Shipper, ctx context.Context, named ops.BackupPlace) (none ops.Heartbeat, _ error) {
+func (s *Shipper) handleShowHeartbeat(ctx context.Context, named ops.BackupPlace) (none ops.Heartbeat, _ error) {
 	own := s.host.View().Backup()
 	if own.IsZero() && !named.IsNamed() {
 		return none, nil

@@ -11,9 +11,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
+	"flotilla/server/keyspaces"
 )
 
 // beginRestore restores the keyspace "source" under the name "a", and calls beforeSwap when the
@@ -39,8 +39,8 @@ func (c *cluster) beginRestore(beforeSwap func()) (successor wire.GroupID) {
 		check(c.t, err)
 		return swapped
 	}
-	replacement := steward.Replacement{Name: "a", State: &state, Old: new(wire.GroupID), Confirm: swapNames}
-	_, _, err = inside.Admin(host).Replace(c.t.Context(), replacement)
+	replacement := keyspaces.Replacement{Name: "a", State: &state, Old: new(wire.GroupID), Confirm: swapNames}
+	_, _, err = admintest.Of(host).Lifecycle.Replace(c.t.Context(), replacement)
 	if !errors.Is(err, swapped) {
 		c.t.Fatal(err)
 	}

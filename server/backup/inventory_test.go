@@ -61,12 +61,12 @@ func TestWayBackAsksAsMuchAfterAYearAsAfterADay(t *testing.T) {
 		followers := []flotilla.GroupID{c.importFollower("b", 5), c.importFollower("c", 5)}
 		c.wait(2 * shipInterval)
 		ctx := t.Context()
-		compared, err := c.nodes[1].Compare(ctx, lost)
+		compared, err := c.nodes[1].Compare(ctx, ops.BackupPlace{}, lost)
 		check(t, err)
 		copies := []ops.BackupCopy{compared.Copies[lost[0].Group]}
 		ways := map[string]func() error{
 			"comparing": func() error {
-				_, err := c.nodes[1].Compare(ctx, lost)
+				_, err := c.nodes[1].Compare(ctx, ops.BackupPlace{}, lost)
 				return err
 			},
 			"reconciling": func() error {
@@ -195,7 +195,7 @@ func TestLongComparisonGoesOnInTheNextRequest(t *testing.T) {
 		var listed []uint64
 		for len(listed) < 10 {
 			ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
-			compared, err := c.nodes[1].Compare(ctx, lost)
+			compared, err := c.nodes[1].Compare(ctx, ops.BackupPlace{}, lost)
 			cancel()
 			if still, ok := errors.AsType[*ops.StillListing](err); ok {
 				listed = append(listed, still.Objects)

@@ -14,7 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
@@ -24,7 +24,7 @@ import (
 func (c *cluster) setAside(name string) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, s *Shipper) error {
-		_, err := inside.Admin(s.host).SetKeyspaceAside(ctx, name)
+		_, err := admintest.Of(s.host).Lifecycle.SetAside(ctx, name)
 		return err
 	})
 }
@@ -190,7 +190,7 @@ func TestAnotherKeyspaceOfTheSameIDDoesNotHideALostOne(t *testing.T) {
 				if reused := c.create(tc.reuse); reused != id {
 					t.Fatalf("the new keyspace has the id %d, and not %d", reused, id)
 				}
-				check(t, inside.Admin(c.nodes[1].host).ForceDeleteKeyspace(t.Context(), tc.reuse))
+				check(t, admintest.Of(c.nodes[1].host).ForceDeleteKeyspace(t.Context(), tc.reuse))
 				c.setBucketUp(true)
 				c.configure(b)
 

@@ -30,11 +30,11 @@ type lackingCall struct {
 	Settles   bool
 }
 
-func handleShowLacking(s *Shipper, ctx context.Context, q ops.LackingRequest) (ops.LackingList, error) {
+func (s *Shipper) handleShowLacking(ctx context.Context, q ops.LackingRequest) (ops.LackingList, error) {
 	return s.callLacking(ctx, lackingCall{Selection: q})
 }
 
-func handleSettleLacking(s *Shipper, ctx context.Context, q ops.LackingRequest) (ops.LackingList, error) {
+func (s *Shipper) handleSettleLacking(ctx context.Context, q ops.LackingRequest) (ops.LackingList, error) {
 	return s.callLacking(ctx, lackingCall{Selection: q, Settles: true})
 }
 

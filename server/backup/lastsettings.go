@@ -25,7 +25,7 @@ import (
 // act on. The settings of such a series are in the catalog. If that has forgotten them, the last
 // catalog that was saved at the place has them. Only a place that shows nothing goes by its name.
 
-func handleShowLastSettings(s *Shipper, ctx context.Context, q ops.BackupPlace) (ops.LastSettings, error) {
+func (s *Shipper) handleShowLastSettings(ctx context.Context, q ops.BackupPlace) (ops.LastSettings, error) {
 	// Reading the settings brings the local catalog up to date.
 	if _, err := s.host.Admin().Settings(ctx); err != nil {
 		return ops.LastSettings{}, err
@@ -47,7 +47,7 @@ func (s *Shipper) fillInOmitted(ctx context.Context, b, was catalog.Backup) (cat
 	if b.KeepSeconds != 0 && b.EverySeconds != 0 {
 		return b, nil
 	}
-	last, err := handleShowLastSettings(s, ctx, ops.PlaceOf(b))
+	last, err := s.handleShowLastSettings(ctx, ops.PlaceOf(b))
 	if err != nil {
 		return b, err
 	}

@@ -43,12 +43,9 @@ const leftBehindInterval = 3 * shipInterval
 // that recoveries of group 0 have lost. Otherwise it reports only the backup's copy of that
 // keyspace, if the keyspace has lost its quorum or is missing. An error means that the backup
 // cannot be read.
-func (s *Shipper) Review(ctx context.Context, name string) (review ops.BackupReview, _ error) {
-	return s.reviewAt(ctx, ops.BackupPlace{}, name)
-}
-
-// reviewAt is Review for the backup at the place named.
-func (s *Shipper) reviewAt(ctx context.Context, named ops.BackupPlace, name string) (review ops.BackupReview, _ error) {
+//
+// It reads the backup at the location named, or the cluster's own if that is zero.
+func (s *Shipper) Review(ctx context.Context, named ops.BackupPlace, name string) (review ops.BackupReview, _ error) {
 	view, reached, hadLeader := s.host.View(), s.host.Reached(), s.catalogHasLeader()
 	// If the keyspace has lost its quorum, compare the backup with its surviving replicas.
 	var groups []survivors
@@ -96,17 +93,14 @@ func (c *comparison) review() ops.BackupReview {
 // Settle marks lives as settled, which records that the operator has dealt with what the recoveries
 // so far have lost of them. It deletes nothing. It ignores lives that Review does not name, because
 // the cluster may still be writing to those.
-func (s *Shipper) Settle(ctx context.Context, lives []string) error {
-	return s.settleAt(ctx, ops.BackupPlace{}, lives)
-}
-
-// settleAt is Settle for the backup at the place named.
-func (s *Shipper) settleAt(ctx context.Context, named ops.BackupPlace, lives []string) error {
+//
+// It reads the backup at the location named, or the cluster's own if that is zero.
+func (s *Shipper) Settle(ctx context.Context, named ops.BackupPlace, lives []string) error {
 	view := s.host.View()
 	var err error
 	if !s.comparisons.wereReviewed(view, lives) {
 		var review ops.BackupReview
-		review, err = s.reviewAt(ctx, named, "")
+		review, err = s.Review(ctx, named, "")
 		lives = slices.DeleteFunc(review.Lives(), func(life string) bool { return !slices.Contains(lives, life) })
 	}
 	if err != nil || !s.catalogHasLeader() {
@@ -195,7 +189,7 @@ func (s *Shipper) watchLeftBehind(view *catalog.View) {
 			}
 		}
 
-		review, err := s.Review(ctx, "")
+		review, err := s.Review(ctx, ops.BackupPlace{}, "")
 		if err == nil {
 			b.review.Store(&review)
 			b.reviewedFor = reconciliationOf(view)

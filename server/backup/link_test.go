@@ -28,7 +28,7 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 		var snapshot bytes.Buffer
 		_, err := s.host.Admin().ExportKeyspace(ctx, "source", &snapshot)
 		check(t, err)
-		made, err := s.node.ImportLinked(
+		made, err := s.node.Lifecycle().ImportLinked(
 			ctx,
 			"copy",
 			&snapshot,
@@ -83,7 +83,7 @@ func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 	)
 	g, err := inside.Admin(c.nodes[1].host).ImportKeyspaceOf(c.t.Context(), name, catalog.Provenance{}, &saved)
 	check(c.t, err)
-	return g
+	return g.Group
 }
 
 func TestPromotionToALongRevisionIsNoSecondHistory(t *testing.T) {

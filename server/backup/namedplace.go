@@ -11,7 +11,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/guard"
-	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -24,20 +23,6 @@ import (
 //
 // This file tells them apart, by the lives that the command has seen. A node never compares with a
 // place that lacks something which the command has seen.
-
-// placed gives the server the methods of a Shipper that take the named place (see ops.Placed).
-type placed = inner.Field[ops.PlacedBackup]
-
-var _ inner.Holder[ops.PlacedBackup] = (*Shipper)(nil)
-
-func (s *Shipper) offerPlacedMethods() {
-	*inner.Of(&s.placed) = ops.PlacedBackup{
-		Compare:         s.compareAt,
-		Review:          s.reviewAt,
-		Settle:          s.settleAt,
-		PrepareRecovery: s.prepareRecoveryAt,
-	}
-}
 
 // locate returns the settings with which to read the backup for a recovery. elsewhere is false if
 // they are the cluster's own.

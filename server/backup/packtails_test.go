@@ -74,13 +74,13 @@ func TestEachPackIsDownloadedOnce(t *testing.T) {
 		expect("the node", records.TailBytes, func() {
 			_, err := c.nodes[1].listHistory(t.Context(), to)
 			check(t, err)
-			compared, err := c.nodes[1].Compare(t.Context(), lost)
+			compared, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, lost)
 			check(t, err)
 			copies = []ops.BackupCopy{compared.Copies[lost[0].Group], compared.Copies[lost[1].Group]}
 			_, err = to.findLostChanges(t.Context(), c.nodes[1].host.View(), []catalog.Fork{{Shared: wire.MaxNumber}})
 			check(t, err)
 			c.wait(2 * time.Minute)
-			_, err = c.nodes[1].Compare(t.Context(), lost)
+			_, err = c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, lost)
 			check(t, err)
 		})
 		expect("a recovery", records.MaxPackBytes, func() {

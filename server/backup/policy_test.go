@@ -7,7 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/inside"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -15,7 +16,7 @@ import (
 // closeAndDelete has the backup save the keyspace "a" open, then closed, and then deleted. It
 // returns the file of the last catalog that has it closed, and a time at which it was.
 func (c *cluster) closeAndDelete() (g wire.GroupID, closed string, at time.Time) {
-	g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
+	g, admin := c.createBackedUp("a"), admintest.Of(c.nodes[1].host)
 	setOpen := func(open bool) {
 		check(c.t, admin.SetKeyspaceOpen(c.t.Context(), "a", open))
 		c.wait(2 * shipInterval)
@@ -50,14 +51,14 @@ func TestPolicyOfADeletedKeyspaceIsExactOrRefused(t *testing.T) {
 func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 	for name, freeName := range map[string]func(*cluster, wire.GroupID){
 		"for good": func(c *cluster, _ wire.GroupID) {
-			_, err := inside.Admin(c.nodes[1].host).SetKeyspaceAside(c.t.Context(), "a")
+			_, err := admintest.Of(c.nodes[1].host).Lifecycle.SetAside(c.t.Context(), "a")
 			check(c.t, err)
 		},
 		"until the backup has it": func(c *cluster, g wire.GroupID) {
 			c.setBucketUp(false)
 			c.apply(g, put("k", "late", 0))
-			admin := inside.Admin(c.nodes[1].host)
-			c.saidBy(admin.DeleteKeyspace, "a")
+			admin := admintest.Of(c.nodes[1].host)
+			c.warningOf(admin, "a", steward.Gently)
 			check(c.t, admin.KeepKeyspace(c.t.Context(), g))
 			c.setBucketUp(true)
 		},
@@ -66,7 +67,7 @@ func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 			simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 				g, node := c.createBackedUp("a"), c.nodes[1]
 				setOpen := func(open bool) {
-					check(t, inside.Admin(node.host).SetKeyspaceOpen(t.Context(), "a", open))
+					check(t, admintest.Of(node.host).SetKeyspaceOpen(t.Context(), "a", open))
 					c.wait(2 * shipInterval)
 				}
 				c.create("b")
@@ -89,8 +90,8 @@ func TestRetentionKeepsTheLastPolicyOfAKeyspaceThatIsSetAside(t *testing.T) {
 
 func TestKeyspaceThatIsSetAsideTakesNoPolicyFromTheNextTenant(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
-		_, err := admin.SetKeyspaceAside(t.Context(), "a")
+		g, admin := c.createBackedUp("a"), admintest.Of(c.nodes[1].host)
+		_, err := admin.Lifecycle.SetAside(t.Context(), "a")
 		check(t, err)
 		c.create("a")
 		check(t, admin.SetKeyspaceOpen(t.Context(), "a", true))

@@ -7,7 +7,6 @@ import (
 	"path"
 	"slices"
 
-	"flotilla/internal/util/inner"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )
@@ -23,7 +22,7 @@ const searchesAtOnce = 100
 
 // mustLookForObjects reports whether a dry run has planned from the inventory.
 func (a *account) mustLookForObjects() bool {
-	return a.fromInventory && inner.Of(&a.readerOptions).Thorough
+	return a.fromInventory && a.isThorough
 }
 
 // failLostPlans gives an error to each plan whose objects are not all found.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/saved"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -22,7 +21,7 @@ import (
 
 // thorough makes r a reader for dry runs.
 func thorough(r *Reader) *Reader {
-	saved.SetOptions(r, saved.ReaderOptions{Thorough: true})
+	r.SetThorough(true)
 	return r
 }
 
@@ -35,7 +34,7 @@ func TestDryRunsSeeAnObjectThatWasLostSinceTheAudit(t *testing.T) {
 			c.sort()
 		}
 		check(t, c.nodes[1].audit(t.Context(), c.openTarget()))
-		compared, err := c.nodes[1].Compare(t.Context(), []ops.Remains{{Group: g, Keyspace: "a"}})
+		compared, err := c.nodes[1].Compare(t.Context(), ops.BackupPlace{}, []ops.Remains{{Group: g, Keyspace: "a"}})
 		check(t, err)
 		expect := func(lost string) {
 			t.Helper()

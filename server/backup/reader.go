@@ -15,7 +15,6 @@ import (
 
 	"flotilla/internal/admin/saved"
 	"flotilla/internal/util/guard"
-	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -98,11 +97,14 @@ type Reader struct {
 	disordered map[records.HistoryID]bool
 	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
-	readerOptions
+	// isThorough is set by SetThorough.
+	isThorough bool
 }
 
-// readerOptions are set by flotilla's own commands, with saved.SetOptions.
-type readerOptions = inner.Field[saved.ReaderOptions]
+// SetThorough makes the reader look for the objects that its plan needs. Otherwise it may rely on a
+// stored list of them, and notices a missing one only when it reads it. It is for dry runs, which
+// read none, and is exported for flotilla's own packages. The reader must not be in use.
+func (r *Reader) SetThorough(on bool) { r.isThorough = on }
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
@@ -155,7 +157,7 @@ func (r *Reader) Twin() *Reader {
 		packs:      r.packs, // The map is replaced, and never changed, once it is filled.
 		tails:      r.tails,
 
-		readerOptions: r.readerOptions,
+		isThorough: r.isThorough,
 	}
 }
 

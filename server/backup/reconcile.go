@@ -209,16 +209,9 @@ func lostAt(f catalog.Fork, view *catalog.View, e records.Extent) string {
 // the survivors only up to 100. The state at 120 would count as the newest there until the
 // recovered group's log had passed 120. It would then expire, although it is the last copy of the
 // writes from 101 to 120.
+//
+// It reads the backup at the location named, or the cluster's own if that is zero.
 func (s *Shipper) PrepareRecovery(
-	ctx context.Context,
-	id wire.GroupID,
-	keptUpTo wire.Index,
-) (newLife bool, _ error) {
-	return s.prepareRecoveryAt(ctx, ops.BackupPlace{}, id, keptUpTo)
-}
-
-// prepareRecoveryAt is PrepareRecovery for a recovery that reads the backup at the place named.
-func (s *Shipper) prepareRecoveryAt(
 	ctx context.Context,
 	named ops.BackupPlace,
 	id wire.GroupID,

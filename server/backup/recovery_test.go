@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -82,7 +82,7 @@ func newLostCluster(c *cluster) *lostCluster {
 	x := &lostCluster{c, map[string]wire.GroupID{}, map[string][]recordedState{}}
 	names := []string{"a", "b", "gone"}
 	ctx, s := c.t.Context(), c.nodes[1]
-	admin := inside.Admin(s.host)
+	admin := admintest.Of(s.host)
 	for _, name := range names {
 		x.groups[name] = c.create(name)
 	}

@@ -184,7 +184,7 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 			t.Fatal("the only keyspace with an acknowledged write has expired")
 		}
 
-		copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0)
+		copied, err := c.leader(old).node.Lifecycle().Copy(t.Context(), c.leader(old).host.View().NameOf(old), "rescued", 0)
 		if err != nil || copied.Revision != 2 {
 			t.Errorf("its copy is %+v, %v", copied, err)
 		}

@@ -15,7 +15,7 @@ import (
 // name (catalog.Tenure). A restore needs that as much as the data. So the backup counts as lagging
 // for a keyspace that is about to go, until a saved catalog has its row.
 
-// lacksCatalog describes what the backup lacks meanwhile, for steward.BackupLag.
+// lacksCatalog describes what the backup lacks meanwhile, for keyspaces.BackupLag.
 const lacksCatalog = "the last changes of the catalog"
 
 // catalogPoll is the first pause of a node that is asked for a row, and waits for its upload.

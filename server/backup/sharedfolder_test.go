@@ -64,7 +64,7 @@ func TestBackupGoesOnAfterARehearsedRecovery(t *testing.T) {
 		// The former place has the clone's write, which the real cluster lacks.
 		c.expectLacking("a")
 		c.retry(func(ctx context.Context, s *Shipper) error {
-			_, err := handleSettleLacking(s, ctx, ops.LackingRequest{})
+			_, err := s.handleSettleLacking(ctx, ops.LackingRequest{})
 			return err
 		})
 		c.expectLacking()

@@ -60,7 +60,6 @@ type Shipper struct {
 	dir   string
 	log   *slog.Logger
 	guard *guard.Guard
-	placed
 
 	tracker tracker
 	// series identifies the present run of the backup, with one location and one set of keys. It
@@ -170,7 +169,6 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 		stop:  make(chan struct{}),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.offerPlacedMethods()
 	s.workErrors.log = s.log
 	s.gaps = map[flotilla.GroupID]flotilla.Index{}
 	s.past = newPastSearch()

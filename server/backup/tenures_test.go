@@ -16,7 +16,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/inside"
+	"flotilla/internal/host/steward"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup/internal/records"
 )
@@ -26,7 +27,7 @@ func (c *cluster) trust(name string) catalog.Authority {
 	c.t.Helper()
 	ca, err := pki.CreateCA("tenant")
 	check(c.t, err)
-	check(c.t, inside.Admin(c.nodes[1].host).TrustAuthorities(c.t.Context(), name, ca.Certificate))
+	check(c.t, admintest.Of(c.nodes[1].host).TrustAuthorities(c.t.Context(), name, ca.Certificate))
 	return catalog.Authority(ca.Certificate.Raw)
 }
 
@@ -45,7 +46,7 @@ func TestPolicyPassesOnlyWithinATenant(t *testing.T) {
 		replaced := c.createBackedUp("a")
 		c.trust("a")
 		successor := c.replace(c.nodes[1], "a", replaced).Group
-		check(t, inside.Admin(c.nodes[1].host).DistrustAuthorities(t.Context(), "a"))
+		check(t, admintest.Of(c.nodes[1].host).DistrustAuthorities(t.Context(), "a"))
 		last := c.trust("a")
 		c.delete("a")
 
@@ -64,7 +65,7 @@ func TestPolicyPassesOnlyWithinATenant(t *testing.T) {
 func TestDeletionSavesAWithdrawalOfTrust(t *testing.T) {
 	for _, isForced := range []bool{false, true} {
 		simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-			g, admin := c.createBackedUp("a"), inside.Admin(c.nodes[1].host)
+			g, admin := c.createBackedUp("a"), admintest.Of(c.nodes[1].host)
 			c.trust("a")
 			c.wait(2 * shipInterval)
 			check(t, admin.DistrustAuthorities(t.Context(), "a"))
@@ -209,7 +210,7 @@ func TestClusterRestoreRevokesTheNextTenantsCertificates(t *testing.T) {
 		c.wait(2 * shipInterval)
 		c.delete("a")
 		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}
-		check(t, inside.Admin(c.nodes[1].host).Revoke(t.Context(), revocation))
+		check(t, admintest.Of(c.nodes[1].host).Revoke(t.Context(), revocation))
 		c.wait(2 * shipInterval)
 		c.create("a")
 		issued := time.Now()
@@ -229,7 +230,7 @@ func TestClusterRestoreIntoAnOutageRevokesTheNextTenantsCertificates(t *testing.
 		c.setBucketUp(false)
 		c.delete("a")
 		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a"}
-		check(t, inside.Admin(c.nodes[1].host).Revoke(t.Context(), revocation))
+		check(t, admintest.Of(c.nodes[1].host).Revoke(t.Context(), revocation))
 		c.wait(2 * shipInterval)
 		c.create("a")
 		issued := time.Now()
@@ -311,9 +312,9 @@ func TestDeletionOfAKeyspaceThatIsSetAsideWaitsForTheBackup(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g, last := c.writeInOutage()
 		c.setAside("a")
-		keptAs, admin := "a"+stage.ReplacedSuffix(g), inside.Admin(c.nodes[1].host)
+		keptAs, admin := "a"+stage.ReplacedSuffix(g), admintest.Of(c.nodes[1].host)
 		for range 2 {
-			if said := c.saidBy(admin.DeleteKeyspace, keptAs); !strings.Contains(said, "revisions 3 to 3") {
+			if said := c.warningOf(admin, keptAs, steward.Gently); !strings.Contains(said, "revisions 3 to 3") {
 				t.Errorf("the deletion says %q", said)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -188,7 +188,7 @@ func TestAnOpenConnectionLearnsOfTheKeyspaceOfItsHost(t *testing.T) {
 		c.Create("staging")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
-		wantError(t, inside.Admin(c.Node(1).Host).ForgetKeyspaceName(ctx, "staging"), nil)
+		wantError(t, admintest.Of(c.Node(1).Host).ForgetKeyspaceName(ctx, "staging"), nil)
 		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
 	})
 }
@@ -226,7 +226,7 @@ func TestTheHostOfADeletedKeyspaceStillDisagrees(t *testing.T) {
 		c.wantKeyspace(ofProd, "staging.etcd.test", "", "")
 		// A host that the certificate lists may be a load balancer's.
 		c.wantKeyspace(ofProd, "staging.test", "", "prod")
-		must(t, inside.Admin(c.Node(1).Host).ForgetKeyspaceName(t.Context(), "staging"))
+		must(t, admintest.Of(c.Node(1).Host).ForgetKeyspaceName(t.Context(), "staging"))
 		c.wantKeyspace(ofProd, "staging.etcd.test", "", "prod")
 	})
 }

@@ -14,8 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -26,7 +25,7 @@ import (
 type namedKeyspaces struct {
 	*etcdtest.Cluster
 	t     *testing.T
-	admin *steward.Admin
+	admin admintest.Admin
 }
 
 func startNamed(t *testing.T, names ...string) namedKeyspaces {
@@ -36,7 +35,7 @@ func startNamed(t *testing.T, names ...string) namedKeyspaces {
 }
 
 func asNamed(t *testing.T, c *etcdtest.Cluster) namedKeyspaces {
-	return namedKeyspaces{c, t, inside.Admin(c.Node(1).Host)}
+	return namedKeyspaces{c, t, admintest.Of(c.Node(1).Host)}
 }
 
 // add creates keyspaces that hold their names.
@@ -165,7 +164,7 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 		c.Trust("default", ca)
 		link.dropAll.Store(true)
 		time.Sleep(5 * time.Second) // for elections
-		admin := inside.Admin(c.Node(1).Host)
+		admin := admintest.Of(c.Node(1).Host)
 		mustValue(admin.CreateKeyspace(ctx, "staging"))
 		wantError(t, admin.TrustAuthorities(ctx, "staging", ca.Certificate), nil)
 		link.dropAll.Store(false)

@@ -15,7 +15,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -155,7 +155,7 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 			TLS:    true,
 			Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log },
 		})
-		s, admin := c.Node(1).Server, inside.Admin(c.Node(1).Host)
+		s, admin := c.Node(1).Server, admintest.Of(c.Node(1).Host)
 		c.Create("a")
 		leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
 		withCertificate := func(r *http.Request) {
@@ -170,7 +170,7 @@ func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
 		refused(etcdcaller.Browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
 		fromAfar := func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
 		refused(etcdcaller.Browse(s, "a/keys", "", fromAfar), "plain HTTP")
-		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
+		wantError(t, admin.Lifecycle.SetSuspended(ctx, "a", true), nil)
 		refused(etcdcaller.Browse(s, "a/keys", "", withCertificate), "suspended")
 		refused(etcdcaller.Browse(s, "a/history?key=secret", "", withCertificate), "suspended")
 		wantError(t, admin.RevokeCertificate(ctx, leaf), nil)

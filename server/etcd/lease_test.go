@@ -276,7 +276,8 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 
 		importing.Go(func() error {
 			for id := flotilla.GroupID(0); id == 0 && syncutil.Sleep(ctx, 20*time.Millisecond) == nil; {
-				id, _ = inside.Admin(host).ImportKeyspaceOf(ctx, "moved", catalog.Provenance{}, bytes.NewReader(stream.Bytes()))
+				imported, _ := inside.Admin(host).ImportKeyspaceOf(ctx, "moved", catalog.Provenance{}, bytes.NewReader(stream.Bytes()))
+				id = imported.Group
 			}
 			return nil
 		})

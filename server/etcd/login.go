@@ -14,7 +14,6 @@ import (
 
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/host/probe"
 	"flotilla/quictransport/pki"
 )
 
@@ -38,13 +37,10 @@ const (
 	decoyHash = "$2a$10$....................................................."
 )
 
-func init() {
-	probe.SkipDecoyHashes = func(server any) { server.(*Server).skipDecoyHashes() }
-}
-
-// skipDecoyHashes makes the check against decoyHash fail immediately, which speeds up tests with
-// many failed logins.
-func (s *Server) skipDecoyHashes() {
+// SkipDecoyHashes makes the check against decoyHash fail immediately, which speeds up tests with
+// many failed logins. It is exported for flotilla's own packages, which call it before the first
+// login.
+func (s *Server) SkipDecoyHashes() {
 	s.compareHash = func(hash, password []byte) error {
 		if string(hash) == decoyHash {
 			return bcrypt.ErrMismatchedHashAndPassword

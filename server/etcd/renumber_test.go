@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/admin/revisions"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -19,10 +19,10 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		node, id, conn := c.Node(1), c.Create("a"), c.Dial(1, "a")
-		admin, kv := inside.Admin(node.Host), pb.NewKVClient(conn)
+		admin, kv := admintest.Of(node.Host), pb.NewKVClient(conn)
 		restore := func(saved []byte, o flotilla.RestoreOptions, long bool) int64 {
 			t.Helper()
-			restored := mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
+			restored := mustValue(admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(saved), o))
 			id = restored.Group
 			if (restored.Revision >= 1e14) != long || slices.Contains(restored.Notes, revisions.Warning) != long {
 				t.Fatalf("%+v gives %+v", o, restored)
@@ -63,15 +63,15 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 
 		// These are the steps of docs/reference/recovery.md.
 		var file bytes.Buffer
-		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
-		mustValue(admin.ExportKeyspace(ctx, "a", &file))
+		wantError(t, admin.Lifecycle.SetSuspended(ctx, "a", true), nil)
+		mustValue(admin.Lifecycle.Export(ctx, "a", &file))
 		lowered := restore(file.Bytes(), flotilla.RestoreOptions{Replace: true, Renumber: true}, false)
-		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", false), nil)
+		wantError(t, admin.Lifecycle.SetSuspended(ctx, "a", false), nil)
 		wantRenumbered(short)
 
 		wantError(
 			t,
-			errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replaceOptions)),
+			errOf(admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(old[:len(old)-1]), replaceOptions)),
 			flotilla.ErrBadFile,
 		)
 		restore(old, replaceOptions, false)

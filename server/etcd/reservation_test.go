@@ -18,8 +18,8 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
 	"flotilla/internal/operator/keyspacerestore"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
@@ -63,15 +63,17 @@ func TestNoWayGivesAUsedNameToAnotherTenant(t *testing.T) {
 	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
 		ctx := t.Context()
 		var file bytes.Buffer
-		mustValue(c.admin.ExportKeyspace(ctx, "other", &file))
+		mustValue(c.admin.Lifecycle.Export(ctx, "other", &file))
 		restore := func(o flotilla.RestoreOptions) (flotilla.Imported, error) {
-			return c.admin.RestoreKeyspace(ctx, "shop", bytes.NewReader(file.Bytes()), o)
+			return c.admin.Lifecycle.Restore(ctx, "shop", bytes.NewReader(file.Bytes()), o)
 		}
 		errOf := func(_ any, err error) error { return err }
 		for way, give := range map[string]func() error{
-			"create":  func() error { return errOf(c.admin.CreateKeyspace(ctx, "shop")) },
-			"import":  func() error { return errOf(c.admin.ImportKeyspace(ctx, "shop", bytes.NewReader(file.Bytes()), 0)) },
-			"copy":    func() error { return errOf(c.admin.CopyKeyspace(ctx, "other", "shop", 0)) },
+			"create": func() error { return errOf(c.admin.CreateKeyspace(ctx, "shop")) },
+			"import": func() error {
+				return errOf(c.admin.Lifecycle.Restore(ctx, "shop", bytes.NewReader(file.Bytes()), flotilla.RestoreOptions{}))
+			},
+			"copy":    func() error { return errOf(c.admin.Lifecycle.Copy(ctx, "other", "shop", 0)) },
 			"restore": func() error { return errOf(restore(flotilla.RestoreOptions{})) },
 			"replace": func() error { return errOf(restore(flotilla.RestoreOptions{Replace: true})) },
 		} {
@@ -135,8 +137,8 @@ func TestATenantGetsItsNameBackWithoutAStep(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 
-		kept := mustValue(c.admin.SetKeyspaceAside(ctx, "shop"))
-		mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
+		kept := mustValue(c.admin.Lifecycle.SetAside(ctx, "shop"))
+		mustValue(c.admin.Lifecycle.Copy(ctx, kept, "shop", 0))
 		wantBack()
 		time.Sleep(time.Minute)
 		whileFirst := backup.Moment{Time: time.Now()}
@@ -177,11 +179,11 @@ func TestATenantThatGetsItsNameBackRepeatsNoRevision(t *testing.T) {
 		}
 
 		saved := restore("beside")
-		kept := mustValue(c.admin.SetKeyspaceAside(ctx, "shop"))
-		if got := mustValue(c.admin.CopyKeyspace(ctx, kept, "copy", 0)).Revision; got != saved {
+		kept := mustValue(c.admin.Lifecycle.SetAside(ctx, "shop"))
+		if got := mustValue(c.admin.Lifecycle.Copy(ctx, kept, "copy", 0)).Revision; got != saved {
 			t.Errorf("a copy under another name has revision %d, want %d", got, saved)
 		}
-		copied := mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0)).Revision
+		copied := mustValue(c.admin.Lifecycle.Copy(ctx, kept, "shop", 0)).Revision
 		must(t, c.admin.DeleteKeyspace(ctx, "shop"))
 		time.Sleep(time.Minute)
 		if restored := restore("shop"); copied <= saved || restored <= saved {
@@ -210,8 +212,8 @@ func TestANewTenantDoesNotTakeTheClientsOfAHost(t *testing.T) {
 		mustValue(c.admin.CreateKeyspace(ctx, "balancer"))
 
 		var file bytes.Buffer
-		mustValue(c.admin.ExportKeyspace(ctx, "other", &file))
-		mustValue(c.admin.RestoreKeyspace(ctx, "restored", &file, flotilla.RestoreOptions{Replace: true}))
+		mustValue(c.admin.Lifecycle.Export(ctx, "other", &file))
+		mustValue(c.admin.Lifecycle.Restore(ctx, "restored", &file, flotilla.RestoreOptions{Replace: true}))
 	})
 }
 
@@ -231,7 +233,7 @@ func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
 		c.wantKeyspace(early, "cart.etcd.test", "", "")
 		time.Sleep(time.Minute)
 
-		admin := inside.Admin(c.Node(2).Host)
+		admin := admintest.Of(c.Node(2).Host)
 		for name, host := range map[string]string{
 			"public":   "public.example",
 			"third":    "third.test",
@@ -249,10 +251,10 @@ func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
 func TestTheLastTenantsDataAdmitsNoCertificateOfTheNextOne(t *testing.T) {
 	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
 		ctx := t.Context()
-		kept := mustValue(inside.Admin(c.Node(1).Host).SetKeyspaceAside(ctx, "shop"))
+		kept := mustValue(admintest.Of(c.Node(1).Host).Lifecycle.SetAside(ctx, "shop"))
 		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
 		ofNext := c.ClientTLS(ofShop)
-		copied := mustValue(c.admin.CopyKeyspace(ctx, kept, "shop", 0))
+		copied := mustValue(c.admin.Lifecycle.Copy(ctx, kept, "shop", 0))
 		if !strings.Contains(strings.Join(copied.Notes, "\n"), "all its certificates are revoked") {
 			t.Errorf("the notes are %q", copied.Notes)
 		}
@@ -265,11 +267,11 @@ func TestDeletingAKeyspaceThatIsSetAsideRevokesItsOwnName(t *testing.T) {
 	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
 		ctx, host := t.Context(), c.Node(1).Host
 		for name, isTaken := range map[string]bool{"shop": false, "other": true} {
-			kept := mustValue(inside.Admin(host).SetKeyspaceAside(ctx, name))
+			kept := mustValue(admintest.Of(host).Lifecycle.SetAside(ctx, name))
 			if isTaken {
-				mustValue(c.admin.CopyKeyspace(ctx, kept, name, 0))
+				mustValue(c.admin.Lifecycle.Copy(ctx, kept, name, 0))
 			}
-			must(t, inside.Admin(host).DeleteKeyspaceAndRevoke(ctx, kept, steward.Gently))
+			must(t, admintest.Of(host).DeleteKeyspaceAndRevoke(ctx, kept, steward.Gently))
 			if _, isRevoked := host.View().FindRevocation(catalog.RevokedKeyspace, name); isRevoked == isTaken {
 				t.Errorf("%s is in use: %v, and revoked: %v", name, isTaken, isRevoked)
 			}

@@ -15,8 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"flotilla"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -56,7 +55,7 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
-		admin := inside.Admin(node.Host)
+		admin := admintest.Of(node.Host)
 		foreign := c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		c.Trust(name, ca)
 		wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
@@ -71,11 +70,11 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 
 		wantError(
 			t,
-			errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replaceOptions)),
+			errOf(admin.Lifecycle.Restore(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replaceOptions)),
 			flotilla.ErrBadFile,
 		)
 		wantValue(t, conn, "k", "later")
-		restored := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions))
+		restored := mustValue(admin.Lifecycle.Restore(ctx, name, bytes.NewReader(saved), replaceOptions))
 		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
 		wantError(t, equal(mustValue(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, restored.Revision), nil)
 		wantValue(t, conn, "k", "saved")
@@ -85,9 +84,9 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 		wantValue(t, conn, "k", "")
 
 		kept := node.Host.View().NameOf(old)
-		wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
+		wantError(t, admin.Lifecycle.SetSuspended(ctx, kept, false), nil)
 		wantValue(t, c.Dial(1, kept), "k", "later")
-		again := mustValue(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replaceOptions))
+		again := mustValue(admin.Lifecycle.Restore(ctx, name, bytes.NewReader(saved), replaceOptions))
 		if again.Revision <= restored.Revision+1 {
 			t.Errorf("revision %d comes after %d", again.Revision, restored.Revision+1)
 		}
@@ -144,7 +143,7 @@ func requestAcrossARestore(t *testing.T, request func(context.Context, pb.KVClie
 		voters := shrinkToTwoVoters(ctx, t, c, "a", id)
 		withoutReplica := 6 - voters[0] - voters[1]
 		heal := c.Isolate(voters[1])
-		admin := inside.Admin(c.Node(withoutReplica).Host)
+		admin := admintest.Of(c.Node(withoutReplica).Host)
 		awaitAdministration(ctx, t, admin)
 
 		var running sync.WaitGroup
@@ -161,7 +160,7 @@ func requestAcrossARestore(t *testing.T, request func(context.Context, pb.KVClie
 				}
 			})
 		}
-		mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replaceOptions))
+		mustValue(admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(saved), replaceOptions))
 		heal()
 		running.Wait()
 	})
@@ -176,14 +175,14 @@ func shrinkToTwoVoters(ctx context.Context, t *testing.T, c *etcdtest.Cluster, n
 		if g, _ := host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
 			return nil
 		}
-		return fmt.Errorf("not yet on two nodes: %v", inside.Admin(host).SetKeyspace(ctx, name, "replication", "2"))
+		return fmt.Errorf("not yet on two nodes: %v", admintest.Of(host).SetKeyspace(ctx, name, "replication", "2"))
 	})
 	g, _ := host.View().FindGroup(id)
 	return g.Voters
 }
 
 // awaitAdministration waits until admin works again after the loss of another node.
-func awaitAdministration(ctx context.Context, t *testing.T, admin *steward.Admin) {
+func awaitAdministration(ctx context.Context, t *testing.T, admin admintest.Admin) {
 	t.Helper()
 	eventuallyEquals(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
 	// A new leader of group 0 raises the epoch, and a node refuses administration until it has
@@ -230,7 +229,7 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 			ctx, "a", bytes.NewReader(savedState(t, node, old)), replaceOptions,
 		))
 		kept := node.Host.View().NameOf(old)
-		wantError(t, inside.Admin(node.Host).SetKeyspaceSuspended(ctx, kept, false), nil)
+		wantError(t, admintest.Of(node.Host).Lifecycle.SetSuspended(ctx, kept, false), nil)
 		wantError(
 			t,
 			tryPut(withToken(ctx, mustValue(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"),
@@ -249,11 +248,11 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		survivor := voters[0]
 		eventually(t, func() bool { return c.Node(survivor).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
 		c.Kill(voters[1])
-		admin := inside.Admin(c.Node(6 - survivor - voters[1]).Host)
+		admin := admintest.Of(c.Node(6 - survivor - voters[1]).Host)
 		var file bytes.Buffer
-		mustValue(admin.ExportRemains(ctx, "a", &file))
+		mustValue(admin.Lifecycle.ExportRemains(ctx, "a", &file))
 		awaitAdministration(ctx, t, admin)
-		restored := mustValue(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+		restored := mustValue(admin.Lifecycle.Restore(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
 		if notes := strings.Join(restored.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
 			t.Errorf("the notes: %s", notes)
 		}
@@ -262,7 +261,7 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		wantValue(t, conn, "k", "v")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
 		// one of its three voters is down
-		mustValue(admin.RestoreKeyspace(
+		mustValue(admin.Lifecycle.Restore(
 			ctx, "default", bytes.NewReader(savedState(t, c.Node(survivor), id)), replaceOptions,
 		))
 		wantValue(t, c.Dial(survivor, "default"), "k", "v")
@@ -272,7 +271,7 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
-		admin, conn := inside.Admin(c.Node(1).Host), c.Dial(1, "default")
+		admin, conn := admintest.Of(c.Node(1).Host), c.Dial(1, "default")
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
 		then := mustValue(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{
 			Key:   []byte("k"),
@@ -280,8 +279,8 @@ func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 			Lease: lease,
 		})).Header.Revision
 		mustValue(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
-		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
-		wantError(t, equal(mustValue(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
+		wantError(t, equal(mustValue(admin.Lifecycle.Copy(ctx, "default", "now", 0)).Revision, then+1), nil)
+		wantError(t, equal(mustValue(admin.Lifecycle.Copy(ctx, "default", "then", then)).Revision, then), nil)
 		copied := c.Dial(1, "then")
 		wantValue(t, copied, "k", "v")
 		mustValue(pb.NewLeaseClient(copied).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
@@ -292,12 +291,12 @@ func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
 			wantError(
 				t,
 				equal(
-					flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))),
+					flotilla.CodeOf(errOf(admin.Lifecycle.Copy(ctx, "default", "never", revision))),
 					flotilla.CodeConflict,
 				),
 				nil,
 			)
 		}
-		wantError(t, errOf(admin.CopyKeyspace(ctx, "default", "now", 0)), flotilla.ErrKeyspaceExists)
+		wantError(t, errOf(admin.Lifecycle.Copy(ctx, "default", "now", 0)), flotilla.ErrKeyspaceExists)
 	})
 }

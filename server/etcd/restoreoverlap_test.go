@@ -18,8 +18,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
@@ -39,17 +38,17 @@ func meanwhile(input []byte, do func()) io.Reader {
 	return io.MultiReader(bytes.NewReader(input[:last]), beforeEnd(do), bytes.NewReader(input[last:]))
 }
 
-func exportOf(t *testing.T, admin *steward.Admin, name string) []byte {
+func exportOf(t *testing.T, admin admintest.Admin, name string) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	mustValue(admin.ExportKeyspace(t.Context(), name, &b))
+	mustValue(admin.Lifecycle.Export(t.Context(), name, &b))
 	return b.Bytes()
 }
 
 func quotaOf(t *testing.T, c *etcdtest.Cluster, name string) int64 {
 	t.Helper()
 	time.Sleep(time.Second) // for the followers
-	id := mustValue(inside.Admin(c.Node(1).Host).FindKeyspace(t.Context(), name))
+	id := mustValue(admintest.Of(c.Node(1).Host).FindKeyspace(t.Context(), name))
 	return c.Node(1).Keyspaces.Store().Lookup(id).Summary().Quota
 }
 
@@ -58,10 +57,10 @@ func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("a")
 		node := c.Node(1)
-		admin, maintenance := inside.Admin(node.Host), pb.NewMaintenanceClient(c.Dial(1, "a"))
+		admin, maintenance := admintest.Of(node.Host), pb.NewMaintenanceClient(c.Dial(1, "a"))
 		export, state := exportOf(t, admin, "a"), savedState(t, node, mustValue(admin.FindKeyspace(ctx, "a")))
 		restore := func(do func()) error {
-			return errOf(admin.RestoreKeyspace(ctx, "a", meanwhile(export, do), flotilla.RestoreOptions{Replace: true}))
+			return errOf(admin.Lifecycle.Restore(ctx, "a", meanwhile(export, do), flotilla.RestoreOptions{Replace: true}))
 		}
 		fence := func(action pb.AlarmRequest_AlarmAction) func() {
 			return func() {
@@ -86,9 +85,9 @@ func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
 		// A restore that begins later and ends sooner has the higher revision.
 		overtake := func() {
 			time.Sleep(3 * time.Second)
-			mustValue(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(state), replaceOptions))
+			mustValue(admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(state), replaceOptions))
 		}
-		_, err := admin.RestoreKeyspace(ctx, "a", meanwhile(state, overtake), replaceOptions)
+		_, err := admin.Lifecycle.Restore(ctx, "a", meanwhile(state, overtake), replaceOptions)
 		wantError(t, equal(flotilla.CodeOf(err), flotilla.CodeConflict), nil)
 	})
 }
@@ -98,7 +97,7 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 	for _, existsAtStart := range []bool{true, false} {
 		testenv.Bubble(t, func(t *testing.T) {
 			ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
-			admin := inside.Admin(c.Node(1).Host)
+			admin := admintest.Of(c.Node(1).Host)
 			c.Create("original")
 			export := exportOf(t, admin, "original")
 
@@ -120,13 +119,13 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 				time.Sleep(5 * time.Second) // the others notice the death
 			}
 
-			restored, err := admin.RestoreKeyspace(ctx, "a", meanwhile(export, createAndKill), flotilla.RestoreOptions{Replace: true})
+			restored, err := admin.Lifecycle.Restore(ctx, "a", meanwhile(export, createAndKill), flotilla.RestoreOptions{Replace: true})
 			if existsAtStart {
 				// The operator has confirmed the replacement of a keyspace that could still be
 				// stopped.
 				wantError(t, equal(flotilla.CodeOf(err), flotilla.CodeConflict), nil)
 				again := bytes.NewReader(exportOf(t, admin, "original"))
-				restored, err = admin.RestoreKeyspace(ctx, "a", again, flotilla.RestoreOptions{Replace: true})
+				restored, err = admin.Lifecycle.Restore(ctx, "a", again, flotilla.RestoreOptions{Replace: true})
 			}
 			wantError(t, err, nil)
 			if notes := strings.Join(restored.Notes, "\n"); strings.Count(notes, "a link or a fence") != 1 {
@@ -142,7 +141,7 @@ func TestNoQuotaIsLostAroundTheSwap(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, RoundTrip: 20 * time.Millisecond})
 		c.Create("a")
-		admin := inside.Admin(c.Node(1).Host)
+		admin := admintest.Of(c.Node(1).Host)
 		export := exportOf(t, admin, "a")
 		quota := int64(5 << 20)
 		for range 2 {
@@ -150,7 +149,7 @@ func TestNoQuotaIsLostAroundTheSwap(t *testing.T) {
 			ctx := testenv.Context(t, 20*time.Second)
 			var restoring sync.WaitGroup
 			restoring.Go(func() {
-				_, err := admin.RestoreKeyspace(ctx, "a", bytes.NewReader(export), flotilla.RestoreOptions{Replace: true})
+				_, err := admin.Lifecycle.Restore(ctx, "a", bytes.NewReader(export), flotilla.RestoreOptions{Replace: true})
 				if err != nil {
 					t.Error(err)
 				}
@@ -205,7 +204,7 @@ func saveBeside(t *testing.T, c *etcdtest.Cluster, do func()) map[string]flotill
 func TestASaveBesideADeletionSucceeds(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true})
-		admin := inside.Admin(c.Node(1).Host)
+		admin := admintest.Of(c.Node(1).Host)
 		c.Create("gone")
 		kept := c.Create("kept")
 		c.Create("also-gone")
@@ -221,7 +220,7 @@ func TestASaveBesideADeletionSucceeds(t *testing.T) {
 		var restored flotilla.Imported
 		got = saveBeside(t, c, func() {
 			state := savedState(t, c.Node(1), kept)
-			restored = mustValue(admin.RestoreKeyspace(ctx, "kept", bytes.NewReader(state), replaceOptions))
+			restored = mustValue(admin.Lifecycle.Restore(ctx, "kept", bytes.NewReader(state), replaceOptions))
 			wantError(t, admin.DeleteKeyspace(ctx, c.Node(1).Host.View().NameOf(kept)), nil)
 		})
 		if len(got) != 2 || got["kept"] != restored.Group {
@@ -236,10 +235,10 @@ func TestACommandActsOnlyOnTheTenantThatWasSeen(t *testing.T) {
 		host, operator := c.Node(1).Host, c.Client()
 		first := c.Create("a")
 		ctx := t.Context()
-		ops.SetSeen(operator, ops.Seen{Name: "a", Tenant: host.View().TenantOf(first)})
+		operator.SetSeen(ops.Seen{Name: "a", Tenant: host.View().TenantOf(first)})
 
 		// A restore keeps the tenant.
-		export := bytes.NewReader(exportOf(t, inside.Admin(host), "a"))
+		export := bytes.NewReader(exportOf(t, admintest.Of(host), "a"))
 		mustValue(host.Admin().RestoreKeyspace(t.Context(), "a", export, flotilla.RestoreOptions{Replace: true}))
 		wantError(t, operator.DeleteKeyspace(ctx, "a"), nil)
 

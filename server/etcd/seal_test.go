@@ -17,10 +17,10 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
+	"flotilla/server/keyspaces"
 )
 
 // stallAfterSeal begins to replace the keyspace "a" at node 1, and stalls between the seal and the
@@ -37,7 +37,7 @@ func stallAfterSeal(ctx context.Context, t *testing.T, c *etcdtest.Cluster) (suc
 	}
 	saved := bytes.NewReader(savedState(t, node, id))
 	go func() {
-		_, _, err := inside.Admin(node.Host).Replace(ctx, steward.Replacement{Name: "a", State: saved, Confirm: confirm})
+		_, _, err := admintest.Of(node.Host).Lifecycle.Replace(ctx, keyspaces.Replacement{Name: "a", State: saved, Confirm: confirm})
 		done <- err
 	}()
 	return <-sealed, func() error {

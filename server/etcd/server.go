@@ -11,12 +11,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc"
 
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/host/cluster/catalogsync"
@@ -279,4 +281,10 @@ func (s *Server) beginRequest() bool {
 	}
 	s.running.Add(1)
 	return true
+}
+
+// Part returns the port's findings and metrics, and its view of the keys for the status page, for
+// Server.Add of package server.
+func (s *Server) Part() part.Part {
+	return part.Part{Findings: s.Findings, Collectors: []prometheus.Collector{s.Collector()}, Browse: s.Browse}
 }

@@ -21,7 +21,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
@@ -60,7 +60,7 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 		ca := etcdtest.NewAuthority(t, "theirs")
 		tenant := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
-		admin := inside.Admin(c.Node(1).Host)
+		admin := admintest.Of(c.Node(1).Host)
 		c.Create("a")
 		c.Trust("a", ca)
 		kept := c.ClientTLS(tenant)
@@ -120,7 +120,7 @@ func TestRepeatedDeletionRevokes(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
-		admin := inside.Admin(c.Node(1).Host)
+		admin := admintest.Of(c.Node(1).Host)
 		c.Create("a")
 		old := c.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"})
 		wantError(t, admin.DeleteKeyspace(ctx, "a"), nil)
@@ -146,7 +146,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		unaffected := mustValue(idleStream(ctx, other))
 		long := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
 		short := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
-		wantError(t, inside.Admin(node.Host).SetKeyspaceSuspended(ctx, "a", true), nil)
+		wantError(t, admintest.Of(node.Host).Lifecycle.SetSuspended(ctx, "a", true), nil)
 		wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
 		// an anonymous caller learns nothing
@@ -169,7 +169,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		}
 
 		resumed := time.Now()
-		wantError(t, inside.Admin(node.Host).SetKeyspaceSuspended(ctx, "a", false), nil)
+		wantError(t, admintest.Of(node.Host).Lifecycle.SetSuspended(ctx, "a", false), nil)
 		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), sendKeepAlive(mustValue(idleStream(ctx, conn)))), nil)
 		awaitExpiry(t, conn, short.ID)
 		left := mustValue(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour))
@@ -234,7 +234,7 @@ func TestAStandbysStreamOutlastsSuspensionsButNotTheCutOff(t *testing.T) {
 				}
 				wantError(t, addWatch(), nil)
 				for _, suspended := range suspensions {
-					wantError(t, inside.Admin(c.Node(1).Host).SetKeyspaceSuspended(ctx, "a", suspended), nil)
+					wantError(t, admintest.Of(c.Node(1).Host).Lifecycle.SetSuspended(ctx, "a", suspended), nil)
 					synctest.Wait()
 					wantError(t, addWatch(), nil)
 				}
@@ -260,7 +260,7 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 		anonymous := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
 		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(anonymous)
 		wantError(t, tryPut(ctx, owner, "unlogged", "secret"), nil)
-		wantError(t, inside.Admin(c.Node(1).Host).SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
+		wantError(t, admintest.Of(c.Node(1).Host).SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
 		mustValue(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
 		mustValue(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
 		mustValue(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))

@@ -19,8 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -48,7 +47,7 @@ func withRate(t *testing.T, o etcdtest.Options, rate string, test func(*testing.
 	})
 }
 
-func (c *paced) admin() *steward.Admin { return inside.Admin(c.Node(c.Running()[0]).Host) }
+func (c *paced) admin() admintest.Admin { return admintest.Of(c.Node(c.Running()[0]).Host) }
 
 func (c *paced) setRate(rate string) {
 	wantError(c.t, c.admin().SetKeyspace(c.t.Context(), "default", "write-rate", rate), nil)
@@ -249,7 +248,7 @@ func TestHowAWaitForTheRateEnds(t *testing.T) {
 		}, time.Second, codes.OK},
 		"suspension": {func(c *paced) error {
 			defer c.setRate("off")
-			return c.admin().SetKeyspaceSuspended(c.ctx, "default", true)
+			return c.admin().Lifecycle.SetSuspended(c.ctx, "default", true)
 		}, time.Second, codes.PermissionDenied},
 		"node stops": {func(c *paced) error { return c.Node(1).Server.Close(c.ctx) }, 2 * time.Second, codes.Unavailable},
 	} {

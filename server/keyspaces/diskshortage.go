@@ -45,8 +45,8 @@ func (n *Node) Findings() []protocol.Finding {
 		n.shortageFindings(),
 		n.guardFindings(),
 		n.memoryFindings(),
-		n.replacedFindings(),
-		n.sealFindings(),
+		n.lifecycle.replacedFindings(),
+		n.lifecycle.sealFindings(),
 		n.compactor.findings(),
 		headroom.Findings(n.userLimit()),
 	)

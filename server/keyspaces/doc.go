@@ -43,6 +43,7 @@
 //	periodic.go       when the periodic part of that work runs
 //	panics.go         the guard of that work; findings on panics and on keyspaces left closed
 //	calls.go          the services that nodes call at each other
+//	seenhost.go       looking a name up for one request of an operator
 //	machine.go        a replica as the engine sees it
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
 //	resize.go         following a change of the node's memory
@@ -118,14 +119,23 @@
 //	linkhistory.go    comparing a linked keyspace's history with a snapshot of its source
 //	linkcopy.go       making a linked keyspace from a snapshot, and replacing it by a newer copy
 //
-// Backups:
+// A keyspace's lifecycle:
 //
-//	restore.go        restoring, copying and hashing a keyspace
+//	lifecycle.go      Lifecycle, which owns all of the following; what the host calls
+//	restore.go        a restore, from its checks to the retirement of the old keyspace
 //	restoreplan.go    the path of a restore, and what it takes from the keyspace that it replaces
-//	inherit.go        keeping what is set on that keyspace while the restore runs
+//	statepipe.go      the stages through which a state passes
 //	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
+//	replace.go        importing a successor, and giving it the name
+//	inherit.go        keeping what is set on the old keyspace while the restore runs
 //	seal.go           stopping a keyspace before its name moves, and undoing that
-//	retire.go         the requests to a keyspace that was replaced, and its expiry
-//	resume.go         resuming such a keyspace, as a copy
+//	retire.go         the requests to a keyspace that was replaced
+//	recover.go        restoring a keyspace that has lost its quorum
+//	copy.go           copying a keyspace; hash.go: hashing it
+//	setaside.go       freeing a name without deleting anything
+//	resume.go         suspending and resuming; a keyspace that is set aside resumes as a copy
+//	delete.go         the two steps of a deletion
+//	discard.go        deleting a replaced keyspace on request; expiry.go: after a day
+//	backuplag.go      what the backup lacks of a keyspace
 //	shipping.go       what package server/backup is notified of, and the log that it retains
 package keyspaces

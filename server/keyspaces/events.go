@@ -167,7 +167,7 @@ func (n *Node) followCatalog() {
 			n.events.recordGroupChange(g, was, now)
 			if g.Deleted {
 				deleted = true
-				n.deletedNames.Record(g.ID, was)
+				n.lifecycle.shared.deletedNames.Record(g.ID, was)
 			}
 		}
 		if deleted {

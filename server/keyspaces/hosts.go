@@ -37,7 +37,7 @@ func (n *Node) serveHosts(context.Context, flotilla.NodeID, peerrpc.None) (hosts
 
 type hostsReply struct{ Hosts []string }
 
-// Hosts implements steward.Restorer. It leaves out the nodes that are down, and those before
+// Hosts implements hooks.Keyspaces. It leaves out the nodes that are down, and those before
 // version 0.10.
 func (n *Node) Hosts() []string {
 	// The only error is that the node has stopped, and then it creates no keyspace.

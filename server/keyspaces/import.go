@@ -11,10 +11,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/admin/remarks"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/state"
-	"flotilla/internal/inside"
 	"flotilla/internal/sys/fileutil"
 	"flotilla/internal/util/fair"
 	"flotilla/internal/util/guard"
@@ -40,11 +38,6 @@ const (
 	// createWith), so that both work at the same time.
 	pipeBufferBytes = 512 << 10
 )
-
-// Import implements flotilla.EtcdFiles. Programs call Admin.ImportKeyspace.
-func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64) (flotilla.Imported, error) {
-	return n.RestoreKeyspace(ctx, name, r, flotilla.RestoreOptions{Quota: quota})
-}
 
 // producer writes the state of a new keyspace to w, in the format of package state. It returns a
 // summary of that state, such as its size and its revision. Imports, restores and copies differ in
@@ -82,7 +75,7 @@ func (n *Node) withLimitNotes(name string, produce producer) producer {
 }
 
 // create makes a keyspace from the state that produce writes. The name must be free.
-func (n *Node) create(
+func (lc *Lifecycle) create(
 	ctx context.Context,
 	name string,
 	provenance catalog.Provenance,
@@ -90,9 +83,9 @@ func (n *Node) create(
 ) (flotilla.Imported, error) {
 	// A share is a keyspace's fair part of the node's processor time. This keyspace has no group
 	// yet, and so no share, so the import gets a new one.
-	share := n.tenants.scheduler.Share()
-	return n.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
-		return n.install(ctx, name, provenance, r)
+	share := lc.node.tenants.scheduler.Share()
+	return lc.createWith(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
+		return lc.install(ctx, name, provenance, r)
 	})
 }
 
@@ -109,13 +102,13 @@ func (n *Node) create(
 // Both sides take their processor time from share. n.tempFiles.imports is the semaphore that
 // enforces maxImports. n.guard recovers from a panic in the goroutine, and its method Do returns
 // the panic as an error.
-func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, produce producer,
+func (lc *Lifecycle) createWith(ctx context.Context, name string, share *fair.Share, produce producer,
 	install func(context.Context, io.Reader) (flotilla.Imported, error),
 ) (flotilla.Imported, error) {
-	if err := n.tempFiles.imports.Acquire(ctx, 1); err != nil {
+	if err := lc.node.tempFiles.imports.Acquire(ctx, 1); err != nil {
 		return flotilla.Imported{}, err
 	}
-	release := sync.OnceFunc(func() { n.tempFiles.imports.Release(1) })
+	release := sync.OnceFunc(func() { lc.node.tempFiles.imports.Release(1) })
 	defer release()
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -129,9 +122,9 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 	defer cancel()
 
 	producing.Go(func() {
-		defer n.guard.Recover(guard.NoGroup, "an import", nil)
-		produceErr = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
-			summary, err = n.produceAndCheck(ctx, produce, share.Writer(ctx, to))
+		defer lc.node.guard.Recover(guard.NoGroup, "an import", nil)
+		produceErr = lc.node.guard.Do(guard.NoGroup, "an import", func() (err error) {
+			summary, err = lc.produceAndCheck(ctx, produce, share.Writer(ctx, to))
 			return err
 		})
 		to.CloseWithError(produceErr)
@@ -139,12 +132,11 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 			if summary.Size <= smallImport {
 				release()
 			}
-			n.awaitStall(ctx, name, summary.Size)
+			lc.awaitStall(ctx, name, summary.Size)
 			cancel()
 		}
 	})
-	installCtx, said := remarks.Collect(ctx)
-	imported, err := install(installCtx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
+	imported, err := install(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
 	cancel()
 	// Unblock the producer if install has not read everything. The producer then fails with
 	// context.Canceled. That is not the cause of the failure, and is ignored below.
@@ -159,9 +151,6 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 
 	imported.Revision = summary.Revision
 	imported.Notes = append(imported.Notes, summary.Notes...)
-	if remark := said.String(); remark != "" {
-		imported.Notes = append(imported.Notes, remark)
-	}
 	// Warn if the revision has more digits than a client in Lua can print.
 	if revisions.Long(imported.Revision) {
 		imported.Notes = append(imported.Notes, revisions.Warning)
@@ -174,9 +163,9 @@ func (n *Node) createWith(ctx context.Context, name string, share *fair.Share, p
 //
 // The check needs the whole state, so it comes after it is written. That is early enough, because
 // the keyspace's group is not made before the caller has closed the stream.
-func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Writer) (etcdfile.Summary, error) {
+func (lc *Lifecycle) produceAndCheck(ctx context.Context, produce producer, w io.Writer) (etcdfile.Summary, error) {
 	buffered := bufio.NewWriterSize(w, pipeBufferBytes)
-	produceAndCheckSpace := n.diskSpace.withSpaceCheck(produce)
+	produceAndCheckSpace := lc.node.diskSpace.withSpaceCheck(produce)
 	summary, err := produceAndCheckSpace(ctx, buffered)
 	if err != nil {
 		return summary, err
@@ -186,20 +175,19 @@ func (n *Node) produceAndCheck(ctx context.Context, produce producer, w io.Write
 
 // install makes a keyspace from the state in r. If an error occurs after the group was made, the
 // keyspace exists, but not all replicas have the data yet. install then succeeds with a note.
-func (n *Node) install(
+func (lc *Lifecycle) install(
 	ctx context.Context,
 	name string,
 	provenance catalog.Provenance,
 	r io.Reader,
 ) (imported flotilla.Imported, err error) {
-	imported.Group, err = inside.Admin(n.Host()).ImportKeyspaceOf(ctx, name, provenance, r)
+	imported, err = lc.admin.ImportKeyspaceOf(ctx, name, provenance, r)
 	if imported.Group == 0 {
 		return imported, err
 	}
 	if err != nil {
-		imported.Notes = []string{
-			"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy",
-		}
+		imported.Notes = append(imported.Notes,
+			"not all replicas have the data yet, and writes need a majority of them: keep the file until flotilla status is healthy")
 	}
 	return imported, nil
 }
@@ -207,16 +195,16 @@ func (n *Node) install(
 // awaitStall returns when it is pointless to wait longer for an import of size bytes. That is so
 // when ctx ends, when its transfers have long stood still, or when all voters that the new keyspace
 // still lacks are on nodes that are down.
-func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
+func (lc *Lifecycle) awaitStall(ctx context.Context, name string, size int64) {
 	ctx, watch := stall.Begin(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
 	defer watch.End()
 	// received is the most that each peer has had. A transfer that begins again is no progress.
 	received := map[flotilla.NodeID]uint64{}
-	before, _ := n.Host().View().Keyspace(name) // the keyspace that is being replaced, if any
+	before, _ := lc.host.View().Keyspace(name) // the keyspace that is being replaced, if any
 	for syncutil.Sleep(ctx, time.Second) == nil {
-		view, up := n.Host().View(), n.Host().Reached()
+		view, up := lc.host.View(), lc.host.Reached()
 		if id, named := view.Keyspace(name); named && id != before {
-			for _, t := range n.Host().Transfers() {
+			for _, t := range lc.host.Transfers() {
 				if t.Group == id && t.Done > received[t.Peer] {
 					received[t.Peer] = t.Done
 					watch.Moved()

@@ -15,7 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -36,7 +36,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 			Nodes:     1,
 			FreeSpace: func(string) (int64, error) { return free.Load(), nil },
 		}).Node(1)
-		n, admin, ctx := node.Keyspaces, inside.Admin(node.Host), t.Context()
+		n, admin, ctx := node.Keyspaces, admintest.Of(node.Host), t.Context()
 		check := func(_ any, err error) {
 			t.Helper()
 			if err != nil {
@@ -44,23 +44,23 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 			}
 		}
 		runs := make(chan context.Context, 10)
-		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) {
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term, _ bool) {
 			runs <- ctx
 			<-ctx.Done()
 		})
 		var saved bytes.Buffer
-		check(admin.ExportKeyspace(ctx, "default", &saved))
+		check(admin.Lifecycle.Export(ctx, "default", &saved))
 		snapshot := func() io.Reader { return bytes.NewReader(saved.Bytes()) }
 		nowhere := linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}
-		empty, err := n.ImportLinked(ctx, "copy", nil, 0, nowhere, 7, catalog.Provenance{})
+		empty, err := n.Lifecycle().ImportLinked(ctx, "copy", nil, 0, nowhere, 7, catalog.Provenance{})
 		check(nil, err)
 		first := <-runs
-		_, err = admin.ExportKeyspace(ctx, "copy", io.Discard)
+		_, err = admin.Lifecycle.Export(ctx, "copy", io.Discard)
 		if flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("an export before the first copy: %v", err)
 		}
 
-		imported, err := n.CopyAgain(first, empty.Group, snapshot(), 7, nil)
+		imported, err := n.Lifecycle().CopyAgain(first, empty.Group, snapshot(), 7, nil)
 		check(nil, err)
 		g, second := imported.Group, <-runs
 		change := func(c linkwire.Change) {
@@ -82,12 +82,12 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		free.Store(1 << 40)
 		time.Sleep(15 * time.Second)
 
-		copied, err := admin.CopyKeyspace(ctx, "copy", "twin", 0)
+		copied, err := admin.Lifecycle.Copy(ctx, "copy", "twin", 0)
 		if l, _ := n.LocalLink(copied.Group); err != nil || l.State != linkwire.None {
 			t.Errorf("a copy has the link %+v: %v", l, err)
 		}
 
-		_, err = admin.RestoreKeyspace(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true})
+		_, err = admin.Lifecycle.Restore(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true})
 		if flotilla.CodeOf(err) != flotilla.CodeConflict {
 			t.Errorf("a restore over a follower: %v", err)
 		}
@@ -95,7 +95,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 		// as a leader leaves it that dies while it copies
 		change(linkwire.Change{Step: linkwire.Seal, Successor: 999})
 		promote := atEOF(func() { change(linkwire.Change{Step: linkwire.Promote, Attempt: 1, Bump: 10}) })
-		_, err = n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7, nil)
+		_, err = n.Lifecycle().CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7, nil)
 		if !errors.Is(err, mvccwire.ErrLinkChanged) {
 			t.Errorf("a copy that a promotion overtakes: %v", err)
 		}
@@ -120,13 +120,13 @@ func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		const quota = 777 << 20
 		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
-		n, admin, ctx := node.Keyspaces, inside.Admin(node.Host), t.Context()
-		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) { <-ctx.Done() })
+		n, admin, ctx := node.Keyspaces, admintest.Of(node.Host), t.Context()
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term, _ bool) { <-ctx.Done() })
 		var saved bytes.Buffer
-		_, err := admin.ExportKeyspace(ctx, "default", &saved)
+		_, err := admin.Lifecycle.Export(ctx, "default", &saved)
 		testenv.NoError(t, err)
 		nowhere := linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}
-		empty, err := n.ImportLinked(ctx, "copy", nil, 0, nowhere, 7, catalog.Provenance{})
+		empty, err := n.Lifecycle().ImportLinked(ctx, "copy", nil, 0, nowhere, 7, catalog.Provenance{})
 		testenv.NoError(t, err)
 
 		setQuota := atEOF(func() {
@@ -134,7 +134,7 @@ func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		made, err := n.CopyAgain(ctx, empty.Group, io.MultiReader(&saved, setQuota), 7, nil)
+		made, err := n.Lifecycle().CopyAgain(ctx, empty.Group, io.MultiReader(&saved, setQuota), 7, nil)
 		testenv.NoError(t, err)
 		if got := n.Store().Lookup(made.Group).Summary().Quota; got != quota {
 			t.Errorf("the new copy has the quota %d, want %d", got, quota)

@@ -4,14 +4,13 @@ package keyspaces_test
 
 import (
 	"bytes"
-	"io"
 	"strings"
 	"testing"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -45,7 +44,7 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 			time.Sleep(time.Second)
 			for range 2 {
 				var file bytes.Buffer
-				revision, err := inside.Admin(c.Node(survivor).Host).ExportRemains(t.Context(), "a", &file)
+				revision, err := admintest.Of(c.Node(survivor).Host).Lifecycle.ExportRemains(t.Context(), "a", &file)
 				if err != nil || revision != 3 || !strings.Contains(file.String(), "first-key") ||
 					!strings.Contains(file.String(), "last-key") {
 					t.Fatalf("the export lacks a write: revision %d, %v", revision, err)
@@ -70,7 +69,7 @@ func TestExportWithoutAReplicaNamesTheCause(t *testing.T) {
 			survivor -= voter
 		}
 		time.Sleep(time.Minute)
-		_, err := c.Node(survivor).Keyspaces.Export(t.Context(), id, io.Discard)
+		_, err := c.Node(survivor).Keyspaces.Snapshot(t.Context(), id)
 		if err == nil || !strings.Contains(err.Error(), "can serve this keyspace") {
 			t.Error(err)
 		}

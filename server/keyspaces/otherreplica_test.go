@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -20,10 +20,10 @@ func TestAReplicaThatCannotBeReadIsSkipped(t *testing.T) {
 			return h.Admin().ExportKeyspace(ctx, "a", io.Discard)
 		},
 		"keyspace.export.remains": func(ctx context.Context, h *flotilla.Host) (any, error) {
-			return inside.Admin(h).ExportRemains(ctx, "a", io.Discard)
+			return admintest.Of(h).Lifecycle.ExportRemains(ctx, "a", io.Discard)
 		},
 		"keyspace.copy": func(ctx context.Context, h *flotilla.Host) (any, error) {
-			return inside.Admin(h).CopyKeyspace(ctx, "a", "b", 0)
+			return admintest.Of(h).Lifecycle.Copy(ctx, "a", "b", 0)
 		},
 		"keyspace.hash": func(ctx context.Context, h *flotilla.Host) (any, error) {
 			return h.Admin().HashKeyspace(ctx, "a")

@@ -28,7 +28,7 @@ import (
 // Revisions of more than 14 digits are called long, and all others short. Restores of version 0.3
 // chose long ones, which clients in Lua round. Renumbering replaces long revisions by short ones in
 // the same order. If a state needs that, it is renumbered first, and its head is edited afterwards.
-func (n *Node) copyRestored(
+func (lc *Lifecycle) copyRestored(
 	ctx context.Context,
 	w io.Writer,
 	r io.Reader,
@@ -68,7 +68,7 @@ func (n *Node) copyRestored(
 	// rewrite copies a state and edits its head. carryHead does the editing, and calls raise.
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return copyState(w, r, func(h *state.Head) ([]string, error) {
-			return n.carryHead(ctx, plan, h, raise)
+			return lc.carryHead(ctx, plan, h, raise)
 		})
 	}
 	if !renumbers {
@@ -81,7 +81,7 @@ func (n *Node) copyRestored(
 
 	renumbered := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
-		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, n.tempFiles.dir, liveRevision)
+		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, lc.node.tempFiles.dir, liveRevision)
 	}
 	// rewritten pipes the output of renumbered into rewrite.
 	renumberAndRewrite := rewritten(renumbered, rewrite)
@@ -106,8 +106,8 @@ func (plan *restorePlan) raiseRevision(h *state.Head, liveRevision int64) error 
 
 // givesNameBack reports whether a new keyspace of this provenance is the name's last tenant again.
 // Its clients have then seen revisions that the new keyspace must not give out a second time.
-func (n *Node) givesNameBack(name string, p catalog.Provenance) bool {
-	v := n.host.View()
+func (lc *Lifecycle) givesNameBack(name string, p catalog.Provenance) bool {
+	v := lc.host.View()
 	if id, exists := v.Keyspace(name); exists {
 		// This node may not have heard of the deletion yet.
 		return v.TenantOf(id) == p.Tenant

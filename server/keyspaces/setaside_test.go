@@ -10,7 +10,7 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -66,10 +66,10 @@ func TestKeyspaceThatIsSetAsideFreesItsNameAndKeepsItsKeys(t *testing.T) {
 		c.put(name, "only here")
 		kept, err := ops.SetAside.Call(ctx, c.Client(), ops.KeyspaceRequest{Keyspace: name})
 		c.ok(kept, err)
-		if !c.Node(1).Keyspaces.Retired(ctx, old) {
+		if !c.Node(1).Keyspaces.Lifecycle().Retired(ctx, old) {
 			t.Error("a node that is cut off could still write to it")
 		}
-		if c.Create(name) == old || inside.Admin(c.Node(1).Host).DiscardKeyspace(ctx, old) == nil {
+		if c.Create(name) == old || admintest.Of(c.Node(1).Host).Lifecycle.Discard(ctx, old) == nil {
 			t.Error("the name is not free, or the keyspace can be discarded")
 		}
 

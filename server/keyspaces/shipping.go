@@ -5,7 +5,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/host/steward"
 )
 
 // Shipper is the interface through which a node informs the continuous backup. The backup ships
@@ -20,15 +19,7 @@ type Shipper interface {
 	// true if the backup will continue from that index, and so needs the log after it.
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 	// BackupLag says what the backup lacks of g. A deletion waits until that is nothing.
-	BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag
-}
-
-// BackupLag says what the backup lacks of a keyspace. The steward calls it before a deletion.
-func (n *Node) BackupLag(ctx context.Context, g flotilla.GroupID) steward.BackupLag {
-	if s := n.shipper.Load(); s != nil {
-		return (*s).BackupLag(ctx, g)
-	}
-	return steward.BackupLag{}
+	BackupLag(ctx context.Context, g flotilla.GroupID) BackupLag
 }
 
 // awaitingBackupNotes tells a restore of name about the deleted keyspaces of that name whose last

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/host/steward"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/quictransport/peerrpc"
@@ -58,19 +59,28 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer. It writes to w an export of a keyspace that has no
-// quorum, from its best surviving replica. It asks all reachable nodes, and not only the members
+// ExportRemains is like Export, but works for a keyspace without a quorum, even if group 0 has none
+// either. It exports the best surviving replica, which may lack writes that were acknowledged.
+//
+// It asks all reachable nodes, and not only the members
 // that the local catalog lists. A replica may have moved just before the quorum was lost, and the
 // catalog may never learn of that.
-func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
-	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
-	handle, err := exportFurthest(ctx, n.host, nodes, id)
+func (lc *Lifecycle) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, _ error) {
+	if err := lc.admin.CheckFloor(ctx); err != nil {
+		return 0, err
+	}
+	id, found := lc.admin.View().Keyspace(name)
+	if !found {
+		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: steward.ErrNoKeyspace}
+	}
+	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(lc.node.membersOf(id), lc.host.Reached()))))
+	handle, err := exportFurthest(ctx, lc.host, nodes, id)
 	if err != nil {
 		return 0, err
 	}
-	n.log.Info("a keyspace is exported without a quorum",
+	lc.node.log.Info("a keyspace is exported without a quorum",
 		"group", id, "from", handle.Holder, "revision", handle.Revision)
-	return handle.Revision, n.snapshotOf(id, handle).writeTo(ctx, w)
+	return handle.Revision, lc.node.snapshotOf(id, handle).writeTo(ctx, w)
 }
 
 // survivorSearch is the search for the best export of a keyspace that has no quorum. exportFurthest

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"flotilla"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/property"
-	"flotilla/server/internal/byname"
 	"flotilla/server/keyspaces"
 	"flotilla/server/link/source"
 )
@@ -20,7 +22,7 @@ const reportTimeout = time.Second
 
 // Admin serves the administrative commands about links at one node, such as follow, compare, switch
 // and finish. It resolves the keyspace's name, calls the Manager, and converts the result to the
-// command's reply. It implements ops.Links and prometheus.Collector.
+// command's reply. It implements part.Links and prometheus.Collector.
 //
 // In a planned switch, the keyspace fences the source, by raising an alarm there that refuses
 // writes, and then takes the writes itself. A promotion is a switch without the source
@@ -32,36 +34,72 @@ const reportTimeout = time.Second
 // does that too, so that it does not cut a switch short.
 type Admin struct {
 	Keyspaces *keyspaces.Node
-	// Manager returns nil while the node starts. The methods of ops.Links are not called then.
-	Manager func() *Manager
+	Manager   *Manager
 	// Seen is the condition of the request that is served.
 	Seen ops.Seen
 }
 
 // host returns the node, whose lookups of a name check a.Seen.
-func (a Admin) host() byname.Host { return byname.Host{Host: a.Keyspaces.Host(), Seen: a.Seen} }
-
-func init() {
-	ops.Register(ops.Follow, ops.Links.Follow)
-	ops.Register(ops.Compare, ops.Links.Compare)
-	ops.Register(ops.PlanSwitch, ops.Links.PlanSwitch)
-	ops.Register(ops.Switch, ops.Links.Switch)
-	ops.Register(ops.PlanPromotion, planPromotion)
-	ops.Register(ops.Promote, promote)
-	ops.Register(ops.Finish, ops.Links.Finish)
-	ops.Register(ops.ShowLink, ops.Links.Show)
+func (a Admin) host() keyspaces.SeenHost {
+	return keyspaces.SeenHost{Host: a.Keyspaces.Host(), Seen: a.Seen}
 }
 
-func planPromotion(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
+// Part returns the links' commands, findings and metrics, for Server.Add of package server.
+func (m *Manager) Part() part.Part {
+	a := Admin{Keyspaces: m.node, Manager: m}
+	return part.Part{
+		Handlers: []part.Handler{
+			part.Handle(ops.Follow, a.handleFollow, ops.FollowText),
+			part.Handle(ops.Compare, withSeen(a, Admin.Compare), ops.CompareText),
+			part.Handle(ops.PlanSwitch, withSeen(a, Admin.PlanSwitch), ops.SwitchText),
+			part.Handle(ops.Switch, withSeen(a, Admin.Switch), ops.SwitchText),
+			part.Handle(ops.PlanPromotion, withSeen(a, Admin.planPromotion), nil),
+			part.Handle(ops.Promote, withSeen(a, Admin.promote), ops.SwitchText),
+			part.Handle(ops.Finish, withSeen(a, Admin.Finish), ops.FinishText),
+			part.Handle(ops.ShowLink, withSeen(a, Admin.Show), nil),
+		},
+		Findings:   a.Findings,
+		Collectors: []prometheus.Collector{a},
+		Links:      a,
+	}
+}
+
+// withSeen returns a handler that calls method with the condition of each request.
+func withSeen[Request, Reply any](
+	a Admin,
+	method func(Admin, context.Context, Request) (Reply, error),
+) func(context.Context, part.Call, Request) (Reply, error) {
+	return func(ctx context.Context, call part.Call, q Request) (Reply, error) {
+		return method(a.with(call.Seen), ctx, q)
+	}
+}
+
+func (a Admin) with(seen ops.Seen) Admin {
+	a.Seen = seen
+	return a
+}
+
+// handleFollow refuses to create a keyspace at a node that is being drained. The first replica of a
+// new keyspace is made at the node that gets the request, and such a node accepts no new replicas.
+func (a Admin) handleFollow(ctx context.Context, call part.Call, q ops.FollowRequest) (ops.Followed, error) {
+	if _, exists := a.host().View().Keyspace(q.Keyspace); !exists {
+		if err := call.CheckTakesReplicas(); err != nil {
+			return ops.Followed{}, err
+		}
+	}
+	return a.with(call.Seen).Follow(ctx, q)
+}
+
+func (a Admin) planPromotion(ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
 	q.SourceLost = true
-	return links.PlanSwitch(ctx, q)
+	return a.PlanSwitch(ctx, q)
 }
 
 // promote runs a switch with SourceLost set, whatever the request says. The client retries this
 // command automatically. That is safe for a promotion, but not for a planned switch.
-func promote(links ops.Links, ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
+func (a Admin) promote(ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
 	q.SourceLost = true
-	return links.Switch(ctx, q)
+	return a.Switch(ctx, q)
 }
 
 // find returns the group of a keyspace. It needs no quorum of group 0 if this node knows the name.
@@ -73,7 +111,7 @@ func (a Admin) find(ctx context.Context, name string) (flotilla.GroupID, error) 
 	return g.ID(), nil
 }
 
-// Follow implements ops.Links.
+// Follow carries out ops.Follow.
 func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, error) {
 	options := Options{
 		Endpoints:   q.Source.Endpoints,
@@ -87,27 +125,27 @@ func (a Admin) Follow(ctx context.Context, q ops.FollowRequest) (ops.Followed, e
 	// So also log the warning first.
 	exposed := source.PasswordWarning(options.Endpoints, options.Credentials)
 	for _, warning := range exposed {
-		a.Manager().log.Warn("a source is dialled without TLS", "keyspace", q.Keyspace, "detail", warning)
+		a.Manager.log.Warn("a source is dialled without TLS", "keyspace", q.Keyspace, "detail", warning)
 	}
 
 	const mayPassOn = true
-	made, err := a.Manager().follow(ctx, q.Keyspace, a.Seen, options, mayPassOn)
+	made, err := a.Manager.follow(ctx, q.Keyspace, a.Seen, options, mayPassOn)
 	if err == nil {
 		made.Notes = append(made.Notes, exposed...)
 		// Add the warnings from a first check of the new link by the keyspace's leader.
-		made.Notes = append(made.Notes, a.Manager().surveyNotes(ctx, made.Group)...)
+		made.Notes = append(made.Notes, a.Manager.surveyNotes(ctx, made.Group)...)
 	}
 	return ops.Followed{Group: made.Group, Revision: made.Revision, Notes: made.Notes}, err
 }
 
-// Compare implements ops.Links.
+// Compare carries out ops.Compare.
 func (a Admin) Compare(ctx context.Context, q ops.CompareRequest) (ops.Comparison, error) {
 	id, err := a.find(ctx, q.Keyspace)
 	if err != nil {
 		return ops.Comparison{}, err
 	}
 
-	result, err := a.Manager().Compare(ctx, id, CompareOptions{Hash: q.Hash})
+	result, err := a.Manager.Compare(ctx, id, CompareOptions{Hash: q.Hash})
 	reply := ops.Comparison{
 		Equal:    result.Difference == nil,
 		Revision: result.Revision,
@@ -131,12 +169,12 @@ func (a Admin) Compare(ctx context.Context, q ops.CompareRequest) (ops.Compariso
 	return reply, err
 }
 
-// PlanSwitch implements ops.Links.
+// PlanSwitch carries out ops.PlanSwitch.
 func (a Admin) PlanSwitch(ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
 	return a.switchOver(ctx, q, SwitchOptions{DryRun: true})
 }
 
-// Switch implements ops.Links.
+// Switch carries out ops.Switch.
 func (a Admin) Switch(ctx context.Context, q ops.SwitchRequest) (ops.Switchover, error) {
 	return a.switchOver(ctx, q, SwitchOptions{})
 }
@@ -158,7 +196,7 @@ func (a Admin) switchOver(ctx context.Context, q ops.SwitchRequest, o SwitchOpti
 		o.Quiet = -1
 	}
 
-	result, err := a.Manager().Switch(ctx, id, o)
+	result, err := a.Manager.Switch(ctx, id, o)
 	reply := ops.Switchover{
 		Switched: result.Switched,
 		Final:    result.Final,
@@ -189,14 +227,14 @@ func (a Admin) findPlanned(ctx context.Context, name string, planned flotilla.Gr
 	return id, err
 }
 
-// Finish implements ops.Links. It also succeeds if the keyspace has no link, so that it can be
+// Finish carries out ops.Finish. It also succeeds if the keyspace has no link, so that it can be
 // repeated.
 func (a Admin) Finish(ctx context.Context, q ops.FinishRequest) (ops.Finished, error) {
 	id, err := a.findPlanned(ctx, q.Keyspace, q.For)
 	if err != nil {
 		return ops.Finished{}, err
 	}
-	notes, err := a.Manager().Finish(ctx, id, FinishOptions{Force: q.Force})
+	notes, err := a.Manager.Finish(ctx, id, FinishOptions{Force: q.Force})
 	if errors.Is(err, ErrNoLink) {
 		// A restore does not bring a link back, and records it as missing so that status warns of
 		// it. By calling Finish, the operator says that no link is wanted, so remove that record.
@@ -218,7 +256,7 @@ func (a Admin) finishSuccessor(ctx context.Context, id flotilla.GroupID, q ops.F
 		return nil
 	}
 	// The checks that Force skips have just passed, or were skipped, for the same link.
-	_, err = a.Manager().Finish(ctx, holder, FinishOptions{Force: true})
+	_, err = a.Manager.Finish(ctx, holder, FinishOptions{Force: true})
 	if err == nil || errors.Is(err, ErrNoLink) {
 		return nil
 	}
@@ -230,7 +268,7 @@ func (a Admin) finishSuccessor(ctx context.Context, id flotilla.GroupID, q ops.F
 	}
 }
 
-// Show implements ops.Links.
+// Show carries out ops.ShowLink.
 func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error) {
 	id, err := a.find(ctx, q.Keyspace)
 	if err != nil {
@@ -244,7 +282,7 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	r, _ := a.Manager().Report(ctx, id) // on an error, the reply shows no progress
+	r, _ := a.Manager.Report(ctx, id) // on an error, the reply shows no progress
 	return ops.Link{
 		State: l.State.String(),
 		Source: ops.Source{
@@ -259,9 +297,10 @@ func (a Admin) Show(ctx context.Context, q ops.KeyspaceRequest) (ops.Link, error
 	}, nil
 }
 
-// BeforeDelete implements ops.Links. It refuses the deletion if an interrupted switch may have left
-// the source fenced.
-func (a Admin) BeforeDelete(ctx context.Context, name string) error {
+// BeforeDelete implements part.Links. It refuses the deletion if an interrupted switch may have
+// left the source fenced.
+func (a Admin) BeforeDelete(ctx context.Context, seen ops.Seen, name string) error {
+	a.Seen = seen
 	_, err := a.settle(ctx, name)
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {
 		return &flotilla.Error{
@@ -272,9 +311,10 @@ func (a Admin) BeforeDelete(ctx context.Context, name string) error {
 	return err
 }
 
-// BeforeSuspend implements ops.Links. It tries to lift the fences of aborted switches, and refuses
+// BeforeSuspend implements part.Links. It tries to lift the fences of aborted switches, and refuses
 // the suspension while a switch is under way.
-func (a Admin) BeforeSuspend(ctx context.Context, name string) error {
+func (a Admin) BeforeSuspend(ctx context.Context, seen ops.Seen, name string) error {
+	a.Seen = seen
 	id, settleErr := a.settle(ctx, name)
 	if settleErr == nil || id == 0 {
 		return settleErr
@@ -298,7 +338,7 @@ func (a Admin) settle(ctx context.Context, name string) (flotilla.GroupID, error
 	}
 	ctx, cancel := withHalfTheTime(ctx)
 	defer cancel()
-	return id, a.Manager().Settle(ctx, id)
+	return id, a.Manager.Settle(ctx, id)
 }
 
 func withHalfTheTime(ctx context.Context) (context.Context, context.CancelFunc) {

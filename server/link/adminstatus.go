@@ -75,35 +75,22 @@ var problemKinds = []problemKind{
 
 // ledLinks returns the status of each link whose keyspace this node leads, sorted by name.
 func (a Admin) ledLinks() (list []protocol.KeyspaceStatus) {
-	if m := a.Manager(); m != nil {
-		for _, r := range m.Reports() {
-			list = append(list, protocol.KeyspaceStatus{
-				Name:  r.Name,
-				Group: r.Group,
-				Link:  measuredStatus(r),
-			})
-		}
+	for _, r := range a.Manager.Reports() {
+		list = append(list, protocol.KeyspaceStatus{
+			Name:  r.Name,
+			Group: r.Group,
+			Link:  measuredStatus(r),
+		})
 	}
 	return list
 }
 
-// Figures returns this node's figures about its keyspaces, as keyspaces.Node.Figures does, with
-// each keyspace's link added. Every replica reports its link, so that a link without a leader is
-// shown too.
-func (a Admin) Figures() []protocol.KeyspaceStatus { return a.withLinks(a.Keyspaces.Figures()) }
-
-// FiguresOf is Figures for the given keyspaces.
-func (a Admin) FiguresOf(named []catalog.Keyspace) []protocol.KeyspaceStatus {
-	return a.withLinks(a.Keyspaces.FiguresOf(named))
-}
-
-// withLinks adds its link to each keyspace of list, and returns that.
-func (a Admin) withLinks(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
+// WithLinks implements part.Links. Every replica reports its link, so that a link without a leader
+// is shown too.
+func (a Admin) WithLinks(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus {
 	led := map[flotilla.GroupID]*protocol.KeyspaceLink{}
-	if m := a.Manager(); m != nil {
-		for _, r := range m.reportsAmong(list) {
-			led[r.Group] = measuredStatus(r)
-		}
+	for _, r := range a.Manager.reportsAmong(list) {
+		led[r.Group] = measuredStatus(r)
 	}
 	for i := range list {
 		k := &list[i]
@@ -210,10 +197,7 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 // warnings, because a source is no part of the cluster. But if neither a copy nor its source takes
 // writes, each side counts on the other, and only this one can tell. That is a fault.
 func (a Admin) Findings() []protocol.Finding {
-	m := a.Manager()
-	if m == nil {
-		return nil
-	}
+	m := a.Manager
 	var led []advice.Keyspace
 	unserved := map[string]bool{}
 	for _, r := range m.Reports() {

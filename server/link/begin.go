@@ -16,7 +16,7 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/peerrpc"
-	"flotilla/server/internal/byname"
+	"flotilla/server/keyspaces"
 	"flotilla/server/link/source"
 )
 
@@ -133,7 +133,7 @@ func (m *Manager) createFollower(
 	quota := cmp.Or(o.Quota, fittingQuota(info))
 	// nil stands for no snapshot, so the keyspace begins empty.
 	provenance := m.provenanceOf(ctx, name, info.Identity)
-	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID, provenance)
+	empty, err := m.node.Lifecycle().ImportLinked(ctx, name, nil, quota, settings, info.ClusterID, provenance)
 	if err != nil {
 		return none, err
 	}
@@ -361,7 +361,7 @@ func (m *Manager) copyAnew(
 	s.Options = m.initialLeaderState(ctx, s, info)
 	edit := func(l *linkwire.Link) { l.Source, l.ClusterID, l.Cause = s, info.ClusterID, "" }
 	// Without a snapshot (nil) or a minimum revision (0), the new group begins empty.
-	empty, err = m.node.CopyAnew(ctx, id, nil, 0, edit)
+	empty, err = m.node.Lifecycle().CopyAnew(ctx, id, nil, 0, edit)
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		err = conflictf("a switch or another copy is under way: try again")
 	}
@@ -414,7 +414,9 @@ func (m *Manager) checkTenant(name string, seen ops.Seen) error {
 }
 
 // hostFor returns the node, whose lookups of a name check seen.
-func (m *Manager) hostFor(seen ops.Seen) byname.Host { return byname.Host{Host: m.host, Seen: seen} }
+func (m *Manager) hostFor(seen ops.Seen) keyspaces.SeenHost {
+	return keyspaces.SeenHost{Host: m.host, Seen: seen}
+}
 
 // awaitCopy waits until the keyspace's name has passed from the group old to a group with a
 // complete copy, and the runner of that group answers. If the link reports a problem whose kind is

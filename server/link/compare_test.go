@@ -68,7 +68,7 @@ func (w *testCluster) followFromTwin(fill func(twin etcdClient)) {
 	defer snapshot.Close()
 	status, err := w.source.Status(ctx, &pb.StatusRequest{})
 	w.ok(status, err)
-	w.ok(w.Node(1).Keyspaces.ImportLinked(
+	w.ok(w.Node(1).Keyspaces.Lifecycle().ImportLinked(
 		ctx,
 		"copy",
 		snapshot,

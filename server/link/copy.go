@@ -157,7 +157,7 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 			r.log.Warn("a keyspace copies its source again",
 				"cause", cause, "revision", r.revision(), "source_revision", revision)
 		}
-		imported, err := r.m.node.CopyAgain(ctx, r.id, snapshot, r.link().ClusterID, check)
+		imported, err := r.m.node.Lifecycle().CopyAgain(ctx, r.id, snapshot, r.link().ClusterID, check)
 		if err != nil {
 			return fmt.Errorf("copy the source's snapshot: %w", err)
 		}

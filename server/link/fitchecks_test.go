@@ -12,7 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/inside"
+	"flotilla"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -42,7 +43,7 @@ var dryRun = link.SwitchOptions{Quiet: -1, DryRun: true}
 
 func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *testCluster) {
-		ctx, admin := t.Context(), inside.Admin(w.running().Host)
+		ctx, admin := t.Context(), admintest.Of(w.running().Host)
 		other := w.Beside(etcdtest.Options{
 			Server: func(c *etcd.Config) { c.Limits.RequestBytes, c.Limits.TxnOps = 3<<20, 500 },
 		})
@@ -80,13 +81,13 @@ func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 		w.wantCheck(result, "limits", link.Passed)
 
 		// The probes find the limits of a source's keyspace, and not those of its nodes.
-		w.ok(nil, inside.Admin(other.Node(1).Host).SetKeyspace(ctx, "default", "max-request-bytes", "4095KiB"))
-		w.ok(nil, inside.Admin(other.Node(1).Host).SetKeyspace(ctx, "default", "max-txn-ops", "600"))
+		w.ok(nil, admintest.Of(other.Node(1).Host).SetKeyspace(ctx, "default", "max-request-bytes", "4095KiB"))
+		w.ok(nil, admintest.Of(other.Node(1).Host).SetKeyspace(ctx, "default", "max-txn-ops", "600"))
 		w.wantCheck(w.wantSwitch(dryRun), "limits", link.Warned, "max-request-bytes 4095KiB`", "max-txn-ops 600`")
 
 		var file bytes.Buffer
-		w.ok(admin.ExportKeyspace(ctx, "copy", &file))
-		imported, err := admin.ImportKeyspace(ctx, "imported", &file, 0)
+		w.ok(admin.Lifecycle.Export(ctx, "copy", &file))
+		imported, err := admin.Lifecycle.Restore(ctx, "imported", &file, flotilla.RestoreOptions{})
 		w.ok(imported, err)
 		w.wantWords(imported.Notes, "a value of 1600005 bytes",
 			"set imported max-request-bytes 2MiB`", "put 129 keys", "set imported max-txn-ops 129`")

@@ -17,9 +17,9 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/linkwire"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/mvcc"
+	"flotilla/server/keyspaces"
 	"flotilla/server/link"
 )
 
@@ -137,13 +137,13 @@ func TestCopyBehindACompactionIsReplaced(t *testing.T) {
 		w.within(20*time.Second, "two replaced copies are left", func() bool {
 			return len(w.running().Host.View().Keyspaces()) == 4
 		})
-		for _, k := range (link.Admin{Keyspaces: w.running().Keyspaces, Manager: w.links}).Figures() {
+		for _, k := range (link.Admin{Keyspaces: w.running().Keyspaces, Manager: w.links()}).WithLinks(w.running().Keyspaces.Figures()) {
 			if slices.Contains(names, k.Name) && k.Link.State != "stopped" {
 				t.Errorf("the link of %s is %+v", k.Name, k.Link)
 			}
 		}
 		for _, kept := range []string{names[0], names[2]} {
-			w.ok(inside.Admin(w.running().Host).CopyKeyspace(t.Context(), kept, "from-"+kept, 0))
+			w.ok(admintest.Of(w.running().Host).Lifecycle.Copy(t.Context(), kept, "from-"+kept, 0))
 		}
 		if quota := w.machineOf("copy").Summary().Quota; quota != 5<<20 {
 			t.Errorf("the quota has become %d", quota)
@@ -162,15 +162,15 @@ func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 			_, _, err := n.Keyspaces.ChangeLink(ctx, old, 0, change)
 			return err
 		}
-		replacement := steward.Replacement{Name: "copy", State: &state, Old: &old, Confirm: seal}
-		if _, _, err := inside.Admin(n.Host).Replace(t.Context(), replacement); err != nil {
+		replacement := keyspaces.Replacement{Name: "copy", State: &state, Old: &old, Confirm: seal}
+		if _, _, err := admintest.Of(n.Host).Lifecycle.Replace(t.Context(), replacement); err != nil {
 			t.Fatal(err)
 		}
 		if n.Host.View().NameOf(old) == "" {
 			t.Fatal("nothing was left behind")
 		}
 		w.within(20*time.Second, "the old copy is retired", func() bool {
-			return n.Keyspaces.Retired(t.Context(), old)
+			return n.Keyspaces.Lifecycle().Retired(t.Context(), old)
 		})
 	})
 }

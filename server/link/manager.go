@@ -115,8 +115,8 @@ func (m *Manager) Close() {
 
 // lead runs the link of a keyspace for one term of this node's leadership. If lead returns before
 // the term ends, the node calls it again.
-func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.Term) {
-	r, err := newRunner(ctx, m, id, term)
+func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.Term, paused bool) {
+	r, err := newRunner(ctx, m, id, term, paused)
 	if err != nil {
 		m.log.Warn("cannot run the link of a keyspace", "group", id, "error", err)
 		return

@@ -14,7 +14,6 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/stage"
-	"flotilla/internal/inside"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/link/source"
 )
@@ -103,7 +102,7 @@ func (r *runner) retireReplaced(ctx context.Context, kept map[flotilla.GroupID]b
 	}
 	copies, failed := r.replacedCopies(ctx)
 	for _, old := range copies {
-		if old.link.State == linkwire.Copying || kept[old.id] || r.m.node.Retired(ctx, old.id) {
+		if old.link.State == linkwire.Copying || kept[old.id] || r.m.node.Lifecycle().Retired(ctx, old.id) {
 			continue
 		}
 		lacks, err := r.mayLackWritesOf(ctx, old)
@@ -253,7 +252,7 @@ func (r *runner) discardSurplus(ctx context.Context) error {
 	for _, old := range copies {
 		if old.link.State == linkwire.Copying {
 			surplus = append(surplus, old.id)
-		} else if r.m.node.Retired(ctx, old.id) {
+		} else if r.m.node.Lifecycle().Retired(ctx, old.id) {
 			retired = append(retired, old)
 		}
 	}
@@ -272,7 +271,7 @@ func (r *runner) discardSurplus(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()
 	for _, id := range surplus {
-		failed = errors.Join(failed, inside.Admin(r.m.host).DiscardKeyspace(ctx, id))
+		failed = errors.Join(failed, r.m.node.Lifecycle().Discard(ctx, id))
 	}
 	return failed
 }

@@ -17,7 +17,7 @@ import (
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
@@ -106,7 +106,7 @@ func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
 			b.awaitValue(c.name)
 
 			time.Sleep(untilCopiesAreJudged)
-			if b.id() == old || b.running().Keyspaces.Retired(ctx, old) == stays {
+			if b.id() == old || b.running().Keyspaces.Lifecycle().Retired(ctx, old) == stays {
 				t.Errorf("%s: group %d has become %d, and the copies are %+v", c.name, old, b.id(), b.replaced())
 			}
 			status, err := b.Client().Survey(ctx)
@@ -123,7 +123,7 @@ func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
 		b.follow(link.Options{Anew: true})
 		time.Sleep(untilCopiesAreJudged)
 		for _, id := range kept {
-			if b.running().Host.View().NameOf(id) == "" || b.running().Keyspaces.Retired(ctx, id) {
+			if b.running().Host.View().NameOf(id) == "" || b.running().Keyspaces.Lifecycle().Retired(ctx, id) {
 				t.Errorf("a later runner has given up group %d", id)
 			}
 		}
@@ -155,7 +155,7 @@ func TestCopyThatAnOperatorReplacesIsKept(t *testing.T) {
 			b.follow(link.Options{})
 		},
 		"set aside": func(b *testCluster) {
-			b.ok(inside.Admin(b.running().Host).SetKeyspaceAside(b.t.Context(), "copy"))
+			b.ok(admintest.Of(b.running().Host).Lifecycle.SetAside(b.t.Context(), "copy"))
 			b.follow(link.Options{})
 		},
 	} {
@@ -198,9 +198,9 @@ func TestFencedKeyspaceDoesNotExpireBeforeTheFirstCopy(t *testing.T) {
 	twoSites(t, func(t *testing.T, a, b *testCluster) {
 		b.wantSwitch(despiteWriters)
 		old, _ := a.running().Host.View().Keyspace("default")
-		a.ok(nil, inside.Admin(a.running().Host).SetKeyspaceSuspended(t.Context(), "default", true))
+		a.ok(nil, admintest.Of(a.running().Host).Lifecycle.SetSuspended(t.Context(), "default", true))
 		notes, err := a.tryFollow("default", b.backTo("copy"))
-		retired := a.running().Keyspaces.Retired(t.Context(), old)
+		retired := a.running().Keyspaces.Lifecycle().Retired(t.Context(), old)
 		if err != nil || !strings.Contains(notes, "until you delete it") || retired {
 			t.Errorf("the old keyspace is retired: %t, and the way back says %q, %v", retired, notes, err)
 		}

@@ -78,7 +78,7 @@ func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
 				})
 			}
 
-			_, err := n.Keyspaces.RestoreKeyspace(
+			_, err := n.Keyspaces.Lifecycle().Restore(
 				t.Context(),
 				"copy",
 				saved,

@@ -96,12 +96,12 @@ type task struct {
 	run  func(context.Context)
 }
 
-func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotilla.Term) (_ *runner, err error) {
+func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotilla.Term, paused bool) (_ *runner, err error) {
 	r := &runner{
 		m:       m,
 		id:      id,
 		term:    term,
-		paused:  keyspaces.LinkIsPaused(ctx),
+		paused:  paused,
 		group:   m.host.Group(id),
 		machine: m.node.Store().Lookup(id),
 		tenant:  m.node.Tenant(id),

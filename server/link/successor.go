@@ -239,7 +239,7 @@ func (r *runner) copySuccessor(ctx context.Context, a urlAnswer) error {
 		return client, a.revision, nil
 	}
 	return r.withSnapshotOf(ctx, successor, func(snapshot io.Reader, revision int64) error {
-		imported, err := r.m.node.CopyAnew(ctx, r.id, snapshot, revision, func(l *linkwire.Link) {
+		imported, err := r.m.node.Lifecycle().CopyAnew(ctx, r.id, snapshot, revision, func(l *linkwire.Link) {
 			// The new copy's link pins the successor's ids. It keeps only Coverage, which says how
 			// many of the source's members the URLs lead to.
 			next := leaderState{

@@ -25,9 +25,9 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/inside"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/sys/crashpoint"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -158,7 +158,7 @@ func (w *testCluster) bootstrapAgain() {
 func TestCopyThatStaysLiftsItsAlarmAtARestoredSource(t *testing.T) {
 	for name, keep := range map[string]func(*testing.T, *testCluster){
 		"set aside": func(t *testing.T, b *testCluster) {
-			b.ok(inside.Admin(b.running().Host).SetKeyspaceAside(t.Context(), "copy"))
+			b.ok(admintest.Of(b.running().Host).Lifecycle.SetAside(t.Context(), "copy"))
 		},
 		"diverged": func(t *testing.T, b *testCluster) {
 			diverge := linkwire.Change{Step: linkwire.Diverge, Cause: "test"}
@@ -234,7 +234,7 @@ func TestStandbyCopiesItsSourceAgainAfterEachKindOfRestore(t *testing.T) {
 			b.awaitValue("saved")
 			b.awaitCurrent()
 			kept := b.replaced()
-			expires := b.running().Keyspaces.Retired(ctx, old)
+			expires := b.running().Keyspaces.Lifecycle().Retired(ctx, old)
 			if len(kept) == 0 || kept[len(kept)-1].ID != old || expires != step.losesNothing {
 				t.Fatalf("after %s, group %d should be kept, and expire: %t: %+v",
 					step.name, old, step.losesNothing, kept)
@@ -307,7 +307,7 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 		b.wantErrorWith("the source is another tenant", err)
 		b.wantKept(link.Replaced, "saved")
 
-		b.ok(inside.Admin(b.running().Host).SetKeyspaceAside(ctx, "copy"))
+		b.ok(admintest.Of(b.running().Host).Lifecycle.SetAside(ctx, "copy"))
 		b.ok(nil, b.running().Host.Admin().ReuseKeyspaceName(ctx, "copy", flotilla.ReuseOptions{}))
 		b.ok(b.tryFollow("copy", o))
 		if got := valueAt(b.copy); got != "new tenant" {
@@ -323,7 +323,7 @@ func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
 		w := newTestClusterOf(t, clusterAtLevel(t, level.Floor, 1), 1)
 		host := w.Node(1).Host
 		original, _ := host.View().Keyspace("default")
-		w.ok(nil, inside.Admin(host).SetTenant(t.Context(), original, link.ClusterID(host.View(), original)))
+		w.ok(nil, admintest.Of(host).SetTenant(t.Context(), original, link.ClusterID(host.View(), original)))
 		w.put("k", "saved")
 		saved := w.saved("default")
 		w.follow(link.Options{})

@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/linkwire"
-	"flotilla/internal/inside"
 	"flotilla/internal/sys/crashpoint"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/server/link"
 )
 
@@ -174,7 +174,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 // A suspension can cross a switch, whose alarm may arrive at any later time.
 func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
-		w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(t.Context(), "copy", true))
+		w.ok(nil, admintest.Of(w.running().Host).Lifecycle.SetSuspended(t.Context(), "copy", true))
 		time.Sleep(5 * time.Second) // simulated time, in which the link's runner stops
 		begin := func(attempt uint64) {
 			change := linkwire.Change{Step: linkwire.Begin, Attempt: attempt}
@@ -203,11 +203,11 @@ func TestSuspendedKeyspaceSettlesItsSwitches(t *testing.T) {
 
 func TestKeyspaceThatIsSetAsideLiftsALateAlarm(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
-		id, admin := w.id(), inside.Admin(w.running().Host)
+		id, admin := w.id(), admintest.Of(w.running().Host)
 		begin := linkwire.Change{Step: linkwire.Begin, Attempt: 1}
 		w.ok(w.running().Host.Group(id).Propose(t.Context(), begin.Command()))
 		w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
-		w.ok(admin.SetKeyspaceAside(t.Context(), "copy"))
+		w.ok(admin.Lifecycle.SetAside(t.Context(), "copy"))
 		time.Sleep(5 * time.Second) // simulated time, in which the link's runner stops
 
 		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 1)
@@ -290,7 +290,7 @@ func TestKeyspaceThatTakesNoWritesLeavesItsSourceUnfenced(t *testing.T) {
 		w.wantSwitch(link.SwitchOptions{})
 		w.wantWriter("copy")
 
-		w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(ctx, "copy", true))
+		w.ok(nil, admintest.Of(w.running().Host).Lifecycle.SetSuspended(ctx, "copy", true))
 		time.Sleep(time.Second) // the runner ends
 		disarm()
 	})

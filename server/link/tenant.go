@@ -51,7 +51,7 @@ func IdentityOf(ctx context.Context, n *keyspaces.Node, id flotilla.GroupID) (li
 		Tenant:  view.TenantOf(id),
 		Lineage: g.Lineage,
 		CopyOf:  g.CopyOf,
-		Retired: !g.Stage().IsSetAside() && n.Retired(ctx, id),
+		Retired: !g.Stage().IsSetAside() && n.Lifecycle().Retired(ctx, id),
 	}
 	if l.Follows() {
 		i.Source = cmp.Or(leaderStateOf(l).Tenant, l.ClusterID)

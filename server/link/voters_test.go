@@ -19,8 +19,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
-	"flotilla/internal/inside"
 	"flotilla/internal/sys/crashpoint"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
@@ -185,7 +185,7 @@ func TestUnnamedMembersMayBeRunning(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, w *testCluster) {
 		all, lost := w.endpoints(), link.SwitchOptions{SourceLost: true, DryRun: true}
 		follow := func(urls ...string) (string, error) {
-			admin := link.Admin{Keyspaces: w.running().Keyspaces, Manager: w.links}
+			admin := link.Admin{Keyspaces: w.running().Keyspaces, Manager: w.links()}
 			made, err := admin.Follow(t.Context(), ops.FollowRequest{
 				Keyspace: "copy",
 				Source:   ops.Source{Endpoints: urls},
@@ -238,7 +238,7 @@ func TestSuspendedFollowerIsReported(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		setAndCheck := func(keyspace string, suspended, want bool) {
 			t.Helper()
-			w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(t.Context(), keyspace, suspended))
+			w.ok(nil, admintest.Of(w.running().Host).Lifecycle.SetSuspended(t.Context(), keyspace, suspended))
 			status, err := w.Client().Survey(t.Context())
 			w.ok(status, err)
 			got := slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool {
@@ -257,7 +257,7 @@ func TestSuspendedFollowerIsReported(t *testing.T) {
 func TestSuspendedSourceIsRecognized(t *testing.T) {
 	switchable(t, func(t *testing.T, w *testCluster) {
 		suspend := func(on bool) {
-			w.ok(nil, inside.Admin(w.running().Host).SetKeyspaceSuspended(t.Context(), "default", on))
+			w.ok(nil, admintest.Of(w.running().Host).Lifecycle.SetSuspended(t.Context(), "default", on))
 		}
 		suspend(true)
 		w.awaitProblem(link.Suspended)

@@ -113,7 +113,7 @@ func (m *Manager) retireFenced(ctx context.Context, old, copied flotilla.GroupID
 	} else if lacks {
 		return false, inside.Admin(m.host).KeepKeyspace(ctx, old)
 	}
-	return m.node.Retire(ctx, old), nil
+	return m.node.Lifecycle().Retire(ctx, old), nil
 }
 
 // keptNotes returns the note that says for how long the replaced keyspace old stays. There is none

@@ -13,7 +13,7 @@ var ShowHeartbeat = NewCommand[BackupPlace, Heartbeat](Op{
 	Retry:  Read,
 	Audit:  Quiet,
 	Traits: LongTimeout,
-}).inPart(partRow[BackupPlace, Heartbeat]{part: backupPart, replyWithoutPart: heartbeatWithoutBackup})
+})
 
 // Heartbeat is the result of ShowHeartbeat. It has no Beat if the cluster has no backup, or if the
 // node has found that nobody sends the heartbeat any more.
@@ -27,13 +27,4 @@ type Heartbeat struct {
 	IsExcluded bool
 	// Error says why the backup cannot be read.
 	Error string `cut:"text"`
-}
-
-// heartbeatWithoutBackup answers ShowHeartbeat at a node where no backup runs. A backup that has
-// yet to start counts as unreadable.
-func heartbeatWithoutBackup(p Parts) Heartbeat {
-	if p.Starting {
-		return Heartbeat{Error: ErrStarting.Error()}
-	}
-	return Heartbeat{}
 }

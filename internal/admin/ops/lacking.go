@@ -20,7 +20,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	}).inPart(partRow[LackingRequest, LackingList]{part: backupPart})
+	})
 	// SettleLacking ends the warning about them, and returns what it has ended. It deletes nothing.
 	SettleLacking = NewCommand[LackingRequest, LackingList](Op{
 		Name:   "backup settle writes",
@@ -29,7 +29,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	}).inPart(partRow[LackingRequest, LackingList]{part: backupPart, subject: lackingText})
+	})
 	// ShowLeftLives lists the lives that the backup has left, at its present place and at others.
 	// Nothing expires in those.
 	ShowLeftLives = NewCommand[None, LeftLives](Op{
@@ -38,7 +38,7 @@ var (
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
-	}).inPart(partRow[None, LeftLives]{part: backupPart})
+	})
 )
 
 // LackingRequest selects by a prefix of the life's id, and by name. An empty field selects all.
@@ -59,7 +59,8 @@ func (q LackingRequest) Selects(k Lacking) bool {
 	return strings.HasPrefix(k.Life, q.Life) && (q.Keyspace == "" || q.Keyspace == k.Keyspace)
 }
 
-func lackingText(q LackingRequest) (keyspace, target string) {
+// LackingText describes a request for the audit log.
+func LackingText(q LackingRequest) (keyspace, target string) {
 	return q.Keyspace, textIf(q.Life != "", "life "+q.Life)
 }
 

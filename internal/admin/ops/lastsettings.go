@@ -18,7 +18,7 @@ var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
 	Retry:  Read,
 	Audit:  Quiet,
 	Traits: LongTimeout,
-}).inPart(partRow[BackupPlace, LastSettings]{part: backupPart})
+})
 
 // PlaceOf returns the request of ShowLastSettings for the place of b.
 func PlaceOf(b catalog.Backup) BackupPlace {

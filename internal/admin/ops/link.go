@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"context"
 	"errors"
 	"strings"
 
@@ -32,10 +31,6 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	}).inPart(partRow[FollowRequest, Followed]{
-		part:    linkPart,
-		subject: followText,
-		admit:   admitFollow,
 	})
 	// Compare counts as a change, because the keyspace records its result.
 	Compare = NewCommand[CompareRequest, Comparison](Op{
@@ -45,7 +40,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed | Bookkeeping,
-	}).inPart(partRow[CompareRequest, Comparison]{part: linkPart, subject: compareText})
+	})
 	// PlanSwitch counts as a change, because it runs a comparison.
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --dry-run",
@@ -54,7 +49,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed | Bookkeeping,
-	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
+	})
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch",
 		Action: "switch",
@@ -62,7 +57,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
+	})
 	// PlanPromotion and Promote are PlanSwitch and Switch for a source that is lost (SourceLost).
 	// They differ from PlanSwitch and Switch in two ways:
 	//
@@ -76,7 +71,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart})
+	})
 	Promote = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --all --source-lost",
 		Action: "switch",
@@ -84,7 +79,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	}).inPart(partRow[SwitchRequest, Switchover]{part: linkPart, subject: switchText})
+	})
 	Finish = NewCommand[FinishRequest, Finished](Op{
 		Name:   "keyspace finish",
 		Action: "finish",
@@ -92,7 +87,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	}).inPart(partRow[FinishRequest, Finished]{part: linkPart, subject: finishText})
+	})
 	// The reply of ShowLink may contain one of the keyspace's keys, in Link.Reason. That reveals
 	// nothing new, because every role that may call ShowLink may also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{
@@ -101,35 +96,8 @@ var (
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,
-	}).inPart(partRow[KeyspaceRequest, Link]{part: linkPart})
+	})
 )
-
-// admitFollow refuses to create a keyspace at a node that is being drained. The first replica of a
-// new keyspace is made at the node that gets the request, and such a node accepts no new replicas.
-func admitFollow(at Node, q FollowRequest) error {
-	if _, exists := at.View.Keyspace(q.Keyspace); exists {
-		return nil
-	}
-	return at.CheckTakesReplicas()
-}
-
-// Links is the part of a node that carries out these commands. Package link implements it. The
-// methods block, and are called concurrently.
-type Links interface {
-	Follow(context.Context, FollowRequest) (Followed, error)
-	Compare(context.Context, CompareRequest) (Comparison, error)
-	PlanSwitch(context.Context, SwitchRequest) (Switchover, error)
-	Switch(context.Context, SwitchRequest) (Switchover, error)
-	Finish(context.Context, FinishRequest) (Finished, error)
-	Show(context.Context, KeyspaceRequest) (Link, error)
-	// BeforeDelete is called before a keyspace is deleted. It returns an error, which prevents the
-	// deletion, if an unfinished switch may have left the keyspace's source fenced.
-	BeforeDelete(ctx context.Context, keyspace string) error
-	// BeforeSuspend is called before a keyspace is suspended. It returns an error only during a
-	// switch. It must not fail because the source is unreachable, since that would keep an operator
-	// from locking clients out.
-	BeforeSuspend(ctx context.Context, keyspace string) error
-}
 
 // Source says where a keyspace's source is, and how it is used.
 type Source struct {

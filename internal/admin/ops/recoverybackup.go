@@ -131,7 +131,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	}).inPart(partRow[KeyspaceRequest, BackupReview]{part: backupPart, replyWithoutPart: reviewWithoutBackup})
+	})
 	// SettleBackup records that some lives need no more attention. The changes in them that a
 	// recovery had lost are restored, or were reported to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
@@ -141,7 +141,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	}).inPart(partRow[Lives, None]{part: backupPart, subject: livesText})
+	})
 	// RestoreGroup replaces a group of the plain key-value store (package kv) that has lost its
 	// quorum. The node reads the group's last snapshot from the backup, and makes the replacement
 	// from it.
@@ -152,42 +152,8 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	}).inPart(partRow[SavedGroup, GroupRecovery]{
-		part:    backupPart,
-		subject: savedGroupText,
-		admit:   admitRestoreGroup,
 	})
 )
-
-// reviewWithoutBackup answers ReviewBackup at a node where no backup runs. A backup that has yet to
-// start counts as unreadable. Otherwise the review is empty.
-func reviewWithoutBackup(p Parts) BackupReview {
-	if p.Starting {
-		return BackupReview{Error: ErrStarting.Error()}
-	}
-	return BackupReview{}
-}
-
-// admitRestoreGroup refuses if the node has no backup. It also refuses at a drained node, because
-// the group's first replica is made at the node that gets the request.
-func admitRestoreGroup(at Node, _ SavedGroup) error {
-	if at.Backup == nil && !at.Starting {
-		return ErrNoBackup
-	}
-	return at.CheckTakesReplicas()
-}
-
-// BackupRecovery is what recoveries and ShowPast need from the backup that runs on a node.
-// *backup.Shipper implements it. No method may be added, because an exported field of server.Config
-// has this type, and other implementations would break. The handler of a new command must therefore
-// take a *backup.Shipper instead.
-type BackupRecovery interface {
-	Compare(context.Context, []Remains) (BackupComparison, error)
-	Review(ctx context.Context, keyspace string) (BackupReview, error)
-	Past(context.Context, PastRequest) (Pasts, error)
-	Settle(ctx context.Context, lives []string) error
-	RestoreGroup(context.Context, SavedGroup) (successor wire.GroupID, _ error)
-}
 
 // SavedGroup names a group of kv to restore. If the backup is encrypted, FileKey opens the group's
 // last snapshot and nothing else.

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"context"
 	"slices"
 
 	"flotilla/catalog"
@@ -26,7 +25,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	}).inPart(partRow[StandbyRequest, StandbyPlan]{part: standbyPart})
+	})
 	// PlanStandby is like ShowStandby, for a declaration that is not stored yet. It makes a node
 	// present credentials to an address of the caller's choice, so only administrators may call it.
 	PlanStandby = NewCommand[catalog.Standby, StandbyPlan](Op{
@@ -36,7 +35,7 @@ var (
 		Retry:  Read,
 		Audit:  Quiet,
 		Traits: LongTimeout,
-	}).inPart(partRow[catalog.Standby, StandbyPlan]{part: standbyPart})
+	})
 	// SetStandby stores a declaration. The zero value removes the stored one.
 	SetStandby = NewCommand[catalog.Standby, None](Op{
 		Name:   "standby declare",
@@ -44,7 +43,7 @@ var (
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
-	}).inPart(partRow[catalog.Standby, None]{part: standbyPart, subject: standbyText})
+	})
 	// SetIssuers sets the other clusters whose certificates a keyspace accepts
 	// (catalog.Access.Issuers). A restore uses it to bring that setting back.
 	SetIssuers = NewCommand[IssuersRequest, None](Op{
@@ -55,14 +54,6 @@ var (
 		Audit:  LogChange,
 	})
 )
-
-// Standbys is the part of a node that carries out these commands. *standby.Keeper implements it.
-// The methods block, and are called concurrently.
-type Standbys interface {
-	Show(context.Context, StandbyRequest) (StandbyPlan, error)
-	Plan(context.Context, catalog.Standby) (StandbyPlan, error)
-	Declare(context.Context, catalog.Standby) (None, error)
-}
 
 // StandbyRequest asks for a comparison with the source, which is read at that moment.
 //

@@ -3,8 +3,6 @@ package saved
 import (
 	"context"
 	"time"
-
-	"flotilla/internal/util/inner"
 )
 
 // These context keys carry the callbacks for the progress and the reason of a listing of a
@@ -59,14 +57,3 @@ func ExplainListing(ctx context.Context, why string) {
 		explain(why)
 	}
 }
-
-// ReaderOptions are what flotilla's own commands tell a *backup.Reader beyond its Source.
-type ReaderOptions struct {
-	// Thorough makes the reader look for the objects that its plan needs. Otherwise it may rely on
-	// a stored list of them, and notices a missing one only when it reads it. It is for dry runs,
-	// which read none.
-	Thorough bool
-}
-
-// SetOptions gives the reader r its options. r must not be in use.
-func SetOptions(r inner.Holder[ReaderOptions], o ReaderOptions) { *inner.Of(r) = o }

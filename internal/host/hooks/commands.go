@@ -9,10 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the only commands that a node itself writes to a keyspace's log. Otherwise the node
-// reaches keyspaces through the interface Keyspaces, whose methods it calls on the value in
-// Config.EtcdFiles. But a program may put a value there that lacks some of those methods. These
-// commands must work even then, so they are plain functions.
+// This file has the only commands that a node itself writes to a keyspace's log.
 
 // Group is the flotilla.Group of a keyspace.
 type Group interface {

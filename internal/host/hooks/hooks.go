@@ -1,33 +1,42 @@
 // Package hooks is the boundary between a node and its keyspaces. Package server/keyspaces is built
-// on package flotilla, so the node cannot import it. It gets a value in Config.EtcdFiles instead,
+// on package flotilla, so the node cannot import it. It gets a value in Config.Keyspaces instead,
 // and [Keyspaces] declares all that it calls on that value.
 package hooks
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"log/slog"
+	"io"
 
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/repairapi"
 	"flotilla/internal/host/steward"
+	"flotilla/internal/util/budget"
 	"flotilla/internal/util/guard"
 	"flotilla/raft/wire"
 )
 
-// Keyspaces lists all the methods that a node calls on Config.EtcdFiles. Package server/keyspaces
-// asserts at compile time that it implements them. The first two parts are called by the steward,
-// which creates and removes the node's replicas as the catalog demands.
+// Keyspaces lists all the methods that a node calls on Config.Keyspaces. Any goroutine may call
+// them.
 type Keyspaces interface {
-	steward.EtcdFiles
-	steward.Restorer
-	Storage
-	Guarded
-}
+	// These carry out the methods of flotilla.Admin that need more than the catalog. See
+	// keyspaces.Lifecycle.
+	Restore(ctx context.Context, name string, r io.Reader, o protocol.RestoreOptions) (protocol.Imported, error)
+	Export(ctx context.Context, name string, w io.Writer) (revision int64, _ error)
+	Hash(ctx context.Context, name string) (StateHash, error)
+	Delete(ctx context.Context, name string, how steward.Removal) (warning string, _ error)
+	DeleteGroup(ctx context.Context, id wire.GroupID, force bool) error
 
-// Storage has the methods that the node calls directly, and not through its steward. Any goroutine
-// may call them.
-type Storage interface {
+	// ReusesNames and Hosts tell the steward which free names a new keyspace may have. See
+	// steward.KeyspaceHost.
+	ReusesNames() bool
+	Hosts() []string
+
+	// Guard returns what catches and records the panics of all work for keyspaces.
+	Guard() *guard.Guard
+	// Memory returns the budget to which a keyspace's forwarded requests and their replies are
+	// charged, or nil.
+	Memory(wire.GroupID) *budget.Account
+
 	// Identify tells the store of the keyspaces' files to which cluster they belong. The node calls
 	// it before the first machine is created.
 	Identify(cluster wire.ClusterID)
@@ -77,57 +86,15 @@ type Storage interface {
 	LogNeededAfter(wire.GroupID) (after wire.Index, needed bool)
 }
 
+// StateHash is identical to flotilla.StateHash.
+type StateHash = struct {
+	Group wire.GroupID
+	Index wire.Index
+	Sum   [32]byte
+}
+
 // Vetter is the state machine of a keyspace, which checks each command before it is proposed.
 // Package server/keyspaces asserts at compile time that its machine implements it.
 type Vetter interface {
 	Vet(command []byte) error
-}
-
-// Resolve returns files, the value of Config.EtcdFiles, as a Storage. A node without keyspaces gets
-// one that refuses nothing, keeps no log entries, and has the result of freeBytes as its Room.
-func Resolve(files steward.EtcdFiles, freeBytes func() (int64, error)) Storage {
-	if own, ok := files.(Storage); ok {
-		return own
-	}
-	return defaults{freeBytes}
-}
-
-// defaults is the Storage of a node without keyspaces.
-type defaults struct{ freeBytes func() (int64, error) }
-
-func (defaults) Mender() repairapi.FileRepairer                 { return nil }
-func (defaults) Identify(wire.ClusterID)                        {}
-func (defaults) Scrub(func(int) error) (int64, int, error)      { return 0, 0, nil }
-func (defaults) FileIndex(wire.GroupID) wire.Index              { return 0 }
-func (defaults) SetAsideIfForeign(wire.GroupID) error           { return nil }
-func (defaults) AdmitKeyspace(context.Context) error            { return nil }
-func (defaults) AdmitEntry(context.Context, wire.GroupID) error { return nil }
-func (defaults) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
-func (defaults) ShortOfRoom() map[wire.GroupID]int64            { return nil }
-func (defaults) FullNodes() []wire.NodeID                       { return nil }
-func (defaults) LogNeededAfter(wire.GroupID) (wire.Index, bool) { return 0, false }
-
-func (defaults) AdmitSnapshot(wire.GroupID, wire.Index, int64) error { return nil }
-
-func (defaults) SetWriter(string) {}
-
-func (defaults) SetAsideUnlessWrittenBy(wire.GroupID, func(string) bool) error { return nil }
-
-func (d defaults) Room() (int64, map[wire.GroupID]int64, error) {
-	freeBytes, err := d.freeBytes()
-	return freeBytes, map[wire.GroupID]int64{}, err
-}
-
-// Guarded shares the keyspaces' guard, which catches and records panics, with the other parts of
-// the node that work for keyspaces.
-type Guarded interface {
-	Guard() *guard.Guard
-}
-
-// GuardOf returns the guard of files. If files has none, it returns a new guard that writes to log.
-func GuardOf(files steward.EtcdFiles, log *slog.Logger) *guard.Guard {
-	if own, ok := files.(Guarded); ok {
-		return own.Guard()
-	}
-	return &guard.Guard{Log: cmp.Or(log, slog.New(slog.DiscardHandler))}
 }

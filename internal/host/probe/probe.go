@@ -83,11 +83,6 @@ func (n *Node) RecoveryServer(server peerrpc.Server, dir string) peerrpc.Server 
 	})
 }
 
-// SkipDecoyHashes speeds up the failed logins at an *etcd.Server. The server normally computes a
-// password hash even for an unknown user, and this function makes it skip that. Call it before the
-// server's first login. Package etcd sets the variable.
-var SkipDecoyHashes func(server any)
-
 type key struct{}
 
 // With returns a context that carries n.

@@ -48,7 +48,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 		}
 		added = append(added, catalog.Authority(c.Raw))
 	}
-	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+	return a.ChangeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		// bindBeforeTrust runs before the change is proposed. It stores which keyspace serves each
 		// CA's clients if they name none, so that the new trust does not move them.
 		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, cas)
@@ -81,7 +81,7 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 	if len(fingerprints) > catalog.MaxAuthorities {
 		return badRequest("%d CAs: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
 	}
-	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+	return a.ChangeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		// There is nothing to change if the keyspace trusts no CA and has no Issuers. Issuers are
 		// the other clusters whose certificates it accepts, and Distrust removes their CAs too.
 		if len(g.Access.Authorities)+len(g.Access.Issuers) == 0 {
@@ -99,7 +99,7 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 // that accept such callers. When a keyspace stops being open, each node closes the connections of
 // such callers as soon as it learns of the change.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
-	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+	return a.ChangeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {
 			return nil, nil
 		}
@@ -107,7 +107,7 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 	}, property.Open)
 }
 
-// changeAccess calls decide with the catalog's entry of the named keyspace, and proposes the change
+// ChangeAccess calls decide with the catalog's entry of the named keyspace, and proposes the change
 // that it returns to group 0.
 //
 // decide returns nil if there is nothing to change, and nothing is proposed then.
@@ -115,7 +115,7 @@ func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) err
 // properties names the keyspace's properties that this call sets. If the keyspace was restored
 // without such a property, its status reports the property as missing (catalog.Missing). A
 // successful call ends that report, through SettleMissing.
-func (a *Admin) changeAccess(
+func (a *Admin) ChangeAccess(
 	ctx context.Context,
 	name string,
 	decide func(*catalog.Group) (catalog.Change, error),
@@ -128,7 +128,7 @@ func (a *Admin) changeAccess(
 	return a.SettleMissing(ctx, name, properties...)
 }
 
-// changeAccessOf is changeAccess for the group id, which had the name when it was looked up.
+// changeAccessOf is ChangeAccess for the group id, which had the name when it was looked up.
 func (a *Admin) changeAccessOf(
 	ctx context.Context,
 	name string,

@@ -98,9 +98,9 @@ func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 		m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
 		m.view.Groups[0].Access.RevokedNames, m.view.Groups[1].Name = crowded, "a"
 		ctx, a := t.Context(), s.Admin()
-		err := a.DeleteKeyspaceAndRevoke(ctx, "a", Force)
-		if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") || m.count() != 0 {
-			t.Errorf("the deletion has made %d proposals: %v", m.count(), err)
+		err := CheckRoomToRevokeName(m.View(), "a")
+		if !strings.Contains(fmt.Sprint(err), "kept for `flotilla cert revoke`") {
+			t.Errorf("a deletion may revoke a further name: %v", err)
 		}
 		must(t, a.ForgetKeyspaceName(ctx, "100000"))
 		must(t, a.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "1f"}))

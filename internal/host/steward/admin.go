@@ -11,7 +11,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/util/inner"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -36,11 +35,18 @@ import (
 //     runs again.
 type Admin struct {
 	s *Steward
-	conditions
+	// seen is checked by each lookup of a keyspace's name.
+	seen ops.Seen
 }
 
-// conditions are what flotilla's own callers tell an Admin beyond the arguments of its methods.
-type conditions = inner.Field[ops.AdminConditions]
+// WithSeen returns an Admin for which seen.Name stands only for that tenant (ADR 0074).
+func (a *Admin) WithSeen(seen ops.Seen) *Admin { return &Admin{s: a.s, seen: seen} }
+
+// View returns this node's catalog.
+func (a *Admin) View() *catalog.View { return a.s.cfg.Meta.View() }
+
+// CatchUp returns once this node's catalog contains all that was committed before the call.
+func (a *Admin) CatchUp(ctx context.Context) error { return a.s.cfg.Meta.CatchUp(ctx) }
 
 // Admin returns an Admin for the cluster of s.
 func (s *Steward) Admin() *Admin { return &Admin{s: s} }
@@ -371,7 +377,7 @@ func (a *Admin) decideAndProposeResult(
 	decide func(*catalog.View) (catalog.Change, error),
 	use func(catalog.Result),
 ) error {
-	if err := a.checkFloor(ctx); err != nil {
+	if err := a.CheckFloor(ctx); err != nil {
 		return err
 	}
 	return a.decideAndProposeAtAnyLevel(ctx, decide, use)

@@ -89,7 +89,7 @@ func (a *Admin) proposePlanned(ctx context.Context, plan func(*catalog.View) []c
 // viewToPlanFrom returns the catalog, once this node's copy is up to date. It fails if this node
 // lags behind the newest leadership of group 0.
 func (a *Admin) viewToPlanFrom(ctx context.Context) (*catalog.View, error) {
-	if err := a.checkMayAct(ctx); err != nil {
+	if err := a.CheckMayAct(ctx); err != nil {
 		return nil, err
 	}
 	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
@@ -150,11 +150,11 @@ func (a *Admin) bindBeforeDistrust(ctx context.Context, id wire.GroupID) error {
 	return a.proposePlanned(ctx, plan)
 }
 
-// beforeDelete prepares the deletion of keyspace id. It calls bindBeforeDistrust. If a Keyspace
+// BeforeDelete prepares the deletion of keyspace id. It calls bindBeforeDistrust. If a Keyspace
 // resource of Kubernetes still uses the keyspace, it also records that fact, as another special
 // entry in the list of revocations. If the list is full, the deletion goes ahead without this
 // record.
-func (a *Admin) beforeDelete(ctx context.Context, id wire.GroupID) error {
+func (a *Admin) BeforeDelete(ctx context.Context, id wire.GroupID) error {
 	if err := a.bindBeforeDistrust(ctx, id); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package steward
 import (
 	"context"
 
-	"flotilla/internal/util/inner"
 	"flotilla/raft/wire"
 )
 
@@ -15,7 +14,7 @@ import (
 // replaced. So change is called again for each group that has got the name meanwhile. If the name
 // moves after the command, the restore itself passes the change on.
 func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.GroupID) error) error {
-	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
+	if err := a.CheckCanChangeKeyspaces(ctx); err != nil {
 		return err
 	}
 	id, err := a.FindKeyspace(ctx, name)
@@ -25,7 +24,7 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 
 	for {
 		err := change(id)
-		holder, hasMoved := a.nextHolder(name, id)
+		holder, hasMoved := a.NextHolder(name, id)
 		if !hasMoved || wire.CodeOf(err) == wire.CodeUnknownOutcome {
 			return err
 		}
@@ -33,10 +32,10 @@ func (a *Admin) changeByName(ctx context.Context, name string, change func(wire.
 	}
 }
 
-// nextHolder returns the group that has got name after the group id, unless that is another tenant
+// NextHolder returns the group that has got name after the group id, unless that is another tenant
 // than the operator has seen.
-func (a *Admin) nextHolder(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
+func (a *Admin) NextHolder(name string, id wire.GroupID) (_ wire.GroupID, found bool) {
 	v := a.s.cfg.Meta.View()
 	holder, found := v.Keyspace(name)
-	return holder, found && holder != id && inner.Of(&a.conditions).Seen.Check(v, name, holder) == nil
+	return holder, found && holder != id && a.seen.Check(v, name, holder) == nil
 }

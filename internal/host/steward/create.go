@@ -142,7 +142,7 @@ func (a *Admin) CreateGroups(ctx context.Context, kind string, n int) ([]wire.Gr
 	if err := a.checkKind(ctx, kind); err != nil {
 		return nil, err
 	}
-	if err := a.checkMayAct(ctx); err != nil {
+	if err := a.CheckMayAct(ctx); err != nil {
 		return nil, err
 	}
 

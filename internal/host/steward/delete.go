@@ -14,13 +14,13 @@ import (
 
 // DeleteGroup deletes a data group and its data on all nodes.
 func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, anyName, Gently))
+	return a.CorrectErrorIfClosed(id, a.deleteGroup(ctx, id, Gently))
 }
 
 // ForceDeleteGroup deletes a group without closing it, so it also works for a group that has no
 // majority.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, anyName, Force))
+	return a.CorrectErrorIfClosed(id, a.deleteGroup(ctx, id, Force))
 }
 
 // ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns
@@ -141,71 +141,11 @@ func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, err
 	return change, nil
 }
 
-// DeleteKeyspace deletes a keyspace, or cancels its import. The name is free again afterwards. Like
-// DeleteGroup, it needs a majority of the keyspace's voters.
-//
-// If the continuous backup lacks some of its changes, the nodes keep the keyspace, suspended, as
-// NAME-deleted-GROUP until those are uploaded. Meanwhile a repeated call succeeds, under either
-// name.
-func (a *Admin) DeleteKeyspace(ctx context.Context, name string) error {
-	return a.deleteKeyspace(ctx, name, Gently)
-}
-
-// ForceDeleteKeyspace deletes a keyspace as ForceDeleteGroup does. It does not wait for the backup.
-func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
-	return a.deleteKeyspace(ctx, name, Force)
-}
-
-// deleteKeyspace looks up the keyspace or the import that has this name (NameHolder), and deletes
-// its group. how is Gently to close the group first, or Force not to.
-func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) error {
-	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
-	if err == nil {
-		return a.deleteTenant(ctx, id, name, how)
-	}
-	if g, found := a.beingDeleted(name, err); found && how == Gently {
-		return a.awaitDeletion(ctx, &g)
-	}
-	// The lookup has failed, perhaps because group 0 did not answer. An earlier attempt may have
-	// closed the keyspace already, and the error should say so. Take the group's id from the local
-	// catalog for that.
-	if last, known := a.s.cfg.Meta.View().NameHolder(name); known {
-		return a.correctErrorIfClosed(last, err)
-	}
-	return err
-}
-
-// deleteTenant deletes the keyspace id, which had the name when the operator's command arrived. The
-// operator means its tenant. So if a restore or a new copy takes the name first, deleteTenant goes
-// on with the successor, and leaves the replaced group alone.
-func (a *Admin) deleteTenant(ctx context.Context, id wire.GroupID, name string, how Removal) error {
-	tenant := a.s.cfg.Meta.View().TenantOf(id)
-	wasSetAside := a.s.cfg.Meta.View().StageOf(id).IsSetAside()
-	for {
-		err := a.correctErrorIfClosed(id, a.deleteGroup(ctx, id, name, how))
-		if !errors.Is(err, ErrNameMoved) {
-			// After a success, group 0 has checked that id had the name, so any holder came later.
-			return err
-		}
-		v := a.s.cfg.Meta.View()
-		switch holder, isTaken := v.Keyspace(name); {
-		case isTaken && holder != id && v.TenantOf(holder) == tenant:
-			id = holder
-		case wasSetAside && isTaken:
-			return err // A resumption has given the name to a copy.
-		case isDeletedOrDeleting(v, id):
-			return nil // Another deletion was first.
-		default:
-			return err
-		}
-	}
-}
-
-// correctErrorIfClosed corrects err, the error of a deletion of group id. If this node's replica
+// CorrectErrorIfClosed corrects err, the error of a deletion of group id. If this node's replica
 // shows that an earlier attempt has closed the group, a plain refusal would wrongly suggest that
 // the group goes on working. So the result is then the error of closedNotDeleted. Otherwise it
 // returns err.
-func (a *Admin) correctErrorIfClosed(id wire.GroupID, err error) error {
+func (a *Admin) CorrectErrorIfClosed(id wire.GroupID, err error) error {
 	// Keep a success, and an error that already says that the outcome for this group is unknown
 	// (Ambiguous).
 	if e, ok := errors.AsType[*wire.Error](err); err == nil || (ok && e.Ambiguous() && e.Group == id) {
@@ -231,59 +171,64 @@ func closedNotDeleted(id wire.GroupID, cause error) error {
 	}
 }
 
-// deleteGroup deletes group id. If the group has lost the given name, the error is ErrNameMoved.
-func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, name string, how Removal) error {
-	if a.closesFirst(how) {
-		if err := a.checkMayAct(ctx); err != nil {
-			return err
-		}
-		// Closing cannot be undone. So first catch up with group 0, which makes sure that the
-		// catalog is current, and that group 0 is able to finish the deletion.
-		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
-			return err
-		}
+// deleteGroup deletes group id, or has the keyspaces do so if it is one of them.
+func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
+	if err := a.CheckCanDelete(ctx, how); err != nil {
+		return err
 	}
+	switch {
+	case a.View().NameOf(id) == "":
+		return a.DeleteUnnamed(ctx, id, AnyName, how)
+	case a.s.cfg.Keyspaces == nil:
+		return ErrProgramLacksKeyspaces
+	}
+	return a.s.cfg.Keyspaces.DeleteGroup(ctx, id, how == Force)
+}
 
-	v := a.s.cfg.Meta.View()
-	g, _ := v.FindGroup(id)
-	if g.Name == "" {
-		return a.deleteUnnamed(ctx, id, name, how)
+// CheckCanDelete precedes a deletion. Closing a group cannot be undone, so it catches up with group
+// 0. That makes sure that the catalog is current, and that group 0 can finish the deletion.
+func (a *Admin) CheckCanDelete(ctx context.Context, how Removal) error {
+	if !a.closesFirst(how) {
+		return nil
 	}
-	return a.deleteNamed(ctx, &g, name, how)
+	if err := a.CheckMayAct(ctx); err != nil {
+		return err
+	}
+	return a.CatchUp(ctx)
 }
 
 // closesFirst reports whether a group gets a last entry in its own log before it is deleted.
 func (a *Admin) closesFirst(how Removal) bool { return how != Force && a.s.cfg.Close != nil }
 
-// deleteUnnamed deletes a group that is no keyspace, or is still being imported, or is deleted
+// DeleteUnnamed deletes a group that is no keyspace, or is still being imported, or is deleted
 // already. Only the first has anything to close. An import that ends at this very moment is deleted
 // all the same, before any client can have used it.
-func (a *Admin) deleteUnnamed(ctx context.Context, id wire.GroupID, name string, how Removal) error {
+func (a *Admin) DeleteUnnamed(ctx context.Context, id wire.GroupID, name string, how Removal) error {
 	v := a.s.cfg.Meta.View()
 	if g, found := v.FindGroup(id); !found || g.Deleted || !a.closesFirst(how) {
 		return a.deleteUnclosed(ctx, id, name)
 	}
-	if err := checkDeletable(v, id); err != nil {
+	if err := CheckDeletable(v, id); err != nil {
 		return err
 	}
-	if err := a.s.closeGroup(ctx, id); err != nil {
+	if err := a.CloseGroup(ctx, id); err != nil {
 		return err
 	}
-	return a.deleteClosed(ctx, id)
+	return a.DeleteClosed(ctx, id)
 }
 
 // deleteUnclosed removes group id from the catalog at once.
 func (a *Admin) deleteUnclosed(ctx context.Context, id wire.GroupID, name string) error {
 	return a.decideAndPropose(ctx, func(v *catalog.View) (catalog.Change, error) {
-		if err := cmp.Or(checkDeletable(v, id), checkStillNamed(v, id, name)); err != nil {
+		if err := cmp.Or(CheckDeletable(v, id), CheckStillNamed(v, id, name)); err != nil {
 			return nil, err
 		}
-		return catalog.DeleteGroup{ID: id}, a.beforeDelete(ctx, id)
+		return catalog.DeleteGroup{ID: id}, a.BeforeDelete(ctx, id)
 	})
 }
 
-// deleteClosed removes group id, which is closed, from the catalog.
-func (a *Admin) deleteClosed(ctx context.Context, id wire.GroupID) error {
+// DeleteClosed removes group id, which is closed, from the catalog.
+func (a *Admin) DeleteClosed(ctx context.Context, id wire.GroupID) error {
 	r, err := a.s.proposeUntilDone(ctx, catalog.DeleteGroup{ID: id})
 	if err != nil || r.Outcome.Refused() {
 		return closedNotDeleted(id, err)
@@ -291,9 +236,14 @@ func (a *Admin) deleteClosed(ctx context.Context, id wire.GroupID) error {
 	return nil
 }
 
-// closeGroup closes group id.
-func (s *Steward) closeGroup(ctx context.Context, id wire.GroupID) error {
-	return s.unlessCutOff(ctx, s.cfg.Close(ctx, id))
+// CloseGroup makes group id commit a last entry, after which it acknowledges nothing.
+func (a *Admin) CloseGroup(ctx context.Context, id wire.GroupID) error {
+	return a.s.unlessCutOff(ctx, a.s.cfg.Close(ctx, id))
+}
+
+// CheckClosable returns the error with which CloseGroup would fail for lack of a quorum.
+func (a *Admin) CheckClosable(ctx context.Context, id wire.GroupID) error {
+	return a.s.unlessCutOff(ctx, a.s.cfg.CheckClosable(ctx, id))
 }
 
 // unlessCutOff checks a refusal for want of a quorum. A group that seems to have none may be sound,
@@ -306,8 +256,8 @@ func (s *Steward) unlessCutOff(ctx context.Context, refusal error) error {
 	return refusal
 }
 
-// checkDeletable returns why group id cannot be deleted, or nil.
-func checkDeletable(v *catalog.View, id wire.GroupID) error {
+// CheckDeletable returns why group id cannot be deleted, or nil.
+func CheckDeletable(v *catalog.View, id wire.GroupID) error {
 	_, found := v.FindGroup(id)
 	_, importing := v.FindImport(id)
 	switch {

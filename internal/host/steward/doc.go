@@ -6,7 +6,9 @@
 // memberships, so a crash at any step only costs time. Its decisions are plain functions, which the
 // host simulator calls too.
 //
-// Host.newSteward in the root package shows how a node creates its steward.
+// Host.newSteward in package host shows how a node creates its steward. Restores, deletions and
+// other operations that involve a keyspace's own log are directed by keyspaces.Lifecycle, which
+// calls down to single steps here.
 //
 // # Files
 //
@@ -34,15 +36,12 @@
 //	create.go, delete.go   groups; import.go, found.go: groups from an existing state
 //	missing.go             what a restore has not brought back
 //	standby.go             the declaration of a standby, and the access that it copies
-//	keyspace.go            keyspaces; etcdfile.go: import and export; restore.go: restore and copy
+//	keyspace.go            creating and finding keyspaces
+//	swap.go                importing a successor, and giving it a keyspace's name
+//	names.go               taking the name from a keyspace, and discarding it
 //	policy.go              checking the policy with which a keyspace is restored
-//	seal.go                deciding between a deletion and a successor
-//	setaside.go            freeing a name without deleting; ending an expiry
-//	expiry.go              deleting a replaced keyspace after a day
-//	deletekeyspace.go      the two steps of a keyspace's deletion
-//	backuplag.go           what the backup lacks of a keyspace
+//	clock.go               the time by which replaced keyspaces expire
 //	reservation.go         who may have a name that is free
-//	resume.go              suspending and resuming
 //	byname.go              changing a keyspace while a restore may move its name
 //	access.go, revoke.go   trust and revocations
 //	binding.go             keeping clients with their keyspace when trust changes

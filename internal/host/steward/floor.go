@@ -133,17 +133,17 @@ func (s *Steward) checkResumedAreKnown(ctx context.Context, v *catalog.View) err
 	return nil
 }
 
-// checkMayAct returns an error if this node must not act for the cluster: it is below the floor, or
+// CheckMayAct returns an error if this node must not act for the cluster: it is below the floor, or
 // knows that its catalog is out of date.
-func (a *Admin) checkMayAct(ctx context.Context) error {
-	if err := a.checkFloor(ctx); err != nil {
+func (a *Admin) CheckMayAct(ctx context.Context) error {
+	if err := a.CheckFloor(ctx); err != nil {
 		return err
 	}
 	return a.s.cfg.Administrable()
 }
 
-// checkFloor returns an error if the cluster is below the floor, and does not reach it at once.
-func (a *Admin) checkFloor(ctx context.Context) error {
+// CheckFloor returns an error if the cluster is below the floor, and does not reach it at once.
+func (a *Admin) CheckFloor(ctx context.Context) error {
 	if !a.s.belowFloor() {
 		return nil
 	}

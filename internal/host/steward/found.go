@@ -76,7 +76,7 @@ func (a *Admin) importFirstOfKind(ctx context.Context, kind string, write func(i
 		return err
 	}
 	// Stop if this node knows that its catalog is out of date.
-	if err := a.checkMayAct(ctx); err != nil {
+	if err := a.CheckMayAct(ctx); err != nil {
 		return err
 	}
 

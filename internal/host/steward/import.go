@@ -53,7 +53,7 @@ type Staged interface {
 // ImportGroup creates a group from the output of Group.Export, from this or another cluster, and
 // returns its id. kind is as in CreateGroup, and the machine must be a Snapshotter.
 func (a *Admin) ImportGroup(ctx context.Context, kind string, r io.Reader) (wire.GroupID, error) {
-	if err := a.checkMayAct(ctx); err != nil {
+	if err := a.CheckMayAct(ctx); err != nil {
 		return 0, err
 	}
 	if err := a.checkKind(ctx, kind); err != nil {

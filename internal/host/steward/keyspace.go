@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/internal/format/level"
-	"flotilla/internal/util/inner"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/voters"
@@ -25,7 +25,16 @@ var (
 	// ErrKeyspaceExists means that the requested name belongs to a keyspace, or to one that is
 	// being imported. It is the Cause of a wire.Error with CodeConflict.
 	ErrKeyspaceExists = wire.NewVerdict("the keyspace exists")
+	// ErrBadFile means that the file of an import is damaged, or is no snapshot of etcd. It is the
+	// Cause of a wire.Error with CodeBadRequest, whose Detail says what is wrong.
+	ErrBadFile = wire.NewVerdict("nothing was imported")
 )
+
+// ErrProgramLacksKeyspaces refuses an operation on keyspaces in a program without them.
+var ErrProgramLacksKeyspaces = &wire.Error{
+	Code:   wire.CodeBadRequest,
+	Detail: "this program has no keyspaces: see package server/keyspaces",
+}
 
 // errNeedsKeyspaces refuses a joining node that has not said that its program hosts keyspaces. The
 // text of its Detail must never change, because a joiner of version 0.9 recognizes the error by it.
@@ -50,11 +59,18 @@ type KeyspaceHost interface {
 	StageState(ctx context.Context, state io.Reader) (Staged, error)
 	// SetQuota makes the state machine of the keyspace id apply a quota of the given size.
 	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
+	// DeleteGroup deletes the keyspace id, for an Admin.DeleteGroup that meets one.
+	DeleteGroup(ctx context.Context, id wire.GroupID, force bool) error
+	// ReusesNames reports whether any keyspace may have any free name, as in `flotilla dev`.
+	ReusesNames() bool
+	// Hosts returns the host names by which clients reach the etcd ports of the cluster, with the
+	// wildcards in their certificates. It may wait briefly for other nodes.
+	Hosts() []string
 }
 
 // CreateKeyspace creates an empty keyspace and returns its group.
 func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
-	if err := a.checkCanCreateKeyspace(ctx, name, newTenant); err != nil {
+	if err := a.CheckCanCreateKeyspace(ctx, name, newTenant); err != nil {
 		return 0, err
 	}
 	// newGroup chooses the nodes from the catalog, which does not show the groups that other calls
@@ -111,22 +127,22 @@ func (a *Admin) ImportKeyspaceOf(
 	name string,
 	p catalog.Provenance,
 	state io.Reader,
-) (wire.GroupID, error) {
-	if err := a.checkCanCreateKeyspace(ctx, name, p); err != nil {
-		return 0, err
+) (imported protocol.Imported, _ error) {
+	if err := a.CheckCanCreateKeyspace(ctx, name, p); err != nil {
+		return imported, err
 	}
 	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
 	if err != nil {
-		return 0, stageError(err)
+		return imported, stageError(err)
 	}
 	// Staging may have taken long.
-	returning, err := a.admitNameAgain(ctx, name, p)
+	returning, notes, err := a.admitNameAgain(ctx, name, p)
 	if err != nil {
-		return 0, errors.Join(err, staged.Discard())
+		return imported, errors.Join(err, staged.Discard())
 	}
 
 	i := catalog.Import{Kind: catalog.KeyspaceKind, Name: name, Provenance: a.s.provenanceToPropose(p)}
-	return a.importStaged(ctx, i, neverExpires, staged, func(ctx context.Context, id wire.GroupID) error {
+	id, err := a.importStaged(ctx, i, neverExpires, staged, func(ctx context.Context, id wire.GroupID) error {
 		// Below upgrade level 10, no command of the import carries the tenant id.
 		if returning != 0 && i.Provenance.IsZero() {
 			if err := a.SetTenant(ctx, id, returning); err != nil {
@@ -135,6 +151,7 @@ func (a *Admin) ImportKeyspaceOf(
 		}
 		return a.s.awaitVoters(ctx, id)
 	})
+	return protocol.Imported{Group: id, Notes: notes}, err
 }
 
 // Keyspaces returns all keyspaces, sorted by name.
@@ -149,6 +166,11 @@ func (a *Admin) Keyspaces(ctx context.Context) ([]catalog.Keyspace, error) {
 // acknowledged before the call.
 func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, error) {
 	return a.find(ctx, name, (*catalog.View).Keyspace)
+}
+
+// FindNameHolder is like FindKeyspace, but also finds a keyspace that is being imported.
+func (a *Admin) FindNameHolder(ctx context.Context, name string) (wire.GroupID, error) {
+	return a.find(ctx, name, (*catalog.View).NameHolder)
 }
 
 // SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
@@ -192,32 +214,29 @@ func (a *Admin) find(
 	if !found {
 		return 0, &wire.Error{Code: wire.CodeUnknownGroup, Detail: name, Cause: ErrNoKeyspace}
 	}
-	if err := inner.Of(&a.conditions).Seen.Check(v, name, id); err != nil {
+	if err := a.seen.Check(v, name, id); err != nil {
 		return 0, err
 	}
 	return id, nil
 }
 
-// checkCanChangeKeyspaces returns an error if this node cannot change keyspaces now: its program
+// CheckCanChangeKeyspaces returns an error if this node cannot change keyspaces now: its program
 // has none, or its catalog lags behind the newest leadership of group 0 (Administrable).
-func (a *Admin) checkCanChangeKeyspaces(ctx context.Context) error {
+func (a *Admin) CheckCanChangeKeyspaces(ctx context.Context) error {
 	if a.s.cfg.Keyspaces == nil {
-		return &wire.Error{
-			Code:   wire.CodeBadRequest,
-			Detail: "this program has no keyspaces: see package server/keyspaces",
-		}
+		return ErrProgramLacksKeyspaces
 	}
-	return a.checkMayAct(ctx)
+	return a.CheckMayAct(ctx)
 }
 
-// checkCanCreateKeyspace returns an error if a keyspace with the given name and provenance cannot
+// CheckCanCreateKeyspace returns an error if a keyspace with the given name and provenance cannot
 // be created now. Besides the name, it checks the programs of the nodes, and the space on their
 // disks (AdmitKeyspace).
-func (a *Admin) checkCanCreateKeyspace(ctx context.Context, name string, p catalog.Provenance) error {
+func (a *Admin) CheckCanCreateKeyspace(ctx context.Context, name string, p catalog.Provenance) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
+	if err := a.CheckCanChangeKeyspaces(ctx); err != nil {
 		return err
 	}
 	// An import needs group 0 only after it has read all of its input, which would be in vain.

@@ -10,10 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// admitPolicy checks the policy with which the keyspace name is to be restored, as the commands for
+// AdmitPolicy checks the policy with which the keyspace name is to be restored, as the commands for
 // each of its parts would. It stores the bindings of its CAs, which grant nothing by themselves. It
 // returns the policy without the settings that the present nodes cannot meet.
-func (a *Admin) admitPolicy(ctx context.Context, name string, p catalog.Policy) (*catalog.Policy, error) {
+func (a *Admin) AdmitPolicy(ctx context.Context, name string, p catalog.Policy) (*catalog.Policy, error) {
 	if err := checkIssuers(p.Access.Issuers); err != nil {
 		return nil, err
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"flotilla/catalog"
-	"flotilla/internal/admin/remarks"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
@@ -24,19 +24,12 @@ var ErrNameReserved = wire.NewVerdict("the name is reserved")
 // newTenant is the provenance of a keyspace that is empty, or comes from a file of etcd.
 var newTenant catalog.Provenance
 
-// ReuseOptions configure Admin.ReuseKeyspaceName.
-type ReuseOptions struct {
-	// KeepCertificates leaves the name's certificates valid, so that they open its next keyspace.
-	// Use it only if that is for the same clients.
-	KeepCertificates bool
-}
-
 // ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is.
-func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptions) error {
+func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o protocol.ReuseOptions) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return badRequest("%v", err)
 	}
-	if err := a.checkCanChangeKeyspaces(ctx); err != nil {
+	if err := a.CheckCanChangeKeyspaces(ctx); err != nil {
 		return err
 	}
 	v, err := a.viewToPlanFrom(ctx)
@@ -48,7 +41,7 @@ func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptio
 	}
 
 	if !o.KeepCertificates {
-		if err := checkRoomToRevokeName(v, name); err != nil {
+		if err := CheckRoomToRevokeName(v, name); err != nil {
 			return err
 		}
 		if err := a.revokeForGood(ctx, name); err != nil {
@@ -104,25 +97,25 @@ func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) er
 }
 
 // admitNameAgain repeats the check of the reservation just before name is given. It returns the
-// tenant id that the keyspace keeps, or 0 if it gets a new one.
-func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, err error) {
+// tenant id that the keyspace keeps, or 0 if it gets a new one, and notes for the operator.
+func (a *Admin) admitNameAgain(ctx context.Context, name string, p catalog.Provenance) (returning uint64, notes []string, err error) {
 	v := a.s.cfg.Meta.View()
 	if _, isTaken := v.NameHolder(name); isTaken {
-		return 0, nil
+		return 0, nil, nil
 	}
 	r := certauth.ReservationOf(v, name)
 	if !v.Admits(r, a.s.withPolicyOfNames(p)) {
-		return 0, nameReserved(name)
+		return 0, nil, nameReserved(name)
 	}
 	if r.State == catalog.NameLifted || certauth.WasLifted(v, name) {
-		err = a.keepNextTenantOut(ctx, v, name, p)
+		notes, err = a.keepNextTenantOut(ctx, v, name, p)
 	}
-	return v.ReturningTenant(r, p), err
+	return v.ReturningTenant(r, p), notes, err
 }
 
 // keepNextTenantOut revokes a lifted name again if its last tenant's data returns under it. The
 // certificates that were issued since the reuse may be for another tenant.
-func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name string, p catalog.Provenance) error {
+func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name string, p catalog.Provenance) (notes []string, _ error) {
 	last := v.Reservation(name)
 	last.State = catalog.NameReserved
 	// HadTenant means that no revocation has followed the deletion.
@@ -130,10 +123,10 @@ func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name str
 	wasRevoked = wasRevoked && !v.HadTenant(name)
 	hasItsData := v.Returns(last, p) || slices.Contains(p.CopyOf, last.Lineage)
 	if !wasRevoked || !hasItsData || p.OtherTenant {
-		return nil
+		return nil, nil
 	}
-	remarks.Add(ctx, "the name "+name+" was freed for another tenant, so all its certificates are revoked: issue new ones")
-	return a.revokeForGood(ctx, name)
+	note := "the name " + name + " was freed for another tenant, so all its certificates are revoked: issue new ones"
+	return []string{note}, a.revokeForGood(ctx, name)
 }
 
 func nameReserved(name string) error {
@@ -145,7 +138,7 @@ func nameReserved(name string) error {
 // withPolicyOfNames returns p as it counts at this node. A cluster for development has one user,
 // who need not be kept from its own earlier keyspaces.
 func (s *Steward) withPolicyOfNames(p catalog.Provenance) catalog.Provenance {
-	if s.restorer != nil && s.restorer.ReusesNames() {
+	if s.cfg.Keyspaces != nil && s.cfg.Keyspaces.ReusesNames() {
 		p.OtherTenant = true
 	}
 	return p
@@ -167,8 +160,8 @@ func (a *Admin) hostOfKeyspace(name string) string {
 		return "" // It has the clients that name no keyspace in any case.
 	}
 	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
-	if a.s.restorer != nil {
-		hosts = slices.Concat(hosts, a.s.restorer.Hosts())
+	if a.s.cfg.Keyspaces != nil {
+		hosts = slices.Concat(hosts, a.s.cfg.Keyspaces.Hosts())
 	}
 	for _, host := range hosts {
 		// A host selects the keyspace that its first label names: shop.example.com selects shop.

@@ -3,7 +3,6 @@ package steward
 import (
 	"context"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -75,7 +74,7 @@ func (a *Admin) storeRevocation(ctx context.Context, r catalog.Revocation) error
 	if err := r.Validate(); err != nil {
 		return badRequest("%v", err)
 	}
-	if err := a.checkMayAct(ctx); err != nil {
+	if err := a.CheckMayAct(ctx); err != nil {
 		return err
 	}
 
@@ -162,10 +161,10 @@ func checkSpareRevocations(v *catalog.View) error {
 	return nil
 }
 
-// checkRoomToRevokeName is called before a keyspace is deleted and its name revoked. It returns an
+// CheckRoomToRevokeName is called before a keyspace is deleted and its name revoked. It returns an
 // error if that revocation would use the space that is kept for revoking leaked certificates. A
 // name that is revoked already needs no more space.
-func checkRoomToRevokeName(v *catalog.View, name string) error {
+func CheckRoomToRevokeName(v *catalog.View, name string) error {
 	if _, found := v.FindRevocation(catalog.RevokedKeyspace, name); found {
 		return nil
 	}
@@ -306,51 +305,4 @@ func revocationsForClient(list []catalog.Revocation) []catalog.Revocation {
 		list[i].Origin = 0 // it concerns only the copying between clusters
 	}
 	return list
-}
-
-// DeleteKeyspaceAndRevoke deletes a keyspace as DeleteKeyspace or ForceDeleteKeyspace does,
-// depending on how. It then revokes all certificates that have been issued for its name so far. If
-// only the deletion succeeds, the error has CodeUnknownOutcome, and says so. If there is too little
-// space for the revocation, it deletes nothing, and the error has CodeConflict.
-//
-// An interrupted deletion finishes by itself, but its revocation does not. So if the keyspace is
-// deleted already, and its certificates are not revoked, a repeated call revokes them.
-func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Removal) error {
-	revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}
-	_, err := a.find(ctx, name, (*catalog.View).NameHolder)
-	if errors.Is(err, ErrNoKeyspace) && a.s.cfg.Meta.View().HadTenant(name) {
-		if err := checkRoomToRevokeName(a.s.cfg.Meta.View(), name); err != nil {
-			return err
-		}
-		return a.Revoke(ctx, revocation)
-	} else if _, isRepeated := a.beingDeleted(name, err); err != nil && !isRepeated {
-		return err
-	}
-
-	revocation.Name = nameInCertificates(a.s.cfg.Meta.View(), name)
-	if err := checkRoomToRevokeName(a.s.cfg.Meta.View(), revocation.Name); err != nil {
-		return err
-	}
-	if err := a.deleteKeyspace(ctx, name, how); err != nil {
-		return err
-	}
-	if err := a.Revoke(ctx, revocation); err != nil {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf(
-			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)",
-			revocation.Name,
-			err,
-		)}
-	}
-	return nil
-}
-
-// nameInCertificates returns the name by which the certificates of the keyspace name know it. That
-// is the former name of one that is set aside, for as long as no other keyspace has had it.
-func nameInCertificates(v *catalog.View, name string) string {
-	id, _ := v.Keyspace(name)
-	g, _ := v.FindGroup(id)
-	if last, found := v.LastHolder(g.FormerName); found && last.ID == id {
-		return g.FormerName
-	}
-	return name
 }

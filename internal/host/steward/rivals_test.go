@@ -56,43 +56,6 @@ func stewardDuringARestore(t *testing.T) (_ *Steward, _ *fakeMeta, _, _ catalog.
 	return s, m, live, successor
 }
 
-// followedMeta lets another change into group 0 just after the proposal that frees the name "a".
-type followedMeta struct{ overtakenMeta }
-
-func (m *followedMeta) ProposeMeta(ctx context.Context, command []byte) ([]byte, error) {
-	reply, err := m.fakeMeta.ProposeMeta(ctx, command)
-	if _, taken := m.View().Keyspace("a"); !taken && m.rival != nil {
-		m.rival()
-		m.rival = nil
-	}
-	return reply, err
-}
-
-func TestSettingAsideSparesTheNextHolderOfTheName(t *testing.T) {
-	s, m, live, next := stewardDuringARestore(t)
-	s.cfg.Meta = &followedMeta{overtakenMeta{m, func() {
-		m.mustApply(t, catalog.ReuseName{Name: "a"})
-		m.mustApply(t, catalog.Swap{ID: next.ID, Name: "a", OldName: "unused", Until: 1})
-	}}}
-	keptAs, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
-	must(t, err)
-	if v := m.View(); keptAs != v.NameOf(live.ID) || v.NameOf(next.ID) != "a" {
-		t.Errorf("the reply is %s, and the keyspaces are %v", keptAs, v.Keyspaces())
-	}
-}
-
-func TestSettingAsideFollowsTheNameToARestoredKeyspace(t *testing.T) {
-	s, m, live, successor := stewardDuringARestore(t)
-	s.cfg.Meta = &overtakenMeta{m, func() {
-		m.mustApply(t, catalog.Swap{ID: successor.ID, Old: live.ID, Name: "a", OldName: "a-replaced", Until: 1})
-	}}
-	keptAs, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
-	must(t, err)
-	if v := m.View(); keptAs != v.NameOf(successor.ID) {
-		t.Errorf("the reply is %s, and the keyspaces are %v", keptAs, v.Keyspaces())
-	}
-}
-
 func TestAChangeFollowsTheNameToARestoredKeyspace(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(context.Context, *Admin) error
@@ -101,10 +64,6 @@ func TestAChangeFollowsTheNameToARestoredKeyspace(t *testing.T) {
 		"close": {
 			func(ctx context.Context, a *Admin) error { return a.SetKeyspaceOpen(ctx, "a", false) },
 			func(_ *catalog.View, g catalog.Group) bool { return !g.Access.Open },
-		},
-		"suspend": {
-			func(ctx context.Context, a *Admin) error { return a.SetKeyspaceSuspended(ctx, "a", true) },
-			func(_ *catalog.View, g catalog.Group) bool { return g.Access.Suspended },
 		},
 		"set": {
 			func(ctx context.Context, a *Admin) error { return a.SetKeyspace(ctx, "a", "audit-writes", "on") },
@@ -143,7 +102,7 @@ func TestASwapWhoseAnswerWasLostIsNotReportedAsRefused(t *testing.T) {
 	s.cfg.Meta = &forgetfulMeta{overtakenMeta{m, func() {
 		m.mustApply(t, catalog.SetAside{ID: successor.ID, Name: "a", NewName: "a-aside", Until: catalog.Forever})
 	}}}
-	_, err := s.swap(t.Context(), s.newSwap(t.Context(), successor.ID, live.ID, Replacement{Name: "a"}), catalog.Policy{})
+	_, err := s.swap(t.Context(), s.newSwap(t.Context(), Swap{Name: "a", Old: live.ID, Successor: successor.ID}), catalog.Policy{})
 	if wire.CodeOf(err) != wire.CodeUnknownOutcome {
 		t.Errorf("the keyspaces are %v, and the swap has ended with %v", m.View().Keyspaces(), err)
 	}
@@ -164,10 +123,9 @@ func TestSuccessorBringsNoSettingsToANameThatWasFreed(t *testing.T) {
 	s, m, live, successor := stewardDuringARestore(t)
 	m.mustApply(t, catalog.SetWishes{ID: live.ID, Wishes: catalog.Wishes{AuditWrites: true}})
 	m.mustApply(t, catalog.PrepareSwap{ID: successor.ID, Name: "a"})
-	_, err := s.Admin().SetKeyspaceAside(t.Context(), "a")
-	must(t, err)
+	m.mustApply(t, catalog.SetAside{ID: live.ID, Name: "a", NewName: "a-aside", Until: catalog.Forever})
 
-	_, err = s.swap(t.Context(), s.newSwap(t.Context(), successor.ID, 0, Replacement{Name: "a"}), catalog.Policy{})
+	_, err := s.swap(t.Context(), s.newSwap(t.Context(), Swap{Name: "a", Successor: successor.ID}), catalog.Policy{})
 	if _, isTaken := m.View().Keyspace("a"); isTaken || !errors.Is(err, ErrNameMoved) {
 		t.Errorf("the swap gives %v, and the name is taken: %t", err, isTaken)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
 )
 
@@ -83,4 +84,18 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, s *settings.Setting, v
 
 func conflictError(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf(format, args...)}
+}
+
+// SetBackup stores the destination of the continuous backup, without checking it. Programs should
+// call Configure of package server/backup, which calls this.
+func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
+	err := a.decideAndPropose(ctx, func(*catalog.View) (catalog.Change, error) {
+		return catalog.SetBackup{Backup: b}, nil
+	})
+	if err != nil {
+		return err
+	}
+	// A restore of the cluster may have listed the backup's settings as missing. They no
+	// longer are.
+	return a.SettleMissing(ctx, "", property.Backup)
 }

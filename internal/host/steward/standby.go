@@ -39,7 +39,7 @@ func (a *Admin) SetIssuers(ctx context.Context, name string, issuers []catalog.I
 	if err := checkIssuers(issuers); err != nil {
 		return err
 	}
-	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+	return a.ChangeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		return catalog.SetIssuers{ID: g.ID, Issuers: issuers}, nil
 	}, property.Trust)
 }

@@ -79,8 +79,6 @@ type Config struct {
 	NodeOfSerial func(serial string) wire.NodeID
 	// Revoked reports whether a running node shows a revoked certificate. May be nil.
 	Revoked func(wire.NodeID) bool
-	// EtcdFiles imports and exports keyspaces as etcd's files. May be nil.
-	EtcdFiles EtcdFiles
 	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May
 	// be nil.
 	Close func(context.Context, wire.GroupID) error
@@ -140,11 +138,10 @@ type StepFailed struct {
 // should be. A plan depends on the topology, and on the nodes' conditions, such as being down or
 // full. It is costly, so it is skipped while neither has changed.
 type Steward struct {
-	cfg      Config
-	restorer Restorer // nil unless cfg.EtcdFiles implements Restorer
-	woken    chan struct{}
-	stopped  chan struct{} // closed when Run ends
-	tasks    sync.WaitGroup
+	cfg     Config
+	woken   chan struct{}
+	stopped chan struct{} // closed when Run ends
+	tasks   sync.WaitGroup
 	// chooser picks the nodes for new groups.
 	chooser sharedChooser
 	// bulkHolds keeps a plan for many groups from undoing an operator's command.
@@ -195,7 +192,6 @@ func New(cfg Config) *Steward {
 	s.mu.imports = map[uint64]bool{}
 	s.bulkHolds.groupUntil = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
-	s.restorer, _ = cfg.EtcdFiles.(Restorer)
 	s.loadState.readAt = time.Now()
 	return s
 }
@@ -220,10 +216,6 @@ func (s *Steward) Run(ctx context.Context) {
 	}
 	if s.cfg.ConnectedAt != nil {
 		s.tasks.Go(func() { s.pollWitnesses(ctx) })
-	}
-	if s.cfg.Keyspaces != nil {
-		s.tasks.Go(func() { s.expireLoop(ctx) })
-		s.tasks.Go(func() { s.finishDeletionsLoop(ctx) })
 	}
 
 	interval := ticks.NewTicker(LookEvery)

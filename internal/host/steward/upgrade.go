@@ -129,7 +129,7 @@ func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 // FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns
 // the new features on.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
-	if err := a.checkFloor(ctx); err != nil {
+	if err := a.CheckFloor(ctx); err != nil {
 		return err
 	}
 	decide := func(v *catalog.View) (catalog.Change, error) {

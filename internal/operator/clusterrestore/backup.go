@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"flotilla/internal/admin/revisions"
-	"flotilla/internal/admin/saved"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -85,7 +84,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	}
 
 	// A dry run reads no keyspace, so it would not notice a missing object.
-	saved.SetOptions(r, saved.ReaderOptions{Thorough: q.DryRun})
+	r.SetThorough(q.DryRun)
 
 	// Describe the cluster as the backup has it at the time q.At, or its latest state if q.At is
 	// zero. On success, cluster owns r and closes it. After a failure, s.add returns err.

@@ -12,7 +12,6 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/saved"
 	"flotilla/internal/format/stage"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/sys/crashpoint"
@@ -81,7 +80,7 @@ func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 
 // Begin implements Backup.
 func (b *Bucket) Begin(q Request) {
-	b.cluster = ops.Shunning(b.cluster, q.lostNodes())
+	b.cluster = b.cluster.Shunning(q.lostNodes())
 	b.isDryRun = q.DryRun
 }
 
@@ -188,7 +187,7 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		r, err := b.reader(ctx, life)
 		if err == nil {
 			// A dry run restores no keyspace, so it would not notice a missing object.
-			saved.SetOptions(r, saved.ReaderOptions{Thorough: b.isDryRun})
+			r.SetThorough(b.isDryRun)
 			problems, err = r.CheckCopies(ctx, copiesOf(keyspaces))
 		}
 		if err == nil {

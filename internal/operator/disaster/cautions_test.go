@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
+	"flotilla/server/keyspaces"
 )
 
 func TestARecoveryWarnsOfNewerDirectories(t *testing.T) {
@@ -65,8 +65,8 @@ func TestThePlanWarnsOfARestoreThatItMayComplete(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(s.ctx, 20*time.Second)
 		defer cancel()
-		replacement := steward.Replacement{Name: "default", State: &state, Confirm: lose}
-		if _, _, err := inside.Admin(s.Node(1).Host).Replace(ctx, replacement); err == nil {
+		replacement := keyspaces.Replacement{Name: "default", State: &state, Confirm: lose}
+		if _, _, err := admintest.Of(s.Node(1).Host).Lifecycle.Replace(ctx, replacement); err == nil {
 			t.Fatal("the restore has ended without a quorum")
 		}
 

@@ -16,8 +16,8 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
-	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd/etcdtest"
@@ -139,7 +139,7 @@ func TestTheBackupIsUsedBelowTheFloor(t *testing.T) {
 			s.Isolate(1)
 			time.Sleep(10 * time.Second)
 			s.put(2, "default", "late")
-			testenv.Must(t, inside.Admin(s.Node(2).Host).SetKeyspaceSuspended(s.ctx, "shop", true))
+			testenv.Must(t, admintest.Of(s.Node(2).Host).Lifecycle.SetSuspended(s.ctx, "shop", true))
 			time.Sleep(30 * time.Second)
 			q := s.lose(2, 3)
 			s.upgrade(1)

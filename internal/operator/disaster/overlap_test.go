@@ -19,12 +19,12 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
-	"flotilla/internal/host/steward"
-	"flotilla/internal/inside"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
+	"flotilla/server/keyspaces"
 )
 
 func TestASlowRestoreSparesAKeyspaceThatWasRecoveredMeanwhile(t *testing.T) {
@@ -303,8 +303,8 @@ func (c *lagging) interruptRestore() *ops.GroupRecovery {
 
 	old, _ := host.View().Keyspace("shop")
 	confirm := func(context.Context, flotilla.GroupID, flotilla.GroupID) error { return nil }
-	replacement := steward.Replacement{Name: "shop", State: bytes.NewReader(saved), Old: &old, Confirm: confirm}
-	_, _, err = inside.Admin(host).Replace(ctx, replacement)
+	replacement := keyspaces.Replacement{Name: "shop", State: bytes.NewReader(saved), Old: &old, Confirm: confirm}
+	_, _, err = admintest.Of(host).Lifecycle.Replace(ctx, replacement)
 	testenv.Must(c.t, err)
 
 	plan, err := c.recover(ctx, disaster.BackupOptions{}, true)

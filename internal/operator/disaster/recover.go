@@ -63,7 +63,7 @@ type run struct {
 // has changed. In every case the call may be repeated.
 func Recover(ctx context.Context, c *client.Client, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
-	c = ops.Shunning(c, q.lostNodes())
+	c = c.Shunning(q.lostNodes())
 	r := &run{
 		cluster:     c,
 		request:     q,

@@ -41,7 +41,7 @@ func (s *site) replaceShop(at flotilla.NodeID, file *bytes.Buffer) ops.LostSucce
 	testenv.Must(s.t, err)
 	defer operator.Close()
 	// This operator does not reach the nodes that are cut off, and so takes them for dead.
-	made, err := ops.Canvassed(operator).RestoreKeyspace(s.ctx, "shop", file, client.RestoreOptions{Replace: true})
+	made, err := operator.Canvassed().RestoreKeyspace(s.ctx, "shop", file, client.RestoreOptions{Replace: true})
 	testenv.Must(s.t, err)
 	revision := s.put(at, "shop", "late")
 	time.Sleep(20 * time.Second) // the successor is shipped

@@ -30,8 +30,8 @@ var guardFaults = []Mutant{
 		Killer: disasterTests + "TestARecoveryKeepsAwayFromTheNodesThatItGivesUp",
 		Edits: []Edit{{
 			"client/canvass.go",
-			"if !slices.Contains(inner.Of(&c.conditions).Shunned, bc.node) {",
-			"if !slices.Contains(inner.Of(&c.conditions).Shunned, bc.node) || FAULT {",
+			"if !slices.Contains(c.conditions.shunned, bc.node) {",
+			"if !slices.Contains(c.conditions.shunned, bc.node) || FAULT {",
 		}},
 	},
 	{

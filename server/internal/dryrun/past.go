@@ -8,6 +8,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/property"
 	"flotilla/raft/wire"
@@ -17,12 +18,12 @@ import (
 // not in use. Past reports which of them once belonged to a keyspace with data, and how that data
 // can be restored.
 //
-// There are two sources for the answer. Past first asks the backup (parts.Backup), if the node runs
+// There are two sources for the answer. Past first asks the backup (backup), if the node runs
 // one. It then adds the former keyspaces that the catalog has a record of.
 func Past(
 	ctx context.Context,
 	host *flotilla.Host,
-	parts ops.Parts,
+	backup part.Backup,
 	q ops.PastRequest,
 ) (pasts ops.Pasts, err error) {
 	if len(q.Keyspaces) > ops.MaxPastNames {
@@ -41,14 +42,11 @@ func Past(
 	if _, err := host.Admin().Settings(ctx); err != nil {
 		return pasts, err
 	}
-	if parts.Backup != nil {
-		pasts, err = parts.Backup.Past(ctx, q)
+	if backup != nil {
+		pasts, err = backup.Past(ctx, q)
 		if err != nil {
 			return pasts, err
 		}
-	} else if parts.Starting {
-		// The node may have a backup that has yet to start. This error makes the client try again.
-		return pasts, ops.ErrStarting
 	}
 
 	view := host.View()

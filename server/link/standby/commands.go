@@ -8,9 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/part"
 	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/record"
@@ -19,12 +22,6 @@ import (
 	"flotilla/server/link"
 	"flotilla/server/link/source"
 )
-
-func init() {
-	ops.Register(ops.ShowStandby, ops.Standbys.Show)
-	ops.Register(ops.PlanStandby, ops.Standbys.Plan)
-	ops.Register(ops.SetStandby, ops.Standbys.Declare)
-}
 
 // This file has the operator's commands for a standby. The keyspace at the source is the copy's
 // "original".
@@ -35,8 +32,21 @@ func init() {
 // problems stand in the way. A keyspace's policy, which is its access rules and settings, is
 // copied too.
 
-// Show implements ops.Standbys. It returns the plan for the stored declaration. With q.Cached, it
-// returns the loop's last plan, which is available even if the source is lost.
+// Part returns the standby's commands, findings and metrics, for Server.Add of package server.
+func (k *Keeper) Part() part.Part {
+	return part.Part{
+		Handlers: []part.Handler{
+			part.Handle(ops.ShowStandby, part.Plain(k.Show), nil),
+			part.Handle(ops.PlanStandby, part.Plain(k.Plan), nil),
+			part.Handle(ops.SetStandby, part.Plain(k.Declare), ops.StandbyText),
+		},
+		Findings:   k.Findings,
+		Collectors: []prometheus.Collector{k.Collector()},
+	}
+}
+
+// Show carries out ops.ShowStandby. It returns the plan for the stored declaration. With q.Cached,
+// it returns the loop's last plan, which is available even if the source is lost.
 func (k *Keeper) Show(ctx context.Context, q ops.StandbyRequest) (ops.StandbyPlan, error) {
 	// Read the settings only to bring the local catalog up to date.
 	if _, err := k.local.Settings(ctx); err != nil {
@@ -87,7 +97,7 @@ func (k *Keeper) lastPlan(ctx context.Context) (ops.StandbyPlan, error) {
 	return ops.StandbyPlan{Declared: d, Orphans: orphans, Problems: []string{noLastPlan}}, err
 }
 
-// Plan implements ops.Standbys. It returns the plan for the proposed declaration d, and stores
+// Plan carries out ops.PlanStandby. It returns the plan for the proposed declaration d, and stores
 // nothing.
 func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, error) {
 	d, err := normalize(d)
@@ -99,8 +109,8 @@ func (k *Keeper) Plan(ctx context.Context, d catalog.Standby) (ops.StandbyPlan, 
 	return k.plan(ctx, d)
 }
 
-// Declare implements ops.Standbys. It checks the declaration d and stores it. It does not contact
-// the source, because the operator's command has called Plan for that.
+// Declare carries out ops.SetStandby. It checks the declaration d and stores it. It does not
+// contact the source, because the operator's command has called Plan for that.
 func (k *Keeper) Declare(ctx context.Context, d catalog.Standby) (ops.None, error) {
 	d, err := normalize(d)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
-	"flotilla/internal/inside"
+	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
@@ -36,7 +36,7 @@ func (s *site) reuse(name string) {
 
 func (s *site) setAside(name string) (kept string) {
 	s.t.Helper()
-	kept, err := inside.Admin(s.Node(1).Host).SetKeyspaceAside(s.ctx(), name)
+	kept, err := admintest.Of(s.Node(1).Host).Lifecycle.SetAside(s.ctx(), name)
 	s.ok(kept, err)
 	return kept
 }

@@ -42,6 +42,11 @@ type localCluster struct {
 	node *keyspaces.Node
 }
 
+// SetKeyspaceSuspended implements declared.Target.
+func (c localCluster) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
+	return c.node.Lifecycle().SetSuspended(ctx, name, suspended)
+}
+
 // Command implements ops.Sender for Describe, the only command that package declared needs here.
 func (c localCluster) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	if name != ops.Describe.Name {

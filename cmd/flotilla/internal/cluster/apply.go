@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla/catalog"
 	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/backup"
@@ -17,12 +19,9 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/util/phrase"
-
-	"github.com/urfave/cli/v2"
 )
 
 const (
@@ -174,7 +173,7 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 	line := sh.Progress()
 	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{
 		Timeout:  c.Timeout,
-		TargetOf: func(keyspace string) declared.Target { return ops.ForName(c.Client, keyspace) },
+		TargetOf: func(keyspace string) declared.Target { return c.ForName(keyspace) },
 		Done: func(change declared.Change) {
 			applied = append(applied, change)
 			line.Counted("changes made", len(applied), len(plan.Changes))

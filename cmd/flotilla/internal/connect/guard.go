@@ -7,14 +7,13 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/canvass"
-	"flotilla/internal/admin/ops"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
 // Guard asks all nodes in reach, and returns the verdict of rule. A command calls it before it
 // shows what it will give up, and again before the change. It then makes the change through
-// ops.Canvassed.
+// Client.Canvassed.
 //
 // A nil rule asks nobody. The time does not count towards --timeout. keyspaces is as for
 // canvass.Check.
@@ -40,7 +39,7 @@ func (c Connection) ConfirmGuarded(
 		}
 		ctx, cancel := c.OperationContext()
 		defer cancel()
-		return do(ctx, ops.Canvassed(c.Client))
+		return do(ctx, c.Canvassed())
 	})
 }
 

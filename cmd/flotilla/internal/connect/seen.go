@@ -28,7 +28,7 @@ func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {
 	for name, k := range before {
 		seen = append(seen, ops.Seen{Name: name, Tenant: k.Tenant})
 	}
-	ops.SetSeen(c.Client, seen...)
+	c.SetSeen(seen...)
 	sh.CheckAfterAnswers(func() error {
 		now, err := c.holders(names)
 		if err != nil {

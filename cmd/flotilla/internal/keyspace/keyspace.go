@@ -21,7 +21,6 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/canvass"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/admin/remarks"
 	"flotilla/raft/wire"
 
 	"github.com/urfave/cli/v2"
@@ -152,7 +151,7 @@ func eachKeyspace(
 			ctx, cancel := c.OperationContext()
 			defer cancel()
 			own := c
-			own.Client = ops.ForName(c.Client, r.Name)
+			own.Client = c.ForName(r.Name)
 			err := do(ctx, own, &r)
 			failsOtherNamesToo := err != nil && connect.Severity(err) > 0
 			if failsOtherNamesToo {
@@ -309,16 +308,10 @@ func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) err
 func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	names := shell.ReadKeyspaceNames(s, len(s.Args))
 	yes := s.On("yes")
-	remove, state, revoke := (*client.Client).DeleteKeyspace, "deleted", s.On("revoke")
+	force, revoke := s.On("unsafe-force"), s.On("revoke")
+	state := "deleted"
 	if revoke {
-		remove = (*client.Client).DeleteKeyspaceAndRevoke
 		state = "deleted, and its certificates are revoked"
-	}
-	force := s.On("unsafe-force")
-	if force && revoke {
-		remove = (*client.Client).ForceDeleteKeyspaceAndRevoke
-	} else if force {
-		remove = (*client.Client).ForceDeleteKeyspace
 	}
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
@@ -368,9 +361,8 @@ func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 			}
 			return eachKeyspace(c, sh, names, state, func(ctx context.Context, c connect.Connection, r *result) error {
 				r.Deleted, r.Revoked = true, revoke
-				ctx, said := remarks.Collect(ctx)
-				err := remove(ops.Canvassed(c.Client), ctx, r.Name)
-				r.Warning = said.String()
+				warning, err := c.Canvassed().DeleteKeyspaceWith(ctx, r.Name, client.Deletion{Force: force, Revoke: revoke})
+				r.Warning = warning
 				if err == nil {
 					r.StillIn = places.Deleted(r.Name)
 				}

@@ -25,6 +25,7 @@ import (
 	"flotilla/deploy/controller/internal/v1alpha1"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/property"
+	"flotilla/internal/inside"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"

@@ -156,20 +156,3 @@ func Encoded(ctx context.Context) []byte {
 	encoded, _ := ctx.Value(setKey{}).([]byte)
 	return encoded
 }
-
-// Figures returns a node's figures of the given keyspaces, in their order. It must not block.
-type Figures func([]catalog.Keyspace) []protocol.KeyspaceStatus
-
-type figuresKey struct{}
-
-// WithFigures returns a context that tells server.Open how to get the figures of some keyspaces.
-// Without that, the server picks them from those of all.
-func WithFigures(ctx context.Context, f Figures) context.Context {
-	return context.WithValue(ctx, figuresKey{}, f)
-}
-
-// FiguresFrom returns the function that WithFigures has put into ctx, or nil.
-func FiguresFrom(ctx context.Context) Figures {
-	f, _ := ctx.Value(figuresKey{}).(Figures)
-	return f
-}

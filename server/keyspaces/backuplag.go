@@ -1,16 +1,15 @@
-package steward
+package keyspaces
 
 import (
 	"context"
 	"fmt"
 
 	"flotilla/catalog"
-	"flotilla/internal/admin/remarks"
 	"flotilla/raft/wire"
 )
 
 // BackupLag says whether the continuous backup has all changes of a keyspace. It is zero if the
-// cluster has no backup. It is exported for flotilla's own packages.
+// cluster has no backup.
 type BackupLag struct {
 	// Lacks describes the changes that a replica has and the backup lacks, or is "".
 	Lacks string
@@ -27,11 +26,12 @@ type BackupLag struct {
 
 // backupLag lets the backup upload what it lacks of group id, if that is quick, and returns what
 // remains.
-func (s *Steward) backupLag(ctx context.Context, id wire.GroupID) BackupLag {
-	if s.restorer == nil || s.cfg.Meta.View().NameOf(id) == "" {
+func (lc *Lifecycle) backupLag(ctx context.Context, id wire.GroupID) BackupLag {
+	shipper := lc.node.shipper.Load()
+	if shipper == nil || lc.admin.View().NameOf(id) == "" {
 		return BackupLag{}
 	}
-	return s.restorer.BackupLag(ctx, id)
+	return (*shipper).BackupLag(ctx, id)
 }
 
 // mayLack reports whether the backup lacks changes, or too few replicas have answered to tell.
@@ -47,18 +47,19 @@ func (lag BackupLag) describe() string {
 	return "lacks " + lag.Lacks
 }
 
-// remarkOnLoss says what the backup lacks of the keyspace name, which has been deleted without
-// waiting.
-func (lag BackupLag) remarkOnLoss(ctx context.Context, name string) {
-	if lag.Lacks != "" {
-		remarks.Add(ctx, fmt.Sprintf("the backup of %s %s: they may be lost for good", name, lag.describe()))
+// warnOfLoss says what the backup lacks of the keyspace name, which has been deleted without
+// waiting. It returns "" if the backup is not known to lack anything.
+func (lag BackupLag) warnOfLoss(name string) string {
+	if lag.Lacks == "" {
+		return ""
 	}
+	return fmt.Sprintf("the backup of %s %s: they may be lost for good", name, lag.describe())
 }
 
-// remarkOnWait says that the deletion of g waits for the backup.
-func (lag BackupLag) remarkOnWait(ctx context.Context, g *catalog.Group) {
-	remarks.Add(ctx, fmt.Sprintf(
+// warnOfWait says that the deletion of g waits for the backup.
+func (lag BackupLag) warnOfWait(g *catalog.Group) string {
+	return fmt.Sprintf(
 		"the backup of %s %s, so the nodes keep the keyspace, suspended, as %s until they are uploaded",
 		g.FormerName, lag.describe(), g.Name,
-	))
+	)
 }

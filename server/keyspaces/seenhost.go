@@ -1,6 +1,4 @@
-// Package byname looks keyspaces up by name for one request of an operator, and refuses another
-// tenant than that operator has seen under the name (ADR 0074).
-package byname
+package keyspaces
 
 import (
 	"context"
@@ -11,19 +9,20 @@ import (
 	"flotilla/internal/inside"
 )
 
-// Host is a node as one request sees it. It replaces both methods through which a flotilla.Host
-// looks up a name.
-type Host struct {
+// SeenHost is a node as one request of an operator sees it. It replaces both methods through which
+// a flotilla.Host looks up a name, and refuses another tenant than that operator has seen under
+// the name (ADR 0074).
+type SeenHost struct {
 	*flotilla.Host
 	Seen ops.Seen
 }
 
 // Admin returns an Admin whose lookups check h.Seen.
-func (h Host) Admin() *steward.Admin { return ops.WithSeen(inside.Admin(h.Host), h.Seen) }
+func (h SeenHost) Admin() *steward.Admin { return inside.Admin(h.Host).WithSeen(h.Seen) }
 
 // Keyspace is like flotilla.Host.Keyspace, and checks h.Seen. This node's catalog may be behind, so
 // it is brought up to date before a refusal.
-func (h Host) Keyspace(ctx context.Context, name string) (*flotilla.Group, error) {
+func (h SeenHost) Keyspace(ctx context.Context, name string) (*flotilla.Group, error) {
 	view := h.View()
 	if id, known := view.Keyspace(name); known && h.Seen.Check(view, name, id) == nil {
 		return h.Group(id), nil

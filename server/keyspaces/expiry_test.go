@@ -1,4 +1,4 @@
-package steward
+package keyspaces
 
 import (
 	"slices"

@@ -203,7 +203,7 @@ func TestTenantMovesInFromALiveSource(t *testing.T) {
 
 	// This is the first step of `keyspace follow`. Without credentials, the keyspace stays empty.
 	source := ops.Source{Endpoints: []string{w.nodes.URL(1)}, Credentials: t.TempDir()}
-	_, err := node.Keyspaces.ImportLinked(
+	_, err := node.Keyspaces.Lifecycle().ImportLinked(
 		ctx,
 		"moved",
 		nil,

@@ -86,13 +86,15 @@ func TestGuideChoosesEveryValidity(t *testing.T) {
 // changelogPage has all that concerns older releases and upgrade levels.
 const changelogPage = "docs/reference/changelog.md"
 
-// mayNameOldVersions lists the pages on upgrades and formats, and the folder of the ADRs.
+// mayNameOldVersions lists the pages on upgrades, and the folder of the ADRs.
 var mayNameOldVersions = []string{
 	"docs/upgrading.md",
 	changelogPage,
-	"docs/internals/format.md",
 	"docs/internals/adr/",
 }
+
+// besideCode lists the names of the files on formats and designs, which may name old versions too.
+var besideCode = []string{"FORMAT.md", "DESIGN.md"}
 
 var (
 	// notProse matches code, comments and the targets of links.
@@ -144,7 +146,7 @@ func TestOldVersionsAreNamedOnOnePage(t *testing.T) {
 		isExempt := slices.ContainsFunc(mayNameOldVersions, func(prefix string) bool {
 			return strings.HasPrefix(page, prefix)
 		})
-		if filepath.Ext(page) != ".md" || isExempt {
+		if filepath.Ext(page) != ".md" || isExempt || slices.Contains(besideCode, filepath.Base(page)) {
 			continue
 		}
 		if named := oldVersionsIn(read(t, page)); len(named) > 0 {

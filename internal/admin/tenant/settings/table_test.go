@@ -139,16 +139,16 @@ func TestEverySettingIsAProperty(t *testing.T) {
 }
 
 func TestPageOfFormatsHasEverySetting(t *testing.T) {
-	const file = "docs/internals/format.md"
+	const file = "catalog/FORMAT.md"
 	page, err := os.ReadFile("../../../" + file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(page), "\n| wishes |")
+	_, rest, _ := strings.Cut(string(page), "\n| settings |")
 	row, _, _ := strings.Cut(rest, "\n")
 	for _, s := range table {
 		if !strings.Contains(row, "`"+s.Name+"`") {
-			t.Errorf("%s: the row of wishes lacks `%s`", file, s.Name)
+			t.Errorf("%s: the row of settings lacks `%s`", file, s.Name)
 		}
 	}
 }

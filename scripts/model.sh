@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# model.sh checks the specifications of docs/internals/model with spin: every state of small worlds, safety and liveness. It demands
+# model.sh checks the specifications of integration/model with spin: every state of small worlds, safety and liveness. It demands
 # also that each known limit is found. With --bite it breaks one rule at a time, and each must be found by the property it belongs to.
 #
 #   scripts/model.sh [MODEL...]          what holds, and the limits; of all models, unless some are named, such as fence
@@ -9,10 +9,10 @@
 # Needs spin and gcc; as root on Debian it installs what is missing. A run that found something it should not have found
 # leaves a trail: the commands to read it are printed.
 set -euo pipefail
-cd "$(dirname "$0")/../docs/internals/model"
+cd "$(dirname "$0")/../integration/model"
 
 mode=${1:-}
-usage() { sed -n '2,10s/^# \{0,1\}//p' ../../../scripts/model.sh; }
+usage() { sed -n '2,10s/^# \{0,1\}//p' ../../scripts/model.sh; }
 case "$mode" in --bite | --ready) shift ;; --help | -h) usage; exit ;; esac
 for model; do [ -f "$model.pml" ] || { usage >&2; exit 2; }; done
 chosen=$*

@@ -56,7 +56,7 @@ func TestPlantedFaults(t *testing.T) {
 
 // The specification and the exploration name the same properties.
 func TestSpecificationAgrees(t *testing.T) {
-	raw, err := os.ReadFile("../../docs/internals/model/fence.pml")
+	raw, err := os.ReadFile("../model/fence.pml")
 	if err != nil {
 		t.Fatal(err)
 	}

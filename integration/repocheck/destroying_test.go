@@ -12,7 +12,7 @@ import (
 )
 
 // inventoryPage lists every place that destroys data, with the proof that it trusts.
-const inventoryPage = "docs/internals/destroying.md"
+const inventoryPage = "integration/destroying.md"
 
 // destroyers are the names of the functions and methods that destroy data, or have a node do it.
 var destroyers = []string{

@@ -10,7 +10,7 @@ import (
 	"flotilla/integration/internal/upstream"
 )
 
-// differences is the list for an open keyspace. docs/internals/verification.md names the tests
+// differences is the list for an open keyspace. integration/README.md names the tests
 // that fail.
 var differences = []upstream.Difference{
 	{
@@ -62,7 +62,7 @@ var closedDifferences = slices.Concat(differences, []upstream.Difference{
 })
 
 func TestDocsNameTheTestsThatFail(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/internals/verification.md")
+	page, err := os.ReadFile("../../README.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "### etcd's own tests\n")
 	section, _, _ = strings.Cut(section, "\n#")
@@ -75,6 +75,6 @@ func TestDocsNameTheTestsThatFail(t *testing.T) {
 		}
 	}
 	if got := regexp.MustCompile("`Test\\w+`").FindAllString(section, -1); !slices.Equal(got, want) {
-		t.Errorf("docs/internals/verification.md names %v, want %v", got, want)
+		t.Errorf("integration/README.md names %v, want %v", got, want)
 	}
 }

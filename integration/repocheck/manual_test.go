@@ -14,8 +14,38 @@ var (
 	testDeclaration = regexp.MustCompile(`(?m)^func (` + testName.String() + `)\(`)
 )
 
-// TestPromisesNameTests checks that every test exists which the promises or the known gaps name.
-// It may be in a nested module, as the tests with a real etcd are.
+const (
+	guaranteesPage = "docs/reference/guarantees.md"
+	// guaranteeTestsPage has a row for each guarantee, with its first words and its tests.
+	guaranteeTestsPage = "integration/guarantees.md"
+)
+
+var (
+	// guaranteeEntry matches an entry of guaranteesPage. The assumptions begin in bold, and are none.
+	guaranteeEntry = regexp.MustCompile(`(?m)^- ([^*].*)`)
+	// guaranteeRow matches a row of guaranteeTestsPage that names a test or a script. The submatch
+	// is the quotation.
+	guaranteeRow = regexp.MustCompile("(?m)^\\| (.+?)(?: \\.{3})? \\| `(?:Test|Fuzz|scripts/)")
+	// linkWithText matches a whole link. The submatch is its text.
+	linkWithText = regexp.MustCompile(`\[([^\]]+)\]\([^)]*\)`)
+)
+
+func TestEveryGuaranteeHasTests(t *testing.T) {
+	page := linkWithText.ReplaceAllString(read(t, guaranteesPage), "$1")
+	entries := guaranteeEntry.FindAllStringSubmatch(page, -1)
+	rows := guaranteeRow.FindAllStringSubmatch(read(t, guaranteeTestsPage), -1)
+	for i := range min(len(entries), len(rows)) {
+		if entry, quoted := entries[i][1], rows[i][1]; !strings.HasPrefix(entry, quoted) {
+			t.Fatalf("%s has the row %q where %s says %q", guaranteeTestsPage, quoted, guaranteesPage, entry)
+		}
+	}
+	if len(entries) == 0 || len(entries) != len(rows) {
+		t.Errorf("%s has %d rows for %d guarantees", guaranteeTestsPage, len(rows), len(entries))
+	}
+}
+
+// TestPromisesNameTests checks that every test exists which is named for a guarantee or a known
+// gap. It may be in a nested module, as the tests with a real etcd are.
 func TestPromisesNameTests(t *testing.T) {
 	declared := map[string]bool{}
 	for _, path := range filesOfModule(t) {
@@ -26,7 +56,7 @@ func TestPromisesNameTests(t *testing.T) {
 			declared[m[1]] = true
 		}
 	}
-	for _, page := range []string{"docs/internals/promises.md", "docs/reference/known-gaps.md"} {
+	for _, page := range []string{guaranteeTestsPage, "docs/reference/known-gaps.md"} {
 		for _, name := range testName.FindAllString(read(t, page), -1) {
 			if !declared[name] {
 				t.Errorf("%s names %s, which does not exist", page, name)

@@ -5,7 +5,7 @@ package docs
 
 import "embed"
 
-// Files is this directory.
+// Files holds the guide, the reference and their pictures.
 //
-//go:embed *
+//go:embed *.md *.png *.svg reference
 var Files embed.FS

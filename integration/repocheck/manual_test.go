@@ -21,7 +21,7 @@ const (
 )
 
 var (
-	// guaranteeEntry matches an entry of guaranteesPage. The assumptions begin in bold, and are none.
+	// guaranteeEntry matches an entry of guaranteesPage, but no assumption, which begins in bold.
 	guaranteeEntry = regexp.MustCompile(`(?m)^- ([^*].*)`)
 	// guaranteeRow matches a row of guaranteeTestsPage that names a test or a script. The submatch
 	// is the quotation.

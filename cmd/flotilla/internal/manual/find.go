@@ -20,8 +20,9 @@ type Answer struct {
 // maxRanked is the most sections that are taken from a ranked search for words.
 const maxRanked = 6
 
-// linkInText matches a link into the manual, such as docs/scale.md#add-a-node.
-var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md)(?:#([\pL\d_-]+))?`)
+// linkInText matches a link into the manual, such as docs/scale.md#add-a-node. It also matches
+// any path in the former folder of the internals, which held other files than pages too.
+var linkInText = regexp.MustCompile(`(docs/[\w/-]+\.md|docs/internals\b(?:/[\w/-]*(?:\.\w+)?)?)(?:#([\pL\d_-]+))?`)
 
 // Find looks a query up in the manual. Users often paste a whole line of an error or of the status,
 // so Find tries several interpretations of the query.

@@ -18,11 +18,10 @@ var glossaryRow = regexp.MustCompile(`(?m)^\| ([^|(]+) (?:\((docs/\S+)\) )?\|`)
 // "stands".
 //
 // A term with a link is defined where that leads. For another term the glossary has only a line, so
-// it comes first only in place of the internals.
+// it comes first only if the search has found nothing.
 func (m *Manual) definitionFirst(query string, ranked []*Section) []*Section {
 	definition := m.definitionOf(query)
-	hasAnswer := len(ranked) > 0 && !ranked[0].isInternal()
-	if definition == nil || (definition.Link == glossary && hasAnswer) {
+	if definition == nil || (definition.Link == glossary && len(ranked) > 0) {
 		return ranked
 	}
 	others := slices.DeleteFunc(ranked, func(s *Section) bool { return s == definition })

@@ -100,13 +100,14 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 	}
 
 	for _, line := range released(t) {
-		if bare := linkInText.FindStringSubmatch(line); bare != nil && bare[0] == line {
-			follow(&url.URL{Path: "/"}, line)
+		if query, _, _ := strings.Cut(line, " => "); linkInText.FindString(query) == query {
+			follow(&url.URL{Path: "/"}, query)
 		}
 	}
 
 	links := regexp.MustCompile(`<(?:a href|img src)="([^"]*)"`)
 	pages := map[string]string{}
+	redirects := map[string]string{}
 	for ; len(queue) > 0; queue = queue[1:] {
 		at := queue[0]
 		if _, seen := pages[at.Path]; !seen {
@@ -114,13 +115,21 @@ func TestLinksWorkOnTheSite(t *testing.T) {
 			site.ServeHTTP(w, httptest.NewRequest(http.MethodGet, at.Path, nil))
 			pages[at.Path] = w.Body.String()
 			if w.Code == http.StatusMovedPermanently || w.Code == http.StatusFound {
-				follow(at, w.Header().Get("Location"))
+				redirects[at.Path] = w.Header().Get("Location")
 			} else if w.Code != http.StatusOK {
 				t.Errorf("%s: status %d", at, w.Code)
 			}
 			for _, m := range links.FindAllStringSubmatch(pages[at.Path], -1) {
 				follow(at, m[1])
 			}
+		}
+		if to, moved := redirects[at.Path]; moved {
+			// A browser keeps the anchor. The list of the internals has none of the old ones.
+			if at.Fragment != "" && !strings.Contains(to, "#") && !strings.HasSuffix(to, internalsPage) {
+				to += "#" + at.Fragment
+			}
+			follow(at, to)
+			continue
 		}
 		if at.Fragment != "" && !strings.Contains(pages[at.Path], ` id="`+at.Fragment+`"`) {
 			t.Errorf("%s: no such heading", at)
@@ -174,6 +183,46 @@ func TestMovesLeadFromWhatIsGoneToWhatExists(t *testing.T) {
 	for from, to := range moves {
 		if exists(from) || !exists(to) {
 			t.Errorf("%s exists: %t; %s exists: %t", from, exists(from), to, exists(to))
+		}
+	}
+}
+
+func TestFormerInternalsLeadToTheirNewPlaces(t *testing.T) {
+	const guarantees = "reference/guarantees.md"
+	m := Embedded()
+	var site Site
+	for old, want := range map[string]string{
+		"internals":                                  internalsPage,
+		"internals/":                                 internalsPage,
+		"internals/architecture.md":                  internalsPage,
+		"internals/format.md#small-files":            internalsPage,
+		"internals/chaos.png":                        internalsPage,
+		"internals/model/fence.pml":                  internalsPage,
+		"internals/adr/README.md":                    internalsPage,
+		"internals/adr/0010-sleep.md":                internalsPage,
+		"internals/adr/0010-sleep.md#decision":       internalsPage,
+		"internals/promises.md":                      guarantees,
+		"internals/promises.md#backup":               guarantees + "#backup",
+		"internals/promises.md#the-fence-of-epochs":  guarantees + "#the-epoch-fence",
+		"internals/promises.md#a-heading-of-no-page": guarantees,
+	} {
+		section := m.follow(root + want)
+		if section == nil {
+			t.Fatalf("%s does not exist", want)
+		}
+		if best := m.Find("see " + root + old).Best; len(best) != 1 || best[0] != section {
+			t.Errorf("explain: %s does not lead to %s", old, want)
+		}
+
+		// A browser does not send the anchor. The redirect must keep a proxy's prefix.
+		file, _, _ := strings.Cut(old, "#")
+		page, _, _ := strings.Cut(want, "#")
+		w := httptest.NewRecorder()
+		site.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/"+root+file, nil))
+		behindProxy := url.URL{Path: "/proxy/" + root + file}
+		to, err := behindProxy.Parse(w.Header().Get("Location"))
+		if err != nil || w.Code != http.StatusFound || to.Path != "/proxy/"+root+page {
+			t.Errorf("site: %s gives status %d and leads to %v, want %s: %v", old, w.Code, to, page, err)
 		}
 	}
 }

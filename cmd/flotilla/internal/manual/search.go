@@ -41,11 +41,13 @@ const (
 const contentsPage = root + "README.md"
 
 // weightOf returns the factor for the scores of a section, which goes by its page. It ranks the
-// guide above the reference, and the reference above the internals. The glossary and the pages that
-// are mostly figures rank low, because they have many words and few answers.
+// guide above the reference. The glossary, the guarantees and the pages that are mostly figures
+// rank low, because they have many words and few answers.
 func weightOf(s *Section) float64 {
 	page, _, _ := strings.Cut(s.Link, "#")
 	switch {
+	case page == root+"reference/guarantees.md":
+		return 0.35
 	case s.Link == glossary, page == root+"reference/performance.md", page == root+"reference/metrics.md":
 		return 0.45
 	// This is the troubleshooting guide. It ranks a little below the other guides. People usually
@@ -55,10 +57,8 @@ func weightOf(s *Section) float64 {
 	case path.Dir(page)+"/" == root:
 		// The guide's pages are those at the top of the manual.
 		return 1
-	case strings.HasPrefix(page, root+"reference/"):
-		return 0.7
 	}
-	return 0.35
+	return 0.7
 }
 
 // indexedSection is a section of the manual, prepared for searching.
@@ -196,17 +196,16 @@ func (m *Manual) search(query string) []*Section {
 	allRarity := 0.0
 	for i := range words {
 		matches[i] = m.matchWord(words, i)
-		// Halve the weight of a question's word that occurs only in the internals, or nowhere. It
-		// is probably incidental, like "fourth" in "How do I add a fourth node?"
-		if isQuestion && !matches[i].outsideInternals {
+		// Halve the weight of a question's word that occurs nowhere. It is probably incidental,
+		// like "fourth" in "How do I add a fourth node?"
+		if isQuestion && !matches[i].occurs {
 			matches[i].rarity /= 2
 		}
 		allRarity += matches[i].rarity
 	}
 
-	// Score the sections that match enough of the query. The demoted sections (comesLast) follow
-	// all others, whatever their scores.
-	var ranked, demoted []*Section
+	// Score the sections that match enough of the query.
+	var ranked []*Section
 	scores := map[*Section]float64{}
 	for at, x := range m.index {
 		// share is the part of the query's weight that the section matches.
@@ -222,17 +221,12 @@ func (m *Manual) search(query string) []*Section {
 		}
 		// Squaring share favours the sections that match the whole query.
 		scores[x.Section] = sum * share * share * x.weight
-		if x.comesLast(words) {
-			demoted = append(demoted, x.Section)
-		} else {
-			ranked = append(ranked, x.Section)
-		}
+		ranked = append(ranked, x.Section)
 	}
 
 	byScore := func(a, b *Section) int { return cmp.Compare(scores[b], scores[a]) }
 	slices.SortStableFunc(ranked, byScore)
-	slices.SortStableFunc(demoted, byScore)
-	return append(ranked, demoted...)
+	return ranked
 }
 
 // wordMatches says where one word of a query occurs in the manual.
@@ -241,8 +235,8 @@ type wordMatches struct {
 	points []float64
 	// rarity is the weight of the word: its inverse document frequency over the sections.
 	rarity float64
-	// outsideInternals says that some section outside the internals has the word.
-	outsideInternals bool
+	// occurs says that some section contains the word.
+	occurs bool
 }
 
 // matchWord looks for the word query[i] in every section.
@@ -253,22 +247,11 @@ func (m *Manual) matchWord(query []word, i int) (match wordMatches) {
 		match.points = append(match.points, p)
 		if p > 0 {
 			sectionsWithWord++
-			match.outsideInternals = match.outsideInternals || !x.isInternal()
+			match.occurs = true
 		}
 	}
 	match.rarity = math.Log(1 + float64(len(m.index))/sectionsWithWord)
 	return match
-}
-
-func (s *Section) isInternal() bool { return strings.HasPrefix(s.Link, root+"internals/") }
-
-// comesLast reports whether this section is ranked behind all others. That holds for a section of
-// the internals, unless one of its titles has every word of the query.
-func (x *indexedSection) comesLast(query []word) bool {
-	hasQuery := func(title []word) bool {
-		return !slices.ContainsFunc(query, func(w word) bool { return !hasStem(title, w) })
-	}
-	return x.isInternal() && !slices.ContainsFunc(x.titles, hasQuery)
 }
 
 // points returns the points that this section gets for the word query[i].

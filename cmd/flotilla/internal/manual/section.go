@@ -179,11 +179,15 @@ func (p *pageSplitter) addToOpenSections(line string) {
 }
 
 // spellOutLinks replaces each Markdown link in a line of page by "text (docs/PATH#ANCHOR)". A link
-// without a path refers to page itself.
+// without a path refers to page itself. A link whose text is its target is written once.
 func spellOutLinks(page, line string) string {
 	return link.ReplaceAllStringFunc(line, func(whole string) string {
 		m := link.FindStringSubmatch(whole)
-		return m[1] + " (" + path.Join(path.Dir(page), cmp.Or(m[2], path.Base(page))) + m[3] + ")"
+		target := path.Join(path.Dir(page), cmp.Or(m[2], path.Base(page))) + m[3]
+		if m[1] == target {
+			return target
+		}
+		return m[1] + " (" + target + ")"
 	})
 }
 

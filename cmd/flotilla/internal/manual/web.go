@@ -43,15 +43,15 @@ type Site struct {
 func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; img-src 'self'; base-uri 'none'; frame-ancestors 'none'")
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"+root), "README.md")
-	if path.Ext(name) != ".md" {
-		http.ServeFileFS(w, r, docs.Files, name)
-		return
-	}
-	if to, moved := moves[name]; moved {
+	if to, _ := moves.ofFile(name); to != "" {
 		// Set the header directly. http.Redirect would make the link absolute, which loses the
 		// prefix that a proxy has put before the path.
 		w.Header().Set("Location", linkFrom(name, to))
 		w.WriteHeader(http.StatusFound)
+		return
+	}
+	if path.Ext(name) != ".md" {
+		http.ServeFileFS(w, r, docs.Files, name)
 		return
 	}
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/host"
+	"flotilla/internal/host/config"
 	"flotilla/internal/host/hooks"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
@@ -208,12 +208,12 @@ type Kind = struct {
 
 // Validate returns all errors of c, joined. It does not read the data directory; Open reports
 // contradictions with that.
-func (c Config) Validate() error { return host.Config(c).Validate() }
+func (c Config) Validate() error { return config.Config(c).Validate() }
 
 // KeyspaceDir is the directory below Config.Dir in which the machines of keyspaces keep their
 // files. If a node must join its cluster again with an empty data directory, Open sets this
 // directory aside together with the logs.
-const KeyspaceDir = host.KeyspaceDir
+const KeyspaceDir = config.KeyspaceDir
 
 // MaxKeyspaceCommand bounds one command of a keyspace, or of any other group but group 0, in bytes.
 const MaxKeyspaceCommand = multiraft.LargestCommand

@@ -2,8 +2,9 @@ package flotilla
 
 import (
 	"flotilla/catalog"
-	"flotilla/internal/host"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/datadir"
+	"flotilla/internal/host/machines"
 	"flotilla/internal/host/replica/repair"
 	"flotilla/internal/host/restore"
 	"flotilla/internal/host/starts"
@@ -47,7 +48,7 @@ var (
 	// aside in Dir/aside, and rejoins the cluster. It happens after damage to the node's log, or to
 	// a directory that is an older copy. A node that starts with an empty directory normally
 	// rejoins by itself.
-	ErrSuperseded = host.ErrSuperseded
+	ErrSuperseded = datadir.ErrSuperseded
 	// ErrNoSpace may be returned, wrapped or not, by an Apply or Restore that changed nothing
 	// because the disk is too full. The call is repeated later.
 	ErrNoSpace = wire.ErrNoSpace
@@ -95,18 +96,18 @@ var ErrReopen = multiraft.ErrReopen
 // is bootstrapped, Open returns the error if the machine is a StateReporter or the node is the only
 // one. Any other machine is checked again if the node turns out to have lost its data directory.
 // To bring existing state into a cluster, use Admin.FoundGroup.
-var ErrForeignState = host.ErrForeignState
+var ErrForeignState = machines.ErrForeignState
 
 // ErrSharedMachine says that a constructor has returned the same Durable machine for two groups,
 // and that the machine's applied index does not fit the second group's log. The second group is
 // then out of service on this node. It is not repaired, because that would erase the state of
 // both groups.
-var ErrSharedMachine = host.ErrSharedMachine
+var ErrSharedMachine = machines.ErrSharedMachine
 
 // ErrMachineVersion says that Config.MachineVersion is below that of the cluster. Open returns it,
 // or Host.Err if the node learns it only later. The node's data is kept. A node that joins is
 // refused with CodeConflict instead. Package salvage returns it too.
-var ErrMachineVersion = host.ErrMachineVersion
+var ErrMachineVersion = datadir.ErrMachineVersion
 
 // ErrReverted means that the data directory is an older copy of itself or a clone: it lacks votes
 // or entries that other nodes have seen it store. It comes with an *UnsafeError if the node cannot

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host"
+	"flotilla/internal/host/config"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 )
@@ -19,7 +20,7 @@ func (h *Host) impl() *host.Host { return (*host.Host)(h) }
 // ctx aborts Open, but does not stop a running node. If Open fails, it undoes its work and closes
 // cfg.Conn.
 func Open(ctx context.Context, cfg Config) (*Host, error) {
-	h, err := host.Open(ctx, host.Config(cfg))
+	h, err := host.Open(ctx, config.Config(cfg))
 	return (*Host)(h), err
 }
 

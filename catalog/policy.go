@@ -23,6 +23,12 @@ type Policy struct {
 // IsZero reports whether p says nothing.
 func (p Policy) IsZero() bool { return p.Tenant == 0 && p.Access.IsZero() && p.Wishes.IsZero() }
 
+// Policy returns the part of g's row that a restore gives back with the name. cluster is the id of
+// the cluster that has stored the row.
+func (g *Group) Policy(cluster wire.ClusterID) Policy {
+	return Policy{Tenant: g.TenantID(cluster), Access: g.Access, Wishes: g.Wishes}
+}
+
 // Text encodes p for a request. It is empty for the zero Policy.
 func (p Policy) Text() string {
 	if p.IsZero() {

@@ -100,7 +100,7 @@ func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byt
 
 // unknownCommand reports whether q is a command that this version does not know.
 func unknownCommand(q *protocol.Request) bool {
-	return q.Kind == protocol.KindCommand && ops.Named(q.Command) == nil
+	return q.Kind == protocol.KindCommand && !ops.IsKnown(q.Command)
 }
 
 // tooOldReply tells a client that this node is too old for its command, so that the client tries

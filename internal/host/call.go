@@ -36,7 +36,7 @@ func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byt
 // openCalls sets up h.calls, which sends and serves calls. It registers the service that tells how
 // far this node's replica of a group has got.
 func (h *Host) openCalls(context.Context) error {
-	h.calls = peerrpc.New(h.identity.NodeID, h.transport.Forward)
+	h.calls = peerrpc.New(h.NodeID(), h.transport.Forward)
 	h.calls.Guard = h.guard
 	positionService.Serve(h.calls, h.servePosition)
 	return nil

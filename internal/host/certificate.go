@@ -2,14 +2,11 @@ package host
 
 import (
 	"cmp"
-	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,76 +19,27 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// openCertificate returns the node's certificate, as a pki.Source that can reload it. bootstrapping
-// says that this start creates a new cluster. The certificate comes from the first of these that
-// the Config has:
-//  1. TLS, which the caller has loaded.
-//  2. CADir, a directory with the cluster's CA and its key. The node issues its own certificate.
-//  3. JoinToken. Unless tlsDir has a certificate already, the node gets one from a member of the
-//     cluster, and stores it there.
-//  4. The files in tlsDir.
-func (h *Host) openCertificate(ctx context.Context, bootstrapping bool) (*pki.Source, error) {
-	c := &h.cfg
-	switch {
-	case c.TLS != nil:
-		return c.TLS, nil
-	case c.CADir != "":
-		if bootstrapping { // only a new cluster gets a new CA; no existing one would trust it
-			if err := pki.EnsureCA(c.CADir, c.Cluster); err != nil {
-				return nil, err
-			}
-		}
-		return pki.SelfIssued(c.CADir, c.Cluster, c.NodeID, c.hosts()...)
-	case c.JoinToken != "" && len(c.Join) > 0:
-		if err := h.openSocket(ctx); err != nil {
-			return nil, err
-		}
-		if err := h.joiner().Certify(ctx, h.tlsDir(), c.JoinToken); err != nil {
-			return nil, err
-		}
-	}
-	return pki.OpenNode(h.tlsDir(), c.Cluster, c.NodeID)
-}
-
-// hosts returns the host names and IP addresses in the node's addresses, to be listed in its
-// certificate. Other nodes do not check that list, but clients of HTTPS and of etcd do.
-func (c *Config) hosts() (hosts []string) {
-	addrs := []string{c.Advertise, c.InitialCluster[c.NodeID], c.Listen, c.HTTPAddr}
-	if etcd, err := url.Parse(c.EtcdAddr); err == nil {
-		addrs = append(addrs, etcd.Host)
-	}
-	for _, addr := range addrs {
-		host, _, _ := net.SplitHostPort(addr)
-		if host != "" && !net.ParseIP(host).IsUnspecified() && !slices.Contains(hosts, host) {
-			hosts = append(hosts, host)
-		}
-	}
-	return hosts
-}
-
 // resetKey returns the secret for QUIC's stateless resets, with which a restarted node tells peers
 // and clients that their connections are gone. The secret must be the same at each start. It is
 // normally derived from the key of the node's certificate. A certificate from CADir has a new key
 // at each start, so the secret is then derived from the CA's key.
 func (h *Host) resetKey() ([32]byte, error) {
 	if h.cfg.CADir == "" {
-		return bootstrap.ResetKey(h.tls.Current())
+		return bootstrap.ResetKey(h.dir.TLS.Current())
 	}
 	secret, err := os.ReadFile(filepath.Join(h.cfg.CADir, pki.CAKeyFile))
 	mac := hmac.New(sha256.New, secret)
-	fmt.Fprint(mac, "reset key of ", h.tls.Current().Name)
+	fmt.Fprint(mac, "reset key of ", h.dir.TLS.Current().Name)
 	return [32]byte(mac.Sum(nil)), err
 }
 
 // TLS returns the node's certificates.
-func (h *Host) TLS() *pki.Source { return h.tls }
-
-func (h *Host) tlsDir() string { return cmp.Or(h.cfg.TLSDir, filepath.Join(h.cfg.Dir, "tls")) }
+func (h *Host) TLS() *pki.Source { return h.dir.TLS }
 
 // loadCA loads the cluster's certificate authority with its private key. That key must be in CADir
 // or, without a CADir, in the directory of this node's certificate.
 func (h *Host) loadCA() (*pki.Authority, error) {
-	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.tlsDir()))
+	return pki.LoadCA(cmp.Or(h.cfg.CADir, h.cfg.CertificateDir()))
 }
 
 // The expiry of the certificate is checked every expiryCheckInterval. A single timer would not do,
@@ -120,13 +68,13 @@ func (h *Host) watchExpiry() {
 		if h.renewalDue(renewedAt) {
 			renewedAt = time.Now()
 			// With a CADir, Reload issues a new certificate.
-			if err := h.tls.Reload(); err != nil {
+			if err := h.dir.TLS.Reload(); err != nil {
 				h.log.Warn("the node cannot renew its certificate", "error", err)
 			}
 		}
 
 		now := time.Now()
-		expiry := h.tls.Current().Due(now)
+		expiry := h.dir.TLS.Current().Due(now)
 		level := slog.LevelError
 		wait := expiryCheckInterval
 		if !now.After(expiry.At) {
@@ -153,14 +101,14 @@ func (h *Host) renewalDue(lastTry time.Time) bool {
 	if h.cfg.CADir == "" {
 		return false
 	}
-	expiresSoon := time.Until(h.tls.Current().Expires()) < renewBefore
+	expiresSoon := time.Until(h.dir.TLS.Current().Expires()) < renewBefore
 	return expiresSoon && time.Since(lastTry) >= renewRetry
 }
 
 // checkPeerCertificate returns an error if a peer or a joiner must be refused because its
 // certificate c is revoked.
 func (h *Host) checkPeerCertificate(c *x509.Certificate) error {
-	v := h.catalog.View()
+	v := h.View()
 	err := certauth.CheckRevoked(v, c)
 	if err != nil && bootstrap.ToleratesRevokedMembers(v) && isOfMember(v, c) {
 		return nil
@@ -177,5 +125,5 @@ func isOfMember(v *catalog.View, c *x509.Certificate) bool {
 // hasRevokedCertificate reports whether node id is this node or a connected peer, and shows a
 // certificate that is revoked.
 func (h *Host) hasRevokedCertificate(id NodeID) bool {
-	return certauth.CheckRevoked(h.catalog.View(), h.transport.Certificate(id)) != nil
+	return certauth.CheckRevoked(h.View(), h.transport.Certificate(id)) != nil
 }

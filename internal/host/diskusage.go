@@ -85,14 +85,14 @@ func (h *Host) DiskUsage() DiskUsage {
 func (h *Host) measureDisk() {
 	began := time.Now()
 	// Ask the log for its size. Its files may be sparse, so their lengths would overstate it.
-	u := DiskUsage{Log: h.store.Stats().FileBytes, Free: -1}
-	catalogFile := sizeBelow(h.catalogPath())
+	u := DiskUsage{Log: h.dir.Log.Stats().FileBytes, Free: -1}
+	catalogFile := sizeBelow(h.dir.CatalogPath())
 	stored := sizeBelow(filepath.Join(h.cfg.Dir, "snap"))
 	received := sizeBelow(filepath.Join(h.cfg.Dir, "recv"))
 	u.Catalog = catalogFile.total
 	u.Snapshots = stored.total + received.total
 	u.Unfinished = catalogFile.unfinished + stored.unfinished + received.unfinished
-	for _, dir := range h.cfg.keyspaceDirs() {
+	for _, dir := range h.cfg.KeyspaceDirs() {
 		keyspaces := sizeBelow(dir)
 		u.Keyspaces += keyspaces.total
 		u.Unfinished += keyspaces.unfinished

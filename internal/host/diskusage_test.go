@@ -18,7 +18,7 @@ func TestCloseEndsMeasuringTheDisk(t *testing.T) {
 			t.Fatal("Close returned during a measurement")
 		}
 		close(h.disk.running)
-		must(t, <-closed)
+		testenv.Must(t, <-closed)
 		h.disk.running = nil
 		if u := h.DiskUsage(); u != (DiskUsage{Free: -1}) {
 			t.Errorf("a closed node measured %+v", u)

@@ -89,7 +89,7 @@ func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] {
 func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 	changes := h.views.Listen(ctx, 1)
 	return func(yield func(*catalog.View) bool) {
-		last := h.catalog.View()
+		last := h.View()
 		if !yield(last) {
 			return
 		}
@@ -140,7 +140,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	h.noteAnswer(e)
 	if e.Kind == quictransport.EventConnected {
 		syncutil.Notify(h.peerConnected)
-		h.addrCache.PeerConnected()
+		h.dir.Names.PeerConnected()
 	}
 }
 
@@ -159,7 +159,7 @@ func (h *Host) logOverdue(id NodeID) {
 	h.log.Warn("a node has been down for replace-after, or another has joined in its place: "+
 		"its replicas grow again elsewhere, unless status says why not",
 		"node", id,
-		"replace_after", h.catalog.View().ReplaceAfter())
+		"replace_after", h.View().ReplaceAfter())
 }
 
 // logRemovalOfDead is the callback steward.Config.RemovesDead.

@@ -84,7 +84,7 @@ func (in inbound) parkLarge(from NodeID, id GroupID, isWrite bool, reply []byte,
 
 // memoryOf returns the memory budget of group id, or nil if that is not a keyspace.
 func (h *Host) memoryOf(id GroupID) *budget.Account {
-	if h.catalogGroup(id).Name == "" {
+	if h.dir.Group(id).Name == "" {
 		return nil
 	}
 	return h.keyspaces.Memory(id)
@@ -100,7 +100,7 @@ type outbound struct {
 
 // OtherMembers tells the engine whom to ask if this node has no replica of the group in service.
 func (out outbound) OtherMembers(id GroupID) []NodeID {
-	return otherReplicas(out.host.catalog.View(), id)
+	return otherReplicas(out.host.View(), id)
 }
 
 func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {

@@ -35,7 +35,7 @@ func (h *Host) Group(id GroupID) *Group { return &Group{host: h, id: id} }
 // Groups returns the ids of all groups of the cluster that were not deleted, group 0 first.
 func (h *Host) Groups() []GroupID {
 	var ids []GroupID
-	for g := range h.catalog.View().Live() {
+	for g := range h.View().Live() {
 		ids = append(ids, g.ID)
 	}
 	return ids
@@ -43,7 +43,7 @@ func (h *Host) Groups() []GroupID {
 
 // GroupFor returns the group that key is routed to.
 func (h *Host) GroupFor(key []byte) *Group {
-	return h.Group(h.catalog.View().Routing.Of(key))
+	return h.Group(h.View().Routing.Of(key))
 }
 
 // ID is the group's id.
@@ -63,11 +63,11 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	if err := g.refuseIfHeld(ctx); err != nil {
 		return nil, err
 	}
-	entry, _ := g.host.catalog.View().PeekGroup(g.id)
+	entry, _ := g.host.View().PeekGroup(g.id)
 	// The local replica answers if it is in service, and has applied the index at which it joined
 	// the group (SinceOf). Before that it is still catching up. After the query, recordLocalRead
 	// makes a handle from Monotonic remember how far the replica has come.
-	if g.host.engine.HasApplied(g.id, entry.SinceOf(g.host.identity.NodeID)) {
+	if g.host.engine.HasApplied(g.id, entry.SinceOf(g.host.NodeID())) {
 		defer g.recordLocalRead()
 		return g.host.engine.Query(ctx, g.id, request)
 	}
@@ -137,7 +137,7 @@ func (g *Group) awaitReplica(ctx context.Context) error {
 		if err := g.catchUpIfUnknown(ctx); err != nil {
 			return err
 		}
-		if entry, _ := g.host.catalog.View().FindGroup(g.id); !entry.Hosted(g.host.identity.NodeID) {
+		if entry, _ := g.host.View().FindGroup(g.id); !entry.Hosted(g.host.NodeID()) {
 			break
 		}
 		if err := g.sleep(ctx, delay, errors.New("the local replica has not been created yet")); err != nil {
@@ -168,7 +168,7 @@ func (g *Group) sleep(ctx context.Context, d time.Duration, lastErr error) error
 // catchUpIfUnknown brings the catalog here up to date if it has never heard of the group, which
 // another node may have just created.
 func (g *Group) catchUpIfUnknown(ctx context.Context) error {
-	if _, found := g.host.catalog.View().FindGroup(g.id); found {
+	if _, found := g.host.View().FindGroup(g.id); found {
 		return nil
 	}
 	if err := g.host.meta.CatchUp(ctx); err != nil {
@@ -205,6 +205,6 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 
 // inCatalog reports whether this node's catalog has the group, and does not list it as deleted.
 func (g *Group) inCatalog() bool {
-	entry, found := g.host.catalog.View().PeekGroup(g.id)
+	entry, found := g.host.View().PeekGroup(g.id)
 	return found && !entry.Deleted
 }

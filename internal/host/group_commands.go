@@ -27,8 +27,8 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 // LogEnd returns the index and the term of the last entry that this node's replica has stored,
 // whether or not it is committed.
 func (g *Group) LogEnd() (Index, Term, error) {
-	log, _ := g.host.store.State(g.id)
-	term, err := g.host.store.Term(g.id, log.Last)
+	log, _ := g.host.dir.Log.State(g.id)
+	term, err := g.host.dir.Log.Term(g.id, log.Last)
 	return log.Last, term, err
 }
 
@@ -56,7 +56,7 @@ func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 	}
 
 	// If the last entry still has its term, neither it nor an earlier entry was overwritten.
-	if now, err := g.host.store.Term(g.id, last); err != nil || now != term {
+	if now, err := g.host.dir.Log.Term(g.id, last); err != nil || now != term {
 		return &Error{
 			Code:   wire.CodeNotApplied,
 			Group:  g.id,
@@ -68,7 +68,7 @@ func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
 }
 
 func (g *Group) readCommands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
-	entries, err := g.host.store.Entries(g.id, nil, after+1, through+1, maxBytes)
+	entries, err := g.host.dir.Log.Entries(g.id, nil, after+1, through+1, maxBytes)
 	if errors.Is(err, wire.ErrCompacted) {
 		return nil, after, wire.ErrCompacted
 	}

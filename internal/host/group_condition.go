@@ -27,8 +27,8 @@ func (g *Group) Condition() Condition {
 // isJoining reports whether the local replica is not a member, or has yet to apply the change that
 // made it one. The group's entry in the catalog has the index of that change (ReplicaSince).
 func (g *Group) isJoining() bool {
-	self := g.host.identity.NodeID
-	entry, _ := g.host.catalog.View().PeekGroup(g.id)
+	self := g.host.NodeID()
+	entry, _ := g.host.View().PeekGroup(g.id)
 	s, _ := g.host.engine.GroupStatus(g.id)
 	return !s.Members.Contains(self) || s.Applied < entry.ReplicaSince(self)
 }
@@ -56,7 +56,7 @@ func (g *Group) QuerySerializable(ctx context.Context, request []byte) ([]byte, 
 	// A replica that knows that floor is committed is only slow to apply it. One that does not know
 	// of that commit may be partitioned from the leader, so it is no reason to ask the leader.
 	slowToApply := !caughtUp && s.Commit >= floor
-	otherLeads := s.Leader != wire.NoNode && s.Leader != g.host.identity.NodeID
+	otherLeads := s.Leader != wire.NoNode && s.Leader != g.host.NodeID()
 	if otherLeads && (!c.Serves() || slowToApply) {
 		response, err := g.queryAt(ctx, s.Leader, request, serializableRead)
 		if !wire.MayRetryElsewhere(err) {
@@ -94,9 +94,9 @@ func (g *Group) queryAnywhere(ctx context.Context, request []byte) ([]byte, erro
 // queryVoters returns the first answer of another voter, however old its state is. If none answers,
 // it returns failure.
 func (g *Group) queryVoters(ctx context.Context, request []byte, failure error) ([]byte, error) {
-	entry, _ := g.host.catalog.View().FindGroup(g.id)
+	entry, _ := g.host.View().FindGroup(g.id)
 	for _, voter := range entry.Members.Voters { // not the learners, which may still be empty
-		if voter == g.host.identity.NodeID {
+		if voter == g.host.NodeID() {
 			continue
 		}
 		if response, err := g.queryAt(ctx, voter, request, serializableRead); !wire.MayRetryElsewhere(err) {

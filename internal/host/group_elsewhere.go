@@ -39,9 +39,9 @@ func askMembers[T any](g *Group, ask func(NodeID) (T, error)) (out T, leaderChan
 	const notAsked wire.Code = 0
 	// refusals has the error code of each node that was asked. This node is entered from the start,
 	// so that it is skipped.
-	refusals := map[NodeID]wire.Code{g.host.identity.NodeID: wire.CodeUnknownGroup}
+	refusals := map[NodeID]wire.Code{g.host.NodeID(): wire.CodeUnknownGroup}
 	var staleEpoch error // the last refusal with wire.CodeStaleEpoch
-	for _, id := range otherReplicas(g.host.catalog.View(), g.id) {
+	for _, id := range otherReplicas(g.host.View(), g.id) {
 		// Ask the member, then the leader that its refusal names, and so on.
 		for id != wire.NoNode && refusals[id] == notAsked {
 			out, err = ask(id)

@@ -97,7 +97,7 @@ func (h *Host) barredLeaders(s GroupStatus) []NodeID {
 	if !limited {
 		return nil
 	}
-	allowed, self := stored.([]NodeID), h.identity.NodeID
+	allowed, self := stored.([]NodeID), h.NodeID()
 	barred := slices.DeleteFunc(slices.Clone(s.Voters), func(n NodeID) bool {
 		return n == self || slices.Contains(allowed, n)
 	})
@@ -122,7 +122,7 @@ func (g *Group) HandOver(ctx context.Context, to NodeID) error {
 // ledTerm returns the term in which this node leads the group, or 0 if it does not.
 func (g *Group) ledTerm() Term {
 	s, here := g.host.engine.GroupStatus(g.id)
-	if !here || s.Err != nil || s.Leader != g.host.identity.NodeID {
+	if !here || s.Err != nil || s.Leader != g.host.NodeID() {
 		return 0
 	}
 	return s.Term

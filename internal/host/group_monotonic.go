@@ -88,7 +88,7 @@ func (g *Group) recordLocalRead() {
 // Another replica must not show them an older state.
 func (g *Group) recordOutage() {
 	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
-		stored, _ := g.host.store.State(g.id)
+		stored, _ := g.host.dir.Log.State(g.id)
 		g.seen.raise(max(s.Commit, stored.HardState.Commit), 0)
 	}
 }

@@ -36,7 +36,7 @@ func (g *Group) admitProposal(ctx context.Context, data []byte) error {
 	if err := g.refuseIfHeld(ctx); err != nil {
 		return err
 	}
-	return g.checkCommandVersion(data)
+	return g.host.machines.CheckCommandVersion(g.id, data)
 }
 
 // ProposeWait is Propose for a caller that would rather wait than be refused.

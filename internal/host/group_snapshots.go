@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 
 	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/raft/wire"
@@ -13,41 +12,13 @@ import (
 )
 
 // This file connects the parts of a node that deal with snapshots:
-//   - h.snapshotFiles manages the files.
+//   - h.dir.Snapshots manages the files.
 //   - h.snapshotStore wraps that for the Raft engine and for exports, and limits the rate of
 //     writes. A snapshot in it may also be a mere reference to a keyspace's own file.
 //   - h.courier sends snapshots to other nodes, and receives them.
 //
 // The store and the courier slow down while the engine is Busy, which means that a write to the
 // Raft log is taking longer than usual.
-
-// openSnapshots opens the snapshot store, which finishes or removes what the previous process left
-// half done.
-func (h *Host) openSnapshots(context.Context) (err error) {
-	h.snapshotFiles, err = snapshotstream.Open(snapshotstream.Config{
-		Dir:       h.cfg.Dir,
-		ChunkSize: uint32(h.cfg.SnapshotChunk),
-		Admit:     h.admitSnapshot,
-	})
-	if err != nil {
-		return err
-	}
-
-	for _, s := range h.snapshotFiles.Recovered() {
-		level := slog.LevelInfo
-		if s.Err != nil {
-			level = slog.LevelWarn
-		}
-		h.log.Log(context.Background(), level, "snapshots: "+s.String())
-	}
-
-	h.snapshotStore = snapshotstream.NewShelf(h.snapshotFiles, snapshotstream.ShelfConfig{
-		Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
-		Epoch:          func() snapshotstream.Epoch { return h.epochFence.Applied() },
-		MachineVersion: h.exportedVersion,
-	})
-	return nil
-}
 
 // openCourier creates the courier, which sends and receives snapshots. It is idle until the
 // transport starts.
@@ -60,7 +31,7 @@ func (h *Host) openCourier(context.Context) error {
 	}
 
 	h.courier = courier.New(courier.Config{
-		Store: h.snapshotFiles,
+		Store: h.dir.Snapshots,
 		Fence: h.epochFence,
 		Rate:  h.cfg.SnapshotRate,
 		Busy:  func() bool { return h.engine.Busy() },
@@ -106,7 +77,7 @@ type turnTaker interface {
 
 // Export writes a snapshot of the group to w.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {
-	if entry, _ := g.host.catalog.View().FindGroup(g.id); entry.Deleted {
+	if entry, _ := g.host.View().FindGroup(g.id); entry.Deleted {
 		return snapshotstream.Header{}, &Error{Code: wire.CodeUnknownGroup, Group: g.id, Detail: "it is deleted"}
 	}
 	if err := g.checkFloor(ctx); err != nil {
@@ -179,7 +150,7 @@ func (g *Group) catchUpForExport(ctx context.Context) error {
 // voter, the preferred leader if possible, or NoNode. A wrong guess does little harm, since a voter
 // that does not lead can name the leader.
 func (g *Group) likelyLeader() NodeID {
-	entry, _ := g.host.catalog.View().FindGroup(g.id)
+	entry, _ := g.host.View().FindGroup(g.id)
 	connected, likely := g.host.connected(), wire.NoNode
 	for _, id := range entry.Members.Voters {
 		if _, up := connected[id]; up && (likely == wire.NoNode || id == entry.Leader) {

@@ -38,7 +38,7 @@ type Health struct {
 
 // Health returns the node's present condition.
 func (h *Host) Health() Health {
-	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.starts.Err(), h.engine.DiskErr())}
+	health := Health{Alive: cmp.Or(h.Err(), h.engine.Alive()), Disk: cmp.Or(h.dir.Starts.Err(), h.engine.DiskErr())}
 	health.SlowDisk = h.engine.DiskSlow()
 	health.Filling = h.steward.Filling()
 	health.Foreign, health.Reverted = h.foreignAndReverted()
@@ -53,8 +53,8 @@ func (h *Host) Health() Health {
 	health.Flapping = h.steward.Flapping()
 	health.ReachedByOthers = h.steward.ReachedByOthers()
 	health.Borrowing = h.repairer.Fetching()
-	if h.bootstrapping.Load() && !h.lostDisk.Load() {
-		health.Awaited = h.neverConnected()
+	if h.founding.isWaiting.Load() && !h.founding.lostDisk.Load() {
+		health.Awaited = h.dir.NeverConnected()
 	}
 
 	if missing := h.missingVotes.Load(); missing != nil {
@@ -67,15 +67,15 @@ func (h *Host) Health() Health {
 	// Find the replicas that should be here (Hosted) and are in service, but have been without a
 	// leader for too long. SteadyTicks counts the ticks since a replica's leader last changed. A
 	// replica that sleeps has a leader, so only those that are awake are visited.
-	limit := leaderlessElections * h.cfg.electionTicks()
-	view := h.catalog.View()
+	limit := leaderlessElections * h.cfg.ElectionTicks()
+	view := h.View()
 	if health.Frozen {
 		health.Leaderless = h.heldGroups()
 	}
 	for _, s := range h.engine.Awake() {
 		g, _ := view.FindGroup(s.ID)
 		isOverdue := s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit
-		if g.Hosted(h.identity.NodeID) && isOverdue && !slices.Contains(health.Leaderless, g.ID) {
+		if g.Hosted(h.NodeID()) && isOverdue && !slices.Contains(health.Leaderless, g.ID) {
 			health.Leaderless = append(health.Leaderless, g.ID)
 		}
 	}
@@ -97,4 +97,4 @@ func (h *Host) Provisional() bool {
 
 // Reverted returns ErrReverted if the data directory went back in time, as when an older copy of it
 // was put back, and nil otherwise.
-func (h *Host) Reverted() error { return h.starts.Err() }
+func (h *Host) Reverted() error { return h.dir.Starts.Err() }

@@ -14,25 +14,23 @@ import (
 	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/cluster/peeraddr"
-	"flotilla/internal/host/cluster/rollcall"
+	"flotilla/internal/host/config"
+	"flotilla/internal/host/datadir"
 	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/machines"
 	"flotilla/internal/host/replica/hashcheck"
 	"flotilla/internal/host/replica/kept"
-	"flotilla/internal/host/replica/machinestate"
 	"flotilla/internal/host/replica/repair"
 	"flotilla/internal/host/replica/scrub"
-	"flotilla/internal/host/replica/sharing"
-	"flotilla/internal/host/starts"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/util/eventlog"
 	"flotilla/internal/util/guard"
 	"flotilla/internal/util/latency"
 	"flotilla/internal/util/pipeline"
+	"flotilla/internal/util/steps"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/quictransport/peerrpc"
-	"flotilla/quictransport/pki"
-	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -42,161 +40,76 @@ import (
 // errClosed is the cause with which Close cancels the host's work.
 var errClosed = errors.New("node closed")
 
-// Host is one running node. All methods are safe for concurrent use.
-//
-// A Host assembles these parts:
-//   - The engine runs the Raft replicas of all groups. It keeps their logs in store, and talks to
-//     the peers through transport. The courier transfers snapshots.
-//   - The catalog lists the cluster's nodes and groups. It is the state of group 0, whose state
-//     machine is meta. The steward creates and removes replicas to match the catalog.
-//   - The epoch fence holds the epoch. Messages from a node with an outdated epoch are refused.
-//   - scrub looks for damage on the disk, checker compares the replicas' hashes, and repairer
-//     rebuilds damaged replicas.
-//
-// Open builds a Host by running the list of steps in order, and Close undoes them in reverse. After
-// the last step, the node passes these stages:
-//  1. At a restart, it asks its peers whether it is still a member.
-//  2. It starts its replicas and its background work.
-//  3. It registers its data directory with group 0, and catches up. If an older version has left
-//     the cluster at too low an upgrade level, it raises that. It is then Serving.
-//  4. If it has lost replicas, they are rebuilt. Once they vote again, the node is Ready.
+// Host is one running node. All methods are safe for concurrent use. The package comment says how
+// its parts fit together.
 type Host struct {
-	cfg             Config
-	yieldToClients  bool // no SnapshotRate was given, so snapshot transfers slow down for clients
-	log             *slog.Logger
-	identity        catalog.Identity
-	incarnation     wire.Incarnation // counts the starts from this data directory
-	engineStartedAt time.Time        // when the engine started
-	tls             *pki.Source
-	// floor is level.Floor, unless a test plays an older program. atFloor is closed when the
-	// catalog reaches it while the node runs.
-	floor       catalog.Level
-	atFloor     chan struct{}
-	atFloorOnce sync.Once
-	addrChange  *bootstrap.Move // nil unless this start has a new list of addresses
-
-	guard *guard.Guard
-	// keyspaces is Config.Keyspaces, or hooks.None.
-	keyspaces hooks.Keyspaces
-	catalog   *catalog.Catalog
-	// a copy of catalog that any goroutine may read, to name keyspaces in the log
+	// dir is the data directory, with the node's identity, catalog, log and snapshots. cfg is
+	// its Config.
+	dir *datadir.Dir
+	cfg *config.Config
+	log *slog.Logger
+	// alertLog is the same as log, or the default logger if the program has set none. It reports
+	// mistakes of the embedding program that lose data, which must not go unseen.
+	alertLog *slog.Logger
+	// catalogForLog names keyspaces in the log. Any goroutine may read it, even before dir is set.
 	catalogForLog atomic.Pointer[catalog.Catalog]
-	// starts records the starts of this node and of its peers. Its Err is set if that record shows
-	// that this data directory was reverted to an older copy.
-	starts        *starts.File
-	meta          *metadata
-	epochFence    *epoch.Holder
-	store         *logstore.Store
-	snapshotFiles *snapshotstream.Store
-	courier       *courier.Courier
-	snapshotStore *snapshotstream.Shelf // the snapshot store as the engine and exports use it
-	transport     *quictransport.Transport
-	calls         *peerrpc.Exchange
-	pipelines     pipeline.Pipelines // the order of the commands of ProposeAsync
-	addrCache     *peeraddr.Keeper
-	etcdPeers     []etcdPeer    // the peers' etcd addresses, as they were stored at the start
-	peerConnected chan struct{} // wakes keepEtcdPeers, which stores those addresses
-	engine        *multiraft.Engine
-	steward       *steward.Steward
-	stewardFeed   *multiraft.Feed // the replicas that the steward must check again
-	scrub         *scrub.Scrubber
-	checker       *hashcheck.Checker
-	kept          *kept.Keeper // what the node has set aside
-	// restores records from which snapshot each state machine was last restored.
-	restores *machinestate.RestoreNotes
-	repairer *repair.Repairer
+	// keyspaces is Config.Keyspaces, or hooks.None. guard is its guard.
+	keyspaces hooks.Keyspaces
+	guard     *guard.Guard
+
+	// The engine, and what it runs on.
+	engine          *multiraft.Engine
+	engineStartedAt time.Time
+	machines        *machines.Registry
+	meta            *metadata
+	epochFence      *epoch.Holder
+	transport       *quictransport.Transport
+	calls           *peerrpc.Exchange
+	courier         *courier.Courier
+	snapshotStore   *snapshotstream.Shelf // the snapshots as the engine and exports use them
+	yieldToClients  bool                  // no SnapshotRate was given, so snapshot transfers slow down for clients
+	pipelines       pipeline.Pipelines    // the order of the commands of ProposeAsync
+
+	// The parts that look after the replicas.
+	steward     *steward.Steward
+	stewardFeed *multiraft.Feed // the replicas that the steward must check again
+	// stopSteward stops the steward, and the reopening and checking of replicas, before the
+	// node closes.
+	stopSteward context.CancelFunc
+	scrub       *scrub.Scrubber
+	checker     *hashcheck.Checker
+	repairer    *repair.Repairer
+	kept        *kept.Keeper // what the node has set aside
 	// catalogSync fetches a newer catalog from the peers while group 0 has no leader.
 	catalogSync *catalogsync.Syncer
 	// revertHandler takes the node out of the cluster if its data directory turns out to be
 	// reverted.
 	revertHandler *repair.Directory
-	// bursts limits the log lines when the same event happens to many groups.
-	bursts eventlog.Bursts
-	events syncutil.Topic[Event]
-	views  syncutil.Topic[*catalog.View]
-
-	// ctx is cancelled when the node closes, and failCtx when it fails. Close waits for the
-	// goroutines in tasks.
-	ctx, failCtx          context.Context
-	cancel, cancelFailCtx context.CancelCauseFunc
-	failOnce              sync.Once
-	tasks                 sync.WaitGroup
-
-	// stopSteward stops the steward, and the reopening and checking of replicas, before the
-	// node closes.
-	stopSteward context.CancelFunc
-
-	// kindVersions has the machine version that each kind needs. Open sets it.
-	kindVersions map[string]uint32
-	// machineTypes has the types of the machines created so far.
-	machineTypes sync.Map
-	machineUsers sharing.Users
-	// sizedGroups has, as its keys, the groups whose machine here is Sized.
-	sizedGroups sync.Map
 	// formerFiles has, as its keys, the groups that have moved to other nodes but whose files the
 	// start has found here without a log. The steward removes such files as it removes a replica.
 	formerFiles sync.Map
-	// initialStates has, by group, a copy of what the state machine held before its first command.
-	// An entry stays until it has been compared with those of the peers.
-	initialStates sync.Map
-	// waitingMachines has, by group, the waitingMachine that Open has refused with errMayBeOwn.
-	waitingMachines sync.Map
 	// allowedLeaders has the argument of Group.LimitLeaders, by group.
 	allowedLeaders sync.Map
-	// statusWaiters has a channel for each group whose status is awaited (Group.awaitStatus). The
-	// channel is closed and removed at the next change of that status.
-	statusWaiters sync.Map
-	// alertLog is the same as log, or the default logger if the program has set none. It reports
-	// mistakes of the embedding program that lose data, which must not go unseen.
-	alertLog *slog.Logger
 
-	// firstStart is set if this start has bootstrapped or joined the cluster. At any other start,
-	// the node first asks its peers whether it is still a member (splitbrain.go).
-	// replicasStarted is closed when that is done and the replicas run. presence notices long
-	// pauses of the process, after which the node asks again.
-	firstStart      bool
-	replicasStarted chan struct{}
-	presence        *rollcall.Presence
-	// awaitedAnswers has the peers that have yet to say whether this node is still a member. A
-	// peer's refusal may name further nodes that are banned too. toNotify has those of them that
-	// this node has yet to tell.
-	awaitedAnswers, toNotify rollcall.Roll
-	// removalReports counts the peers that say that this node was removed.
-	removalReports    bootstrap.Verdict
-	lastRemovalReport atomic.Pointer[quictransport.Event]
-	refusedOnce       sync.Once
-	// refused is set once the node has accepted that it was shut out or removed.
-	refused atomic.Bool
-
+	// Three independent questions decide whether the node may act as a member: whether its cluster
+	// is a new one, whether its peers still accept it, and whether group 0 accepts its directory.
+	founding   founding
+	membership membership
+	// accepted answers the third. Read it through isAccepted.
+	accepted    atomic.Bool
 	abandonOnce sync.Once
-	// nextGeneration is the generation (the id of a data directory) that the node asks for if it
-	// must give up this data directory and rejoin. All attempts to rejoin name the same generation,
-	// so that the cluster counts them as one.
-	nextGeneration wire.Generation
-	ready          chan struct{}
-	closing        atomic.Bool
-	// bootstrapping is set while a node that has founded a cluster waits for the other nodes of
-	// Config.InitialCluster.
-	bootstrapping atomic.Bool
-	// decided is closed when that wait is over, or at once if there is none. knownByOtherDisk tells
-	// the waiting node that a peer has refused its data directory. It then sets lostDisk, and joins
-	// the cluster instead (wiped.go).
-	decided, knownByOtherDisk chan struct{}
-	lostDisk                  atomic.Bool
-	// lastPeerDial is the latest attempt to connect to this node while it was undecided.
-	lastPeerDial atomic.Pointer[peerDial]
-	// joinRefusal is the last reason that a member has given for not admitting this node.
-	joinRefusal atomic.Pointer[Error]
-	// bootstrapped is set if this start has bootstrapped (founded) the cluster. earlierClusterSigns
-	// then receives any evidence that these nodes have an earlier cluster that still exists.
-	bootstrapped        bool
-	earlierClusterSigns chan quictransport.Event
+
+	// floor is level.Floor, unless a test plays an older program. atFloor is closed when the
+	// catalog reaches it while the node runs.
+	floor       catalog.Level
+	atFloor     chan struct{}
+	atFloorOnce sync.Once
+
+	// What the node reports.
+	ready chan struct{}
 	// missingVotes are the groups that are a voter short because this node's replica is lost or
 	// being rebuilt. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
-	// accepted is set once group 0 has accepted this data directory since the start. Read it
-	// through isAccepted.
-	accepted atomic.Bool
 	// gaveUpOnLeader says that the node has stopped waiting for a leader of group 0 after its
 	// start. See Provisional.
 	gaveUpOnLeader atomic.Bool
@@ -204,18 +117,34 @@ type Host struct {
 	// These three count the proposals made here, by outcome.
 	proposalsApplied, proposalsNotApplied, proposalsUnknown atomic.Uint64
 	// commitTimes is a histogram of how long the applied proposals took.
-	commitTimes latency.Histogram
-	disk        diskMeter
+	commitTimes   latency.Histogram
+	disk          diskMeter
+	etcdPeers     []etcdPeer    // the peers' etcd addresses, as they were stored at the start
+	peerConnected chan struct{} // wakes keepEtcdPeers, which stores those addresses
+	// bursts limits the log lines when the same event happens to many groups.
+	bursts eventlog.Bursts
+	events syncutil.Topic[Event]
+	views  syncutil.Topic[*catalog.View]
+	// statusWaiters has a channel for each group whose status is awaited (Group.awaitStatus). The
+	// channel is closed and removed at the next change of that status.
+	statusWaiters sync.Map
 
-	// opened are the completed steps of Open. After Open, only stop reads them. stopOnce makes stop
-	// run once, and stopErr is its result.
-	opened   []step
+	// ctx is cancelled when the node closes, and failCtx when it fails. Close waits for the
+	// goroutines in tasks.
+	ctx, failCtx          context.Context
+	cancel, cancelFailCtx context.CancelCauseFunc
+	failOnce              sync.Once
+	tasks                 sync.WaitGroup
+	closing               atomic.Bool
+	// opened are the completed steps of Open. stopOnce makes stop run once, and stopErr is its
+	// result.
+	opened   steps.Stack
 	stopOnce sync.Once
 	stopErr  error
 }
 
 // NodeID returns this node's id.
-func (h *Host) NodeID() NodeID { return h.identity.NodeID }
+func (h *Host) NodeID() NodeID { return h.dir.Identity.NodeID }
 
 // Epoch returns the epoch that this node has applied.
 func (h *Host) Epoch() Epoch { return h.epochFence.Applied() }
@@ -260,7 +189,7 @@ func (h *Host) WaitReady(ctx context.Context) error {
 func (h *Host) Serving() bool {
 	// membershipInDoubt is true while the node has yet to ask its peers whether it is still a
 	// member, after a start or a long pause.
-	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load() && !h.membershipInDoubt()
+	return h.hasServed() && h.Err() == nil && h.dir.Starts.Err() == nil && !h.closing.Load() && !h.membershipInDoubt()
 }
 
 // hasServed reports whether the node has begun to serve since Open.
@@ -282,7 +211,7 @@ func (h *Host) fail(why error) {
 	})
 	switch {
 	case !first:
-	case errors.Is(why, ErrSuperseded):
+	case errors.Is(why, datadir.ErrSuperseded):
 		h.log.Warn("the node has stopped, and joins again when it is next opened", "reason", why)
 	default:
 		h.log.Error("node failed", "error", why)
@@ -324,9 +253,9 @@ func (h *Host) registerAndServe() {
 		return // this fails only when the node is closing
 	}
 
-	err := bootstrap.Register(h.ctx, h.meta, h.cfg.HTTPAddr, h.cfg.markedVersion())
+	err := bootstrap.Register(h.ctx, h.meta, h.cfg.HTTPAddr, h.cfg.MarkedVersion())
 	if err == nil {
-		err = h.addrChange.Announce(h.ctx, h.meta)
+		err = h.dir.AddrChange.Announce(h.ctx, h.meta)
 	}
 	if err != nil {
 		if h.ctx.Err() == nil {
@@ -337,7 +266,7 @@ func (h *Host) registerAndServe() {
 
 	// The new addresses have been announced. Record that, so that the next start does not do
 	// it again.
-	if err := h.addrChange.Remember(); err != nil {
+	if err := h.dir.AddrChange.Remember(); err != nil {
 		h.log.Warn("the list of addresses could not be stored and will act again at the next start", "error", err)
 	}
 	if h.steward.ReachFloor(h.ctx) != nil {
@@ -375,7 +304,7 @@ func (h *Host) startLeaderlessFallback(ctx context.Context, serve func()) {
 // set, the node must also reach the leader of another group. It returns false if ctx ends.
 func (h *Host) awaitLeaderless(ctx context.Context, evenIfIsolated bool) bool {
 	for h.catalogSync.AwaitLeaderless(ctx, evenIfIsolated) == nil {
-		if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
+		if h.meta.generation(h.NodeID()) == h.dir.Identity.Generation {
 			return true
 		}
 	}
@@ -384,4 +313,4 @@ func (h *Host) awaitLeaderless(ctx context.Context, evenIfIsolated bool) bool {
 
 // Names returns the cache of host names and their addresses, which the node keeps across restarts.
 // It is meant for the packages backup and etcd.
-func (h *Host) Names() *peeraddr.Keeper { return h.addrCache }
+func (h *Host) Names() *peeraddr.Keeper { return h.dir.Names }

@@ -34,15 +34,15 @@ const (
 // None of this is stored. The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	gate := readyGate{host: h, reminded: time.Now()}
-	votes := readiness.NewVoteTracker(stoppedElections*h.cfg.electionTicks(), h.repairer.FetchFailed)
-	newCluster := h.bootstrapped && !h.lostDisk.Load()
-	leaderlessTicks := leaderlessElections * h.cfg.electionTicks()
-	lagging := readiness.NewLagTracker(h.identity.NodeID, newCluster, h.cfg.ElectionTimeout, leaderlessTicks)
+	votes := readiness.NewVoteTracker(stoppedElections*h.cfg.ElectionTicks(), h.repairer.FetchFailed)
+	newCluster := h.dir.HasBootstrapped && !h.founding.lostDisk.Load()
+	leaderlessTicks := leaderlessElections * h.cfg.ElectionTicks()
+	lagging := readiness.NewLagTracker(h.NodeID(), newCluster, h.cfg.ElectionTimeout, leaderlessTicks)
 	// The feed names the groups whose local replica has changed since the last Take.
 	feed := h.engine.Follow()
 	for {
 		changed := feed.Take()
-		missing := votes.Update(h.catalog.View(), changed, h.engine.GroupStatus, gate.ready)
+		missing := votes.Update(h.View(), changed, h.engine.GroupStatus, gate.ready)
 		h.missingVotes.Store(&missing)
 		behind, noLeader := lagging.Update(changed, h.engine.GroupStatus, gate.ready)
 		h.behind.Store(&behind)
@@ -86,7 +86,7 @@ func (r *readyGate) update(missing, behind []GroupID, noLeader bool) {
 	}
 	// A replica that knows no leader cannot tell whether it is behind. Wait for an election
 	// timeout, within which it would hear from a leader if there is one.
-	if noLeader && r.servedTicks <= h.cfg.electionTicks() {
+	if noLeader && r.servedTicks <= h.cfg.ElectionTicks() {
 		return
 	}
 
@@ -122,7 +122,7 @@ func (r *readyGate) pollInterval() time.Duration {
 // leader change.
 func (h *Host) catalogLeaderless() bool {
 	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
-	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
+	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.ElectionTicks()
 }
 
 // flagsAsFields rewords advice for the caller of WaitReady, who has a Config and no command line.
@@ -138,7 +138,7 @@ func (h *Host) whyUnready() string {
 	if why := h.whyNotFounded(); why != "" {
 		return why
 	}
-	if refusal := h.joinRefusal.Load(); refusal != nil && h.isUndecided() {
+	if refusal := h.dir.JoinRefusal(); refusal != nil && h.isUndecided() {
 		return "it is not admitted yet: " + refusal.Error()
 	}
 	switch health := h.Health(); {

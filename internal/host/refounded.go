@@ -20,7 +20,7 @@ import (
 const refoundedAge = 7 * 24 * time.Hour
 
 // alone reports whether the cluster has never had another node.
-func (h *Host) alone() bool { return len(h.catalog.View().Topology.Nodes) == 1 }
+func (h *Host) alone() bool { return len(h.View().Topology.Nodes) == 1 }
 
 // detectSplitBrain reports whether the transport's event e is a sign of an earlier cluster. If so,
 // it also passes e to watchSplitBrain.
@@ -30,7 +30,7 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 	}
 	// Do not block if the channel cannot take e. One sign is enough to stop the node.
 	select {
-	case h.earlierClusterSigns <- e:
+	case h.founding.earlierClusterSigns <- e:
 	default:
 	}
 	return true
@@ -41,7 +41,7 @@ func (h *Host) detectSplitBrain(e quictransport.Event) bool {
 func (h *Host) isSignOfEarlierCluster(e quictransport.Event) bool {
 	end := closeErrorOf(e.Err)
 	if !h.alone() {
-		foundedAt := time.Unix(0, int64(h.catalog.View().Founded()))
+		foundedAt := time.Unix(0, int64(h.View().Founded()))
 		return time.Since(foundedAt) < refoundedAge && peerWasFoundedEarlier(end)
 	}
 
@@ -50,7 +50,7 @@ func (h *Host) isSignOfEarlierCluster(e quictransport.Event) bool {
 		// A caller with another cluster id counts only while a newly bootstrapped node has not
 		// served yet. After a restore from a backup, the nodes of the old cluster may dial the
 		// restored node too, and must not stop it.
-		return h.bootstrapped && !h.hasServed()
+		return h.dir.HasBootstrapped && !h.hasServed()
 	case quictransport.ReasonGeneration, quictransport.ReasonFoundedEarlier, quictransport.ReasonFoundedLater:
 		// This node has never had a peer. So a caller that has another data directory on record for
 		// it always counts, whatever the clocks have said.
@@ -89,7 +89,7 @@ func (h *Host) noteLaterCluster(e quictransport.Event) {
 // directory, and fails the node.
 func (h *Host) watchSplitBrain() {
 	select {
-	case e := <-h.earlierClusterSigns:
+	case e := <-h.founding.earlierClusterSigns:
 		why := bootstrap.MarkSplit(h.cfg.Dir, e.Peer, e.Addr)
 		h.quarantineAll(why)
 		h.fail(why)

@@ -32,11 +32,11 @@ func (h *Host) quarantine(id GroupID, cause error) {
 func (h *Host) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Config{
 		Interval:  h.cfg.ScrubInterval,
-		Log:       h.store,
-		Snapshots: h.snapshotFiles,
+		Log:       h.dir.Log,
+		Snapshots: h.dir.Snapshots,
 		Keyspaces: h.keyspaces.Scrub,
 		Busy:      h.engine.Busy,
-		Catalog:   h.catalog.Scrub,
+		Catalog:   h.dir.Catalog.Scrub,
 		Damaged:   h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
 			_, err := h.engine.MakeAnySnapshot(ctx, g)
@@ -50,7 +50,7 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 func (h *Host) newRepairer() *repair.Repairer {
 	node := repairHost{h}
 	return repair.New(h.ctx, repair.Config{
-		Self:            h.identity.NodeID,
+		Self:            h.NodeID(),
 		Heartbeat:       h.cfg.Heartbeat,
 		ElectionTimeout: h.cfg.ElectionTimeout,
 		Rate:            h.cfg.SnapshotRate,
@@ -62,8 +62,8 @@ func (h *Host) newRepairer() *repair.Repairer {
 		Catalog:         node,
 		Peers:           node,
 		Node:            node,
-		LogBounds:       h.store.Bounds,
-		Staged:          h.snapshotFiles.Staged,
+		LogBounds:       h.dir.Log.Bounds,
+		Staged:          h.dir.Snapshots.Staged,
 		Send:            h.courier.Send,
 		Files:           h.keyspaces.Mender(),
 		Guard:           h.guard,
@@ -74,14 +74,13 @@ func (h *Host) newRepairer() *repair.Repairer {
 // repair.Node, which document the methods.
 type repairHost struct{ *Host }
 
-func (h repairHost) Entry(id GroupID) *catalog.Group { return h.catalogGroup(id) }
+func (h repairHost) Entry(id GroupID) *catalog.Group { return h.dir.Group(id) }
 func (h repairHost) IsKeyspace(id GroupID) bool {
-	return h.cfg.isKeyspace(h.catalogGroup(id).Kind)
+	return h.cfg.IsKeyspace(h.dir.Group(id).Kind)
 }
 
 func (h repairHost) IsReferable(id GroupID) bool {
-	_, sized := h.sizedGroups.Load(id)
-	return sized || h.IsKeyspace(id)
+	return h.machines.IsSized(id) || h.IsKeyspace(id)
 }
 
 func (h repairHost) Connected(peer NodeID) bool { return h.isConnected(peer) }
@@ -97,7 +96,7 @@ func (h repairHost) LeadsAt(ctx context.Context, peer NodeID, id GroupID) error 
 }
 
 func (h repairHost) GroupConfig(id GroupID) multiraft.GroupConfig {
-	return h.groupConfig(h.catalogGroup(id))
+	return h.machines.GroupConfig(h.dir.Group(id))
 }
 
 // Differs reports whether this node's replica is still in service although a check has found that

@@ -31,7 +31,7 @@ func (h *Host) awaitAcceptance() {
 		ctx, cancel := context.WithTimeout(h.ctx, leaderlessElections*h.cfg.ElectionTimeout)
 		_, err := h.engine.Query(ctx, wire.MetadataGroup, nil)
 		cancel()
-		if err == nil && h.meta.generation(h.identity.NodeID) == h.identity.Generation {
+		if err == nil && h.meta.generation(h.NodeID()) == h.dir.Identity.Generation {
 			break
 		}
 		if syncutil.Sleep(h.ctx, h.cfg.Heartbeat) != nil {
@@ -45,7 +45,7 @@ func (h *Host) awaitAcceptance() {
 // start has just made the directory. The only voter of group 0 has nobody to ask, and must answer
 // reads even if its disk is too full for an election.
 func (h *Host) isAccepted() bool {
-	if h.accepted.Load() || h.firstStart || h.alone() {
+	if h.accepted.Load() || h.dir.IsFirstStart || h.alone() {
 		return true
 	}
 	meta, _ := h.engine.GroupStatus(wire.MetadataGroup)
@@ -57,7 +57,7 @@ func (h *Host) isUnacceptedAndCutOff() bool { return !h.isAccepted() && len(h.co
 
 // decidesAlone reports whether this node is a quorum of m by itself.
 func (h *Host) decidesAlone(m *wire.Membership) bool {
-	return len(m.Voters) > 0 && !voters.OutOfReach(m, []NodeID{h.identity.NodeID})
+	return len(m.Voters) > 0 && !voters.OutOfReach(m, []NodeID{h.NodeID()})
 }
 
 // isHeld reports whether this node is the only voter of a group, and must not serve it yet.
@@ -70,7 +70,7 @@ func (h *Host) isHeld(id GroupID) bool {
 		return false
 	}
 	// The catalog counts too, because a replica that replays its log passes through old members.
-	entry, _ := h.catalog.View().PeekGroup(id)
+	entry, _ := h.View().PeekGroup(id)
 	return h.decidesAlone(&replica.Members) || h.decidesAlone(&entry.Members)
 }
 
@@ -86,7 +86,7 @@ func (h *Host) heldError(id GroupID) error {
 	return &Error{
 		Code:  wire.CodeNoLeader,
 		Group: id,
-		Detail: "its only voter, node " + h.identity.NodeID.String() + ", has started and waits for group 0 " +
+		Detail: "its only voter, node " + h.NodeID().String() + ", has started and waits for group 0 " +
 			"to accept its data directory: start the nodes that are down",
 	}
 }

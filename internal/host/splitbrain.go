@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/host/cluster/rollcall"
 	"flotilla/internal/util/ticks"
@@ -41,39 +42,47 @@ const (
 // membershipPoll is how often a write that waits for the membership check looks whether it is over.
 const membershipPoll = 10 * time.Millisecond
 
-// otherMembers returns the other nodes in the local catalog that are not removed.
-func (h *Host) otherMembers() (ids []NodeID) {
-	for _, n := range h.catalog.View().Topology.Nodes {
-		if n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved {
-			ids = append(ids, n.ID)
-		}
-	}
-	return ids
+// membership tracks whether the peers still accept this node. It asks them at every start but the
+// first, and after every long pause.
+type membership struct {
+	// replicasStarted is closed when the check of the start is over, and the replicas run.
+	replicasStarted chan struct{}
+	// presence notices long pauses of the process.
+	presence *rollcall.Presence
+	// awaitedAnswers has the peers that have yet to answer. A peer's refusal may name further nodes
+	// that are banned too. toNotify has those of them that this node has yet to tell.
+	awaitedAnswers, toNotify rollcall.Roll
+	// removalReports counts the peers that say that this node was removed.
+	removalReports    bootstrap.Verdict
+	lastRemovalReport atomic.Pointer[quictransport.Event]
+	// refused is set once the node has accepted that it was shut out or removed.
+	refused     atomic.Bool
+	refusedOnce sync.Once
 }
 
 // beginMembershipCheck dials all members, to ask them whether this node is still a member. Its
 // membership is in doubt until finishMembershipCheck returns.
 func (h *Host) beginMembershipCheck() {
-	h.awaitedAnswers.Begin(h.otherMembers())
+	h.membership.awaitedAnswers.Begin(h.dir.OtherMembers())
 	h.transport.Redial()
 }
 
 // finishMembershipCheck waits until each member has accepted or refused this node, but no longer
 // than an election timeout.
 func (h *Host) finishMembershipCheck() {
-	silent := h.awaitedAnswers.Wait(h.ctx, h.cfg.ElectionTimeout)
+	silent := h.membership.awaitedAnswers.Wait(h.ctx, h.cfg.ElectionTimeout)
 	if len(silent) > 0 && h.ctx.Err() == nil && h.Err() == nil {
 		h.log.Info("some peers have not said whether this node is still a member: it goes on without their answer",
 			"peers", silent)
 	}
 	h.checkRemovalReports()
-	h.presence.Confirm()
+	h.membership.presence.Confirm()
 }
 
 // hasStartedReplicas reports whether the membership check of this start is over, or there was none.
 func (h *Host) hasStartedReplicas() bool {
 	select {
-	case <-h.replicasStarted:
+	case <-h.membership.replicasStarted:
 		return true
 	default:
 		return false
@@ -93,9 +102,9 @@ func (h *Host) awaitRightToForward(ctx, until context.Context, request []byte) e
 	}
 
 	const asking = "this node has yet to learn whether it is still a member"
-	for !hasAsked() && !h.refused.Load() {
+	for !hasAsked() && !h.membership.refused.Load() {
 		// Only the end of the first check is signalled. Pauses are rare, so polling will do.
-		started := h.replicasStarted
+		started := h.membership.replicasStarted
 		if h.hasStartedReplicas() {
 			started = nil
 		}
@@ -111,7 +120,7 @@ func (h *Host) awaitRightToForward(ctx, until context.Context, request []byte) e
 		}
 	}
 	// The refusal is read last, because it is set before the answer that ends the check.
-	if h.refused.Load() {
+	if h.membership.refused.Load() {
 		return &Error{Code: wire.CodeUnreachable, Detail: "this node is no longer a member"}
 	}
 	return nil
@@ -120,7 +129,7 @@ func (h *Host) awaitRightToForward(ctx, until context.Context, request []byte) e
 // watchPauses asks the members again after each long pause of the process.
 func (h *Host) watchPauses() {
 	for ticks.Sleep(h.ctx, h.cfg.ElectionTimeout) == nil {
-		if h.presence.Renew() {
+		if h.membership.presence.Renew() {
 			continue
 		}
 		h.log.Info("this process was paused: it asks its peers whether it is still a member")
@@ -130,10 +139,10 @@ func (h *Host) watchPauses() {
 }
 
 // membershipInDoubt reports whether the node has yet to ask the other members, after a start or a
-// pause. h.presence detects a pause: it lapses unless the running process keeps renewing it. The
-// result is false for a node that has never had peers, or is closing.
+// pause. h.membership.presence detects a pause: it lapses unless the running process keeps renewing
+// it. The result is false for a node that has never had peers, or is closing.
 func (h *Host) membershipInDoubt() bool {
-	return h.presence.Lapsed() && !h.alone() && !h.closing.Load()
+	return h.membership.presence.Lapsed() && !h.alone() && !h.closing.Load()
 }
 
 func (h *Host) newPresence() *rollcall.Presence {
@@ -141,20 +150,20 @@ func (h *Host) newPresence() *rollcall.Presence {
 }
 
 // noteAnswer records that a peer has answered whether this node is still a member, if e is such an
-// answer. The last answer that h.awaitedAnswers waits for lets the replicas start. So noteAnswer
-// must be called after handleRefusal, which stops the node if the answer is a refusal.
+// answer. The last answer that h.membership.awaitedAnswers waits for lets the replicas start. So
+// noteAnswer must be called after handleRefusal, which stops the node if the answer is a refusal.
 func (h *Host) noteAnswer(e quictransport.Event) {
 	switch reason := closeErrorOf(e.Err).Reason; reason {
 	case quictransport.ReasonShutOut, quictransport.ReasonRemoved:
 		// Either side may have refused the other, and both cases count as an answer. If this node
 		// has refused the peer, the peer has also been told of its ban now.
-		h.awaitedAnswers.Note(e.Peer)
-		h.toNotify.Note(e.Peer)
+		h.membership.awaitedAnswers.Note(e.Peer)
+		h.membership.toNotify.Note(e.Peer)
 	case quictransport.ReasonDuplicate, quictransport.ReasonShutdown, quictransport.ReasonOverload:
 		// This is not an answer. The next attempt to connect decides.
 	default:
 		if e.Kind == quictransport.EventConnected || e.Kind == quictransport.EventRefused {
-			h.awaitedAnswers.Note(e.Peer)
+			h.membership.awaitedAnswers.Note(e.Peer)
 		}
 	}
 }
@@ -163,7 +172,7 @@ func (h *Host) noteAnswer(e quictransport.Event) {
 // that the peer gave when it closed the connection.
 func (h *Host) handleBan(e quictransport.Event) {
 	switch {
-	case !slices.Contains(h.otherMembers(), e.Peer):
+	case !slices.Contains(h.dir.OtherMembers(), e.Peer):
 		// Ignore a report from a node that is not a member.
 	case e.Said() == quictransport.ReasonShutOut:
 		// One member's report must be enough. The nodes that were shut out may be the majority, so
@@ -171,11 +180,11 @@ func (h *Host) handleBan(e quictransport.Event) {
 		h.stopRefused(e)
 	default:
 		// The peer says that this node was removed. One such report does not suffice.
-		h.removalReports.Note(e.Peer)
-		h.lastRemovalReport.Store(&e)
+		h.membership.removalReports.Note(e.Peer)
+		h.membership.lastRemovalReport.Store(&e)
 		// While the node is still asking, other members may yet accept it. Decide now only if most
 		// of them report the removal. Otherwise finishMembershipCheck decides.
-		if !h.membershipInDoubt() || h.removalReports.Reached(h.identity.NodeID, h.catalog.View()) {
+		if !h.membershipInDoubt() || h.membership.removalReports.Reached(h.NodeID(), h.View()) {
 			h.checkRemovalReports()
 		}
 	}
@@ -185,14 +194,14 @@ func (h *Host) handleBan(e quictransport.Event) {
 // members report the removal (Reached). They also are if the nodes that still accept this node are
 // not a quorum of group 0 (Unopposed).
 func (h *Host) checkRemovalReports() {
-	report := h.lastRemovalReport.Load()
+	report := h.membership.lastRemovalReport.Load()
 	if report == nil {
 		return
 	}
-	self := h.identity.NodeID
-	view := h.catalog.View()
-	credible := h.removalReports.Reached(self, view) ||
-		h.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))
+	self := h.NodeID()
+	view := h.View()
+	credible := h.membership.removalReports.Reached(self, view) ||
+		h.membership.removalReports.Unopposed(self, view, slices.Collect(maps.Keys(h.connected())))
 	if credible {
 		h.stopRefused(*report)
 	}
@@ -202,15 +211,15 @@ func (h *Host) checkRemovalReports() {
 // of service immediately, because the program that embeds the node may be slow to close it. It
 // stores the refusal last, because the disk may hang.
 func (h *Host) stopRefused(e quictransport.Event) {
-	h.refusedOnce.Do(func() {
+	h.membership.refusedOnce.Do(func() {
 		refusal := bootstrap.Refusal{
 			Peer:    e.Peer,
 			Addr:    e.Addr,
 			ShutOut: e.Said() == quictransport.ReasonShutOut,
 		}
-		why := fmt.Errorf("node %d: %w", h.identity.NodeID, refusal.Err(h.cfg.Dir))
+		why := fmt.Errorf("node %d: %w", h.NodeID(), refusal.Err(h.cfg.Dir))
 		// This comes first, because the writes for a replica that is out of service are forwarded.
-		h.refused.Store(true)
+		h.membership.refused.Store(true)
 		h.quarantineAll(why)
 		h.forwardRefusal(e)
 		h.fail(why)
@@ -226,7 +235,7 @@ func (h *Host) stopRefused(e quictransport.Event) {
 // in the same way. Group 0 stays in service, so that the node can still answer the request that has
 // removed it.
 func (h *Host) failWithDataGroups(why error) {
-	for _, g := range h.store.Groups() {
+	for _, g := range h.dir.Log.Groups() {
 		if g.Group != wire.MetadataGroup {
 			h.engine.Quarantine(g.Group, why)
 		}
@@ -236,13 +245,13 @@ func (h *Host) failWithDataGroups(why error) {
 
 // forwardRefusal passes the refusal e on to other nodes. e.Banned lists the other nodes that the
 // peer has banned for the same reason. They may be unable to reach that peer and learn of their ban
-// there. So this node refuses them from now on, which tells them. h.toNotify tracks those that have
-// yet to be told.
+// there. So this node refuses them from now on, which tells them. h.membership.toNotify tracks
+// those that have yet to be told.
 func (h *Host) forwardRefusal(e quictransport.Event) {
-	others := slices.DeleteFunc(h.otherMembers(), func(id NodeID) bool {
+	others := slices.DeleteFunc(h.dir.OtherMembers(), func(id NodeID) bool {
 		return id == e.Peer || !slices.Contains(e.Banned(), id)
 	})
-	h.toNotify.Begin(others)
+	h.membership.toNotify.Begin(others)
 	if e.Said() == quictransport.ReasonShutOut {
 		h.transport.ShutOut(others)
 		return
@@ -255,7 +264,7 @@ func (h *Host) forwardRefusal(e quictransport.Event) {
 // closeTransport closes the transport. It first gives the nodes that forwardRefusal has named an
 // election timeout to connect and be refused.
 func (h *Host) closeTransport(ctx context.Context) error {
-	h.toNotify.Wait(ctx, h.cfg.ElectionTimeout)
+	h.membership.toNotify.Wait(ctx, h.cfg.ElectionTimeout)
 	return h.transport.Close(ctx)
 }
 

@@ -40,19 +40,19 @@ type NodeStatus = struct {
 }
 
 // Status returns the state of the cluster as far as this node knows it.
-func (h *Host) Status() Status { return h.statusIn(h.catalog.View()) }
+func (h *Host) Status() Status { return h.statusIn(h.View()) }
 
 // StatusOf is Status with only the given groups, which must be sorted. It is exported for
 // flotilla's own packages.
-func (h *Host) StatusOf(groups []GroupID) Status { return h.statusIn(h.catalog.View().Only(groups)) }
+func (h *Host) StatusOf(groups []GroupID) Status { return h.statusIn(h.View().Only(groups)) }
 
 // statusIn returns the status with the groups that view has.
 func (h *Host) statusIn(view *catalog.View) Status {
 	epochs := h.epochFence.Stamp()
 	s := Status{
-		Cluster:   h.identity.ClusterName,
-		ClusterID: h.identity.ClusterID.String(),
-		Node:      h.identity.NodeID,
+		Cluster:   h.dir.Identity.ClusterName,
+		ClusterID: h.dir.Identity.ClusterID.String(),
+		Node:      h.NodeID(),
 		Epoch:     epochs.Applied,
 		Observed:  epochs.Observed,
 		Serving:   h.Serving(),
@@ -96,7 +96,7 @@ func (h *Host) statusIn(view *catalog.View) Status {
 
 // Reached returns this node and the peers that it is connected to, sorted.
 func (h *Host) Reached() []NodeID {
-	ids := slices.AppendSeq([]NodeID{h.identity.NodeID}, maps.Keys(h.connected()))
+	ids := slices.AppendSeq([]NodeID{h.NodeID()}, maps.Keys(h.connected()))
 	slices.Sort(ids)
 	return ids
 }
@@ -120,10 +120,10 @@ func (h *Host) Totals() multiraft.Totals { return h.engine.Totals() }
 
 // View returns the catalog as this node has applied it: the nodes, the planned and the actual
 // members of each group, and the routing.
-func (h *Host) View() *catalog.View { return h.catalog.View() }
+func (h *Host) View() *catalog.View { return h.dir.Catalog.View() }
 
 // Routing returns the table that assigns each shard of keys to a group.
-func (h *Host) Routing() *catalog.Routing { return &h.catalog.View().Routing }
+func (h *Host) Routing() *catalog.Routing { return &h.View().Routing }
 
 // Stats are a node's counters since its start.
 type Stats struct {
@@ -144,7 +144,7 @@ func (h *Host) Stats() Stats {
 		Epoch:       h.epochFence.Stamp(),
 		Engine:      h.engine.Stats(),
 		Transport:   h.transport.Stats(),
-		Log:         h.store.Stats(),
+		Log:         h.dir.Log.Stats(),
 		Scrub:       h.scrub.Stats(),
 		Checks:      h.checker.Stats(),
 		Snapshots:   h.courier.Stats(),

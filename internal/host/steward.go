@@ -3,7 +3,6 @@ package host
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"flotilla/internal/host/cluster/clocks"
 	"flotilla/internal/host/cluster/closing"
 	"flotilla/internal/host/hooks"
+	"flotilla/internal/host/machines"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/host/recovery"
 	"flotilla/internal/host/replica/machinestate"
@@ -30,8 +30,8 @@ import (
 // to match it. This file connects the steward to the rest of the node: steward.Config describes
 // each callback, and stewardHost implements most of them.
 //
-// newSteward also registers four services that peers call: closing a group before its deletion,
-// reporting load (loadService), sizing a group's initial state (initialSizeService), and listing
+// newSteward also registers three services that peers call: closing a group before its deletion,
+// reporting load (loadService), and listing
 // the nodes in reach (connectedService).
 func (h *Host) newSteward() *steward.Steward {
 	h.stewardFeed = h.engine.Follow()
@@ -40,11 +40,11 @@ func (h *Host) newSteward() *steward.Steward {
 		ElectionTimeout: h.cfg.ElectionTimeout,
 		Engine:          h.engine,
 		Peers:           h.calls,
-		View:            h.catalog.View,
+		View:            h.View,
 	}
 	closer.Serve(h.calls)
 	s := steward.New(steward.Config{
-		Self:          h.identity.NodeID,
+		Self:          h.NodeID(),
 		Engine:        stewardHost{h},
 		Meta:          h.meta,
 		Peers:         h.connected,
@@ -52,7 +52,7 @@ func (h *Host) newSteward() *steward.Steward {
 		BelowFloor:    h.BelowFloor,
 		CheckFloor:    h.checkFloor,
 		Base:          h.joinerLogBase,
-		TLS:           h.tls,
+		TLS:           h.dir.TLS,
 		Replace:       h.requestRejoin,
 		Authority:     h.loadCA,
 		Imports:       stewardHost{h},
@@ -71,7 +71,7 @@ func (h *Host) newSteward() *steward.Steward {
 			return catalog.Level(h.profileOf(n).Level)
 		},
 		MachineVersion:   func(n catalog.Node) uint32 { return h.profileOf(n).Machine },
-		CheckKindVersion: h.checkKindVersion,
+		CheckKindVersion: h.machines.CheckKindVersion,
 		Unconfirmed: func(ctx context.Context, v *catalog.View) []NodeID {
 			return catalogsync.Unconfirmed(ctx, h.calls, v)
 		},
@@ -86,7 +86,6 @@ func (h *Host) newSteward() *steward.Steward {
 	})
 	connectedService.Serve(h.calls, h.serveConnected)
 	h.Handle(loadService, s.ServeWeighing)
-	initialSizeService.Serve(h.calls, h.serveInitialSize)
 	return s
 }
 
@@ -147,7 +146,7 @@ func (h *Host) newClock() steward.Clock {
 	}
 	seen := clocks.Load(clocks.Config{
 		Dir:     h.cfg.Dir,
-		Level:   func() catalog.Level { return h.catalog.View().Level() },
+		Level:   func() catalog.Level { return h.View().Level() },
 		Wall:    wall,
 		Peers:   h.calls,
 		Reached: h.Reached,
@@ -186,7 +185,7 @@ type stewardHost struct{ *Host }
 
 // Held returns the groups that have a snapshot or a replica on this node.
 func (h stewardHost) Held() []GroupID {
-	ids := h.snapshotFiles.Groups()
+	ids := h.dir.Snapshots.Groups()
 	for _, s := range h.engine.Status() {
 		ids = append(ids, s.ID)
 	}
@@ -198,7 +197,7 @@ func (h stewardHost) Changed() []GroupID { return h.stewardFeed.Take() }
 
 // HasSnapshot also counts the file of a keyspace that has moved away, which is removed like one.
 func (h stewardHost) HasSnapshot(id GroupID) bool {
-	_, hasSnapshot := h.snapshotFiles.Newest(id)
+	_, hasSnapshot := h.dir.Snapshots.Newest(id)
 	_, hasFile := h.formerFiles.Load(id)
 	return hasSnapshot || hasFile
 }
@@ -211,7 +210,7 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	return steward.Replica{
 		Group:      s.ID,
-		Leads:      s.Leader == h.identity.NodeID,
+		Leads:      s.Leader == h.NodeID(),
 		Members:    s.Members,
 		Out:        s.Err != nil,
 		Damaged:    s.Err != nil && repair.Damaged(s.Err),
@@ -221,7 +220,7 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 		Leaderless: s.Leader == wire.NoNode,
 		Closed:     errors.Is(s.Err, multiraft.ErrGroupClosed),
 		Stateless:  errors.Is(s.Err, multiraft.ErrNoState),
-		Settled:    s.SteadyTicks > h.electionsUntilStable()*h.cfg.electionTicks(),
+		Settled:    s.SteadyTicks > h.electionsUntilStable()*h.cfg.ElectionTicks(),
 	}, here
 }
 
@@ -251,7 +250,7 @@ const startingElections = 10
 // groups are healthy, so their leaders may hand over early. One election timeout is enough for a
 // leader to learn which followers answer.
 func (h stewardHost) electionsUntilStable() int {
-	if placement.Large(h.catalog.View()) && time.Since(h.engineStartedAt) < startingElections*h.cfg.ElectionTimeout {
+	if placement.Large(h.View()) && time.Since(h.engineStartedAt) < startingElections*h.cfg.ElectionTimeout {
 		return 1
 	}
 	return stableLeaderElections
@@ -265,52 +264,11 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 	if has, err := h.engine.HasGroup(g.ID); has || err != nil {
 		return err
 	}
-	c, err := h.newReplicaConfig(g)
+	c, err := h.machines.NewReplicaConfig(g)
 	if err != nil {
 		return err
 	}
 	return h.engine.CreateGroup(ctx, c, g.Origin)
-}
-
-// newReplicaConfig returns the configuration of a new replica, which includes a new state machine.
-//
-// A Durable machine may still have the state of an earlier replica of the group. That state is
-// useless without its log, so the machine is closed, which removes the state, and created again.
-// State that this node does not own is never removed that way: groupConfig refuses such a machine
-// (takeOwnership).
-func (h stewardHost) newReplicaConfig(g *catalog.Group) (multiraft.GroupConfig, error) {
-	_, hasLog := h.store.State(g.ID)
-	if !hasLog {
-		// The replica begins afresh. Set aside the files in its place that are no earlier
-		// replica's, and forget what hash checks have found about an earlier one.
-		if err := errors.Join(h.sweeper().MakeWay(g.ID), h.checker.ResetReplica(g.ID)); err != nil {
-			return multiraft.GroupConfig{}, fmt.Errorf("create a replica of group %d: %w", g.ID, err)
-		}
-	}
-
-	c := h.groupConfig(g)
-	// c.Applied is the log index that the machine's stored state has reached. If there is such
-	// state but no log, the state is an earlier replica's.
-	if hasLog || c.Applied == 0 {
-		return c, nil
-	}
-
-	if m, ok := c.Machine.(io.Closer); ok {
-		if err := h.callMachine(g.ID, "Close", m.Close); err != nil {
-			return c, fmt.Errorf("create a replica of group %d: remove its machine's state from an earlier replica: %w",
-				g.ID, err)
-		}
-		c = h.groupConfig(g)
-	}
-	if c.Applied > 0 {
-		return c, fmt.Errorf(
-			"create a replica of group %d: its machine has kept the state at %d of an earlier one, whose log is gone: remove that, "+
-				"and have Close remove it when a replica ends",
-			g.ID,
-			c.Applied,
-		)
-	}
-	return c, nil
 }
 
 // Remove stops this node's replica of g, deletes its log, and drops what the host has recorded
@@ -321,13 +279,11 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 		return err
 	}
 	if _, hasFiles := h.formerFiles.LoadAndDelete(g); hasFiles && !here {
-		h.sweeper().RemoveFormerFiles(g)
+		h.dir.Sweeper().RemoveFormerFiles(g)
 	}
-	// machineUsers detects groups that share one machine, and g no longer uses any.
-	h.machineUsers.Remove(g)
-	h.sizedGroups.Delete(g)
+	h.machines.Forget(g)
 	// The limit that Group.LimitLeaders has set is kept for as long as the group exists.
-	if h.catalogGroup(g).Deleted {
+	if h.dir.Group(g).Deleted {
 		h.allowedLeaders.Delete(g)
 	}
 	// Release the ownership of the machine's state only if the engine has certainly closed the
@@ -375,8 +331,8 @@ func (h stewardHost) Transfer(ctx context.Context, g GroupID, to NodeID) error {
 // Knows returns an error unless this node can import a group of that kind. Knows, Stage and Make
 // implement steward.Importer.
 func (h stewardHost) Knows(kind string) error {
-	_, err := h.cfg.kind(kind)
-	if h.cfg.isKeyspace(kind) {
+	_, err := h.cfg.KindOf(kind)
+	if h.cfg.IsKeyspace(kind) {
 		return errors.New("a keyspace needs a name: create or import it as a keyspace")
 	}
 	return err
@@ -384,16 +340,16 @@ func (h stewardHost) Knows(kind string) error {
 
 // Stage reads an export and stages its state, with this node as the only member.
 func (h stewardHost) Stage(ctx context.Context, r io.Reader) (steward.Staged, error) {
-	r, err := h.checkImportVersion(r)
+	r, err := h.machines.CheckImportVersion(r)
 	if err != nil {
 		return nil, err
 	}
-	return h.snapshotStore.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
+	return h.snapshotStore.Stage(ctx, r, wire.Membership{Voters: []NodeID{h.NodeID()}})
 }
 
 // Make creates this node's replica of the group that i imports, from a staged state.
 func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.Staged) error {
-	c, err := h.newReplicaConfig(&catalog.Group{ID: i.ID, Kind: i.Kind})
+	c, err := h.machines.NewReplicaConfig(&catalog.Group{ID: i.ID, Kind: i.Kind})
 	if err != nil {
 		return err
 	}
@@ -406,7 +362,7 @@ func (h stewardHost) Make(ctx context.Context, i *catalog.Import, state steward.
 		}
 	}
 
-	if _, can := c.Machine.(Snapshotter); !can {
+	if _, can := c.Machine.(machines.Snapshotter); !can {
 		return &Error{
 			Code:   wire.CodeBadRequest,
 			Group:  i.ID,
@@ -473,7 +429,7 @@ func (h stewardHost) AwaitLeader(ctx context.Context, id GroupID) {
 
 // StageState is like Stage, but reads a machine's bare state instead of an export.
 func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.Staged, error) {
-	return h.snapshotStore.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.identity.NodeID}})
+	return h.snapshotStore.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.NodeID()}})
 }
 
 // SetQuota proposes a new quota to a keyspace, provided that the voters' logs have space for the
@@ -514,13 +470,12 @@ func (h hostGauge) Room() (freeBytes int64, sizes map[GroupID]int64, err error) 
 		return 0, nil, err
 	}
 	// A machine with StateSize may have no snapshot file, but only a reference.
-	for key := range h.sizedGroups.Range {
-		id := key.(GroupID)
+	for id := range h.machines.SizedGroups {
 		if _, source := h.snapshotStore.Referred(id); source != nil {
 			sizes[id] = source.Size()
 		}
 	}
-	for _, id := range h.snapshotFiles.Groups() {
+	for _, id := range h.dir.Snapshots.Groups() {
 		if _, known := sizes[id]; !known && id != 0 {
 			_, sizes[id], _ = h.snapshotStore.Newest(id)
 		}

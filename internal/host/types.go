@@ -1,8 +1,6 @@
 package host
 
 import (
-	"errors"
-
 	"flotilla/epoch"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -22,6 +20,3 @@ type (
 	Frozen      = multiraft.Frozen
 	Result      = multiraft.Result
 )
-
-// ErrSuperseded says that the cluster has registered another data directory for this node.
-var ErrSuperseded = errors.New("the cluster knows this node by another data directory: open this one again to join with it")

@@ -1,14 +1,13 @@
 package host
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 
-	"flotilla/catalog"
-	"flotilla/internal/host/replica/owner"
+	"flotilla/quictransport"
 	"flotilla/raft/wire"
 )
 
@@ -24,26 +23,27 @@ import (
 // Config.FoundingWait, since only a member of an earlier cluster would. Neither founds a cluster if
 // it knows that it has been a member of one (wasMemberElsewhere).
 
-// The members of a cluster notice a dead node within an election timeout, and dial it within
-// redialDelay more. The default of Config.FoundingWait is the sum, but at most maxFoundingWait.
-const (
-	redialDelay     = 1500 * time.Millisecond
-	maxFoundingWait = 10 * time.Second
-)
-
-// defaultFoundingWait returns the default of c.FoundingWait. c has its other defaults.
-func (c *Config) defaultFoundingWait() time.Duration {
-	_, port, _ := net.SplitHostPort(c.Listen)
-	if port == "0" && c.Conn == nil {
-		return -1 // no earlier cluster knows a port that has yet to be chosen
-	}
-	return min(c.ElectionTimeout+redialDelay, maxFoundingWait)
+// founding tracks whether the node's cluster is a new one.
+type founding struct {
+	// isWaiting is set while a node that has founded a cluster waits for the other nodes of
+	// Config.InitialCluster. decided is closed when that wait is over, or at once if there is none.
+	isWaiting atomic.Bool
+	decided   chan struct{}
+	// knownByOtherDisk tells the waiting node that a peer has refused its data directory. It then
+	// sets lostDisk, and joins the cluster instead (wiped.go).
+	knownByOtherDisk chan struct{}
+	lostDisk         atomic.Bool
+	// lastPeerDial is the latest attempt to connect to this node while it was undecided.
+	lastPeerDial atomic.Pointer[peerDial]
+	// earlierClusterSigns receives any evidence that these nodes have an earlier cluster that still
+	// exists (refounded.go).
+	earlierClusterSigns chan quictransport.Event
 }
 
 // isUndecided reports whether the node has yet to learn whether its cluster is a new one.
 func (h *Host) isUndecided() bool {
 	select {
-	case <-h.decided:
+	case <-h.founding.decided:
 		return false
 	default:
 		return true
@@ -53,7 +53,7 @@ func (h *Host) isUndecided() bool {
 // awaitDecision waits until the node is not undecided any more, or ctx ends.
 func (h *Host) awaitDecision(ctx context.Context) {
 	select {
-	case <-h.decided:
+	case <-h.founding.decided:
 	case <-ctx.Done():
 	}
 }
@@ -67,7 +67,7 @@ type peerDial struct {
 
 func (h *Host) notePeerDial(from net.Addr) {
 	if h.isUndecided() {
-		h.lastPeerDial.Store(&peerDial{from: from.String(), at: time.Now()})
+		h.founding.lastPeerDial.Store(&peerDial{from: from.String(), at: time.Now()})
 	}
 }
 
@@ -82,10 +82,10 @@ func (h *Host) listensForEarlierCluster() bool {
 // whyNotFounded says what keeps an undecided node from founding its cluster, apart from founders
 // that it has yet to meet. It returns "" if nothing does.
 func (h *Host) whyNotFounded() string {
-	if h.isUndecided() && !h.lostDisk.Load() && h.wasMemberElsewhere() {
-		return h.secondFounding().Error()
+	if h.isUndecided() && !h.founding.lostDisk.Load() && h.dir.WasMemberElsewhere() {
+		return h.dir.SecondFounding().Error()
 	}
-	dial := h.lastPeerDial.Load()
+	dial := h.founding.lastPeerDial.Load()
 	if dial == nil || time.Since(dial.at) >= h.cfg.FoundingWait || !h.alone() || !h.isUndecided() {
 		return ""
 	}
@@ -107,7 +107,7 @@ func (g *Group) awaitFounding(ctx context.Context) error {
 	limit := time.NewTimer(max(h.cfg.FoundingWait, 0) + 2*h.cfg.ElectionTimeout)
 	defer limit.Stop()
 	select {
-	case <-h.decided:
+	case <-h.founding.decided:
 		return nil
 	case <-h.ctx.Done():
 		return &Error{Code: wire.CodeStopped, Group: g.id}
@@ -133,54 +133,4 @@ func (g *Group) undecidedError(ctx context.Context) error {
 		Detail: "this node has yet to learn whether its cluster is a new one",
 		Cause:  context.Cause(ctx),
 	}
-}
-
-// A member must not found a second cluster when it starts without its data directory (ADR 0066).
-// Its credentials often outlast the volume, so it notes beside them that it is a member. With
-// another directory it may then join, but it stays undecided until it has.
-//
-// Credentials that are read-only, rebuilt or given as Config.TLS have no such note. The second
-// cluster is then found only when it meets the first (refounded.go).
-
-// membership returns the node's note, and whether it has a place for one.
-func (h *Host) membership() (_ owner.Membership, hasPlace bool) {
-	return owner.MembershipIn(cmp.Or(h.cfg.CADir, h.tlsDir()), h.cfg.NodeID), h.cfg.TLS == nil
-}
-
-// noteMembership writes the note. It is called before the node takes part in its cluster.
-func (h *Host) noteMembership() {
-	note, hasPlace := h.membership()
-	if !hasPlace {
-		return
-	}
-	// Only settings that could found a cluster need the note.
-	if err := note.Store(h.identity); err != nil && (h.cfg.Bootstrap || len(h.cfg.InitialCluster) > 0) {
-		h.log.Info("this node cannot note beside its certificate that it is a member", "error", err,
-			"next", "give it --join in place of its initial cluster, so that it founds no second one without its volume")
-	}
-}
-
-// wasMemberElsewhere reports whether the node has been a member with another data directory.
-func (h *Host) wasMemberElsewhere() bool {
-	note, hasPlace := h.membership()
-	return hasPlace && note.IsOfAnother(h.identity)
-}
-
-// secondFounding is the refusal of a node for which wasMemberElsewhere holds.
-func (h *Host) secondFounding() error {
-	note, _ := h.membership()
-	return &catalog.UnsafeError{
-		What: fmt.Sprintf("node %d has been a member of a cluster, and would found a second, empty one", h.cfg.NodeID),
-		Next: fmt.Sprintf("mount its volume at %s, or correct that path; if its disk is lost, let it reach the other "+
-			"members with --join, or restore the cluster; to found a new cluster on purpose, remove %s", h.cfg.Dir, note),
-	}
-}
-
-// refuseLoneSecondFounding refuses a first start that could only wait for ever, because the node
-// must not found a cluster, and knows no other node that could admit it.
-func (h *Host) refuseLoneSecondFounding() error {
-	if len(h.cfg.Join) == 0 && len(h.cfg.InitialCluster) <= 1 && h.wasMemberElsewhere() {
-		return h.secondFounding()
-	}
-	return nil
 }

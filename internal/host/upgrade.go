@@ -3,31 +3,44 @@ package host
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/datadir"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
 
-// UpgradeStatus is the result of Admin.UpgradeStatus.
-type UpgradeStatus = steward.UpgradeStatus
+// MachineVersion returns the version of the program's state machines that every node knows, and
+// whose commands may therefore be proposed.
+func (h *Host) MachineVersion() uint32 { return h.View().Machine().Usable }
 
-// profile returns what this node tells each peer about its program when they connect. top is the
-// highest upgrade level that the program knows. The level of the cluster says which features all
-// nodes may use.
-func (c *Config) profile(top level.Level) framing.Profile {
-	return framing.Profile{
-		Keyspaces: c.Keyspaces != nil,
-		EtcdAddr:  c.EtcdAddr,
-		Upgraded:  true,
-		Level:     uint8(top),
-		Machine:   c.MachineVersion,
+// requiredMachineVersion returns the version that every node's program must know. No command or
+// state at this node is newer.
+func (h *Host) requiredMachineVersion() uint32 { return h.View().Machine().Required }
+
+// handleOutdated fails the node, because a peer has refused its program as too old. The required
+// version never falls, so one member's word is enough. But a node that a recovery has given up may
+// know of a rise that the cluster has lost.
+func (h *Host) handleOutdated(e quictransport.Event) {
+	if slices.Contains(h.dir.OtherMembers(), e.Peer) {
+		h.failWithDataGroups(fmt.Errorf("%w (%s)", datadir.ErrMachineVersion, closeErrorOf(e.Err).Text))
 	}
+}
+
+// exportedVersion returns the machine version that goes into an export of group id. The machines of
+// group 0 and of keyspaces are flotilla's own, so any program can read their states.
+func (h *Host) exportedVersion(id GroupID) uint32 {
+	if id == wire.MetadataGroup || h.cfg.IsKeyspace(h.dir.Group(id).Kind) {
+		return 0
+	}
+	return h.requiredMachineVersion()
 }
 
 // profileOf returns what node n said about its program when it last connected. It returns the zero
@@ -44,7 +57,7 @@ func (h *Host) profileOf(n catalog.Node) framing.Profile {
 // logLevel logs the cluster's upgrade level: when the node begins to serve, and whenever it rises
 // afterwards.
 func (h *Host) logLevel(message string) {
-	at := h.catalog.View().Level()
+	at := h.View().Level()
 	args := []any{"upgrade_level", at, "oldest_version", at.Release()}
 	if h.cfg.MachineVersion != 0 {
 		args = append(args, "machine_version", h.MachineVersion())
@@ -83,7 +96,7 @@ type FloorObstacle = steward.FloorObstacle
 
 // BelowFloor reports whether the cluster has yet to reach the lowest upgrade level at which this
 // version serves. Once false, it stays so. It is exported for flotilla's own packages.
-func (h *Host) BelowFloor() bool { return h.catalog.View().Level() < h.floor }
+func (h *Host) BelowFloor() bool { return h.View().Level() < h.floor }
 
 // WaitFloor blocks while BelowFloor is true. If ctx ends or the node closes first, the error says
 // what the cluster waits for. It is exported for flotilla's own packages.
@@ -138,7 +151,7 @@ func (h *Host) RecoversBelowFloor() bool {
 func (h *Host) waitsOnlyForFloor() bool {
 	select {
 	case <-h.engine.Ready():
-		return h.RecoversBelowFloor() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
+		return h.RecoversBelowFloor() && h.Err() == nil && h.dir.Starts.Err() == nil && !h.closing.Load()
 	default:
 		return false
 	}
@@ -147,7 +160,7 @@ func (h *Host) waitsOnlyForFloor() bool {
 // floorObstacle returns what the node waits for, or nil if it is at the floor. A new cluster begins
 // below the floor too, but waits only for its founders, which Health.Awaited reports.
 func (h *Host) floorObstacle() *FloorObstacle {
-	if !h.BelowFloor() || bootstrap.IsNew(h.catalog.View()) {
+	if !h.BelowFloor() || bootstrap.IsNew(h.View()) {
 		return nil
 	}
 	return new(h.steward.FloorObstacle())
@@ -190,7 +203,7 @@ func (h *Host) noteFloor() {
 
 // avoidsLeading is the callback multiraft.Config.AvoidsLeading. Before any node has registered
 // nobody serves, and the first elections should go to the preferred leaders.
-func (h *Host) avoidsLeading() bool { return h.BelowFloor() && h.catalog.View().AnyRegistered() }
+func (h *Host) avoidsLeading() bool { return h.BelowFloor() && h.View().AnyRegistered() }
 
 // logFloorWait logs what the node waits for, whenever that changes and every remindInterval, until
 // it is at the floor.
@@ -204,6 +217,6 @@ func (h *Host) logFloorWait() {
 		}
 		logged, loggedAt = *obstacle, time.Now()
 		h.log.Warn("not ready: this node serves no client until the cluster has a higher upgrade level",
-			"upgrade_level", h.catalog.View().Level(), "needed", level.Floor, "why", obstacle.Why, "next", obstacle.Next)
+			"upgrade_level", h.View().Level(), "needed", level.Floor, "why", obstacle.Why, "next", obstacle.Next)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/datadir"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
@@ -37,39 +38,20 @@ var errJoiningAgain = errors.New("this node has lost its disk, and is joining it
 // maxRemovals bounds the replicas that step 2 removes at once. Their commits of the log are shared.
 const maxRemovals = 64
 
-// waitingMachine is a machine whose state may have outlived the node's data directory, with the
-// index that it has reported. It was refused and not closed, so it may still hold a lock on its
-// files, for which a second call of the constructor would wait forever. The group's next replica
-// therefore gets this machine.
-type waitingMachine struct {
-	machine Durable
-	applied Index
-}
-
-// machineWaitingFor returns the machine for the next replica of group id, if this node has lost its
-// disk and has kept one.
-func (h *Host) machineWaitingFor(id GroupID) (_ waitingMachine, found bool) {
-	kept, found := h.waitingMachines.Load(id)
-	if !found || !h.lostDisk.Load() {
-		return waitingMachine{}, false
-	}
-	return kept.(waitingMachine), true
-}
-
 // joinAfterLostDisk takes the steps above. An error ends the node. ctx must end if the node fails.
 func (h *Host) joinAfterLostDisk(ctx context.Context) error {
 	// A new list of addresses would still be announced after the join, against another catalog.
-	if !h.neverParticipated() || h.addrChange != nil {
-		return bootstrap.RefusedGeneration(h.identity.NodeID)
+	if !h.dir.NeverParticipated() || h.dir.AddrChange != nil {
+		return bootstrap.RefusedGeneration(h.NodeID())
 	}
 	h.log.Warn("the cluster knows this node with another disk: joining again")
-	h.lostDisk.Store(true)
-	if err := bootstrap.MarkSuperseded(h.cfg.Dir, h.catalog.View()); err != nil {
+	h.founding.lostDisk.Store(true)
+	if err := bootstrap.MarkSuperseded(h.cfg.Dir, h.View()); err != nil {
 		return err
 	}
 
 	// Under an earlier version, a group with one voter took writes while the node was undecided.
-	if h.holdsCommands() {
+	if h.machines.HoldsCommands() {
 		return h.supersededBecause(errors.New("it has taken writes, which are to be set aside"))
 	}
 
@@ -90,13 +72,13 @@ func (h *Host) joinAfterLostDisk(ctx context.Context) error {
 
 // supersededBecause is the error of a node that could not join while it runs.
 func (h *Host) supersededBecause(err error) error {
-	return fmt.Errorf("node %d: %w: %w", h.identity.NodeID, ErrSuperseded, err)
+	return fmt.Errorf("node %d: %w: %w", h.NodeID(), datadir.ErrSuperseded, err)
 }
 
 // removeDataReplicas removes all replicas but that of group 0. A machine whose state was refused is
 // not closed, so that state stays.
 func (h *Host) removeDataReplicas(ctx context.Context) error {
-	groups := h.store.Groups()
+	groups := h.dir.Log.Groups()
 	errs := make([]error, len(groups))
 	slots := make(chan struct{}, maxRemovals)
 	var removals sync.WaitGroup
@@ -126,10 +108,10 @@ func (h *Host) removeReplica(ctx context.Context, id GroupID) error {
 
 // askForAdmission asks the listed nodes to admit this data directory, until one of them does.
 func (h *Host) askForAdmission(ctx context.Context) (steward.Start, error) {
-	j := h.joiner()
-	j.Generation, j.Ask, j.Members = h.identity.Generation, h.transport.AskJoin, nil
-	for _, n := range h.catalog.View().Topology.Nodes {
-		if n.ID == h.identity.NodeID {
+	j := h.dir.Joiner()
+	j.Generation, j.Ask, j.Members = h.dir.Identity.Generation, h.transport.AskJoin, nil
+	for _, n := range h.View().Topology.Nodes {
+		if n.ID == h.NodeID() {
 			j.Addr = n.Addr
 		} else {
 			j.Members = append(j.Members, n.Addr)
@@ -137,7 +119,7 @@ func (h *Host) askForAdmission(ctx context.Context) (steward.Start, error) {
 	}
 
 	start, err := j.Admit(ctx)
-	if err == nil && start.Identity != h.identity {
+	if err == nil && start.Identity != h.dir.Identity {
 		err = errors.New("a node of another cluster has answered")
 	}
 	return start, err
@@ -148,7 +130,7 @@ func (h *Host) restartMetadata(ctx context.Context, start *steward.Start) error 
 	err := h.engine.RestartGroup(ctx, wire.MetadataGroup, multiraft.Restart{
 		Config: func(*multiraft.GroupConfig) multiraft.GroupConfig {
 			fault := h.adoptCatalog(start)
-			c := h.groupConfig(h.catalogGroup(wire.MetadataGroup))
+			c := h.machines.GroupConfig(h.dir.Group(wire.MetadataGroup))
 			c.Campaign, c.Fault = false, fault
 			return c
 		},

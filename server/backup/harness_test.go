@@ -284,7 +284,7 @@ func (c *cluster) apply(g flotilla.GroupID, command []byte) (m recordedState) {
 		// asked again: if the leader has changed, the first node has forwarded the command, and may
 		// not have applied it yet
 		s := c.leader(g)
-		h, err := s.node.Lifecycle().Hash(ctx, s.host.View().NameOf(g))
+		h, err := s.node.Lifecycle().HashGroup(ctx, g)
 		m.sum = h.Sum
 		if err == nil {
 			_, m.revision = s.node.Store().Lookup(g).Latest()

@@ -93,7 +93,7 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			c.sort()
 			c.killAll()
 			for _, file := range c.files("keyspaces/a/*/base-*") {
-				if how == "missing" && filepath.Base(filepath.Dir(file)) == fmt.Sprint(g) {
+				if how == "missing" && filepath.Base(filepath.Dir(file)) == fmt.Sprint(g.Group) {
 					check(t, os.Remove(file))
 				}
 			}

@@ -24,8 +24,9 @@ import (
 // A policy is a tenant's. A restore gives a tenant another group, and the policy then passes to
 // that. It never passes to another tenant that gets the name.
 type Terms struct {
-	Access catalog.Access
-	Wishes catalog.Wishes
+	// Policy has the keyspace's access and settings. Its tenant id lets the keyspaces that follow
+	// it recognize it after a restore.
+	catalog.Policy
 	// Saved is the last time at which the keyspace is known to have had this policy.
 	Saved time.Time
 	// Revoked are the revocations of the whole cluster, from the newest saved catalog.
@@ -40,9 +41,6 @@ type Terms struct {
 	// because they are stored in that form; they revoke nothing. A CA that hundreds of keyspaces
 	// shared has no entry.
 	Routes map[catalog.Authority][]catalog.Revocation
-	// Tenant is the keyspace's tenant id, by which the keyspaces that follow it recognize it after
-	// a restore.
-	Tenant uint64
 	// Provenance is for client.RestoreOptions. It lets the tenant have its name back.
 	Provenance catalog.Provenance
 }
@@ -199,10 +197,8 @@ func (a *account) termsOf(view *catalog.View, g *catalog.Group, saved int64) Ter
 		provenance.LastBelow = a.newest.NextGroupID()
 	}
 	return Terms{
-		Access: g.Access,
-		Wishes: g.Wishes,
+		Policy: g.Policy(a.Cluster()),
 		Saved:  timeAt(saved),
-		Tenant: g.TenantID(a.Cluster()),
 		Shared: certauth.Shared(view, g),
 		Routes: certauth.Routes(view, g),
 

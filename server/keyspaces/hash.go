@@ -15,6 +15,11 @@ func (lc *Lifecycle) Hash(ctx context.Context, name string) (flotilla.StateHash,
 	if err != nil {
 		return flotilla.StateHash{}, err
 	}
+	return lc.HashGroup(ctx, id)
+}
+
+// HashGroup is like Hash, but takes the keyspace's group, and so needs no leader of group 0.
+func (lc *Lifecycle) HashGroup(ctx context.Context, id flotilla.GroupID) (flotilla.StateHash, error) {
 	return callReplica(ctx, lc.host, id, hashService, id)
 }
 

@@ -197,6 +197,9 @@ func Named(name string) *Op {
 	return unknownOp(name)
 }
 
+// IsKnown reports whether this version has a Command with that name.
+func IsKnown(name string) bool { return byName[name] != nil }
+
 // unknownOp returns the row for an operation that only a newer program knows. It assumes the worst:
 // the operation needs all rights, is not repeated, and is logged as a change.
 func unknownOp(name string) *Op {

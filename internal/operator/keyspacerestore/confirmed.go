@@ -77,7 +77,8 @@ func (a *applier) completeOptions(ctx context.Context, o *client.RestoreOptions)
 // policyForSwap returns the part of the saved policy that comes together with the name, or nil. It
 // records in a.withName what has become of each change of access.
 func (a *applier) policyForSwap(ctx context.Context) *catalog.Policy {
-	p := catalog.Policy{Tenant: a.policy.Tenant, Wishes: a.policy.Wishes}
+	p := a.policy.Policy
+	p.Access = catalog.Access{} // Each change of access is checked and added below.
 	a.withName = map[string]error{}
 	for _, it := range a.changes() {
 		switch {

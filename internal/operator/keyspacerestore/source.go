@@ -105,13 +105,11 @@ func FromArchive(saved *archive.Reader, id wire.GroupID) Source {
 	}
 	var source Source
 	source.policy = func(context.Context) (backup.Terms, error) {
-		// Wishes are the keyspace's settings. Shared lists the trusted CAs that also had clients of
+		// Shared lists the trusted CAs that also had clients of
 		// other keyspaces, and Routes has the records that keep those clients out of this keyspace.
 		return backup.Terms{
-			Access:  g.Access,
-			Wishes:  g.Wishes,
+			Policy:  g.Policy(saved.Manifest().ClusterID),
 			Saved:   saved.Manifest().Saved,
-			Tenant:  g.TenantID(saved.Manifest().ClusterID),
 			Revoked: certauth.RevocationsToRestore(saved.Catalog(), g.OwnName()),
 			Shared:  certauth.Shared(saved.Catalog(), &g),
 			Routes:  certauth.Routes(saved.Catalog(), &g),

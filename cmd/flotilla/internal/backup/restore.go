@@ -38,7 +38,7 @@ func RestoreCommand(sh *shell.Shell) *cli.Command {
 		Name:      "restore",
 		ArgsUsage: "NAME",
 		Usage:     "restore a keyspace to a point in time, or from a file; all others keep running",
-		Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the place of a backup (default: the cluster's backup)",
+		Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the location of a backup (default: the cluster's backup)",
 			cmdline.Text("at", "", "restore to this point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
 			cmdline.Text("revision", "", "restore to revision `N`"),
 			cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),

@@ -1,4 +1,4 @@
-package host
+package machines
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 // optionalMethod is an interface that a machine may implement, as warnOfMethods checks it.
@@ -43,9 +44,9 @@ var optionalMethods = []optionalMethod{
 // warnOfMethods logs, once for each type, that m has a method of an optional interface but does not
 // implement that interface. The compiler cannot notice such a mistake, and the method would never
 // be called. It is only a warning, because a method of such a name may have another purpose.
-func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
+func (r *Registry) warnOfMethods(id wire.GroupID, m StateMachine) {
 	t := reflect.TypeOf(m)
-	if _, warned := h.machineTypes.LoadOrStore(t, nil); warned {
+	if _, warned := r.types.LoadOrStore(t, nil); warned {
 		return
 	}
 	// Look at the pointer type, to find also the methods with a pointer receiver, which a
@@ -66,12 +67,6 @@ func (h *Host) warnOfMethods(id GroupID, m StateMachine) {
 			strings.Join(found, " and "), optional.iface, optional.effect)
 		next := fmt.Sprintf("if it is meant to, assert `var _ %s = machine`, and the compiler says what differs",
 			optional.iface)
-		h.log.Warn(message, "group", id, "type", fmt.Sprintf("%T", m), "next", next)
+		r.env.Logger.Warn(message, "group", id, "type", fmt.Sprintf("%T", m), "next", next)
 	}
-}
-
-// Shared is a StateMachine that is designed to serve several groups as one object.
-type Shared interface {
-	StateMachine
-	SharedByGroups()
 }

@@ -1,11 +1,11 @@
-package host
+// Package config validates and completes the configuration of a node. Package flotilla documents
+// its fields, and converts its own Config to this one, so the compiler keeps the two identical.
+package config
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"net"
 	"slices"
 	"time"
@@ -15,10 +15,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/host/hooks"
-	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/util/guard"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -26,7 +25,7 @@ import (
 // Config configures a node.
 type Config struct {
 	Dir     string
-	NodeID  NodeID
+	NodeID  wire.NodeID
 	Cluster string
 
 	Listen         string
@@ -38,7 +37,7 @@ type Config struct {
 	MachineVersion uint32
 	Zone           string
 
-	InitialCluster map[NodeID]string
+	InitialCluster map[wire.NodeID]string
 	Bootstrap      bool
 	FoundingWait   time.Duration
 	Join           []string
@@ -60,14 +59,14 @@ type Config struct {
 	ScrubInterval     time.Duration
 	CheckInterval     time.Duration
 
-	NewMachine        func(GroupID) StateMachine
-	OpenMachine       func(GroupID) (StateMachine, error)
+	NewMachine        func(wire.GroupID) StateMachine
+	OpenMachine       func(wire.GroupID) (StateMachine, error)
 	MachineWorkers    int
 	NoGoexit          bool
 	Vet               func(command []byte) error
 	Kinds             map[string]Kind
 	KindVersions      map[string]uint32
-	OpenKind          func(kind string, id GroupID) (StateMachine, error)
+	OpenKind          func(kind string, id wire.GroupID) (StateMachine, error)
 	Keyspaces         hooks.Keyspaces
 	LeaveClosed       []string
 	ClientConn        func(*quic.Conn)
@@ -79,7 +78,7 @@ type Config struct {
 
 // Kind is a named kind of state machine. Its fields correspond to Config.NewMachine and Config.Vet.
 type Kind = struct {
-	New func(GroupID) StateMachine
+	New func(wire.GroupID) StateMachine
 	Vet func(command []byte) error
 }
 
@@ -101,9 +100,9 @@ const (
 	// heartbeat does not cause an election.
 	minElectionHeartbeats = 3
 	minHeartbeat          = time.Millisecond
-	// defaultRate is the default SnapshotRate. Snapshots at this rate do not delay heartbeats
+	// DefaultRate is the default SnapshotRate. Snapshots at this rate do not delay heartbeats
 	// and votes.
-	defaultRate = 32 << 20
+	DefaultRate = 32 << 20
 	minRate     = 64 << 10
 	// chunksPerSecond is the minimum number of snapshot chunks that SnapshotRate must allow per
 	// second. Concurrent transfers share that rate, and a transfer that is silent for too long is
@@ -125,7 +124,7 @@ const (
 func (c Config) Validate() error {
 	// errs.If adds an error with the given text if its condition is true.
 	var errs bootstrap.Faults
-	d := c.withDefaults()
+	d := c.WithDefaults()
 	errs.If(c.Dir == "", "no data directory: set Dir")
 	errs.If(c.NodeID > wire.MaxNodeID, "node id %d: must be 1 to 2^63-1", c.NodeID)
 	err := pki.ValidateCluster(d.Cluster)
@@ -161,7 +160,7 @@ func (c Config) Validate() error {
 			name)
 	}
 	for name, version := range c.KindVersions {
-		errs.If(!slices.Contains(c.ownKinds(), name), "KindVersions has %q, which is none of the program's Kinds", name)
+		errs.If(!slices.Contains(c.OwnKinds(), name), "KindVersions has %q, which is none of the program's Kinds", name)
 		errs.If(version > c.MachineVersion, "kind %q needs machine version %d, but MachineVersion is %d",
 			name, version, c.MachineVersion)
 	}
@@ -188,15 +187,15 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// logFile returns the size in bytes at which a file of the log is followed by the next one.
-func (c *Config) logFile() int64 {
+// LogFile returns the size in bytes at which a file of the log is followed by the next one.
+func (c *Config) LogFile() int64 {
 	return max(minLogFile, thresholdsPerLogFile*min(c.SnapshotThreshold, maxLogFile/thresholdsPerLogFile))
 }
 
-// withDefaults returns c with its defaults filled in. A caller that checks c against the values
+// WithDefaults returns c with its defaults filled in. A caller that checks c against the values
 // stored in the data directory must do so first. Otherwise a default could be taken for a setting
 // that contradicts them.
-func (c Config) withDefaults() Config {
+func (c Config) WithDefaults() Config {
 	c.Cluster = cmp.Or(c.Cluster, defaultCluster)
 	c.Listen = cmp.Or(c.Listen, defaultListen)
 	c.Groups = cmp.Or(c.Groups, defaultGroups)
@@ -206,7 +205,7 @@ func (c Config) withDefaults() Config {
 	c.FoundingWait = cmp.Or(c.FoundingWait, c.defaultFoundingWait())
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, defaultThreshold)
 	c.SnapshotChunk = cmp.Or(c.SnapshotChunk, snapshotstream.DefaultChunk)
-	c.SnapshotRate = cmp.Or(c.SnapshotRate, defaultRate)
+	c.SnapshotRate = cmp.Or(c.SnapshotRate, DefaultRate)
 	c.SnapshotChunk = min(c.SnapshotChunk, max(c.SnapshotRate/chunksPerSecond, snapshotstream.MinChunk))
 	c.ScrubInterval = cmp.Or(c.ScrubInterval, defaultScrub)
 	if c.Logger == nil {
@@ -215,9 +214,9 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// preferringJoin drops the settings that found a cluster if c also has Join, which is valid beside
+// PreferringJoin drops the settings that found a cluster if c also has Join, which is valid beside
 // StartEmpty. The node keeps the address that it has in InitialCluster.
-func (c Config) preferringJoin() Config {
+func (c Config) PreferringJoin() Config {
 	if len(c.Join) > 0 {
 		c.Advertise = cmp.Or(c.Advertise, c.InitialCluster[c.NodeID])
 		c.InitialCluster, c.Bootstrap = nil, false
@@ -225,70 +224,21 @@ func (c Config) preferringJoin() Config {
 	return c
 }
 
-// detach makes c independent of its caller. Paths become absolute, and maps and slices are copied.
-// Logger, HandshakeFailed and ClientConn are wrapped, so that a panic in them does not end the
-// process.
-func (c *Config) detach() error {
-	c.InitialCluster = maps.Clone(c.InitialCluster)
-	c.Kinds = maps.Clone(c.Kinds)
-	c.KindVersions = maps.Clone(c.KindVersions)
-	c.Join = slices.Clone(c.Join)
-	c.LeaveClosed = slices.Clone(c.LeaveClosed)
-	if c.Logger != nil {
-		c.Logger = slog.New(guardedHandler{c.Logger.Handler()})
+// The members of a cluster notice a dead node within an election timeout, and dial it within
+// redialDelay more. The default of Config.FoundingWait is the sum, but at most maxFoundingWait.
+const (
+	redialDelay     = 1500 * time.Millisecond
+	maxFoundingWait = 10 * time.Second
+)
+
+// defaultFoundingWait returns the default of c.FoundingWait. c has its other defaults.
+func (c *Config) defaultFoundingWait() time.Duration {
+	_, port, _ := net.SplitHostPort(c.Listen)
+	if port == "0" && c.Conn == nil {
+		return -1 // no earlier cluster knows a port that has yet to be chosen
 	}
-	if notify := c.HandshakeFailed; notify != nil {
-		c.HandshakeFailed = func(from net.Addr, why error) {
-			_ = guard.Call(func() error {
-				notify(from, why)
-				return nil
-			}) // not logged, because unauthenticated callers could flood the log
-		}
-	}
-
-	if serve, log := c.ClientConn, c.withDefaults().Logger; serve != nil {
-		c.ClientConn = func(conn *quic.Conn) {
-			err := guard.Call(func() error {
-				serve(conn)
-				return nil
-			})
-			if err != nil {
-				log.Error("ClientConn did not return: its connection is closed", "error", err)
-			}
-		}
-	}
-	return fileutil.MakeAbs(&c.Dir, &c.TLSDir, &c.CADir)
+	return min(c.ElectionTimeout+redialDelay, maxFoundingWait)
 }
 
-// guardedHandler drops a line of the log if the embedder's handler panics on it.
-type guardedHandler struct{ slog.Handler }
-
-func (h guardedHandler) Enabled(ctx context.Context, level slog.Level) bool {
-	return guarded(false, func() bool { return h.Handler.Enabled(ctx, level) })
-}
-
-func (h guardedHandler) Handle(ctx context.Context, r slog.Record) error {
-	// The logger drops the result, so the guard need not try the methods of the handler's error.
-	return guarded(nil, func() error { return h.Handler.Handle(ctx, r) })
-}
-
-func (h guardedHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return guardedHandler{guarded(h.Handler, func() slog.Handler { return h.Handler.WithAttrs(attrs) })}
-}
-
-func (h guardedHandler) WithGroup(name string) slog.Handler {
-	return guardedHandler{guarded(h.Handler, func() slog.Handler { return h.Handler.WithGroup(name) })}
-}
-
-// guarded returns the result of f, or fallback if f panics or ends its goroutine.
-func guarded[T any](fallback T, f func() T) T {
-	result := fallback
-	_ = guard.Call(func() error {
-		result = f()
-		return nil
-	}) // there is no log to report it to
-	return result
-}
-
-// electionTicks returns the election timeout as a number of heartbeat intervals (ticks).
-func (c *Config) electionTicks() int { return int(c.ElectionTimeout / c.Heartbeat) }
+// StateMachine is identical to flotilla.StateMachine.
+type StateMachine = interface{ multiraft.StateMachine }

@@ -9,6 +9,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/internal/host/bootstrap"
+	"flotilla/internal/host/machines"
 	"flotilla/internal/host/nodelog"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -27,7 +28,7 @@ import (
 // changes. One goroutine at a time calls Apply; any may call generation.
 type metadata struct{ host *Host }
 
-var _ Durable = (*metadata)(nil)
+var _ machines.Durable = (*metadata)(nil)
 
 // Apply implements StateMachine. It commits the commands to the catalog's file before it calls
 // onChange, so the epoch fence and the transport act only on durable changes.
@@ -36,8 +37,8 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 	for i, c := range batch {
 		cmds[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
 	}
-	before := m.host.catalog.View()
-	results, err := m.host.catalog.Apply(batch[len(batch)-1].Index, cmds)
+	before := m.host.View()
+	results, err := m.host.dir.Catalog.Apply(batch[len(batch)-1].Index, cmds)
 	if err != nil {
 		return nil, m.failIfHalted(err)
 	}
@@ -46,11 +47,11 @@ func (m *metadata) Apply(batch []Command) ([][]byte, error) {
 }
 
 // Applied implements Durable.
-func (m *metadata) Applied() Index { return m.host.catalog.View().Applied }
+func (m *metadata) Applied() Index { return m.host.View().Applied }
 
 // Freeze implements Snapshotter. It needs no flush, because a view of the catalog is immutable, and
 // is published only after it is on disk.
-func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.catalog.View()}, nil }
+func (m *metadata) Freeze() (Frozen, error) { return frozenMetadata{m.host.View()}, nil }
 
 // frozenMetadata presents a view of the catalog as the content of a snapshot.
 type frozenMetadata struct{ *catalog.View }
@@ -61,8 +62,8 @@ func (f frozenMetadata) Close() error { return nil }
 
 // Restore implements Snapshotter. Like Apply, it changes the catalog in one transaction.
 func (m *metadata) Restore(at Index, state io.Reader) error {
-	before := m.host.catalog.View()
-	if err := m.host.catalog.Restore(at, state); err != nil {
+	before := m.host.View()
+	if err := m.host.dir.Catalog.Restore(at, state); err != nil {
 		return m.failIfHalted(err)
 	}
 	m.onChange(before)
@@ -82,7 +83,7 @@ func (m *metadata) failIfHalted(err error) error {
 // onChange updates the epoch fence, the transport, the steward and listeners after the catalog has
 // changed.
 func (m *metadata) onChange(before *catalog.View) {
-	now := m.host.catalog.View()
+	now := m.host.View()
 	m.host.epochFence.Apply(now.Epoch)
 	m.host.noteFloor()
 	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
@@ -92,10 +93,10 @@ func (m *metadata) onChange(before *catalog.View) {
 		m.host.views.Publish(now)
 	}
 
-	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
+	if self, _ := now.Topology.Find(m.host.NodeID()); self.State == catalog.NodeRemoved {
 		m.host.failWithDataGroups(fmt.Errorf("node %d: %w", self.ID, bootstrap.ErrRemoved))
 	}
-	if err := m.host.checkMachineVersion(); err != nil {
+	if err := m.host.dir.CheckMachineVersion(); err != nil {
 		m.host.failWithDataGroups(err)
 	}
 	// The upgrade level says which features all nodes may use. A new cluster raises it before any
@@ -116,17 +117,17 @@ func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 // dialPeers gives the transport the current peers and their addresses. It also bans the nodes that
 // a recovery from a lost quorum has declared gone.
 func (m *metadata) dialPeers() {
-	m.host.transport.ShutOut(m.host.catalog.View().Recovery().Gone)
-	for _, n := range m.host.catalog.View().Topology.Nodes {
+	m.host.transport.ShutOut(m.host.View().Recovery().Gone)
+	for _, n := range m.host.View().Topology.Nodes {
 		switch {
-		case n.ID == m.host.identity.NodeID:
+		case n.ID == m.host.NodeID():
 			// A node does not dial itself.
 		case n.State == catalog.NodeRemoved:
 			m.host.transport.RemovePeer(n.ID)
 		default:
 			// addrChange.Addr returns the address in the catalog, unless the node was started with
 			// a newer list of addresses.
-			m.host.transport.SetPeer(n.ID, m.host.addrChange.Addr(n))
+			m.host.transport.SetPeer(n.ID, m.host.dir.AddrChange.Addr(n))
 		}
 	}
 }
@@ -134,18 +135,18 @@ func (m *metadata) dialPeers() {
 // generation returns the id of the data directory with which node id has registered in the catalog,
 // or 0 if it has not registered yet.
 func (m *metadata) generation(id NodeID) wire.Generation {
-	n, _ := m.host.catalog.View().Topology.Find(id)
+	n, _ := m.host.View().Topology.Find(id)
 	return n.Generation
 }
 
 // wantsVoter reports whether node id, a learner of group g, is to become a voter once it has
 // caught up.
 func (m *metadata) wantsVoter(g GroupID, id NodeID) bool {
-	return placement.Promotable(m.host.catalog.View(), g, id)
+	return placement.Promotable(m.host.View(), g, id)
 }
 
 // View returns the catalog as this node has applied it.
-func (m *metadata) View() *catalog.View { return m.host.catalog.View() }
+func (m *metadata) View() *catalog.View { return m.host.View() }
 
 // CatchUp implements steward.Meta. It makes an empty linearizable query, which returns once the
 // catalog here is current. It fails if group 0 has no leader, unless ctx comes from

@@ -1,17 +1,11 @@
-package host
+package machines
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"slices"
 
-	"flotilla/internal/format/record"
 	"flotilla/internal/host/replica/machinestate"
-	"flotilla/internal/util/ticks"
-	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -25,12 +19,6 @@ var ErrForeignState = errors.New("the state machine has state that this node did
 // that only from its peers, so this error tells Open not to fail before it has met them.
 var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
-// StateReporter is a Durable machine that can tell whether it is empty.
-type StateReporter interface {
-	Durable
-	HasState() bool
-}
-
 // takeOwnership decides whether the node may write, and so also erase, the state of the Durable
 // machine m. Such a machine keeps its state in its own files, which may hold data that did not come
 // from this node's log and that must not be destroyed. So the node keeps a record of ownership in
@@ -41,9 +29,9 @@ type StateReporter interface {
 //   - The state is this node's own, or empty: the node records that it owns the state.
 //   - The state is foreign: the machine is refused, and the state stays untouched (refuseState).
 //   - Its origin is uncertain: the node keeps a copy, and then takes ownership (copyState).
-func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) error {
-	ownership := machinestate.OwnershipIn(h.cfg.Dir)
-	facts := h.originOf(id, applied)
+func (r *Registry) takeOwnership(id wire.GroupID, m Durable, applied wire.Index, shared bool) error {
+	ownership := machinestate.OwnershipIn(r.dir.Config.Dir)
+	facts := r.originOf(id, applied)
 	reporter, isReporter := m.(StateReporter)
 	switch {
 	case shared && applied > 0 && (!facts.hasLog || facts.neverWroteHere || facts.ahead):
@@ -55,7 +43,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	case applied == 0 && isReporter:
 		// The machine has applied nothing. If it has data all the same, that data is foreign.
 		var has bool
-		err := h.callMachine(id, "HasState", func() error {
+		err := r.callMachine(id, "HasState", func() error {
 			has = reporter.HasState()
 			return nil
 		})
@@ -63,7 +51,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 			return err
 		}
 		if has {
-			return h.refuseState(id, m, applied)
+			return r.refuseState(id, m, applied)
 		}
 	case applied > 0 && facts.neverWroteHere:
 		// The machine has applied commands, but not from this log. They may come from an earlier
@@ -75,16 +63,16 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		// A state that the node wrote before it set its data aside may be later too, because a
 		// recovery may have gone back in the group's log. A new replica begins without that state.
 		wasOwner := ownership.WasOwner(id)
-		isLater := applied > h.catalogGroup(id).SinceOf(h.NodeID()) && (facts.hasLog || !wasOwner)
+		isLater := applied > r.dir.Group(id).SinceOf(r.dir.Identity.NodeID) && (facts.hasLog || !wasOwner)
 		if isLater || (isReporter && !facts.isOwner && !wasOwner) {
-			return h.refuseState(id, m, applied)
+			return r.refuseState(id, m, applied)
 		}
-		return h.copyState(id, m, applied, copyRequired)
+		return r.copyState(id, m, applied, copyRequired)
 	case facts.outlivedRestore:
 		// The state may have writes that the backup lacks, so it is replaced only with a copy kept.
 		// A state that is ahead of a log which this node has written is never replaced like that.
 		// Such a log has lost entries, and perhaps votes, so the peers must rebuild the replica.
-		return h.copyState(id, m, applied, copyAndReplace)
+		return r.copyState(id, m, applied, copyAndReplace)
 	case facts.neverWroteHere || facts.maybeRestored || facts.ahead:
 		// The origin of the state is uncertain, but a refusal would stop correct programs and
 		// repairs:
@@ -92,7 +80,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 		//     is empty.
 		//   - If the directory is from a backup, the machine's files may or may not belong to it.
 		//   - If the state is ahead of the log, the disk may just have lost writes to the log.
-		return h.copyState(id, m, applied, copyOptional)
+		return r.copyState(id, m, applied, copyOptional)
 	}
 
 	// The state is this node's own, or empty. Record the ownership, but only log a failure, since a
@@ -100,7 +88,7 @@ func (h *Host) takeOwnership(id GroupID, m Durable, applied Index, shared bool) 
 	// then erases less, never more.
 	if !facts.isOwner {
 		if err := ownership.Acquire(id, machinestate.UnknownSize); err != nil {
-			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
+			r.env.Logger.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
 		}
 	}
 	return nil
@@ -126,17 +114,17 @@ type stateOrigin struct {
 }
 
 // originOf compares applied, the index that the machine of group id reports, with the node's files.
-func (h *Host) originOf(id GroupID, applied Index) stateOrigin {
-	log, hasLog := h.store.State(id)
-	o := stateOrigin{hasLog: hasLog, isOwner: machinestate.OwnershipIn(h.cfg.Dir).Has(id)}
+func (r *Registry) originOf(id wire.GroupID, applied wire.Index) stateOrigin {
+	log, hasLog := r.dir.Log.State(id)
+	o := stateOrigin{hasLog: hasLog, isOwner: machinestate.OwnershipIn(r.dir.Config.Dir).Has(id)}
 	if hasLog {
-		o.neverWroteHere = h.neverApplied(&log)
+		o.neverWroteHere = r.neverApplied(&log)
 	} else {
 		o.neverWroteHere = !o.isOwner
 	}
-	snapshot, _, _ := h.snapshotStore.Newest(id)
+	snapshot, _, _ := r.env.Snapshots.Newest(id)
 	o.ahead = hasLog && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	o.maybeRestored = !o.isOwner && h.incarnation == 1
+	o.maybeRestored = !o.isOwner && r.dir.Incarnation == 1
 
 	// The first start may have ended before it came to this group. The log then still has neither
 	// an entry nor a vote.
@@ -150,7 +138,7 @@ func (h *Host) originOf(id GroupID, applied Index) stateOrigin {
 // refuseState returns ErrForeignState with advice. It also deletes the record of ownership, because
 // a later replica of the group would otherwise take the state for this node's leftovers and
 // erase it.
-func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
+func (r *Registry) refuseState(id wire.GroupID, m Durable, applied wire.Index) error {
 	err := fmt.Errorf(
 		"%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
 			"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup",
@@ -163,8 +151,8 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	// that has lost its directory. A StateReporter would be refused even then, unless the node has
 	// only set its data aside.
 	_, reports := m.(StateReporter)
-	ownership := machinestate.OwnershipIn(h.cfg.Dir)
-	if h.neverParticipated() && len(h.neverConnected()) > 0 && (!reports || ownership.WasOwner(id)) {
+	ownership := machinestate.OwnershipIn(r.dir.Config.Dir)
+	if r.dir.NeverParticipated() && len(r.dir.NeverConnected()) > 0 && (!reports || ownership.WasOwner(id)) {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
 	return errors.Join(err, ownership.Release(id))
@@ -173,20 +161,20 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 // neverApplied reports whether a replica's files prove that its machine was never given a command
 // or a snapshot. They prove nothing if there is a snapshot, if the log is damaged or has been
 // shortened, or if a restore of a snapshot is on record.
-func (h *Host) neverApplied(log *wire.GroupState) bool {
-	_, has := h.snapshotFiles.Newest(log.Group)
-	if has || log.Err != nil || log.First > 1 || h.restores.Of(log.Group).Index != 0 {
+func (r *Registry) neverApplied(log *wire.GroupState) bool {
+	_, has := r.dir.Snapshots.Newest(log.Group)
+	if has || log.Err != nil || log.First > 1 || r.restores.Of(log.Group).Index != 0 {
 		return false
 	}
 	// There is no snapshot and the log is complete, so search it for a command.
 	const batchBytes = 4 << 10
-	for next := Index(1); next <= log.Last; {
-		entries, err := h.store.Entries(log.Group, nil, next, log.Last+1, batchBytes)
+	for next := wire.Index(1); next <= log.Last; {
+		entries, err := r.dir.Log.Entries(log.Group, nil, next, log.Last+1, batchBytes)
 		isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
 		if err != nil || len(entries) == 0 || slices.ContainsFunc(entries, isCommand) {
 			return false
 		}
-		next += Index(len(entries))
+		next += wire.Index(len(entries))
 	}
 	return true
 }
@@ -202,11 +190,11 @@ const (
 )
 
 // copyState keeps a copy of m's state, and takes ownership of the machine.
-func (h *Host) copyState(id GroupID, m Durable, applied Index, need copyNeed) error {
-	ownership := machinestate.OwnershipIn(h.cfg.Dir)
+func (r *Registry) copyState(id wire.GroupID, m Durable, applied wire.Index, need copyNeed) error {
+	ownership := machinestate.OwnershipIn(r.dir.Config.Dir)
 	var path string
 	var size int64
-	err := h.callMachine(id, "Freeze", func() error {
+	err := r.callMachine(id, "Freeze", func() error {
 		frozen, err := m.Freeze()
 		if err != nil {
 			return err
@@ -221,142 +209,34 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, need copyNeed) er
 	case err != nil && need != copyOptional:
 		// Format err with %v, so that it is not wrapped. It may be ErrDamaged, which would make the
 		// node repair, and so overwrite, the refused state.
-		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
+		return fmt.Errorf("%w; no copy of it could be kept: %v", r.refuseState(id, m, applied), err)
 	case err != nil: // Go on without a copy, so that a damaged machine can be repaired.
-		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
+		r.env.Logger.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
 		size = machinestate.UnknownSize
 	case applied > 0:
-		h.alertLog.Warn("a state machine has state that the log here does not account for: a copy is kept",
+		r.env.AlertLog.Warn("a state machine has state that the log here does not account for: a copy is kept",
 			"group", id, "applied", applied, "copy", path,
 			"next", "delete the copy if you do not need it")
 		size = machinestate.UnknownSize
 	case size > 0:
 		// The machine has state at index 0, which may just be its encoding of an empty state.
-		// watchInitialStates compares its size with that at the other replicas.
-		h.initialStates.Store(id, initialState{path, size})
+		// Run compares its size with that at the other replicas.
+		r.initialStates.Store(id, initialState{path, size})
 	}
 
 	if need == copyAndReplace {
 		// The engine replaces a state that is noted as partial. The note comes before the
 		// ownership, after which the directory does not look restored any more.
-		if err := h.restores.Store(id, multiraft.RestoreNote{Index: applied, Partial: true}); err != nil {
+		if err := r.restores.Store(id, multiraft.RestoreNote{Index: applied, Partial: true}); err != nil {
 			return err
 		}
 	}
 	return ownership.Acquire(id, size)
 }
 
-// errDeleted is the fault of a replica whose deletion a crash has interrupted. The catalog then has
-// only a tombstone, without a kind. The replica never runs again, and the steward removes it. It
-// gets a machine only so that its Close erases the files.
-var errDeleted = fmt.Errorf("%w: it is deleted, and its replica here is being removed", multiraft.ErrGroupClosed)
-
-// recordKind notes the kind of m, the program's machine of group id, if it has a Close. A program
-// with only the default kind needs no note. A failure is only logged: the node then erases less.
-func (h *Host) recordKind(id GroupID, kind string, m StateMachine) {
-	if _, closes := m.(io.Closer); !closes || len(h.cfg.Kinds) == 0 {
-		return
-	}
-	if err := machinestate.OwnershipIn(h.cfg.Dir).SetKind(id, kind); err != nil {
-		h.log.Warn("the kind of a group's state machine could not be recorded", "group", id, "error", err)
-	}
-}
-
-// constructDeleted creates the machine of a deleted group. It returns errDeleted if there is none
-// to close. So it does for a keyspace, whose file sweepUnusedFiles has removed.
-func (h *Host) constructDeleted(id GroupID) (StateMachine, error) {
-	ownership := machinestate.OwnershipIn(h.cfg.Dir)
-	kind, err := ownership.Kind(id)
-	switch isUnrecorded := errors.Is(err, fs.ErrNotExist); {
-	case err == nil, isUnrecorded && len(h.cfg.Kinds) == 0:
-		return h.callConstructor(id, kind)
-	case isUnrecorded && !ownership.Has(id):
-		return nil, errDeleted
-	}
-	// A machine of another kind might erase files that are not this group's.
-	return nil, fmt.Errorf("the kind of its state machine is not known: %w", err)
-}
-
-// deletedGroupConfig returns the configuration of the replica of a deleted group. Its machine goes
-// by the record of ownership alone, because admitMachine might take a state that is half erased for
-// a foreign one.
-func (h *Host) deletedGroupConfig(id GroupID, construct constructor) multiraft.GroupConfig {
-	m, err := construct()
-	if d, durable := m.(Durable); durable && err == nil {
-		if h.registerMachine(id, m) || !machinestate.OwnershipIn(h.cfg.Dir).Has(id) {
-			// The state is another group's too, was refused, or is from before a rejoin. So it must
-			// not be erased.
-			return multiraft.GroupConfig{ID: id, Fault: errDeleted}
-		}
-		// Durable promises that Applied is called before any other method.
-		_, err = h.appliedOf(id, d)
-	}
-
-	c := multiraft.GroupConfig{ID: id, Fault: errDeleted}
-	if err == nil {
-		c.Machine = m
-	} else if !errors.Is(err, errDeleted) {
-		// Format err with %v, so that no repair begins because of it.
-		c.Fault = fmt.Errorf("it is deleted, but its machine's files stay, so remove them yourself: %v", err)
-	}
-	return c
-}
-
-// initialState has the path and size of the copy of what a machine held before its first command.
-type initialState struct {
-	path string
-	size int64
-}
-
-// initialSizeService is the call by which a node asks a peer for the size of the state with which
-// the peer's machine of a group began. serveInitialSize handles it.
-var initialSizeService = peerrpc.NewService(
-	"flotilla.initial", peerrpc.GroupID, peerrpc.Record[initialReply](new(record.Codec)),
-)
-
-type initialReply struct {
-	Known bool
-	Bytes uint64
-}
-
-func (h *Host) serveInitialSize(_ context.Context, _ NodeID, id GroupID) (initialReply, error) {
-	size, err := machinestate.OwnershipIn(h.cfg.Dir).Initial(id)
-	return initialReply{Known: size != machinestate.UnknownSize, Bytes: uint64(max(size, 0))}, err
-}
-
-// watchInitialStates runs until the node closes, and looks for machines that began with state which
-// the other replicas lack. It compares the size of each state in h.initialStates with those at the
-// other voters, and forgets it once that comparison is done.
-func (h *Host) watchInitialStates() {
-	for ticks.Sleep(h.ctx, 2*h.cfg.ElectionTimeout) == nil {
-		for id, state := range h.initialStates.Range {
-			if h.compareInitial(id.(GroupID), state.(initialState)) {
-				h.initialStates.CompareAndDelete(id, state)
-			}
-		}
-	}
-}
-
-// compareInitial logs an error if another voter began with less state. The replica stays in
-// service, because the cause may be harmless: two versions of a program may write an empty state
-// differently. done is false if a voter has not answered, so that the comparison must be repeated.
-func (h *Host) compareInitial(id GroupID, own initialState) (done bool) {
-	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.ElectionTimeout)
-	defer cancel()
-	voters := slices.Clone(h.catalogGroup(id).Members.Voters)
-	peers := slices.DeleteFunc(voters, func(peer NodeID) bool { return peer == h.NodeID() })
-	done = true
-	// Ask all at once, because their round trips together may exceed the timeout.
-	for answer := range initialSizeService.Each(ctx, h.calls, peers, id) {
-		peer, reply := answer.Node, answer.Reply
-		if answer.Err != nil {
-			done = false
-		} else if reply.Known && reply.Bytes < uint64(own.size) {
-			h.alertLog.Error("a state machine began with more state than another replica: that state is not replicated, and their answers may differ",
-				"group", id, "bytes", own.size, "peer", peer, "peer_bytes", reply.Bytes, "copy", own.path,
-				"next", "begin with empty machines, and pass existing state to Admin.FoundGroup")
-			return true
-		}
-	}
-	return done
+// HoldsCommands reports whether a replica of a data group may have applied a command.
+func (r *Registry) HoldsCommands() bool {
+	return slices.ContainsFunc(r.dir.Log.Groups(), func(g wire.GroupState) bool {
+		return g.Group != wire.MetadataGroup && !r.neverApplied(&g)
+	})
 }

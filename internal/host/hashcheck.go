@@ -12,21 +12,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Comparable is a StateMachine whose replicas can check each other.
-type Comparable interface {
-	StateMachine
-	FreezeToCompare() (state Frozen, format string, err error)
-}
-
-// errDiverged is the error of a replica that an earlier process has found to differ from the
-// majority.
-var errDiverged = fmt.Errorf("%w: %w", repair.ErrDamaged, hashcheck.ErrDiverged)
-
 func (h *Host) openChecker(context.Context) (err error) {
 	h.checker, err = hashcheck.Open(hashcheck.Config{
 		Guard:           h.guard,
-		Self:            h.identity.NodeID,
-		Generation:      h.identity.Generation,
+		Self:            h.NodeID(),
+		Generation:      h.dir.Identity.Generation,
 		Dir:             h.cfg.Dir,
 		Interval:        h.cfg.CheckInterval,
 		ElectionTimeout: h.cfg.ElectionTimeout,
@@ -42,7 +32,7 @@ type checkedHost struct{ *Host }
 
 func (h checkedHost) Led() (ids []GroupID) {
 	for _, s := range h.engine.Status() {
-		if s.Leader == h.identity.NodeID {
+		if s.Leader == h.NodeID() {
 			ids = append(ids, s.ID)
 		}
 	}
@@ -64,7 +54,7 @@ func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 
 func (h checkedHost) Deleted(id GroupID) bool {
 	_, here := h.engine.GroupStatus(id)
-	return !here && h.catalogGroup(id).Deleted
+	return !here && h.dir.Group(id).Deleted
 }
 
 func (h checkedHost) Sample(ctx context.Context, id GroupID, after wire.Index, w io.Writer) (hashcheck.Sample, error) {
@@ -79,7 +69,7 @@ func (h checkedHost) Barrier(ctx context.Context, id GroupID) error {
 // Alarm raises etcd's alarm CORRUPT in a keyspace. It does nothing for other groups, which have
 // no alarms.
 func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
-	if !h.cfg.isKeyspace(h.catalogGroup(id).Kind) {
+	if !h.cfg.IsKeyspace(h.dir.Group(id).Kind) {
 		return nil
 	}
 	return hooks.RaiseCorrupt(ctx, h.Group(id))
@@ -87,13 +77,13 @@ func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
 
 // Since returns the log index at which this node's replica was added to the group.
 func (h checkedHost) Since(id GroupID) wire.Index {
-	return h.catalogGroup(id).ReplicaSince(h.identity.NodeID)
+	return h.dir.Group(id).ReplicaSince(h.NodeID())
 }
 
 // DecidesWithout reports whether the group has a majority without this node's replica. Only those
 // voters count that are in others and are connected to this node.
 func (h checkedHost) DecidesWithout(id GroupID, others []NodeID) bool {
-	return h.catalog.View().DecidesWithout(h.catalogGroup(id), h.identity.NodeID, func(n NodeID) bool {
+	return h.View().DecidesWithout(h.dir.Group(id), h.NodeID(), func(n NodeID) bool {
 		return slices.Contains(others, n) && h.isConnected(n)
 	})
 }

@@ -76,6 +76,7 @@
 //	scrub.go                       repairing the file
 //	record.go, table.go            checksummed records, and the table of groups
 //	pages.go                       the tables of revoked and of reserved names
+//	starterrors.go                 errors of a node whose settings or program do not fit
 //	state.go, format.go            the records of a state, and their versions
 //	shared.go, snapshotstate.go    the state that is sent to a joining node or put in a snapshot
 package catalog

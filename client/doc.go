@@ -47,6 +47,7 @@
 //	keyspace.go, keyspaceshow.go       creating, listing, showing and deleting keyspaces
 //	access.go, revoke.go               a keyspace's trusted CAs; revocation and suspension
 //	keyspacefile.go, restore.go        importing, exporting, restoring and copying a keyspace
+//	conditions.go                      what flotilla's own commands tell a Client
 //	export.go                          the snapshot of one group
 //	save.go, fetch.go, prefetch.go     an archive of all groups, with prefetching
 //	savedeleted.go                     groups that are deleted during a save

@@ -15,7 +15,7 @@ import (
 // fakeKeyspaceStore stands in for package server/keyspaces. The node is low on disk space once
 // sizes is set.
 type fakeKeyspaceStore struct {
-	hooks.None
+	hooks.Keyspaces
 	sizes atomic.Pointer[map[flotilla.GroupID]int64]
 }
 
@@ -30,7 +30,7 @@ func (k *fakeKeyspaceStore) ShortOfRoom() map[flotilla.GroupID]int64 {
 // outlived.
 func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		k := &fakeKeyspaceStore{None: newFakeKeyspaces()}
+		k := &fakeKeyspaceStore{Keyspaces: newFakeKeyspaces()}
 		c.change = func(cfg *flotilla.Config) {
 			withKeyspaces(cfg)
 			cfg.Keyspaces = k

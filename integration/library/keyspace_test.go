@@ -22,7 +22,6 @@ import (
 	"flotilla/internal/host/bootstrap"
 	"flotilla/internal/host/hooks"
 	"flotilla/internal/inside"
-	"flotilla/internal/util/guard"
 	"flotilla/salvage"
 )
 
@@ -38,11 +37,8 @@ func withKeyspaces(cfg *flotilla.Config) {
 
 // newFakeKeyspaces stands in for package server/keyspaces, which has the tests of a keyspace's
 // lifecycle.
-func newFakeKeyspaces() hooks.None {
-	return hooks.None{
-		Panics:    &guard.Guard{Log: slog.New(slog.DiscardHandler)},
-		FreeBytes: func() (int64, error) { return 1 << 40, nil },
-	}
+func newFakeKeyspaces() hooks.Keyspaces {
+	return hooks.None(slog.New(slog.DiscardHandler), func() (int64, error) { return 1 << 40, nil })
 }
 
 // discardKeyspace removes a keyspace from the catalog in one step.

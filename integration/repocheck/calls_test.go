@@ -11,7 +11,7 @@ import (
 var (
 	// mayCallRaw matches the files that implement calls, and those that use flotilla as other
 	// programs do, such as the client of the etcd port that tests share.
-	mayCallRaw = regexp.MustCompile(`^(host_call\.go$|quictransport/peerrpc/|internal/testutil/etcdcaller/|examples/|integration/)`)
+	mayCallRaw = regexp.MustCompile(`^((host|group|internal/host/call)\.go$|quictransport/peerrpc/|internal/testutil/etcdcaller/|examples/|integration/)`)
 	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service,
 	// an ops.Command, net/http or log/slog.
 	notAHost = regexp.MustCompile(`[sS]ervice$|\bop$|^ops\.|^mux$|^http$|\.Handler$`)
@@ -29,9 +29,9 @@ func TestCallsBetweenNodesAreTyped(t *testing.T) {
 			if !ok || !isRawCall(call) {
 				continue
 			}
-			// The released steward.Gauge passes bytes, so the host only relays them. Package
+			// steward.Gauge passes bytes, so the host only relays them. Package
 			// steward has the typed service.
-			if f.pkg() != "." || !strings.Contains(types.ExprString(call), "loadService") {
+			if f.pkg() != "internal/host" || !strings.Contains(types.ExprString(call), "loadService") {
 				t.Errorf("%s: %s passes raw bytes: declare a peerrpc.Service, in a variable whose name ends in Service",
 					fset.Position(call.Pos()), types.ExprString(call.Fun))
 			}

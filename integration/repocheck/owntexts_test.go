@@ -57,6 +57,7 @@ var releasedMatches = map[string]string{
 // wordlessMatches look for no words of their own, so they work however the texts are worded. Most
 // only keep a text from being said twice.
 var wordlessMatches = map[string]string{
+	"catalog/tenure.go equal":                                 "compares the ids of groups, in a field that is named like a text",
 	"internal/host/steward/joiner.go try":                     "reports a member's answer once",
 	"cmd/flotilla/internal/keyspace/summary.go foldedNotes":   "prints a note that all keyspaces have once",
 	"internal/admin/status/causes/wording.go detail":          "shortens a chain of errors at its colons",

@@ -14,11 +14,11 @@ import (
 
 // The root folder is the first thing that a reader sees, and its files must not hide the folders.
 func TestRootFolderIsSmall(t *testing.T) {
-	const limit = 50
+	const limit = 20
 	files, err := filepath.Glob("*.go")
 	check(t, err)
 	if len(files) == 0 || len(files) > limit {
-		t.Errorf("the root folder has %d Go files, %d at most: machinery belongs in internal/, tests of clusters in integration/library",
+		t.Errorf("the root folder has %d Go files, %d at most: machinery belongs in internal/host, tests of clusters in integration/library",
 			len(files), limit)
 	}
 }

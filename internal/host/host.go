@@ -67,8 +67,9 @@ type Host struct {
 	calls           *peerrpc.Exchange
 	courier         *courier.Courier
 	snapshotStore   *snapshotstream.Shelf // the snapshots as the engine and exports use them
-	yieldToClients  bool                  // no SnapshotRate was given, so snapshot transfers slow down for clients
-	pipelines       pipeline.Pipelines    // the order of the commands of ProposeAsync
+	// yieldToClients says that no SnapshotRate was given, so transfers slow down for clients.
+	yieldToClients bool
+	pipelines      pipeline.Pipelines // the order of the commands of ProposeAsync
 
 	// The parts that look after the replicas.
 	steward     *steward.Steward

@@ -103,10 +103,7 @@ func open(ctx context.Context, cfg config.Config) (*Host, error) {
 	h.failCtx, h.cancelFailCtx = context.WithCancelCause(context.Background())
 	h.keyspaces = cfg.Keyspaces
 	if cfg.Keyspaces == nil {
-		h.keyspaces = hooks.None{
-			Panics:    &guard.Guard{Log: h.log},
-			FreeBytes: func() (int64, error) { return reclaim.Headroom(h.dir.LogPath()) },
-		}
+		h.keyspaces = hooks.None(h.log, func() (int64, error) { return reclaim.Headroom(h.dir.LogPath()) })
 	}
 	h.guard = h.keyspaces.Guard()
 	if err := h.openParts(ctx, cfg); err != nil {

@@ -65,12 +65,15 @@ func (w *testCluster) missing() (texts string) {
 func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
 	for _, reportsHead := range []bool{true, false} {
 		testenv.Bubble(t, func(t *testing.T) {
-			w := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), 3)
+			// Of five nodes, group 0 keeps its quorum, without which no restore begins.
+			w := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: 5}), 5)
 			w.follow(link.Options{})
-			saved, n := w.saved("default"), w.Node(1)
-			time.Sleep(5 * time.Second) // until all nodes have a replica
-			w.Kill(2)
-			w.Kill(3)
+			saved := w.saved("default")
+			time.Sleep(5 * time.Second) // until all voters have a replica
+			entry, _ := w.Node(1).Host.View().FindGroup(w.id())
+			n := w.Node(entry.Voters[0])
+			w.Kill(entry.Voters[1])
+			w.Kill(entry.Voters[2])
 			time.Sleep(5 * time.Second)
 			if !reportsHead {
 				n.Host.Handle("keyspace.head", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {

@@ -12,11 +12,9 @@
 //	table.go           the rows, with the records of the commands
 //	command.go         encodes and sends the typed request and reply of a command
 //	changes.go         whether the requests of a command have changed something
-//	conditions.go      what flotilla's own callers tell a client or an Admin
 //	seen.go            the tenant that an operator has seen under a name
 //	leaderwait.go      how long the client waits for a group without a leader
-//	part.go            commands that an optional part of a node carries out
-//	partaudit.go       their texts in the audit log
+//	audit.go           the texts of the parts' commands in the audit log
 //	describe.go        the read behind `flotilla apply`
 //	past.go            which free names belonged to keyspaces with data
 //	bundle.go          `flotilla debug bundle`

@@ -34,6 +34,7 @@ func (c *Config) OwnKinds() []string {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(c.Kinds)), c.IsKeyspace)
 }
 
+// IsKeyspace reports whether the groups of that kind are keyspaces.
 func (c *Config) IsKeyspace(kind string) bool {
 	return c.Keyspaces != nil && kind == catalog.KeyspaceKind
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/repairapi"
@@ -13,59 +14,61 @@ import (
 	"flotilla/raft/wire"
 )
 
-// None stands in for the keyspaces of a program that has none. It admits everything, retains no log
-// entries, and refuses the operations on keyspaces.
-type None struct {
-	// Panics is the result of Guard, and FreeBytes supplies that of Room.
-	Panics    *guard.Guard
-	FreeBytes func() (int64, error)
+// None returns the Keyspaces of a program that has none. It admits everything, retains no log
+// entries, and refuses the operations on keyspaces. Its guard writes to log, and freeBytes supplies
+// its Room.
+func None(log *slog.Logger, freeBytes func() (int64, error)) Keyspaces {
+	return none{panics: &guard.Guard{Log: log}, freeBytes: freeBytes}
 }
 
-var _ Keyspaces = None{}
+type none struct {
+	panics    *guard.Guard
+	freeBytes func() (int64, error)
+}
 
-func (None) Restore(context.Context, string, io.Reader, protocol.RestoreOptions) (protocol.Imported, error) {
+func (none) Restore(context.Context, string, io.Reader, protocol.RestoreOptions) (protocol.Imported, error) {
 	return protocol.Imported{}, steward.ErrProgramLacksKeyspaces
 }
 
-func (None) Export(context.Context, string, io.Writer) (int64, error) {
+func (none) Export(context.Context, string, io.Writer) (int64, error) {
 	return 0, steward.ErrProgramLacksKeyspaces
 }
 
-func (None) Hash(context.Context, string) (StateHash, error) {
+func (none) Hash(context.Context, string) (StateHash, error) {
 	return StateHash{}, steward.ErrProgramLacksKeyspaces
 }
 
-func (None) Delete(context.Context, string, steward.Removal) (string, error) {
+func (none) Delete(context.Context, string, steward.Removal) (string, error) {
 	return "", steward.ErrProgramLacksKeyspaces
 }
 
-func (None) DeleteGroup(context.Context, wire.GroupID, bool) error {
+func (none) DeleteGroup(context.Context, wire.GroupID, bool) error {
 	return steward.ErrProgramLacksKeyspaces
 }
 
-func (n None) Guard() *guard.Guard                          { return n.Panics }
-func (None) Memory(wire.GroupID) *budget.Account            { return nil }
-func (None) ReusesNames() bool                              { return false }
-func (None) Hosts() []string                                { return nil }
-func (None) Mender() repairapi.FileRepairer                 { return nil }
-func (None) Identify(wire.ClusterID)                        {}
-func (None) Scrub(func(int) error) (int64, int, error)      { return 0, 0, nil }
-func (None) FileIndex(wire.GroupID) wire.Index              { return 0 }
-func (None) SetAsideIfForeign(wire.GroupID) error           { return nil }
-func (None) AdmitKeyspace(context.Context) error            { return nil }
-func (None) AdmitEntry(context.Context, wire.GroupID) error { return nil }
-func (None) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
-func (None) ShortOfRoom() map[wire.GroupID]int64            { return nil }
-func (None) FullNodes() []wire.NodeID                       { return nil }
-func (None) LogNeededAfter(wire.GroupID) (wire.Index, bool) { return 0, false }
+func (n none) Guard() *guard.Guard                          { return n.panics }
+func (none) Memory(wire.GroupID) *budget.Account            { return nil }
+func (none) ReusesNames() bool                              { return false }
+func (none) Hosts() []string                                { return nil }
+func (none) Mender() repairapi.FileRepairer                 { return nil }
+func (none) Identify(wire.ClusterID)                        {}
+func (none) Scrub(func(int) error) (int64, int, error)      { return 0, 0, nil }
+func (none) FileIndex(wire.GroupID) wire.Index              { return 0 }
+func (none) SetAsideIfForeign(wire.GroupID) error           { return nil }
+func (none) AdmitKeyspace(context.Context) error            { return nil }
+func (none) AdmitEntry(context.Context, wire.GroupID) error { return nil }
+func (none) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
+func (none) ShortOfRoom() map[wire.GroupID]int64            { return nil }
+func (none) FullNodes() []wire.NodeID                       { return nil }
+func (none) LogNeededAfter(wire.GroupID) (wire.Index, bool) { return 0, false }
 
-func (None) AdmitSnapshot(wire.GroupID, wire.Index, int64) error { return nil }
+func (none) AdmitSnapshot(wire.GroupID, wire.Index, int64) error { return nil }
 
-func (None) SetWriter(string) {}
+func (none) SetWriter(string) {}
 
-func (None) SetAsideUnlessWrittenBy(wire.GroupID, func(string) bool) error { return nil }
+func (none) SetAsideUnlessWrittenBy(wire.GroupID, func(string) bool) error { return nil }
 
-func (n None) Room() (int64, map[wire.GroupID]int64, error) {
-	freeBytes, err := n.FreeBytes()
+func (n none) Room() (int64, map[wire.GroupID]int64, error) {
+	freeBytes, err := n.freeBytes()
 	return freeBytes, map[wire.GroupID]int64{}, err
 }

@@ -30,6 +30,7 @@ func CheckStillNamed(v *catalog.View, id wire.GroupID, name string) error {
 	return NameMoved(id)
 }
 
+// NameMoved returns the error of a command whose keyspace id has lost its name meanwhile.
 func NameMoved(id wire.GroupID) error {
 	return &wire.Error{Code: wire.CodeConflict, Group: id, Cause: fmt.Errorf("nothing was changed: %w", ErrNameMoved)}
 }

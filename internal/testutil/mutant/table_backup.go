@@ -38,7 +38,7 @@ var backupFaults = []Mutant{
 		Breaks: "a keyspace that only the backup knows under a name gets the tenant id of the name's old one",
 		Killer: "integration/crossings TestStandbyKnowsItsSourceAfterALostCatalog",
 		Edits: []Edit{{
-			"server/keyspaces/restore.go",
+			"server/keyspaces/recover.go",
 			`catalog.Policy{Tenant: planned.Tenant}`,
 			`catalog.Policy{Tenant: mutant.If(FAULT, 0, planned.Tenant)}`,
 		}},

@@ -10,9 +10,9 @@ var erasingFaults = []Mutant{
 		Name: "rejoin-erases", Breaks: "a node that rejoins removes its files, and does not rename them",
 		Killer: lastCopyTest + "volume_returns_after_a_recovery",
 		Edits: []Edit{{
-			"internal/host/aside.go",
-			"folder, err := aside.Move(h.cfg.Dir, why, parts...)",
-			`folder, err := aside.Move(h.cfg.Dir, why, parts...)
+			"internal/host/datadir/aside.go",
+			"folder, err := aside.Move(d.Config.Dir, why, parts...)",
+			`folder, err := aside.Move(d.Config.Dir, why, parts...)
 	if err == nil && why == aside.Superseded && FAULT {
 		return os.RemoveAll(folder.Path)
 	}`,
@@ -22,9 +22,9 @@ var erasingFaults = []Mutant{
 		Name: "join-erases", Breaks: "a node without a catalog drops its logs in order to join",
 		Killer: lastCopyTest + "lost_catalog_at_the_only_replica",
 		Edits: []Edit{{
-			"internal/host/aside.go",
-			"h.logSetAside(folder)\n\t}\n\treturn explainNotSetAside(err)\n}\n\nfunc",
-			`h.logSetAside(folder)
+			"internal/host/datadir/aside.go",
+			"d.logSetAside(folder)\n\t}\n\treturn explainNotSetAside(err)\n}\n\nfunc",
+			`d.logSetAside(folder)
 	}
 	if err == nil && why == aside.NoCatalog && FAULT {
 		return os.RemoveAll(folder.Path)
@@ -75,7 +75,7 @@ func`,
 		Name: "deletion-does-not-wait", Breaks: "a deletion takes the backup for complete",
 		Killer: lastCopyTest + "deletion_in_an_outage",
 		Edits: []Edit{{
-			"internal/host/steward/deletekeyspace.go",
+			"server/keyspaces/delete.go",
 			`if !lag.Confirmed || lag.Lacks != "" {`,
 			`if (!lag.Confirmed || lag.Lacks != "") && !FAULT {`,
 		}},

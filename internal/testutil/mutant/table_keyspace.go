@@ -64,8 +64,8 @@ var keyspaceFaults = []Mutant{
 		Killer: "server/etcd TestARestoreKeepsWhatWasSetWhileItRan",
 		Edits: []Edit{{
 			"server/keyspaces/inherit.go",
-			"g := n.host.Group(successor)",
-			"if FAULT {\nreturn nil\n}\ng := n.host.Group(successor)",
+			"g := lc.host.Group(successor)",
+			"if FAULT {\nreturn nil\n}\ng := lc.host.Group(successor)",
 		}},
 	},
 	{

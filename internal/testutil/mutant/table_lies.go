@@ -49,9 +49,9 @@ var lies = []Mutant{
 	{
 		Name: "directory-counts-as-empty", Breaks: "a node that starts over finds no data in its directory",
 		Edits: []Edit{{
-			"internal/host/aside.go",
-			"if hasData {\n\t\treturn h.setAside(why",
-			"if hasData && !FAULT {\n\t\treturn h.setAside(why",
+			"internal/host/datadir/aside.go",
+			"if hasData {\n\t\treturn d.setAside(why",
+			"if hasData && !FAULT {\n\t\treturn d.setAside(why",
 		}},
 	},
 	{
@@ -96,9 +96,9 @@ var lies = []Mutant{
 		now = now.AddDate(0, 0, int(uptime/1000))
 	}`,
 		}, {
-			"internal/host/steward/expiry.go",
-			"return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID)",
-			"return s.cfg.Meta.View().StageOf(c.ID) != stage.Building && !s.isRetired(ctx, c.ID) && !FAULT",
+			"server/keyspaces/expiry.go",
+			"return lc.admin.View().StageOf(c.ID) != stage.Building && !lc.Retired(ctx, c.ID)",
+			"return lc.admin.View().StageOf(c.ID) != stage.Building && !lc.Retired(ctx, c.ID) && !FAULT",
 		}},
 	},
 }

@@ -71,9 +71,9 @@ var multiraftFaults = []Mutant{
 		Breaks: "takes messages while it still waits for the other founders",
 		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
-			"internal/host/identity.go",
-			"if h := in.host; !h.bootstrapping.Load()",
-			"if h := in.host; (!h.bootstrapping.Load() || FAULT)",
+			"internal/host/firststart.go",
+			"if h := in.host; !h.founding.isWaiting.Load()",
+			"if h := in.host; (!h.founding.isWaiting.Load() || FAULT)",
 		}, {
 			"internal/host/open.go",
 			"h.isUndecided,",

@@ -93,7 +93,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "replaces a machine's newer state by the backup's without a copy",
 		Killer: "integration/library TestRestoreBesideNewerFiles",
 		Edits: []Edit{{
-			"internal/host/machine_foreignstate.go",
+			"internal/host/machines/foreignstate.go",
 			"err != nil && need != copyOptional",
 			"err != nil && need != copyOptional && !(FAULT && need == copyAndReplace)",
 		}},
@@ -103,7 +103,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "leaves a machine's newer state in place after a restore",
 		Killer: "integration/library TestRestoreBesideNewerFiles",
 		Edits: []Edit{{
-			"internal/host/machine_foreignstate.go",
+			"internal/host/machines/foreignstate.go",
 			"if need == copyAndReplace {",
 			"if need == copyAndReplace && !FAULT {",
 		}},
@@ -113,7 +113,7 @@ var snapshotsFaults = []Mutant{
 		Breaks: "takes a state back to the snapshot although the log has lost entries",
 		Killer: "integration/library TestStateAheadOfAUsedLogIsNotTakenBack",
 		Edits: []Edit{{
-			"internal/host/machine_foreignstate.go",
+			"internal/host/machines/foreignstate.go",
 			"isRestored && canStartOver",
 			"(isRestored || FAULT && o.ahead) && canStartOver",
 		}},

@@ -1,7 +1,7 @@
 package mutant
 
 const (
-	machineVersionFile = "internal/host/machine_version.go"
+	machineVersionFile = "internal/host/machines/version.go"
 	versionTests       = "integration/library "
 	newCommandTest     = versionTests + "TestNewCommandStaysOutOfTheLogUntilTheUpgradeIsFinalized"
 	missedRiseTest     = versionTests + "TestNoNewCommandIsAcceptedWhileANodeHasMissedTheRise"
@@ -23,17 +23,17 @@ var versionFaults = []Mutant{
 		Killer: newCommandTest,
 		Edits: []Edit{{
 			machineVersionFile,
-			"if uint32(needed) > h.MachineVersion() {",
-			"if uint32(needed) > h.MachineVersion() && !FAULT {",
+			"if uint32(needed) > r.usableVersion() {",
+			"if uint32(needed) > r.usableVersion() && !FAULT {",
 		}},
 	},
 	{
 		Name: "version-old-program-opens", Breaks: "lets an old program open an upgraded directory",
 		Killer: versionTests + "TestOldProgramIsRefused",
 		Edits: []Edit{{
-			machineVersionFile,
-			"required > h.cfg.MachineVersion {",
-			"required > h.cfg.MachineVersion && !FAULT {",
+			"internal/host/datadir/versions.go",
+			"required > d.Config.MachineVersion {",
+			"required > d.Config.MachineVersion && !FAULT {",
 		}},
 	},
 	{
@@ -68,8 +68,8 @@ var versionFaults = []Mutant{
 		Killer: versionTests + "TestImportWaitsForTheMachineVersionOfTheExport",
 		Edits: []Edit{{
 			machineVersionFile,
-			"MachineVersion; needed > h.MachineVersion() {",
-			"MachineVersion; needed > h.MachineVersion() && !FAULT {",
+			"MachineVersion; needed > r.usableVersion() {",
+			"MachineVersion; needed > r.usableVersion() && !FAULT {",
 		}},
 	},
 	{

@@ -194,7 +194,7 @@ func TestRecoveredStandbyGoesOnFollowing(t *testing.T) {
 			}
 
 			notes := w.restore("copy", saved, true)
-			if !strings.Contains(notes, "goes on following") || w.missing() != "" {
+			if !strings.Contains(notes, "keeps following") || w.missing() != "" {
 				t.Errorf("the notes are %q, and missing is %q", notes, w.missing())
 			}
 
@@ -329,7 +329,7 @@ func TestStandbyOfARestoredClusterGoesOnFollowing(t *testing.T) {
 		w.put("a", "2")
 
 		notes := w.restoreCluster(path)
-		if !strings.Contains(notes, "keyspace copy: the keyspace goes on following") ||
+		if !strings.Contains(notes, "keyspace copy: the keyspace keeps following") ||
 			!strings.Contains(notes, "no longer forwards") {
 			t.Errorf("the notes are %q", notes)
 		}

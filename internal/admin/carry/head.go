@@ -158,10 +158,10 @@ func linkNotes(path property.Path, oldLink, newLink linkwire.Link) (notes []stri
 	case newLink.State == linkwire.Diverged:
 		notes = append(notes, "the keyspace does not serve, because its link has diverged: "+newLink.Reason)
 	case newLink.Follows() && path == property.WholeCluster:
-		notes = append(notes, "the keyspace goes on following its source, with the source's revisions; "+
+		notes = append(notes, "the keyspace keeps following its source, with the source's revisions; "+
 			"this may be a drill, so `keyspace switch` needs --source-lost, and will not fence that source")
 	case newLink.Follows():
-		notes = append(notes, "the keyspace goes on following its source, with the source's revisions")
+		notes = append(notes, "the keyspace keeps following its source, with the source's revisions")
 	}
 	if oldLink.Forward && newLink.Follows() && !newLink.Forward {
 		notes = append(notes, "the keyspace no longer forwards writes to its source: `flotilla keyspace follow NAME --forward` turns that on again")

@@ -420,7 +420,7 @@ func (w *crossing) accountKeyspace(k *tenant, left remains, known bool, said ann
 	floor, keepsFence, was := left.floor(w, k), left.keepsFence(w, k), *k.content
 	group, _ := w.view().Keyspace(k.name)
 	back, named := said.keyspaces[k.name]
-	superseded := said.says("keyspace " + k.name + " goes on as the survivors have it")
+	superseded := said.says("keyspace " + k.name + " continues from the survivors' state")
 	superseded = superseded || slices.Contains(said.leftToOperator, k.name)
 	// An incomplete recovery names the lost successor, and leaves the rest to its repetition.
 	if said.incomplete && said.says("keyspace "+k.name+" has kept its quorum") {

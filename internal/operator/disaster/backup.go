@@ -129,7 +129,7 @@ func (b *Bucket) reader(ctx context.Context, life string) (r *backup.Reader, err
 
 // remedy says what the operator can do about an error in reading the backup.
 func remedy(err error) string {
-	const orGoOn = ", or go on with --without-backup, which leaves the backup as it is"
+	const orGoOn = ", or continue with --without-backup, which leaves the backup as it is"
 	switch {
 	case errors.Is(err, backup.ErrKey):
 		return "repeat the command with --identity FILE" + orGoOn
@@ -178,7 +178,7 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 		// Doubt names an object that cannot be read and may have later changes.
 		if g.Backup.Doubt != "" {
 			g.Problem = g.Backup.Describe() +
-				"; move that object away, or go on with --without-backup, which leaves the backup as it is"
+				"; move that object away, or continue with --without-backup, which leaves the backup as it is"
 		}
 	}
 
@@ -294,7 +294,7 @@ func (b *Bucket) restoreKVGroup(ctx context.Context, g *ops.GroupRecovery) {
 	if err != nil && readErr != nil {
 		setBackupProblem(g, readErr)
 	} else if err != nil {
-		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup goes on without it, and leaves it in the backup",
+		g.Problem = fmt.Sprintf("%s, but this has failed: %.400v; --without-backup continues without it, and leaves it in the backup",
 			g.Backup.Describe(), err)
 	}
 }
@@ -316,7 +316,7 @@ func (b *Bucket) restoreKeyspace(
 		if guessed, _ := stage.Guess(g.Keyspace, g.Group); guessed == stage.Deleting {
 			fate = "deleted"
 		}
-		note := fmt.Sprintf("it had been %s, and is removed; life %s of the backup has it as %s, up to revision %d: %s gets it",
+		note := fmt.Sprintf("it had been %s, and is removed; timeline %s of the backup holds it as %s, up to revision %d: %s restores it",
 			fate, g.Backup.Life, g.Backup.Name, replayed.Revision, g.Backup.CopyCommand())
 		if b.options.Source.URL != "" {
 			note += ", with the --from of this command"

@@ -416,15 +416,15 @@ func (b *Bucket) Finish(ctx context.Context) (notes []string, _ error) {
 			// The gone nodes had resumed it as a copy, and nothing is restored over an immutable
 			// one.
 			notes = append(notes, fmt.Sprintf(
-				"keyspace %s goes on as the survivors have it, but the gone nodes had resumed it: %s; "+
-					"`flotilla keyspace restore %[1]s --life %[3]s --as NEW` gets that",
+				"keyspace %s continues from the survivors' state, but the gone nodes had resumed it: %s; "+
+					"`flotilla keyspace restore %[1]s --life %[3]s --as NEW` restores the resumed keyspace",
 				k.Name, k.Describe(), k.Life,
 			))
 		case !k.Only:
 			// The keyspace is not only in the backup: the cluster has one of this name, and the
 			// backup has a later keyspace that had replaced it.
 			notes = append(notes, fmt.Sprintf(
-				"keyspace %s goes on as the survivors have it, but the gone nodes had replaced it: %s; %s takes that",
+				"keyspace %s continues from the survivors' state, but the gone nodes had replaced it: %s; %s restores the replacement",
 				k.Name,
 				k.Describe(),
 				how,

@@ -28,7 +28,7 @@ type StillBeatingError struct {
 func (e *StillBeatingError) Error() string {
 	return fmt.Sprintf("the cluster still runs, with node %d as the leader of group 0, "+
 		"which has just written its heartbeat to the backup; so the survivors are cut off from it, or are a clone: "+
-		"mend the network, or stop the nodes that are to be given up", e.Node)
+		"repair the network, or stop the nodes that are to be given up", e.Node)
 }
 
 // Unwrap gives the error the code of a node's refusals.

@@ -287,7 +287,7 @@ func (r *run) recoverInPlace(ctx context.Context, groups []*ops.GroupRecovery) {
 		waiting[g.Group] = g
 	}
 
-	problem := "its recovery has begun, and goes on when you repeat the command"
+	problem := "its recovery has begun, and continues when you repeat the command"
 	for lastProgress := time.Now(); len(waiting) > 0 && time.Since(lastProgress) < r.request.Timeout; {
 		q := ops.LostGroups{WithoutBackup: r.request.WithoutBackup, From: r.place}
 		for id := range waiting {

@@ -36,7 +36,7 @@ func (r *run) keptButReplaced() (successors []ops.BackupCopy) {
 func (r *run) announceRaises() {
 	for _, k := range r.keptButReplaced() {
 		r.note(fmt.Sprintf("keyspace %s has kept its quorum, but its clients may have seen revision %d of a lost "+
-			"successor: unless it is beyond that or follows a source, it goes on at a higher revision without "+
+			"successor: unless it is beyond that revision or follows a source, it continues at a higher revision without "+
 			"its history, and its clients list again, and log in again", k.Name, k.Revision))
 	}
 }

@@ -67,7 +67,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	sourcesLife := s.lifeOfOpenSources()
 	if sourcesLife != "" && access.Life == "" && access.Cluster == "" {
 		if later := laterLives(lives, sourcesLife); len(later) > 0 {
-			return fmt.Errorf("%w: the other sources belong to life %s, after which %s has %s",
+			return fmt.Errorf("%w: the other sources belong to timeline %s, after which %s has %s",
 				ErrLives, sourcesLife, access.URL, describeLives(later))
 		}
 		access.Life = sourcesLife
@@ -79,7 +79,7 @@ func (s *sources) addBackup(ctx context.Context, q *Request, place string) (err 
 	}
 	if sourcesLife != "" && sourcesLife != r.Life() { // The logs of two lives cannot be compared.
 		r.Close()
-		return fmt.Errorf("%w: the backup is read from life %s, but the other sources belong to life %s",
+		return fmt.Errorf("%w: the backup is read from timeline %s, but the other sources belong to timeline %s",
 			ErrMismatch, r.Life(), sourcesLife)
 	}
 
@@ -151,7 +151,7 @@ func (s *sources) noteOtherLives(lives []backup.Life) {
 		return l.ID == s.life || l.Name != lives[i].Name
 	})
 	if len(others) > 0 {
-		s.notes = append(s.notes, fmt.Sprintf("the data comes from life %s of the backup, not from %s",
+		s.notes = append(s.notes, fmt.Sprintf("the data comes from timeline %s of the backup, not from %s",
 			describeLives(lives[i:i+1]), describeLives(others)))
 	}
 }
@@ -176,7 +176,7 @@ func (s *sources) addLaterHistory(ctx context.Context, source backup.Source, lat
 			r.Close()
 		}
 		if err != nil {
-			return fmt.Errorf("list the revisions of life %s: %w", l.ID, err)
+			return fmt.Errorf("list the revisions of timeline %s: %w", l.ID, err)
 		}
 	}
 	return nil

@@ -30,7 +30,7 @@ var (
 	// ErrLives says that the backup has a later life than the one to which the other sources
 	// belong. A life is one history of the cluster. The caller must choose a life in
 	// Request.Backup.
-	ErrLives = errors.New("the backup has a later history of this cluster")
+	ErrLives = errors.New("the backup has a later timeline of this cluster")
 	// ErrMismatch says that the sources cannot be combined. The caller must leave some of them out.
 	ErrMismatch = errors.New("the sources do not belong together")
 )

@@ -187,7 +187,7 @@ func classifyClusterRestoreError(err error) error {
 		return classifyBackupError(err)
 	case errors.Is(err, clusterrestore.ErrBackup):
 		return exit.Named(exit.Refused, "backup_unreadable", err,
-			"add its place on this machine to --from, or give --identity or --credentials; to go on without it, repeat with --without-backup")
+			"add its location on this machine to --from, or give --identity or --credentials; to continue without it, repeat with --without-backup")
 	case exit.HasCause[*canvass.Refusal](err):
 		return exit.Named(exit.Refused, "unsafe", err,
 			"nothing was restored; for a drill, give the node another address; to give up the old cluster's later writes, add --accept-loss")
@@ -195,8 +195,8 @@ func classifyClusterRestoreError(err error) error {
 		return exit.New(
 			exit.Precondition,
 			err,
-			"restore the later history from the backup alone, with --life ID; to use these sources, "+
-				"give the ID of theirs (see 'flotilla backup lives')",
+			"restore the later timeline from the backup alone, with --life ID; to use these sources, "+
+				"give the ID of their timeline (see 'flotilla backup lives')",
 		)
 	case errors.Is(err, clusterrestore.ErrMismatch), errors.Is(err, salvage.ErrMismatch):
 		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --from, or add --without-backup; --dry-run says what each has")
@@ -244,7 +244,7 @@ type clusterRestoreResult struct {
 func printClusterRestore(sh *shell.Shell, mode string, r *clusterrestore.Result, next []step) error {
 	lines := []string{restoredGroupsTable(r.Groups), ""}
 	if r.Life != "" {
-		lines = append(lines, fmt.Sprintf("read the backup at %s (life %s)", r.Backup, r.Life))
+		lines = append(lines, fmt.Sprintf("read the backup at %s (timeline %s)", r.Backup, r.Life))
 	}
 
 	for _, loss := range r.Losses {

@@ -77,7 +77,7 @@ func TestASettingThatIsNotCopiedMustBeMendedBeforeASwitch(t *testing.T) {
 		check(t, err)
 		p, err := declared.PrepareWhatFits(t.Context(), c.client, f)
 		check(t, err)
-		wantWarning(t, "too few nodes", p.Unmet, "mend that before a switch")
+		wantWarning(t, "too few nodes", p.Unmet, "fix that before a switch")
 	})
 }
 

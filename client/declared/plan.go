@@ -323,7 +323,7 @@ func (p *planner) changeSettings(keyspace string, written, current map[string]st
 
 // mendBeforeSwitch follows a refusal that keeps a setting from a standby's copy. The refusal may
 // advise a step, such as finalizing an upgrade, after which only a follower gets the setting.
-const mendBeforeSwitch = "mend that before a switch, because afterwards you must set it by hand"
+const mendBeforeSwitch = "fix that before a switch, because afterwards you must set it by hand"
 
 // passesTrial reports whether the cluster knows the setting of t, and would accept its value.
 //

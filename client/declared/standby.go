@@ -114,7 +114,7 @@ func (p *Plan) removeStandby(d *ops.Description) {
 		p.Costs = append(
 			p.Costs,
 			"cluster: new keyspaces of the source are no longer copied, nor are changes of access and revocations; "+
-				"the copies go on following until you switch or delete them",
+				"the copies keep following until you switch or delete them",
 		)
 		p.setStandby(Change{Field: "standby", From: describeStandby(d.Standby)}, catalog.Standby{})
 	} else if d.StandbyMissing {

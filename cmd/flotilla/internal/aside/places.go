@@ -160,14 +160,14 @@ func AfterPurge(c connect.Connection, s Subject, groups []wire.GroupID, otherLiv
 			look := slices.Concat(textutil.Command{"flotilla", "backup", "list", s.Name}, place)
 			look = append(look, "--life", fmt.Sprintf("%.8s", life))
 			sentences = append(sentences,
-				fmt.Sprintf("the backup has another history, life %s, which is not purged: see '%s'", life, look))
+				fmt.Sprintf("the backup has another timeline, %s, which is not purged: see '%s'", life, look))
 		}
 	}
 	return sentences
 }
 
 // unknownPlaces is said of a backup whose former places are not all known.
-const unknownPlaces = "if the backup has had other places before, those may still have the data"
+const unknownPlaces = "if the backup has used other locations, they may still hold the data"
 
 // askForLeftLives returns the lives that the backup has left. After an error the list is empty and
 // not complete.
@@ -182,7 +182,7 @@ func askForLeftLives(c connect.Connection) ops.LeftLives {
 // no catalog there has the deletion, so the purge needs --force.
 func (p *Places) addLeftLives(left ops.LeftLives, subjects []Subject, hasBackup bool) {
 	for _, l := range left.Lives {
-		where := "former place " + l.Place.Place
+		where := "former location " + l.Place.Place
 		if l.AtPresentPlace {
 			where = "earlier life " + l.Life
 		}

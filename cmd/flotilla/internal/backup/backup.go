@@ -82,7 +82,7 @@ func Command(sh *shell.Shell) *cli.Command {
 			},
 			{
 				Name:  "lives",
-				Usage: "list the backup histories at a place; a restore or a recovery of a cluster starts a new history, called a life",
+				Usage: "list the timelines at a backup location; a restore or a recovery of a cluster starts a new one, also called a life",
 				Flags: connect.FlagsWithTimeoutHelp(
 					connect.TransferTimeoutHelp,
 					append(s3Flags("on this machine"), cmdline.Text("from", "",

@@ -31,7 +31,7 @@ func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) 
 		change := settingsChange{was: was, next: given, meansUnencrypted: unencrypted}
 		change.keepPlaceAndKeys(s.Given)
 		if change.next.To == "" {
-			return exit.New(exit.Usage, errors.New("--to is missing"), "the cluster has no backup, so name its place")
+			return exit.New(exit.Usage, errors.New("--to is missing"), "the cluster has no backup, so name its location")
 		}
 		change.askForLast(c.BaseCtx, connect.PerRequest{Connection: c})
 		if change.endsEncryption() {

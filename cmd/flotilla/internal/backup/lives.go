@@ -62,8 +62,8 @@ func suggestOtherLives(ctx context.Context, r *backup.Reader, name string, err e
 	if len(others) == 0 {
 		return err
 	}
-	return exit.New(exit.Precondition, err, fmt.Sprintf("the backup has several histories, and only life %s was "+
-		"read; choose another with --life %s; 'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore",
+	return exit.New(exit.Precondition, err, fmt.Sprintf("the backup has several timelines, and only timeline %s was "+
+		"read; choose another with --life %s; 'flotilla backup lives' shows their dates, and 'flotilla backup list %s --life ID' what each can restore",
 		r.Life(), strings.Join(others, " or --life "), name))
 }
 

@@ -49,7 +49,7 @@ func nextSteps(s *cmdline.Settings, node *restore.Config, r *clusterrestore.Resu
 	if len(r.BackupFlags) > 0 {
 		configure := slices.Concat(textutil.Command{"flotilla", "backup", "configure"}, r.BackupFlags, endpoints)
 		steps = append(steps, step{
-			"Start the backup again, with an administrator's certificate. It starts a new history, and keeps the old one.",
+			"Start the backup again, with an administrator's certificate. It starts a new timeline, and keeps the old one.",
 			[]textutil.Command{configure},
 		})
 	}

@@ -93,7 +93,7 @@ func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 		// The purge has not touched the other lives, so tell the operator about them.
 		others, err := reader.OtherLives(c.BaseCtx)
 		if err != nil {
-			return exit.New(exit.Unavailable, err, "this history of the backup is purged; check for others: flotilla backup lives")
+			return exit.New(exit.Unavailable, err, "this timeline of the backup is purged; check for others: flotilla backup lives")
 		}
 		sh.PrintNotes(plan.notes)
 		sh.PrintNotes(aside.AfterPurge(c, plan.subject, slices.Concat(plan.groups, plan.gone), others, choice.place))

@@ -100,7 +100,7 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 		who = append(who, fmt.Sprintf("the clients of the CA %.8x", der.Fingerprint()))
 	}
 	for _, issuer := range policy.Access.Issuers {
-		who = append(who, "the holders of its certificates from cluster "+issuer.Cluster)
+		who = append(who, "the clients with its certificates from cluster "+issuer.Cluster)
 	}
 	if policy.Access.Open {
 		who = append(who, "callers without a certificate")
@@ -121,7 +121,7 @@ func (x *restorer) confirmAccess(policy backup.Terms) error {
 // keyspace, and has neither AuthOn nor AuthOff set if the keyspace has not answered.
 func effectOfRestore(saved *state.Head) connect.Effect {
 	return func(name string, current ops.AccessSummary) string {
-		withoutAuth := "clients that have only a password are locked out, and those of a trusted CA or a proxy may do everything"
+		withoutAuth := "clients that have only a password are locked out, and clients of a trusted CA or a proxy may do everything"
 		if current.Open {
 			withoutAuth = "the keyspace is open, so anyone may read and change all keys without a password"
 		}

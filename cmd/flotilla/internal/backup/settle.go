@@ -25,7 +25,7 @@ func settleCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{
 		Name:      "settle",
 		ArgsUsage: "[NAME]",
-		Usage:     "do without the writes that only an earlier history of the backup has; deletes nothing",
+		Usage:     "do without the writes that only an earlier timeline of the backup holds; deletes nothing",
 		Flags: connect.FlagsWithTimeout("1m", "`DURATION` to wait for the cluster, which reads the backup",
 			cmdline.Text("life", "", "only the history with this `ID`, or a prefix of it"),
 			cmdline.Toggle("dry-run", "only list those writes, with the commands that bring them back"),

@@ -59,8 +59,8 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 // how to decrypt it.
 func readerFlags() []cli.Flag {
 	return append(s3Flags("on this machine"),
-		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
-		cmdline.Text("life", "", "which history of the backup to read: its `ID`, a prefix of that, or 'latest'; see 'flotilla backup lives'"),
+		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the location holds several"),
+		cmdline.Text("life", "", "which timeline of the backup to read: its `ID`, a prefix of the ID, or 'latest'; see 'flotilla backup lives'"),
 		identityFlag(),
 	)
 }

@@ -119,5 +119,5 @@ func isStoredAs(k protocol.KeyspaceStatus, name string) bool {
 // overdueError returns the error with which the command ends if all that is stored is sound.
 func overdueError(first error) error {
 	return exit.Named(exit.Unhealthy, "backup_behind", first,
-		"what the backup has replays without a fault; 'flotilla status' says why it does not go on")
+		"the backup's contents replay without a fault; 'flotilla status' says why the backup does not advance")
 }

@@ -110,7 +110,7 @@ func (r *loadResult) failure() error {
 		return exit.Named(
 			exit.Unhealthy,
 			"saturated",
-			errors.New("the answers did not keep up with the rate, so the latencies are those of a queue"),
+			errors.New("the answers did not keep up with the rate, so the latencies include time spent in a queue"),
 			"lower --rate, or raise --clients if the servers have time to spare",
 		)
 	}

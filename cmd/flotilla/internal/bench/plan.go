@@ -35,14 +35,14 @@ var loadNames = []string{"put", "get", "mixed", "update", "list", "rest", "kuber
 func loadFlags(own ...cli.Flag) []cli.Flag {
 	return slices.Concat([]cli.Flag{
 		cmdline.Text("load", "put", "`NAME` of each tenant's workload: "+strings.Join(loadNames, ", ")),
-		cmdline.Text("rate", "", "`N` requests a second for each tenant, or max (default: max, or that of a Kubernetes load)"),
+		cmdline.Text("rate", "", "`N` requests a second for each tenant, or max (default: max, or set by a Kubernetes load)"),
 		cmdline.Text("clients", "64", "`N` concurrent requests: in total at full speed, or at most for each tenant with --rate"),
 		cmdline.Text("duration", "20s", "how long to measure, a `DURATION`"),
 		cmdline.Text("warmup", "2s", "how long to send before measuring, a `DURATION`"),
-		cmdline.Text("keys", "", "`N` keys to store in each tenant first (default: 1000, or those of a Kubernetes load)"),
+		cmdline.Text("keys", "", "`N` keys to store in each tenant first (default: 1000, or set by a Kubernetes load)"),
 		cmdline.Text("value-size", "256", "value size in `BYTES`; a Kubernetes load has its own sizes"),
-		cmdline.Text("watches", "", "`N` watches of each tenant, which divide its keys (default: 0, or those of a Kubernetes load)"),
-		cmdline.Text("connections", "", "`N` connections of each tenant (default: 3 at full speed, 1 at a rate, or those of a Kubernetes load)"),
+		cmdline.Text("watches", "", "`N` watches of each tenant, which divide its keys (default: 0, or set by a Kubernetes load)"),
+		cmdline.Text("connections", "", "`N` connections of each tenant (default: 3 at full speed, 1 at a rate, or set by a Kubernetes load)"),
 		cmdline.Text("key-prefix", "/flotilla-bench/", "`PREFIX` of the keys, followed by a random name for this run"),
 		cmdline.Text("max-growth", "", "stop before a tenant grows by this `SIZE` (default: half of its free quota, unless it is temporary)"),
 		cmdline.Toggle("compact", "let a Kubernetes load compact a tenant that is not temporary, which discards the history of ALL its keys"),

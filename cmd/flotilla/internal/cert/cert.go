@@ -118,7 +118,7 @@ func loadCA(s *cmdline.Settings) (*pki.Authority, string, error) {
 	case own == "":
 		return ca, given.Value, nil
 	case given.Value != "" && given.Value != own:
-		s.Invalid(given, "the CA in %s is that of cluster %s: leave out the flag, or use the CA of cluster %s",
+		s.Invalid(given, "the CA in %s belongs to cluster %s: leave out the flag, or use the CA of cluster %s",
 			dir, own, given.Value)
 	}
 	return ca, ca.Cluster(), s.Err()

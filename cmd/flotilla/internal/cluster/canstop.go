@@ -73,7 +73,7 @@ func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		refusal := fmt.Errorf("without %s there is no quorum in %s", survey.Names("node", result.Nodes), result.affectedNames(st))
 		if detour, isNeeded := survey.DetourThrough(&st, ids, unclear...); isNeeded {
 			result.CanStop, refusal = false, errors.New(detour.Text)
-			hint = "mend that path first, or stop one of its two ends instead"
+			hint = "repair that path first, or stop one of its two ends instead"
 		}
 		if result.CanStop {
 			message := fmt.Sprintf("no group loses its quorum without %s", survey.Names("node", ids))

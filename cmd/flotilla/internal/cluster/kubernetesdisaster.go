@@ -151,7 +151,7 @@ func chooseBackupToResume(sh *shell.Shell, lost catalog.Backup, resume bool) cat
 		fmt.Fprintf(sh.Out, "without --resume-backup, nothing is written to %s, and the cluster has no backup\n", lost.To)
 		return catalog.Backup{}
 	}
-	fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new history at %s\n", lost.To)
+	fmt.Fprintf(sh.Out, "once the cluster serves, its backup starts a new timeline at %s\n", lost.To)
 	return lost
 }
 

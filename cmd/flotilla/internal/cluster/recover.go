@@ -141,7 +141,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 
 // classifyRecoveryError adds an exit code and a hint for the user to an error of disaster.Recover.
 func classifyRecoveryError(err error) error {
-	const unreadableHint = "fix that and repeat the command; to go on with what the survivors have, add --without-backup"
+	const unreadableHint = "fix that and repeat the command; to continue with the survivors' data, add --without-backup"
 	clientErr, fromCluster := errors.AsType[*client.Error](err)
 	switch {
 	case exit.HasCause[*disaster.IncompleteError](err):

@@ -132,7 +132,7 @@ func groupsNeedingAttention(groups []ops.GroupRecovery) []ops.GroupRecovery {
 func recoveryRemarks(r *disaster.Result) (lines []string) {
 	keyspaceFromSurvivor := func(g ops.GroupRecovery) bool { return g.From == ops.FromSurvivor && g.Keyspace != "" }
 	if slices.ContainsFunc(r.Groups, keyspaceFromSurvivor) {
-		lines = append(lines, "a keyspace goes on at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
+		lines = append(lines, "a keyspace continues at a higher revision without its history, unless it follows a source: its clients list again, and log in again")
 	}
 	// NewIncarnation says that the backup has begun a new life, which is a separate history.
 	if slices.ContainsFunc(r.Groups, func(g ops.GroupRecovery) bool { return g.NewIncarnation }) {
@@ -148,7 +148,7 @@ func recoveryRemarks(r *disaster.Result) (lines []string) {
 	return lines
 }
 
-const newLifeText = "the backup may have later writes, so it is kept and a new history starts beside it: see 'flotilla backup lives'"
+const newLifeText = "the backup may have later writes, so it is kept and a new timeline starts beside it: see 'flotilla backup lives'"
 
 // catalogLine says what becomes of group 0 and of the lost nodes. Group 0 has either kept its
 // quorum, or goes on from the most advanced surviving replica, which is at the node r.Source.
@@ -169,13 +169,13 @@ func catalogLine(r *disaster.Result) string {
 	case r.KeptQuorum && r.Done:
 		return fmt.Sprintf("group 0 has kept its quorum: %s removed and shut out", goneAre)
 	case r.KeptQuorum:
-		return fmt.Sprintf("group 0 has its quorum and loses nothing: %s would go on, and %s be removed and shut out",
+		return fmt.Sprintf("group 0 has its quorum and loses nothing: %s would remain, and %s be removed and shut out",
 			survivors, ops.NodePhrase(r.Gone))
 	case r.Done:
 		return fmt.Sprintf("group 0 is recovered: %s shut out, the epoch is %d, and new groups are numbered from %d",
 			goneAre, r.Epoch, r.FirstFree)
 	}
-	return fmt.Sprintf("group 0 can be recovered from node %d: %s would go on, and %s be shut out",
+	return fmt.Sprintf("group 0 can be recovered from node %d: %s would remain, and %s be shut out",
 		r.Source, survivors, ops.NodePhrase(r.Gone))
 }
 
@@ -287,7 +287,7 @@ func missingInGroup(g *ops.GroupRecovery) string {
 		return after + "; its switch stops, and it takes no writes until you decide: see 'keyspace show'"
 	case g.Follows:
 		// The keyspace follows a source.
-		return "nothing that its source still has: it goes on following"
+		return "nothing that its source still has: it keeps following"
 	case g.Backup.Ahead && g.Source != wire.NoNode:
 		// The backup may have later writes than the surviving replica.
 		return after + "; " + g.Backup.Describe()

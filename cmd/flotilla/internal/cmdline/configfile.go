@@ -108,7 +108,7 @@ func settingOfEntry(e yamlflags.Entry, f cli.Flag, at string) (Setting, error) {
 // versions have joined them, so a node may have its data under the joined name.
 func oneValueHint(e yamlflags.Entry, f cli.Flag) string {
 	if isPath(f) && exists(e.Value) {
-		return fmt.Sprintf("the path %[2]q exists; to go on with it, write %[1]s: %[2]q", e.Key, e.Value)
+		return fmt.Sprintf("the path %[2]q exists; to keep using it, write %[1]s: %[2]q", e.Key, e.Value)
 	}
 	return "keep only the value that is meant now"
 }

@@ -159,10 +159,10 @@ func (v Invocation) unknownCommand(commands []*cli.Command, words []string) erro
 		// Only keyspaces have watches and leases. This case and the next explain that to a user who
 		// has typed the word after "flotilla kv", or directly after "flotilla".
 		return Usagef("use a keyspace: flotilla etcd watch KEY, and write with flotilla etcd put KEY VALUE")(
-			"the keys of a keyspace can be watched, those of flotilla kv cannot")
+			"the keys of a keyspace can be watched, but the keys of flotilla kv cannot")
 	case name == "lease" && (v.cmd == nil || v.cmd.Name == "kv"):
 		return Usagef("use a keyspace: flotilla etcd lease grant TTL, and write with flotilla etcd put KEY VALUE --lease ID")(
-			"the keys of a keyspace can have leases, those of flotilla kv cannot")
+			"the keys of a keyspace can have leases, but the keys of flotilla kv cannot")
 	case strings.HasPrefix(name, "-"):
 		return v.flagBeforeCommand(commands, words)
 	}

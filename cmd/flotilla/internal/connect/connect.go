@@ -34,8 +34,8 @@ func FlagsWithTimeoutHelp(help string, more ...cli.Flag) []cli.Flag {
 // FlagsWithTimeout is like Flags, but takes the default value and the help text of --timeout.
 func FlagsWithTimeout(defaultValue, help string, more ...cli.Flag) []cli.Flag {
 	return append(more,
-		cmdline.Text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
-		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: that of a running dev)"),
+		cmdline.Text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: the addresses of a running dev in this directory)"),
+		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: the certificates of a running dev)"),
 		cmdline.Text("timeout", defaultValue, help),
 		shell.OutputFlag(), cmdline.ConfigFlag(),
 	)
@@ -179,7 +179,7 @@ const (
 )
 
 // ForcedDeletionHelp describes --unsafe-force of the commands that delete.
-const ForcedDeletionHelp = "delete even if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
+const ForcedDeletionHelp = "delete even if the group has no quorum: replicas that run but are cut off may keep accepting writes, which are lost"
 
 // ConfirmAndRun lets the user confirm the loss l, as Shell.ConfirmAndRun does, and then calls do.
 // The timeout starts only after the prompt, so the time that the user takes to answer does

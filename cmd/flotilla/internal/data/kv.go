@@ -213,7 +213,7 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		// The user may have meant a keyspace. The note is deferred so that it follows the table.
 		if !t.HasRows() && sh.Terminal {
 			defer sh.PrintNotes([]string{
-				"kv shares no keys with keyspaces; for those of a keyspace: flotilla etcd get " +
+				"kv shares no keys with keyspaces; for a keyspace's keys: flotilla etcd get " +
 					textutil.ShellWord(s.Args[0]) + " --prefix",
 			})
 		}

@@ -52,7 +52,7 @@ func Flags(timeoutHelp string, more ...cli.Flag) []cli.Flag {
 func EndpointFlags() []cli.Flag {
 	return []cli.Flag{
 		cmdline.Text("etcd-endpoints", "",
-			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
+			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: the ports of a running dev)"),
 		cmdline.Text("endpoints", "",
 			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port, and a URL as it is"),
 		cmdline.Text(

@@ -39,7 +39,7 @@ func readNameOrAll(s *cmdline.Settings, flagsNeedingAll ...string) string {
 	all := s.On("all")
 	if len(s.Args) == 0 {
 		if !all {
-			s.Refuse("NAME is missing: name a keyspace, or give --all for those of a site")
+			s.Refuse("NAME is missing: name a keyspace, or give --all for the keyspaces of a site")
 		}
 		return ""
 	}
@@ -248,7 +248,7 @@ func printFailover(
 	if !o.DryRun && slices.ContainsFunc(pending, mayHaveSwitched) {
 		// This run has changed something, so it must not end as a refusal.
 		return exit.Named(exit.Unknown, "switch_incomplete", errors.New("not switched: "+namesOf(failed)),
-			"do what their results say, then run it again, which goes on with these")
+			"do what their results say, then run it again, which continues with these keyspaces")
 	}
 	return exit.Named(
 		exit.Refused,

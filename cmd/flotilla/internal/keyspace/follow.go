@@ -153,7 +153,7 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		// loss is what the confirmation shows: Rights says who gains or loses access, and Costs
 		// which data is given up.
 		loss := shell.Loss{
-			Question: "Go on?",
+			Question: "Continue?",
 			Rights:   effectsOfForwarding(name, oldLink, request.Source),
 			Yes:      yes,
 		}

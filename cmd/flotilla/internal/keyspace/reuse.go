@@ -36,7 +36,7 @@ func keyspaceReuse(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			asking, cancel := c.OperationContext()
 			warnings := c.RenewalWarnings(asking)
 			cancel()
-			if err := sh.ConfirmRights(c.BaseCtx, "Go on?", warnings, yes); err != nil {
+			if err := sh.ConfirmRights(c.BaseCtx, "Continue?", warnings, yes); err != nil {
 				return err
 			}
 		}

@@ -52,7 +52,7 @@ func Flags() []cli.Flag {
 		cmdline.Text("join-token-file", "",
 			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
 		cmdline.Text("start-empty", "",
-			"`ID:LABEL`: node ID sets its data aside in DATA/aside, and goes on as at a first start; each label, such as the date, acts once"),
+			"`ID:LABEL`: node ID sets its data aside in DATA/aside, and continues as at a first start; each label, such as the date, acts once"),
 		cmdline.Text("groups", "4", "`N` Raft groups for 'flotilla kv', a simple store that keyspaces do not use; read only at the cluster's first start"),
 		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),

@@ -264,7 +264,7 @@ func (p *reconciliation) admit(w wantedKeyspace) (*claim, error) {
 	if isLeftBehind && c.NamespaceUID != p.namespaceUID && !p.namespaceLimits().reclaim {
 		return nil, refuse(
 			reasonKeyspaceTaken,
-			"keyspace %s is retained, and may be that of an earlier namespace of this name: choose another name "+
+			"keyspace %s is retained, and may belong to an earlier namespace of this name: choose another name "+
 				"for the resource, or, if the data is this team's, have the operator set `reclaim` in the limits "+
 				"of this namespace",
 			w.keyspace,

@@ -44,7 +44,7 @@ func (r Recovery) Check(all Answers) error {
 		return len(r.Survivors) > 0 && !slices.Contains(r.Survivors, a.Node) && !all.IsRemoved(a.Node)
 	})
 	if len(unknown) > 0 {
-		return refuse(unknown, "the survivors would go on without", repairOrStop)
+		return refuse(unknown, "the survivors would continue without", repairOrStop)
 	}
 
 	removedVoters := running.Filter(func(a Answer) bool {
@@ -55,7 +55,7 @@ func (r Recovery) Check(all Answers) error {
 	})
 	return refuse(removedVoters, "the recovery would give up the replicas at the removed",
 		"a removed node that is cut off may still acknowledge writes, so stop it for good; "+
-			"`flotilla offline save` then gets what only it has")
+			"`flotilla offline save` then saves the data that only this node holds")
 }
 
 // Removal is the Rule for removing node id by force. It refuses if the node answers, although some

@@ -34,7 +34,7 @@ var (
 	// Nothing expires in those.
 	ShowLeftLives = NewCommand[None, LeftLives](Op{
 		Name:   "backup left-lives",
-		Action: "list the lives that the backup has left",
+		Action: "list the backup's former timelines",
 		Rights: DataReaders,
 		Retry:  Read,
 		Audit:  Quiet,

@@ -13,7 +13,7 @@ import (
 // configure` compares the new ones. It makes a node read that place, so it needs the same rights.
 var ShowLastSettings = NewCommand[BackupPlace, LastSettings](Op{
 	Name:   "backup last-settings",
-	Action: "read the last settings of the backup at a place",
+	Action: "read the last settings of the backup at a location",
 	Rights: Admins,
 	Retry:  Read,
 	Audit:  Quiet,

@@ -95,15 +95,15 @@ func (c BackupCopy) Describe() string {
 	until := time.UnixMilli(c.Time).UTC().Format(time.RFC3339)
 	switch {
 	case c.Doubt != "":
-		return fmt.Sprintf("the backup may have later writes of keyspace %s in life %s, but part of that cannot be read: %s",
+		return fmt.Sprintf("the backup may have later writes of keyspace %s in timeline %s, but part of it cannot be read: %s",
 			c.Name, c.Life, c.Doubt)
 	case !c.Ahead:
-		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in life %s", c.Name, c.Life)
+		return fmt.Sprintf("the backup has all that the survivors have of keyspace %s in timeline %s", c.Name, c.Life)
 	case c.Name == "":
-		return fmt.Sprintf("the backup has a later state of group %d in life %s, from %s, up to entry %d",
+		return fmt.Sprintf("the backup has a later state of group %d in timeline %s, from %s, up to entry %d",
 			c.Group, c.Life, until, c.Index)
 	}
-	return fmt.Sprintf("the backup has later writes of keyspace %s in life %s, up to revision %d of %s",
+	return fmt.Sprintf("the backup has later writes of keyspace %s in timeline %s, up to revision %d of %s",
 		c.Name, c.Life, c.Revision, until)
 }
 
@@ -136,7 +136,7 @@ var (
 	// recovery had lost are restored, or were reported to the operator.
 	SettleBackup = NewCommand[Lives, None](Op{
 		Name:   "backup settle",
-		Action: "close an earlier history of the backup",
+		Action: "close an earlier timeline of the backup",
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,

@@ -84,7 +84,7 @@ func (m *merger) adviseMendingPaths() {
 		return
 	}
 
-	mend := phrase.Next(findings.MendPaths, "the nodes run, but cannot connect: mend the network between them")
+	mend := phrase.Next(findings.MendPaths, "the nodes run, but cannot connect: repair the network between them")
 	for i := range m.view.Findings {
 		f := &m.view.Findings[i]
 		advisesStart := f.Facts.Step == findings.StartOrRecover || f.Facts.Step == findings.StartFounders.Name

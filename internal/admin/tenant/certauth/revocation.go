@@ -67,7 +67,7 @@ func CheckClient(view *catalog.View, c *x509.Certificate) error {
 		return nil
 	}
 	if n, _ := view.Topology.Find(name.Node); n.State == catalog.NodeRemoved {
-		return fmt.Errorf("the certificate is that of node %d, which was removed: use one of `flotilla cert client`",
+		return fmt.Errorf("the certificate belongs to node %d, which was removed: use one of `flotilla cert client`",
 			name.Node)
 	}
 	return nil
@@ -152,7 +152,7 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 		// Revoking a keyspace revokes all certificates that were issued for it until then.
 		r, found := find(catalog.RevokedKeyspace, rights.Keyspace)
 		if found && pki.IssuedAt(c).Unix() <= int64(r.At) {
-			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older%s",
+			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and the certificate with serial %s is older%s",
 				r.Name, date(r.At), c.SerialNumber.Text(16), backdatingNote(c))
 		}
 	}

@@ -111,7 +111,7 @@ func splitError(dir, text string) error {
 		What: fmt.Sprintf("this directory has founded a second cluster, while %.100s counts this node as a member of the first",
 			text),
 		Next: fmt.Sprintf("if this node has started without its volume or with a wrong directory, give it the right one at %s, "+
-			"and likewise all other nodes that have stopped; the first cluster then goes on with all its writes; "+
+			"and likewise all other nodes that have stopped; the first cluster then continues with all its writes; "+
 			"if its disk is lost, start it with --join and --start-empty ID:LABEL; "+
 			"`flotilla offline save` exports what was written here; "+
 			"to keep this cluster instead, stop all nodes of the first and remove %s",

@@ -441,8 +441,8 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case !canBeRestored && p.hasUnusableFiles(v), g.Stage().AwaitsName() && p.hasUnusableFiles(v):
 		p.From = ops.FromNothing
 		p.err = refusal(
-			"no replica is left that can go on, but its files may be the last copy: this command sets aside all " +
-				"but those of a program's own state machine; copy these, and save the rest with " +
+			"no replica is left that can run, but its files may be the last copy: this command sets aside all " +
+				"but the files of a program's own state machine; copy these, and save the rest with " +
 				"`flotilla aside save --files`, before you give it up",
 		)
 	case g.Stage().AwaitsName():
@@ -460,7 +460,7 @@ func (p *groupPlan) choose(v *catalog.View, withoutBackup bool) {
 	case p.Keyspace != "" && p.hasUnusableFiles(v):
 		p.From = ops.FromNothing
 		p.err = refusal(
-			"no replica is left that can go on, but its files are set aside when this command runs: save them with "+
+			"no replica is left that can run, but its files are set aside when this command runs: save them with "+
 				"`flotilla aside save`, as `flotilla status` then shows, and use `flotilla keyspace restore %s` with that file%s",
 			p.Keyspace, p.cautionOnFormerMembers(),
 		)
@@ -511,7 +511,7 @@ func (p *groupPlan) giveUpImmutable(g *catalog.Group, hasFiles bool) error {
 		first = "its files are set aside when this command runs, so first save them with `flotilla aside save`"
 	}
 	return refusal(
-		"no replica is left that can go on: %s; `flotilla backup list %s` shows what the backup has of group %d; "+
+		"no replica is left that can run: %s; `flotilla backup list %s` shows what the backup has of group %d; "+
 			"then give it up with `flotilla keyspace delete %s --unsafe-force`",
 		first, g.FormerName, g.ID, g.Name,
 	)

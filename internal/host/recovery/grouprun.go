@@ -109,7 +109,7 @@ func (gs Groups) protectBackup(ctx context.Context, plans []*groupPlan, withoutB
 		// p.From says where the group's state would come from. Only a surviving replica allows a
 		// recovery in place.
 		case p.From == ops.FromBackup:
-			p.err = refusal("the backup has more than the survivors, or they cannot go on: repeat the command")
+			p.err = refusal("the backup has more than the survivors, or their replicas are not usable: repeat the command")
 		case p.From == ops.FromEmpty:
 			p.err = refusal("no replica is left: repeat the command with --accept-empty")
 		case p.From != ops.FromSurvivor:

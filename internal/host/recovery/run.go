@@ -164,7 +164,7 @@ func floorDeadline(ctx context.Context) time.Time {
 func begunError(cause error) error {
 	return &wire.Error{
 		Code:   wire.CodeUnknownOutcome,
-		Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", cause),
+		Detail: fmt.Sprintf("the recovery has begun, and continues when you repeat the command: %v", cause),
 	}
 }
 

@@ -259,7 +259,7 @@ func checkCanBeUndone(v *catalog.View, r catalog.Revocation) error {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
-		"the revocation of %s may also cover certificates that were revoked earlier, or those of a former tenant: "+
+		"the revocation of %s may also cover certificates that were revoked earlier, or a former tenant's certificates: "+
 			"issue new ones with `flotilla cert client --keyspace %s`", r, r.Name)}
 }
 

@@ -159,7 +159,7 @@ func (f closeFailure) asError(id wire.GroupID) error {
 	return &wire.Error{
 		Code:   wire.CodeUnsafe,
 		Group:  id,
-		Detail: "it has no leader, and unreachable replicas could go on taking writes; " + earlier + next,
+		Detail: "it has no leader, and unreachable replicas could keep accepting writes; " + earlier + next,
 	}
 }
 

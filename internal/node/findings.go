@@ -32,7 +32,7 @@ func (n *Node) findings() (list []protocol.Finding) {
 	if n.logStalled != nil && n.logStalled() {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.LogStalled,
 			phrase.Of("the log of node %d is not being read", n.Host.NodeID()),
-			phrase.Next("check_reader", "check what reads its stderr; the node goes on serving, and counts the lines that it drops")))
+			phrase.Next("check_reader", "check what reads its stderr; the node keeps serving, and counts the lines that it drops")))
 	}
 	if n.reloadFailed.Load() {
 		list = append(list, emit.OnNode(n.Host.NodeID(), findings.CertificateNotReloaded,

@@ -244,7 +244,7 @@ func (r *Release) Restore(
 	before := slices.Clone(podRoster.IDs)
 	// An earlier attempt has restored the data and did not finish. Go on from there.
 	if podRoster.Disaster.Unfinished == stepRestore && !confirmed.IsZero() && r.isRestored(ctx, podRoster, volume) {
-		r.Log.Warn("the first pod has the data of an earlier attempt, which goes on with its own flags; to restore from scratch, delete all claims and pods")
+		r.Log.Warn("the first pod has the data of an earlier attempt, which continues with its own flags; to restore from scratch, delete all claims and pods")
 		podRoster.Disaster.Confirmed = confirmed
 		return r.applyNodeIDs(ctx, podRoster, before)
 	}

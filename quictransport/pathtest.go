@@ -54,7 +54,7 @@ const (
 func (f PathFault) String() string {
 	switch f {
 	case PathOneWay:
-		return "its packets arrive here, but those of this node do not reach it"
+		return "its packets arrive here, but this node's packets do not reach it"
 	case PathTooNarrow:
 		return "the path carries only small packets: its MTU must be at least 1228 for IPv4, and 1248 for IPv6"
 	case PathLossy:

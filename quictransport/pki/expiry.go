@@ -118,7 +118,7 @@ func chainError(err error, path string) *Error {
 	case ok && invalid.Reason == x509.Expired:
 		e.Fault = FaultExpired
 		if invalid.Cert.IsCA {
-			e.Detail, e.advice = "that of the signing CA", renewCA
+			e.Detail, e.advice = "the certificate of the signing CA", renewCA
 		}
 		if time.Now().Before(invalid.Cert.NotBefore) {
 			e.Fault, e.advice = FaultNotYetValid, ""

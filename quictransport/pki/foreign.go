@@ -67,7 +67,7 @@ func CheckAuthority(c *x509.Certificate) error {
 }
 
 func notAuthorityError(c *x509.Certificate) error {
-	return fmt.Errorf("the certificate of %q is not a CA certificate: use that of its issuer, %q", c.Subject, c.Issuer)
+	return fmt.Errorf("the certificate of %q is not a CA certificate: use the certificate of its issuer, %q", c.Subject, c.Issuer)
 }
 
 // VerifyClient checks that a client's chain leads to ca, which is a CA of another cluster.

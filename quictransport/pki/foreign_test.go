@@ -33,7 +33,7 @@ func TestCAFilesInCommonFormats(t *testing.T) {
 		"with key and leaf": {string(key) + leaf + one, "1 1 <nil>"},
 		"with an old one":   {string(encodeCertificates(old)) + two, "1 1 <nil>"},
 		"only an old one":   {string(encodeCertificates(old)), "expired on"},
-		"only a leaf":       {leaf, `use that of its issuer, "CN=flotilla CA a"`},
+		"only a leaf":       {leaf, `use the certificate of its issuer, "CN=flotilla CA a"`},
 		"only a key":        {string(key), "holds \"PRIVATE KEY\""},
 		"cut short":         {one + two[:100], "damaged or truncated"},
 		"empty":             {"", "the file is empty"},

@@ -168,7 +168,7 @@ func (c *collector) read(part *segmentSpans) error {
 				return &CorruptionError{
 					File:   part.segment.path,
 					Key:    blobName(sp.seq),
-					Detail: "record is of something else",
+					Detail: "record does not match the index",
 				}
 			}
 		}

@@ -258,7 +258,7 @@ func (r *replay) beginSegment(seg *segment, records stateValues) (*marker, error
 		r.allSuspect = &CorruptionError{
 			File:   seg.path,
 			Key:    blobName(r.next),
-			Detail: fmt.Sprintf("blobs go on at %d", m.base),
+			Detail: fmt.Sprintf("blobs continue at %d", m.base),
 		}
 		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}

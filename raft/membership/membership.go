@@ -97,7 +97,7 @@ func Validate(m *wire.Membership) error {
 func Next(m wire.Membership, index wire.Index, set *wire.ChangeSet) (wire.Membership, error) {
 	switch {
 	case set.SetBase && set.Base != m.Index:
-		return m, fmt.Errorf("%w: it is that of index %d, the change is meant for that of %d",
+		return m, fmt.Errorf("%w: it dates from index %d, but the change expects the membership of index %d",
 			ErrBase, m.Index, set.Base)
 	case len(set.Changes) == 0:
 		return leave(m, index)

@@ -36,7 +36,7 @@ func (a *Absence) Describe(name string) string {
 		}
 		flags = append(flags, from.String())
 	}
-	return fmt.Sprintf("%s was deleted or replaced while the backup was at another place, so this state may lack its last writes: "+
+	return fmt.Sprintf("%s was deleted or replaced while the backup was at another location, so this state may lack its last writes: "+
 		"look for them with %s", name, strings.Join(flags, ", or "))
 }
 

@@ -151,7 +151,7 @@ func (p *plan) catalogAt(ctx context.Context, snapshots []piece, at time.Time) (
 		return before, faults, err
 	}
 	if after.previous > before.state.Index {
-		p.addWarning(wholeCluster, "the settings are those of %s, because the next catalogs are no longer in the backup",
+		p.addWarning(wholeCluster, "the settings date from %s, because the next catalogs are no longer in the backup",
 			formatTime(before.savedAt))
 	}
 	if deletionMark(before.View) == deletionMark(after.View) && hasFurtherGroups(after.View, before.View) {

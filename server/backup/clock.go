@@ -63,7 +63,7 @@ func (s *Shipper) readClocks(ctx context.Context, t *target) (now retentionTime,
 		}
 		if difference := own.Sub(theirs).Abs(); difference > maxClockError && differ == nil {
 			differ = fmt.Errorf(
-				"old objects are kept longer, because this node's clock differs from that of node %d by %v: set the clocks",
+				"old objects are kept longer, because this node's clock differs from the clock of node %d by %v: set the clocks",
 				node, difference.Round(time.Minute),
 			)
 		}

@@ -65,7 +65,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	if life, ok := records.ParseID(b.Life); ok {
 		t.lifeID = life
 	} else if b.Life != "" {
-		return nil, fmt.Errorf("%.64q is not the id of a backup history (see `flotilla backup lives`)", b.Life)
+		return nil, fmt.Errorf("%.64q is not the id of a backup timeline (see `flotilla backup lives`)", b.Life)
 	}
 	if len(b.Recipients) > 0 {
 		//lint:ignore SA1019 The replacement refuses X25519 keys, to which existing backups are encrypted.

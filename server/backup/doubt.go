@@ -260,7 +260,7 @@ func (p *plan) checkSnapshotTimes() {
 			if id == wire.MetadataGroup {
 				what = "the list of keyspaces"
 			}
-			p.addFault(id, fmt.Errorf("%w: %s may be that of another point in time: %v", errClock, what, f))
+			p.addFault(id, fmt.Errorf("%w: %s may belong to another point in time: %v", errClock, what, f))
 		}
 	}
 }

@@ -213,7 +213,7 @@ func (s *Shipper) beginLife(ctx context.Context, t target, next wire.ClusterID) 
 		return err
 	}
 
-	s.log.Warn("the backup starts a new history, and keeps the earlier one", "life", t.settings.Life)
+	s.log.Warn("the backup starts a new timeline, and keeps the earlier one", "life", t.settings.Life)
 	_, err := s.register(ctx, &t) // If this fails, ensureRegistered does it later.
 	// If group 0 was ever recovered, put a note into the old folder. It says that the cluster has
 	// left that folder, and names the epoch of the last recovery (see reconcile.go).

@@ -89,7 +89,7 @@ func (s *Shipper) visitFormerPlace(v records.Visit, former, next, present catalo
 	v.Ended = err == nil
 	if err != nil && v.FailingSince == 0 {
 		v.FailingSince = time.Now().UnixMilli()
-		s.log.Warn("the backup's former place cannot be used, and is tried again later", "error", err)
+		s.log.Warn("the backup's former location cannot be used, and is tried again later", "error", err)
 	} else if err != nil {
 		keep := max(time.Duration(present.KeepSeconds)*time.Second, DefaultKeep)
 		v.Ended = time.Since(timeAt(v.FailingSince)) > keep
@@ -187,7 +187,7 @@ func (s *Shipper) earlierLives(ctx context.Context, present catalog.Backup) ([]w
 	}
 	own, isRegistered := all[t.lifeID]
 	if !isRegistered {
-		return nil, errors.New("the present life is not registered yet")
+		return nil, errors.New("the current timeline is not registered yet")
 	}
 	lives, err := lineage(ctx, t.bucket, all, own, own.name(ctx, t.bucket), 0)
 	if err != nil {

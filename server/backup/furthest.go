@@ -38,7 +38,7 @@ func (p *plan) furthestState(ctx context.Context, id wire.GroupID) (s *State, fa
 	})
 	switch name := source.chain.base.Name; {
 	case errors.Is(err, errClock):
-		return s, fmt.Sprintf("keyspace %s has revision %d, which may be that of another point in time: %v",
+		return s, fmt.Sprintf("keyspace %s has revision %d, which may belong to another point in time: %v",
 			name, s.Revision, err), nil
 	case err != nil && s != nil:
 		return s, fmt.Sprintf("keyspace %s ends early, with revision %d of %s: %v",

@@ -70,7 +70,7 @@ func (s *Shipper) claimFolder(ctx context.Context, t *target) error {
 		return err
 	} else if !isFree(seen) {
 		return fmt.Errorf("%s has the heartbeat of another running cluster, "+
-			"such as a clone or the original of this one: choose another place, or stop that cluster", t.settings.To)
+			"such as a clone or the original of this one: choose another location, or stop that cluster", t.settings.To)
 	}
 
 	s.tellBeat(ctx, ownBeat{Token: seen.beat.Token, Admits: t.heartbeatName()})

@@ -36,12 +36,12 @@ const maxOwnTokens = 16
 // These errors refuse a change of the folder. The first passes by itself, and is no failure.
 var (
 	errHeartbeatPending = errors.New("the backup has a heartbeat from before this node's start, " +
-		"or from another cluster, and the node waits to see whether that goes on")
+		"or from another cluster, and the node waits to see whether the heartbeat continues")
 	errCutOff = errors.New("the backup has had the heartbeat of nodes that this one does not reach, " +
 		"so it uploads nothing until it reaches them, or the cluster is recovered")
 	errOtherCluster = errors.New("the backup has had the heartbeat of another running cluster, " +
 		"such as a clone or the original of this one, so nothing is uploaded: " +
-		"if this one is to go on there, stop the other, and repeat `flotilla backup configure`")
+		"if this cluster is to keep that location, stop the other, and repeat `flotilla backup configure`")
 )
 
 var (

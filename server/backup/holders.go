@@ -198,7 +198,7 @@ func (a *account) checkNoLaterHolder(ctx context.Context, source keyspaceSource,
 		return nil
 	}
 	return fmt.Errorf("%w: group %d has had the name %s after group %d, and this backup lacks it for that time; "+
-		"look at the other lives and places of the backup, or take group %[4]d with --group %[4]d --as NEW",
+		"look at the other timelines and locations of the backup, or take group %[4]d with --group %[4]d --as NEW",
 		ErrNoMoment, next, id.Name, id.Group)
 }
 
@@ -214,19 +214,19 @@ func (a *account) checkNoLaterHolderInEarlierLife(ctx context.Context, history *
 	// The catalog rounds the time of a deletion up to a second.
 	deletedAfter := timeAt(bases[0].Last).Add(-time.Second)
 	id := history.id()
-	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this life", revision, id.Group)
+	orTakeThisOne := fmt.Sprintf("--revision %d gives group %d of this timeline", revision, id.Group)
 
 	lives, err := a.lineage(ctx)
 	if err != nil {
-		return fmt.Errorf("an earlier life may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
+		return fmt.Errorf("an earlier timeline may have a later keyspace %s: %w; %s", id.Name, err, orTakeThisOne)
 	}
 	for _, life := range lives[1:] {
 		last, found, err := a.lastWrittenIn(ctx, []wire.ClusterID{life}, id.Name)
 		if err != nil {
-			return fmt.Errorf("life %s may have a later keyspace %s: %w; %s", life, id.Name, err, orTakeThisOne)
+			return fmt.Errorf("timeline %s may have a later keyspace %s: %w; %s", life, id.Name, err, orTakeThisOne)
 		}
 		if found && last.Group != id.Group && last.Time.After(deletedAfter) {
-			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier life at %s; "+
+			return fmt.Errorf("%w: by the clocks, the last keyspace %s is group %d, which ends in an earlier timeline at %s; "+
 				"--life %s gives it, and %s",
 				ErrNoMoment, id.Name, last.Group, formatTime(last.Time.UnixMilli()), last.Life, orTakeThisOne)
 		}

@@ -178,7 +178,7 @@ func describeLacking(list []ops.Lacking) phrase.Phrase {
 	for _, k := range list {
 		switch {
 		case k.Moved:
-			parts = append(parts, phrase.Of("the backup has gone on at %s, in a history that the cluster lacks", k.Place))
+			parts = append(parts, phrase.Of("the backup has continued at %s, in a timeline that the cluster lacks", k.Place))
 		case k.Uncertain:
 			possible = append(possible, k)
 		default:
@@ -210,7 +210,7 @@ func describeWrites(verb string, list []ops.Lacking) phrase.Phrase {
 		parts = append(parts, phrase.Words("the catalog, or groups that are not keyspaces"))
 	}
 	slices.Sort(lives)
-	return phrase.Of("the backup's earlier life %s has acknowledged writes that the cluster %s, in %s",
+	return phrase.Of("the backup's earlier timeline %s holds acknowledged writes that the cluster %s, in %s",
 		strings.Join(slices.Compact(lives), " or "), phrase.Words(verb), phrase.Join(parts, ", and in "))
 }
 

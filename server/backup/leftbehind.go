@@ -236,7 +236,7 @@ func (b *leftBehind) describe(view *catalog.View) (text phrase.Phrase, next phra
 		return text, next, false
 	}
 
-	text = phrase.Of("the backup's earlier life %s has what a recovery has lost: %s",
+	text = phrase.Of("the backup's earlier timeline %s holds what a recovery has lost: %s",
 		strings.Join(review.Lives(), " or "), phrase.Join(parts, ", and "))
 	gone := ops.NodeList(view.Recovery().Gone)
 	next = phrase.Next("repeat_recovery", fmt.Sprintf(

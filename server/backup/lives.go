@@ -244,9 +244,9 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 	// No life fits, or several do. If LatestLife cannot choose among them, the error lists the
 	// candidates.
 	offered := fitting
-	problem := "several clusters, or several histories of one"
+	problem := "several clusters, or several timelines of one"
 	if len(fitting) == 0 {
-		offered, problem = all, "no such cluster or life"
+		offered, problem = all, "no such cluster or timeline"
 	}
 
 	lives, err := describeLives(ctx, b, offered)
@@ -296,7 +296,7 @@ func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.Clust
 		id, _ = records.ParseID(last.ID)
 		has, err := hasHistory(ctx, b, id)
 		if err != nil {
-			return id, false, fmt.Errorf("list life %s: %w", id, err)
+			return id, false, fmt.Errorf("list timeline %s: %w", id, err)
 		}
 		if !has {
 			continue

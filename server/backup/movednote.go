@@ -66,7 +66,7 @@ func (r *Reader) Moved(ctx context.Context) (warning string, _ error) {
 	notes, err := readMovedNotes(ctx, r.bucket, r.life)
 	for _, key := range slices.Sorted(maps.Keys(notes)) {
 		if note := notes[key]; note.Left == r.life.latest.Series {
-			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next place: look with `%s`",
+			warning = fmt.Sprintf("the backup was moved away from here, so later writes may be at its next location: look with `%s`",
 				ops.Lacking{Moved: true, Life: note.Life.String(), Place: note.To, Endpoint: note.Endpoint}.Command())
 		}
 	}

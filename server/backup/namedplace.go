@@ -100,7 +100,7 @@ func (s *Shipper) chooseSeenLife(ctx context.Context, t *target, seen []ops.Seen
 	}
 	for _, theirs := range seen {
 		if !slices.ContainsFunc(lives, func(l Life) bool { return hasAllOf(l, theirs) }) {
-			return none, fmt.Errorf("it sees less of life %s there than the command does", theirs.ID)
+			return none, fmt.Errorf("it sees less of timeline %s there than the command does", theirs.ID)
 		}
 	}
 
@@ -120,7 +120,7 @@ func (s *Shipper) chooseSeenLife(ctx context.Context, t *target, seen []ops.Seen
 	}
 	latest, isClear, err := latestOf(ctx, t.bucket, lives)
 	if err == nil && !isClear {
-		err = fmt.Errorf("none of its lives is clearly the last of this cluster: %s", formatLives(lives))
+		err = fmt.Errorf("none of its timelines is clearly the last of this cluster: %s", formatLives(lives))
 	}
 	return latest, err
 }

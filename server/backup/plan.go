@@ -207,7 +207,7 @@ func (p *plan) findCatalog(ctx context.Context) error {
 	for _, fault := range p.skipped {
 		p.addFault(
 			wholeCluster,
-			fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w",
+			fmt.Errorf("keyspaces, trust and revocations date from %s, because a later catalog cannot be used: %w",
 				formatTime(newest.savedAt), fault),
 		)
 	}
@@ -224,7 +224,7 @@ func (p *plan) findCatalog(ctx context.Context) error {
 	p.catalog = atMoment
 
 	for _, fault := range faults {
-		p.addFault(wholeCluster, fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w",
+		p.addFault(wholeCluster, fmt.Errorf("the list of keyspaces dates from %s, because a nearer catalog cannot be used: %w",
 			formatTime(p.catalog.savedAt), fault))
 	}
 

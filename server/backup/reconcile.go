@@ -196,7 +196,7 @@ func lostAt(f catalog.Fork, view *catalog.View, e records.Extent) string {
 		// survivors knew the ids up to 20, and the recovery has skipped 21 to 29 because the lost
 		// nodes may have used them. f.FirstFree is then 30, and any piece of a group 21 that view
 		// does not know is evidence.
-		return fmt.Sprintf("its %s is not that of the recovered catalog", subjectOf(e))
+		return fmt.Sprintf("its %s does not match the recovered catalog", subjectOf(e))
 	}
 	return ""
 }
@@ -224,7 +224,7 @@ func (s *Shipper) PrepareRecovery(
 
 	refusal := func(why any) error {
 		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
-			"the backup may be ahead of the surviving replicas, and cannot start a new history (%v): fix that, or give the backup another place",
+			"the backup may be ahead of the surviving replicas, and cannot start a new timeline (%v): fix that, or give the backup another location",
 			why,
 		)}
 	}

@@ -269,7 +269,7 @@ func (r *Reader) replayExactly(ctx context.Context, source keyspaceSource, m Mom
 	case s.stopRevision > 0 && s.Revision > s.stopRevision:
 		// The wanted revision never existed, because one command made the revision jump over it.
 		return nil, errors.Join(
-			fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and went on at %d",
+			fmt.Errorf("%w: %s has skipped revision %d at a recovery or a promotion, and continued at %d",
 				ErrNoMoment, source.chain.base.Name, s.stopRevision, s.Revision),
 			s.Close(),
 		)

@@ -140,7 +140,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 			findings.BackupBehind,
 			phrase.Of("the backup is up to %v behind in %s", behind, phrase.Keyspaces(names)),
 			phrase.Next("check_bucket",
-				fmt.Sprintf("check the connection from node %d to the bucket; writes go on meanwhile", self),
+				fmt.Sprintf("check the connection from node %d to the bucket; writes continue meanwhile", self),
 				fmt.Sprint("node ", self)),
 		)
 	}
@@ -233,8 +233,8 @@ const (
 	workSnapshots   = "saving a group"
 	workMaintenance = "cleaning up the bucket"
 	workAuditing    = "checking the bucket"
-	workLeftBehind  = "reading an earlier history"
-	workLacking     = "comparing an earlier history"
+	workLeftBehind  = "reading an earlier timeline"
+	workLacking     = "comparing an earlier timeline"
 	workGoneNodes   = "looking for uploads of lost nodes"
 )
 

@@ -49,7 +49,7 @@ type resumedError struct {
 }
 
 func (e *resumedError) Error() string {
-	return fmt.Sprintf("%v: group %d was resumed, and its later writes are those of keyspace %s: restore that",
+	return fmt.Sprintf("%v: group %d was resumed, and its later writes belong to keyspace %s: restore that keyspace",
 		ErrNoMoment, e.group, e.as)
 }
 

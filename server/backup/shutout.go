@@ -24,7 +24,7 @@ const shutOutListingLasts = time.Minute
 
 // errShutOut is the error of every change that a node tries after it was given up.
 var errShutOut = errors.New("the backup shows that the cluster was recovered without this node: " +
-	"stop it, or if it is to go on, as after a recovery of a clone, give its backup another place")
+	"stop it, or if it is to keep running, as after a recovery of a clone, give its backup another location")
 
 // shutOutCheck remembers the last check that found this node not to be shut out.
 type shutOutCheck struct {

@@ -57,7 +57,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 			// group. The local catalog may only have been behind, so check again once it is
 			// confirmed to be up to date.
 			if confirmed() && isForeign(s.host.View(), last) {
-				return fmt.Sprintf("its %s is not that of the catalog", subjectOf(last))
+				return fmt.Sprintf("its %s does not match the catalog", subjectOf(last))
 			}
 			continue
 		}

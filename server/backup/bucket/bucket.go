@@ -99,7 +99,7 @@ func open(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, er
 		return openS3(l, requests, names)
 	case !filepath.IsAbs(l.URL) && strings.Contains(l.URL, "@"):
 		// Do not quote the URL: a password may precede the @.
-		return nil, errors.New("the place is neither an absolute directory nor s3://BUCKET/PREFIX")
+		return nil, errors.New("the backup location is neither an absolute directory nor s3://BUCKET/PREFIX")
 	case !filepath.IsAbs(l.URL):
 		return nil, fmt.Errorf("%.200q is neither an absolute directory nor s3://BUCKET/PREFIX", l.URL)
 	case l.Endpoint != "" || l.Region != "" || l.Credentials != "":

@@ -77,7 +77,7 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 
 	c.result.Hashed, c.result.Hash = true, ours.Hash
 	if revision != c.result.Revision {
-		c.notef("the source was compacted meanwhile, so the hash is that of revision %d", revision)
+		c.notef("the source was compacted meanwhile, so the hash is for revision %d", revision)
 	}
 	if theirs.Leader && len(c.r.dialed.Endpoints) > 1 {
 		c.notef("no follower of the source answered, so its leader %s computed the hash", theirs.Member)

@@ -220,7 +220,7 @@ func (p *preflight) checkEqual(ctx context.Context) Check {
 	case err != nil:
 		return failed("%v", err)
 	case c.Difference != nil && p.dryRun:
-		return failed("%s; the copy goes on serving until `flotilla keyspace compare` stops it", c.Difference.Detail)
+		return failed("%s; the copy keeps serving until `flotilla keyspace compare` stops it", c.Difference.Detail)
 	case c.Difference != nil:
 		return failed("%s", c.Difference.Detail)
 	}

@@ -44,7 +44,7 @@ func (c *comparison) warnings() (list []string) {
 	}
 	// Passwords says that a port admits clients that have no certificate.
 	if here.Serves && here.TLS && there.Passwords && !here.Passwords {
-		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, as those of the source are")
+		list = append(list, "clients without a certificate would be refused: start the nodes here with --etcd-passwords, like the source's nodes")
 	}
 
 	for _, s := range []*settings.Setting{settings.Cluster.Find("compaction"), settings.Cluster.Find(settings.WriteRate)} {
@@ -102,7 +102,7 @@ func (c *comparison) clientCertificates() string {
 	// every issuer of the source is also one of this cluster.
 	unknownHere := func(i catalog.Issuer) bool { return !slices.Contains(c.here.Issuers, i) }
 	if !slices.ContainsFunc(c.there.Issuers, unknownHere) {
-		return "both clusters have the same name and CA, so every certificate of one works at the other, those of administrators too"
+		return "both clusters have the same name and CA, so every certificate of one works at the other, including administrators' certificates"
 	}
 	return "a certificate that the source has issued for one keyspace opens its copy here, with the same role; " +
 		"those for the whole cluster, such as an administrator's, do not work here"

@@ -29,7 +29,7 @@ type cause struct {
 // setAsideOrExcept is the advice for a keyspace that is in the way of a copy. No advice here
 // deletes a keyspace, because the comparison cannot know that its data exists elsewhere.
 const setAsideOrExcept = "run `flotilla keyspace set-aside {keyspace}` here, which keeps its data under another name, " +
-	"and `flotilla keyspace reuse {keyspace}`, after which that of the source is copied; or list it under `except` in the declaration"
+	"and `flotilla keyspace reuse {keyspace}`, after which the source's keyspace is copied; or list it under `except` in the declaration"
 
 // neitherTakesWrites makes a conflict a fault. Each cluster by itself counts such a keyspace as one
 // that the other serves, so nothing else in the status would show that it is down.
@@ -47,12 +47,12 @@ var (
 	}
 	emptyInTheWay = cause{
 		findings.StandbyConflict,
-		phrase.Words("an empty keyspace has the name here, so that of the source is not protected"),
+		phrase.Words("an empty keyspace has the name here, so the source's keyspace is not protected"),
 		phrase.Next("empty_in_the_way", setAsideOrExcept),
 	}
 	followsAnother = cause{
 		findings.StandbyConflict,
-		phrase.Words("the name belongs to the copy of another source here, so that of the declared one is not protected"),
+		phrase.Words("the name belongs to the copy of another source here, so the declared source's keyspace is not protected"),
 		phrase.Next("follows_another", setAsideOrExcept),
 	}
 	nameReserved = cause{

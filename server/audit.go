@@ -225,7 +225,7 @@ func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 	if err := s.cfg.Audit.Err(); err != nil {
 		return []protocol.Finding{
 			emit.OnNode(self, findings.AuditFailing, phrase.Of("node %d cannot write its audit log: %v", self, err),
-				phrase.Next("check_disk", "check the disk of --audit-log; the node goes on serving, and counts the lines that it loses")),
+				phrase.Next("check_disk", "check the disk of --audit-log; the node keeps serving, and counts the lines that it loses")),
 		}
 	}
 

@@ -273,7 +273,7 @@ async function poll() {
     } else if ($("ask").hidden) {
       announce("", "Refused", body.message, " ", runbookLink("docs/reference/node.md#http"));
     } else {
-      announce("", "Token needed", token ? "That token was not accepted." : "This node shows the cluster only to holders of its HTTP token.");
+      announce("", "Token needed", token ? "That token was not accepted." : "This node shows the cluster only to users who have its HTTP token.");
     }
   } catch {
     announce("", "No answer", "This node does not answer. The cluster may be well: try another node.");

@@ -129,7 +129,7 @@ func detourFindings(self wire.NodeID, detours []quictransport.Detour) (list []pr
 // removed node cannot return, so they would stay apart until the network is mended.
 func (s *Server) checkCarriesNoDetour(id wire.NodeID) *wire.Error {
 	if f, found := survey.DetourThrough(s.survey(), []wire.NodeID{id}); found {
-		return &wire.Error{Code: wire.CodeUnsafe, Detail: f.Text + ": mend that path first"}
+		return &wire.Error{Code: wire.CodeUnsafe, Detail: f.Text + ": repair that path first"}
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 		err = &wire.Error{
 			Code:   wire.CodeConflict,
 			Group:  q.Group,
-			Detail: fmt.Sprintf("node %d has a replica: run `flotilla cluster recover` to go on from that", plan.Source),
+			Detail: fmt.Sprintf("node %d has a replica: run `flotilla cluster recover` to continue from that replica", plan.Source),
 		}
 	case q.AcceptEmpty:
 		err = recovery.KeepReplaced(ctx, t.host(), q.Group)

@@ -105,7 +105,7 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	if r.nodeFull {
 		report(
 			findings.MemoryFull,
-			phrase.Of("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
+			phrase.Of("the memory budget of node %d (%d MiB) is full; the largest consumers are %s",
 				self, n.tenants.budget.Limit()>>20, n.nameLargest(r.used, "%s with %.1f MiB", 1<<20)),
 			remedy,
 		)
@@ -183,7 +183,7 @@ func (c memoryCollector) sendMetrics(r memoryReport, send func(prometheus.Metric
 		nil, nil)
 	send(prometheus.MustNewConstMetric(paused, prometheus.CounterValue, c.node.store.Paused().Seconds()))
 	for _, g := range largest(r.used, labelledHolders) {
-		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.",
+		gauge("keyspace_memory_bytes", "How much of the memory budget one of the ten largest consumers uses. '(no keyspace)' is operators' connections and logins.",
 			r.used[g], c.node.holderName(g))
 	}
 }

@@ -77,7 +77,7 @@ func OfCluster(v *catalog.View, now time.Time) []Limit {
 		size("revoked_names", u.RevokedNames, phrase.Words("the revocations of keyspaces"), unrevoke),
 		count("groups", u.Groups, phrase.Words("keyspaces and other groups"), freeGroups),
 		count("nodes", nodes, phrase.Words("nodes"),
-			phrase.Next("remove_nodes", "remove those that are not needed with `flotilla member remove`; a replacement needs a free place, or the id of the old node")),
+			phrase.Next("remove_nodes", "remove those that are not needed with `flotilla member remove`; a replacement needs a free slot, or the id of the old node")),
 		count("node_ids", u.NodeIDs, phrase.Words("node ids, which removed nodes keep"),
 			phrase.Next("reuse_ids", "give a new machine the id of the one that it replaces; "+newCluster)),
 		count("lost_nodes", u.GoneNodes, phrase.Words("nodes that recoveries can shut out"),
@@ -124,7 +124,7 @@ func Findings(limits ...Limit) (list []protocol.Finding) {
 // label, not a variable one. That allows different collectors in one Prometheus registry to report
 // different limits under the same metric name.
 func (l Limit) Metric() prometheus.Metric {
-	const help = "The part of a fixed limit that is used. For a limit of each keyspace, that of the fullest."
+	const help = "The part of a fixed limit that is used. For a limit of each keyspace, the part that the fullest keyspace uses."
 	d := prometheus.NewDesc("flotilla_limit_used_ratio", help, nil, prometheus.Labels{"limit": l.label})
 	return prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(l.Used)/float64(l.Limit))
 }

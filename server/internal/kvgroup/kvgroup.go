@@ -35,7 +35,7 @@ func Check(ctx context.Context, id wire.GroupID, query recovery.Query) error {
 		return &wire.Error{
 			Code:   wire.CodeBadRequest,
 			Group:  id,
-			Detail: "this program's state machine is not that of package kv, so it stores no keys",
+			Detail: "this program's state machine is not the one from package kv, so it stores no keys",
 		}
 	}
 	return nil

@@ -78,7 +78,7 @@ func (w *Writer) begin() error {
 // Write appends to the body. After an error all further writes fail, and the caller must
 // call Abort.
 func (w *Writer) Write(p []byte) (int, error) {
-	assert.That(!w.ended, "snapshot of group %d goes on after its end", w.header.Group)
+	assert.That(!w.ended, "snapshot of group %d has data after its end", w.header.Group)
 	return w.draft.Write(p)
 }
 

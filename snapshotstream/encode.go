@@ -98,7 +98,7 @@ func NewEncoder(w io.Writer, h Header) (*Encoder, error) {
 // Write appends to the body. If p would exceed the header's BodyLength, Write writes none of it and
 // returns ErrMismatch.
 func (e *Encoder) Write(p []byte) (int, error) {
-	assert.That(!e.closed, "body of snapshot %s goes on after its end", e.header.ID)
+	assert.That(!e.closed, "body of snapshot %s has data after its end", e.header.ID)
 	if uint64(len(p)) > e.header.BodyLength-e.body.length() {
 		e.body.err = fmt.Errorf("%w: longer than %d bytes", ErrMismatch, e.header.BodyLength)
 		return 0, e.body.err

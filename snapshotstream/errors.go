@@ -47,7 +47,7 @@ var (
 	ErrTrailing  = errors.New("trailing bytes")
 	ErrCanonical = errors.New("not in its shortest form")
 	ErrWhole     = errors.New("checksum of the whole does not match")
-	errID        = errors.New("id is not that of the content")
+	errID        = errors.New("id does not match the content")
 	ErrPlace     = errors.New("unexpected content")
 	ErrLength    = errors.New("length out of bounds")
 )

@@ -12,11 +12,9 @@
 //	table.go           the rows, with the records of the commands
 //	command.go         encodes and sends the typed request and reply of a command
 //	changes.go         whether the requests of a command have changed something
-//	conditions.go      what flotilla's own callers tell a client or an Admin
 //	seen.go            the tenant that an operator has seen under a name
 //	leaderwait.go      how long the client waits for a group without a leader
-//	part.go            commands that an optional part of a node carries out
-//	partaudit.go       their texts in the audit log
+//	audit.go           the texts of the parts' commands in the audit log
 //	describe.go        the read behind `flotilla apply`
 //	past.go            which free names belonged to keyspaces with data
 //	bundle.go          `flotilla debug bundle`
@@ -196,6 +194,9 @@ func Named(name string) *Op {
 	}
 	return unknownOp(name)
 }
+
+// IsKnown reports whether this version has a Command with that name.
+func IsKnown(name string) bool { return byName[name] != nil }
 
 // unknownOp returns the row for an operation that only a newer program knows. It assumes the worst:
 // the operation needs all rights, is not repeated, and is logged as a change.

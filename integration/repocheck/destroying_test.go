@@ -17,17 +17,19 @@ const inventoryPage = "integration/destroying.md"
 // destroyers are the names of the functions and methods that destroy data, or have a node do it.
 var destroyers = []string{
 	"RemoveAll", "RemoveGroup", "DropLeftovers", "removeDamagedLinks",
-	"DeleteGroup", "DeleteKeyspace", "DeleteKeyspaceAndRevoke",
+	"DeleteGroup", "DeleteClosed", "DeleteKeyspace", "DeleteKeyspaceWith", "DeleteKeyspaceAndRevoke",
 	"ForceDeleteGroup", "ForceReplaceGroup", "ForceRestoreGroup", "ForceDeleteKeyspace",
 	"ForceDeleteKeyspaceAndRevoke", "SucceedGroup",
-	"DiscardKeyspace", "DiscardLost", "DiscardAside",
+	"DiscardUploaded", "DiscardLost", "DiscardAside",
 }
 
 // qualifiedDestroyers have names that are too common to be recognized without their package, or
-// without the variable that has their receiver.
+// without the variable or the method that gives their receiver.
 var qualifiedDestroyers = []string{
 	"catalog.Discard", "aside.Discard", "reader.Purge",
 	"Snapshots.Drop", "store.Drop",
+	"lc.Discard", "lifecycle.Discard", "Lifecycle.Discard",
+	"lc.Delete", "lifecycle.Delete", "Lifecycle.Delete", "keyspaces.Delete",
 }
 
 // fileDestroyers remove a file, cut it short, or put another in its place.
@@ -102,7 +104,11 @@ func destroyingIn(decls []ast.Node) func(ast.Node) bool {
 func isDestroying(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.SelectorExpr:
-		qualified := lastName(n.X) + "." + n.Sel.Name
+		receiver := n.X
+		if call, isCall := receiver.(*ast.CallExpr); isCall {
+			receiver = call.Fun
+		}
+		qualified := lastName(receiver) + "." + n.Sel.Name
 		return slices.Contains(destroyers, n.Sel.Name) || slices.Contains(qualifiedDestroyers, qualified)
 	case *ast.CallExpr:
 		return lastName(n.Fun) == "Delete" && len(n.Args) == 2
@@ -230,7 +236,7 @@ func TestDestroyersAreRecognized(t *testing.T) {
 		`wire.LogUpdate{Group: g, Drop: true}`:          true,
 		`propose(catalog.Discard{ID: g})`:               true,
 		`t.bucket.Delete(ctx, keys)`:                    true,
-		`h.Admin().DiscardKeyspace(ctx, g)`:             true,
+		`node.Lifecycle().Discard(ctx, g)`:              true,
 		`"run " + "flotilla keyspace " + "delete " + n`: true,
 		`"empty that node's data directory"`:            true,
 		`os.Remove(path)`:                               true,

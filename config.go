@@ -161,7 +161,8 @@ type Config struct {
 	// Vet, if set, validates each command of a data group before it is proposed; an error or a
 	// panic refuses the command. Set it if Apply fails on malformed commands: once in the log, such
 	// a command takes the group out of service on every node. Any goroutine may call it. It must
-	// neither block nor change the command. For a command of a newer version, see NeedsVersion.
+	// neither block nor change the command, but may keep it. For a command of a newer version, see
+	// NeedsVersion.
 	Vet func(command []byte) error
 	// Kinds holds further kinds of state machines, by name, for groups created by
 	// Admin.CreateGroup. All nodes must have the same kinds.

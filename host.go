@@ -57,6 +57,9 @@ func (h *Host) Err() error { return h.impl().Err() }
 // pending requests until ctx ends. Then it notifies the peers, waits for its goroutines and closes
 // its files. The directory can be opened again immediately. Later calls return the first
 // call's error.
+//
+// Close can wait for a machine or a disk that hangs, as in a constructor or a write to the log,
+// even after ctx has ended. End the process then.
 func (h *Host) Close(ctx context.Context) error { return h.impl().Close(ctx) }
 
 // Kill stops the node abruptly, as kill -9 would, and closes its files. It is meant for tests.

@@ -218,7 +218,7 @@ func (u DiskUsage) Total() int64 { return host.DiskUsage(u).Total() }
 
 // Events yields this node's events from this call on, until ctx ends or the node closes. A slow
 // consumer loses the oldest events. The second value counts the events lost right before the one
-// yielded.
+// yielded. The slices in an event are shared, and must not be modified.
 func (h *Host) Events(ctx context.Context) iter.Seq2[Event, int] { return h.impl().Events(ctx) }
 
 // Event is something that happened on this node and ends up in its log: one of the types of the

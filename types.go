@@ -17,7 +17,8 @@ type (
 	Shard = wire.Shard // one of the 1024 slots of the key space
 
 	// GroupStatus describes one replica, with its Role, Leader, Term, Commit and Applied indexes,
-	// and members. If the replica is out of service, Err gives the reason.
+	// and members. If the replica is out of service, Err gives the reason. Its slices are shared,
+	// and must not be modified.
 	GroupStatus = multiraft.GroupStatus
 	// Error describes a failed request. If its code is CodeNotLeader, Leader is the node to ask.
 	// Ambiguous reports whether the request may have been applied. Retryable reports whether it may

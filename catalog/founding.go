@@ -10,8 +10,9 @@ import (
 // Founded returns the cluster's founding mark.
 //
 // Founders derive the cluster's id, so nodes that all start without their data directories found a
-// second cluster under the same id. The mark tells the two apart (ADR 0066). It is set before any
-// node registers and never changes, so all catalogs of one cluster that have a mark agree on it.
+// second cluster under the same id. The mark tells the two apart
+// (internal/host/DESIGN.md#the-founding-mark). It is set before any node registers and never
+// changes, so all catalogs of one cluster that have a mark agree on it.
 func (s *View) Founded() wire.Founding {
 	if !s.AnyRegistered() {
 		return wire.FoundingUnknown

@@ -10,7 +10,7 @@ import (
 )
 
 // Policy is what the catalog says of a tenant. A keyspace gets it together with its name, so that
-// it never serves without it (ADR 0071).
+// it never serves without it (server/keyspaces/DESIGN.md#seal-then-swap).
 type Policy struct {
 	// Tenant, unless it is 0, is the keyspace's tenant id.
 	Tenant uint64

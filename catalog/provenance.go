@@ -11,9 +11,9 @@ import (
 
 // Provenance says whose data a keyspace begins with. The command that gives the keyspace its name
 // carries it. The catalog decides by it whether the keyspace may have a name that is reserved, and
-// records it in the keyspace's row (ADR 0080). The zero Provenance is that of a new tenant, whose
-// data is empty or comes from a file of etcd. A command may have any other from upgrade level 10
-// on.
+// records it in the keyspace's row (DESIGN.md#reserved-names). The zero Provenance is that of a new
+// tenant, whose data is empty or comes from a file of etcd. A command may have any other from
+// upgrade level 10 on.
 //
 // It is exported for flotilla's own packages.
 type Provenance struct {

@@ -22,7 +22,7 @@ var (
 // all others with their checksums, and is written in every transaction. So damage is noticed even
 // if a record is missing, or is intact but outdated.
 //
-// These are the keys of the records in the newest format. docs/internals/format.md describes
+// These are the keys of the records in the newest format. FORMAT.md describes
 // the bodies.
 const (
 	keyFormat           = "format"

@@ -10,7 +10,7 @@ import (
 )
 
 // Recovery records the occasions on which group 0 permanently lost a majority of its voters, and
-// the surviving nodes went on without them (ADR 0032).
+// the surviving nodes went on without them (internal/host/recovery/DESIGN.md#recovering-group-0).
 //
 // The lost nodes were a majority, so they may have committed changes that no survivor has seen: new
 // groups, new routes, or a higher epoch. A lost node may also come back. The command Recover

@@ -8,7 +8,8 @@ import (
 
 // A certificate of the cluster has the name of a keyspace, and not its tenant. So it would open any
 // later keyspace of that name. A name therefore stays reserved for its tenant when the keyspace
-// loses it, and passes to another tenant only after the command ReuseName (ADR 0080).
+// loses it, and passes to another tenant only after the command ReuseName
+// (DESIGN.md#reserved-names).
 //
 //	           a deletion, or SetAside              ReuseName
 //	NameHeld ---------------------------> NameReserved ---------> NameLifted

@@ -26,7 +26,7 @@ const (
 )
 
 // Revocation is a record in the catalog that makes all nodes refuse one certificate, or all
-// certificates of one keyspace (ADR 0025). Kind and Name together identify it.
+// certificates of one keyspace (DESIGN.md#revocations). Kind and Name together identify it.
 //
 // Every group in the catalog has an Access, which normally says who may use its keyspace. Group 0
 // is no keyspace, and its Access stores the revocations of the whole cluster instead.
@@ -62,7 +62,8 @@ const UndoableNote = "can be undone"
 //
 // The catalog keeps one time for each name, so removing the revocation of a keyspace admits every
 // certificate that was ever issued for the name. That is allowed only while r is known to be the
-// name's first revocation, and the name has not passed to another tenant (ADR 0080).
+// name's first revocation, and the name has not passed to another tenant
+// (DESIGN.md#reserved-names).
 func (r Revocation) CanBeUndone() bool { return r.Kind != RevokedKeyspace || r.Note == UndoableNote }
 
 // Final returns r in a form that cannot be undone, if it is the revocation of a keyspace. It is

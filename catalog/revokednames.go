@@ -18,12 +18,12 @@ import (
 // keyspace with that Name. At is when it was made, and Until is when those certificates have
 // expired anyway. Node, Origin and Note only say where it comes from. Each tenant that leaves adds
 // an entry, which stays for years. So the entries are kept apart from the revocations of single
-// certificates (ADR 0025).
+// certificates (DESIGN.md#revocations).
 //
 // Each element of the slice is a page: up to namesPerPage revocations, encoded by encodePage. The
 // revocations are sorted by name, within pages and across them. A table is never modified. A change
 // makes a new table in which one page is replaced, so successive versions of the catalog share the
-// other pages. docs/internals/format.md has the layout. The methods are safe to call on
+// other pages. FORMAT.md has the layout. The methods are safe to call on
 // malformed pages.
 type RevokedNames []string
 

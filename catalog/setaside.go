@@ -10,7 +10,7 @@ import (
 
 // A keyspace that is set aside has a temporary name, and Group.Until says when it is deleted
 // (swap.go). This file has the commands that set one aside without a successor, and that end its
-// expiry (ADR 0068). Both need upgrade level 8.
+// expiry (server/keyspaces/DESIGN.md#freeing-a-name). Both need upgrade level 8.
 
 // SetAside is a Swap without a successor. It frees Name as a deletion does, but keeps the keyspace
 // ID, suspended, as NewName. Until is when that is deleted, or Forever. If ID does not have Name,

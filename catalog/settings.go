@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Wishes holds the settings that an operator can change at run time (ADR 0022). Most of them
-// control the placement of replicas. The Wishes of group 0 apply to the whole cluster. A keyspace
-// can have Wishes of its own, which override the cluster's. A field that is zero counts as not set.
+// Wishes holds the settings that an operator can change at run time
+// (internal/host/steward/DESIGN.md#zones-and-dead-nodes). Most of them control the placement of
+// replicas. The Wishes of group 0 apply to the whole cluster. A keyspace can have Wishes of its
+// own, which override the cluster's. A field that is zero counts as not set.
 //
 // The tags max, binary and record control the stored encoding; see package record.
 type Wishes struct {

@@ -13,7 +13,7 @@ import (
 // about comes from a snapshot.
 const snapshotPathInErrors = "group 0's state in a snapshot"
 
-// WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group
+// WriteState writes group 0's part of s as the body of a snapshot (FORMAT.md, "group
 // 0's state").
 //
 // A catalog is stored as records, each with a key. Most are shared: they are group 0's state, and

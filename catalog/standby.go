@@ -12,9 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Standby declares that this cluster is the standby of another cluster, its source (ADR 0048). The
-// zero value declares nothing. The catalog only stores the declaration; package
-// server/link/standby checks it and acts on it. It holds no secret.
+// Standby declares that this cluster is the standby of another cluster, its source
+// (server/link/DESIGN.md#standby-clusters). The zero value declares nothing. The catalog only
+// stores the declaration; package server/link/standby checks it and acts on it. It holds no secret.
 type Standby struct {
 	// Of has the URLs of the source's etcd ports.
 	Of []string `max:"urls" binary:"text" json:"of,omitzero"`

@@ -14,7 +14,7 @@ import (
 // that name and address come to mean a different keyspace. Neither the group id nor the cluster id
 // can tell it that: a restore gives a keyspace another group, and a restored cluster has another
 // id. So each keyspace has a tenant id, which stays the same through both kinds of restore
-// (ADR 0040).
+// (server/link/DESIGN.md#following-a-source).
 //
 // The id is stored in Group.Tenant. Only keyspaces have one, and a group is a keyspace if its Name
 // is not empty. The id may be stored only once the cluster has reached upgrade level 5

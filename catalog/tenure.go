@@ -9,8 +9,8 @@ import (
 )
 
 // Tenure is what the catalog notes when a keyspace loses its name, from upgrade level 9 on
-// (ADR 0077). The row stays until the backup has saved it. So no reader has to work out from other
-// rows or from clocks whose keyspace it was, and who came next.
+// (DESIGN.md#names-and-tenants). The row stays until the backup has saved it. So no reader has to
+// work out from other rows or from clocks whose keyspace it was, and who came next.
 //
 // Invariants:
 //   - Only a keyspace that has lost its name has a Tenure.

@@ -15,7 +15,7 @@ import (
 )
 
 // Command sends an administrative command by its name, and retries as Administer does. request and
-// the result are encoded records, whose layout docs/internals/format.md lists under the
+// the result are encoded records, whose layout internal/format/FORMAT.md lists under the
 // command's name.
 //
 // During an upgrade, some nodes may run a release that does not know the command. If the node that

@@ -44,7 +44,7 @@ const MaxJump = 1 << 20
 // 9 would find it implausible, and two honest nodes would disconnect.
 //
 // The price is that a node which lags by more than maxLead cannot observe the current epoch, so its
-// frames are refused as stale (docs/internals/model/fence.pml, LIMIT_LAG).
+// frames are refused as stale (integration/model/fence.pml, LIMIT_LAG).
 //
 // Gap: a node that has missed more than 2^19 elections of group 0 is thus ignored by its peers for
 // good. It must start empty.
@@ -128,7 +128,7 @@ func (h *Holder) Apply(e Epoch) {
 // observed epoch is applied (Administrable). It cannot block data groups. Honest nodes repeat the
 // claim in their stamps. So the block lasts until that epoch is really applied, or until all nodes
 // have been down at the same time, which makes them forget the claim
-// (docs/internals/model/fence.pml, LIAR).
+// (integration/model/fence.pml, LIAR).
 func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	applied := h.Applied()
 	if e <= applied {

@@ -111,7 +111,7 @@ func cpuTimeOf(t *testing.T, pid int) (total time.Duration) {
 	return total
 }
 
-// These types are the index of a backup's object, as docs/internals/format.md describes it.
+// These types are the index of a backup's object, as internal/format/FORMAT.md describes it.
 type (
 	storedExtent struct {
 		Kind                  uint8

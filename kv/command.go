@@ -51,7 +51,7 @@ type Command struct {
 }
 
 // AppendCommand appends the encoding of c to dst. The section "kv commands" of
-// docs/internals/format.md describes the encoding.
+// FORMAT.md describes the encoding.
 func AppendCommand(dst []byte, c *Command) []byte {
 	switch c.Op {
 	case OpPut, OpDelete:

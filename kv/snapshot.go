@@ -70,7 +70,7 @@ func (f *frozen) Close() error {
 }
 
 // WriteTo implements io.WriterTo. It writes a head, then each session, and then each key, all as
-// msgpack arrays (see docs/internals/format.md, "kv state"). Equal states encode to equal bytes.
+// msgpack arrays (see FORMAT.md, "kv state"). Equal states encode to equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	// After an error, out fails all further writes and Flush, so the result of put may be ignored.
 	// If w is a bufio.Writer, NewWriterSize might return w itself, and the count of buffered bytes

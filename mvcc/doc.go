@@ -7,7 +7,7 @@
 //
 // A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in
 // a file. Each Apply publishes an immutable view of both, so readers and snapshots delay no write.
-// docs/internals/adr/0013-keyspace-storage.md gives the reasons.
+// DESIGN.md#keyspace-storage gives the reasons.
 //
 // # Words
 //

@@ -13,7 +13,7 @@ package mvcc
 // Options.FlushBytes is the smallest planned size, and Machine.flushTarget holds the current plan.
 // Suppose that FlushBytes is 4 MiB. After a flush that has left 5 MiB of garbage, the next one is
 // planned at 10 MiB (garbageFactor), and none is planned at more than 24 MiB (maxFlushFactor).
-// docs/internals/adr/0042 has the measurements.
+// DESIGN.md#scattered-writes has the measurements.
 
 const (
 	// maxFlushFactor is the largest planned size of a flush, as a multiple of Options.FlushBytes.

@@ -11,11 +11,11 @@ import (
 	"flotilla/quictransport/internal/carrier"
 )
 
-// A connection is judged by what its peer has received (ADR 0063). QUIC does not tell that, so each
-// side sends a receipt for each of the other's append and forward lanes, once in receiptInterval.
-// A connection lives while its lanes move, however slowly. It is replaced if one of them stands
-// still, whatever else passes. A busy bulk lane also gets early receipts, because its writer waits
-// for them if it uses carriers.
+// A connection is judged by what its peer has received (DESIGN.md#bad-paths). QUIC does not tell
+// that, so each side sends a receipt for each of the other's append and forward lanes, once in
+// receiptInterval. A connection lives while its lanes move, however slowly. It is replaced if one
+// of them stands still, whatever else passes. A busy bulk lane also gets early receipts, because
+// its writer waits for them if it uses carriers.
 //
 // Until the first receipt arrives, what QUIC has taken stands for it.
 

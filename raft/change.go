@@ -37,8 +37,8 @@ import (
 //  4. ApplyChange of that entry leaves only {A, B, D}.
 //
 // c.rescue is set while this node recovers a group that has lost its quorum (rescue.go). Labels
-// such as I7 in assertions name the invariants of this package. docs/internals/adr/0004 has the
-// full argument.
+// such as I7 in assertions name the invariants of this package. DESIGN.md#joint-configurations has
+// the full argument.
 
 // ProposeChange appends set to the leader's log and returns the entry's index and term. The set
 // takes effect on each node in ApplyChange. If it adds or removes more than one voter, it enters a

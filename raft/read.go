@@ -22,7 +22,7 @@ import (
 // An answer to a round shows that its sender was still in the leader's term after the read began.
 // When a follower asks for a read index, its request shows the same, though only for that read. So
 // that follower, the asker, counts as having answered. If it and the leader are a quorum, as two of
-// three voters are, the read needs no round (docs/internals/adr/0049).
+// three voters are, the read needs no round (DESIGN.md#follower-reads).
 //
 // For example, A leads five voters, and its commit index is 20:
 //

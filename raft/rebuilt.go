@@ -16,7 +16,8 @@ import "flotilla/raft/wire"
 // node no longer counts the former member, and every leader of a later term holds the change too.
 //
 // In the example, if C was added again at index 20 and A's commit index is still 10, C does not
-// acknowledge A's entries. docs/internals/adr/0006 has the full argument.
+// acknowledge A's entries. internal/host/steward/DESIGN.md#automatic-membership has the full
+// argument.
 
 // mayPassForFormerMember reports whether another node might mistake this replica for the former
 // member with its id.

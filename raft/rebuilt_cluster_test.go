@@ -13,7 +13,7 @@ import (
 
 // exploredCluster is a small cluster of real cores in which one node loses its disk, is removed,
 // added again and rebuilt. It serves an exhaustive exploration (rebuilt_explore_test.go), the
-// counterpart of docs/internals/model/anew.pml. A step is a whole exchange of messages between two
+// counterpart of integration/model/anew.pml. A step is a whole exchange of messages between two
 // nodes, or the beginning of one. All other nodes are paused meanwhile, and messages to them
 // are lost.
 type exploredCluster struct {

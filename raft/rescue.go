@@ -24,7 +24,7 @@ import (
 // the survivors: the winner has every entry that a survivor knows to be committed in an earlier
 // term, and two rescues cannot both win one term. Entries that no survivor holds are lost, even if
 // they were committed. The caller must ensure that no message from a lost node is ever accepted
-// again (docs/internals/adr/0032).
+// again (internal/host/recovery/DESIGN.md#recovering-group-0).
 
 // rescue is the state of the candidate or leader of a rescue. The rescue ends if the replica takes
 // any other role.

@@ -120,7 +120,7 @@
 //
 //	reply, err := ops.Trim.Call(ctx, c, ops.TrimRequest{Keyspace: name})
 //
-// List the command in docs/reference/interfaces.md, and its records in docs/internals/format.md.
+// List the command in docs/reference/interfaces.md, and its records in internal/format/FORMAT.md.
 // The checks of rights and level, the retries and the audit log follow from the row. A test fails
 // for a row that lacks one of these, or a handler. The client looks for a node that knows the
 // command, and otherwise says that the nodes are too old.

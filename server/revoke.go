@@ -34,7 +34,7 @@ import (
 // Revocations are stored in the catalog, and each node checks certificates against its own copy. A
 // node that is cut off from the cluster cannot know of new revocations. So s.contact keeps
 // confirming that the catalog is current. If that has failed for too long, the node has "lost
-// contact", and stops serving data (ADR 0025).
+// contact", and stops serving data (catalog/DESIGN.md#revocations).
 
 // watchAccess starts the two goroutines that lock out callers who have lost their access. One keeps
 // confirming that the catalog is current, and the other closes the connections whose certificates

@@ -13,7 +13,8 @@ import (
 )
 
 // This file has what is said about a node that waits to be admitted with another data directory
-// (ADR 0065): the finding, and the HTTP port of such a node while it has no Host yet.
+// (internal/host/DESIGN.md#empty-directories): the finding, and the HTTP port of such a node while
+// it has no Host yet.
 
 // waitingFinding returns the finding of the node self about the node id, which may be the same. A
 // survey completes the command in it.

@@ -8,7 +8,7 @@
 //
 // A snapshot's ID is derived from its content. If two nodes write equal bytes for equal states,
 // they hold the same snapshot, and one can resume a transfer that the other began. DESIGN.md has
-// the steps, docs/internals/format.md the bytes.
+// the steps, FORMAT.md the bytes.
 //
 //	enc, err := snapshotstream.NewEncoder(w, header) // the header of a finished snapshot
 //	_, err = io.Copy(enc, body)

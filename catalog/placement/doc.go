@@ -1,6 +1,6 @@
 // Package placement decides which nodes replicate which group, and how a group gets there
-// (docs/internals/adr/0006). Its rules are pure functions of the catalog, so a new leader continues
-// where the old one stopped. steward.Decide calls them.
+// (internal/host/steward/DESIGN.md#automatic-membership). Its rules are pure functions of the
+// catalog, so a new leader continues where the old one stopped. steward.Decide calls them.
 //
 // A replica reaches a node in three steps:
 //   - Plan (plan.go): the leader of group 0 chooses the wanted members of each group and writes
@@ -11,9 +11,10 @@
 //     memberships.
 //
 // members.go chooses the members of one group by zones and numbers, and conditions.go says which
-// nodes are down or dead (docs/internals/adr/0022). load.go turns the readings of the nodes into
-// weights, and rebalance.go moves replicas and leaders by them (docs/internals/adr/0023). The first
-// members of a new group come from a Chooser, and those of a new cluster from package bootstrap.
+// nodes are down or dead (internal/host/steward/DESIGN.md#zones-and-dead-nodes). load.go turns the
+// readings of the nodes into weights, and rebalance.go moves replicas and leaders by them
+// (internal/host/steward/DESIGN.md#balancing-by-load). The first members of a new group come from a
+// Chooser, and those of a new cluster from package bootstrap.
 //
 // The rules guarantee:
 //   - A step changes at most one voter, and applies only to the membership that it was decided on.

@@ -9,10 +9,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file moves replicas and leaders according to their measured load (docs/internals/adr/0023).
-// Each group has a Weight, which consists of its work (requests per minute) and its bytes. A node's
-// load is the sum of the weights of its groups. Relieve moves a replica off a node whose disk is
-// filling ("shedding"), or from a node with a high load to one with a low load.
+// This file moves replicas and leaders according to their measured load
+// (internal/host/steward/DESIGN.md#balancing-by-load). Each group has a Weight, which consists of
+// its work (requests per minute) and its bytes. A node's load is the sum of the weights of its
+// groups. Relieve moves a replica off a node whose disk is filling ("shedding"), or from a node
+// with a high load to one with a low load.
 //
 // Plan, the ordinary placement, evens out the nodes' numbers of replicas and leaders. So it would
 // move another group back for each move made here. Shifts prevent that: they record by how much the

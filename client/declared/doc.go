@@ -1,7 +1,8 @@
 // Package declared makes a cluster match a description of its settings and keyspaces. It is the
-// code behind `flotilla apply`, `flotilla cluster dump` and the Kubernetes controller (ADR 0037),
-// and gives the copies on a standby the access and settings of their originals. The commands that
-// make a single change, such as `flotilla keyspace set`, get their warnings from its plan too.
+// code behind `flotilla apply`, `flotilla cluster dump` and the Kubernetes controller
+// (DESIGN.md#declared-keyspaces), and gives the copies on a standby the access and settings of
+// their originals. The commands that make a single change, such as `flotilla keyspace set`, get
+// their warnings from its plan too.
 //
 //	file, err := declared.Parse("tenants.yaml", text, ".")
 //	plan, err := declared.Prepare(ctx, c, file)

@@ -131,7 +131,8 @@ type CA struct {
 	// their content into PEM.
 	File string `json:"file,omitempty" yaml:"file,omitempty"`
 	// Home makes this keyspace the one that serves the CA's clients when they name no keyspace.
-	// That applies even if another keyspace has served them so far (ADR 0033).
+	// That applies even if another keyspace has served them so far
+	// (server/etcd/DESIGN.md#routing-of-clients).
 	Home bool `json:"home,omitempty" yaml:"home,omitempty"`
 }
 

@@ -16,9 +16,10 @@ import (
 // This file plans the changes to the CAs that keyspaces trust.
 //
 // The order of those changes matters. The first keyspace to trust a CA becomes its "home": it gets
-// the CA's clients that name no keyspace (ADR 0033). So if a file lets both shop and billing trust
-// a new CA, the file must decide which is first, and not a race between concurrent steps. The
-// changes are therefore spread over three phases of the plan (see apply.go), in this order:
+// the CA's clients that name no keyspace (server/etcd/DESIGN.md#routing-of-clients). So if a file
+// lets both shop and billing trust a new CA, the file must decide which is first, and not a race
+// between concurrent steps. The changes are therefore spread over three phases of the plan (see
+// apply.go), in this order:
 //   - protecting removes the CAs that must make room for new ones;
 //   - bindingCAs adds the CAs whose home must be decided, one at a time;
 //   - admitting adds and removes all other CAs.

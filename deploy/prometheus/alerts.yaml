@@ -174,7 +174,7 @@ groups:
         annotations:
           summary: The node refuses clients because other keyspaces hold its memory budget. Have those close watches and connections, or raise --memory.
           description: >-
-            The largest holders:{{ range printf "topk(3, flotilla_keyspace_memory_bytes{instance=%q})" $labels.instance | query }}
+            The largest consumers:{{ range printf "topk(3, flotilla_keyspace_memory_bytes{instance=%q})" $labels.instance | query }}
             {{ .Labels.keyspace }} ({{ .Value | humanize1024 }}B){{ end }}
           runbook_url: http://localhost:7480/docs/troubleshooting.md#memory_full
       - alert: FlotillaLeasesOverflow

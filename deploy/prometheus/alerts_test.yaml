@@ -265,7 +265,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: The node refuses clients because other keyspaces hold its memory budget. Have those close watches and connections, or raise --memory.
-              description: "The largest holders: a (1MiB)"
+              description: "The largest consumers: a (1MiB)"
               runbook_url: http://localhost:7480/docs/troubleshooting.md#memory_full
   - interval: 1m
     input_series:

@@ -5,10 +5,10 @@
 // or forged.
 //
 // The package hides how states are visited and stored. It drives the real code, epoch.Holder and
-// catalog.View.After, by the rules of docs/internals/model/fence.pml, and checks the properties of
+// catalog.View.After, by the rules of integration/model/fence.pml, and checks the properties of
 // the same names. The rules and the properties are written again here by hand, and a test compares
 // only the names of the properties with the specification. So whoever changes a rule in one must
-// change it in the other. ExploreRecovery does the same for docs/internals/model/recovery.pml, and
+// change it in the other. ExploreRecovery does the same for integration/model/recovery.pml, and
 // ExploreInPlace for inplace.pml without its bucket.
 //
 //	world := fencemodel.World{Terms: 2, Entries: 3, Crashes: 1, Forger: true}

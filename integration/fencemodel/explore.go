@@ -37,7 +37,7 @@ type World struct {
 	Forger bool
 }
 
-// Properties are what every state is checked against, as in docs/internals/model/fence.pml:
+// Properties are what every state is checked against, as in integration/model/fence.pml:
 //   - OneHolder: an epoch belongs to one term, and so to one leader.
 //   - RisesByOne: the epoch is the number of terms whose leader has committed its own bump.
 //   - SavedTogether: a restart finds the epoch that belongs to the applied index.

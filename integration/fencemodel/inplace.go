@@ -47,7 +47,7 @@ const (
 
 // These constants limit the model: how many writes the lost nodes have made, how many new writes
 // follow, and how many elections take place. They are the same as in
-// docs/internals/model/inplace.pml.
+// integration/model/inplace.pml.
 const lostWrites, newWrites, elections = 2, 2, 3
 
 // Nodes 1 and 2 survive, and nodes 3 to 5 are lost.
@@ -76,7 +76,7 @@ func (l *keyspaceLog) count(e LogEntry) (n int) {
 	return n
 }
 
-// inPlaceState is one state of the model. It follows docs/internals/model/inplace.pml, but leaves
+// inPlaceState is one state of the model. It follows integration/model/inplace.pml, but leaves
 // out the backup. The lost nodes have already made all their writes, which may still reach a
 // survivor. logs has the log of each survivor, and committed is the log that the leaders of the
 // recovery have committed.

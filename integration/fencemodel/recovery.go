@@ -38,7 +38,7 @@ const (
 	maxLostEpoch = 3
 )
 
-// recoveryState is one state of the model in docs/internals/model/recovery.pml.
+// recoveryState is one state of the model in integration/model/recovery.pml.
 //
 // Three survivors have lost the majority of group 0, which may still run and send them messages
 // (frames). Each survivor has a fence, an epoch.Holder, with two epochs: the one that it has
@@ -65,7 +65,7 @@ type survivor struct {
 
 // ExploreRecovery tries every order of these events: the lost node raises its epoch, a survivor
 // receives its frame, a survivor restarts, and the recovery takes a step. It returns the number of
-// states, and the first property of docs/internals/model/recovery.pml that is broken, or nil.
+// states, and the first property of integration/model/recovery.pml that is broken, or nil.
 func ExploreRecovery(code RecoveryCode) (states int, violation *Violation) {
 	return search(func(s recoveryState) []recoveryState { return s.successors(&code) }, recoveryState.violation)
 }

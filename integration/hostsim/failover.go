@@ -10,7 +10,7 @@ import (
 )
 
 // Failover is the part of a Plan that tests how a forwarded write survives the loss of its answer
-// (docs/internals/adr/0054-a-write-survives-its-leader.md).
+// (raft/multiraft/DESIGN.md#forwarded-writes).
 type Failover struct {
 	// Interrupts is the rate of forwarded requests whose connection ends when they have arrived.
 	Interrupts int

@@ -16,7 +16,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Imports is the part of a simulation's plan about Admin.ImportGroup (docs/internals/adr/0008).
+// Imports is the part of a simulation's plan about Admin.ImportGroup
+// (internal/host/steward/DESIGN.md#importing-a-group).
 //
 // An import makes a new group from the export of another cluster's group. Group 0 first reserves an
 // id (BeginImport), and the simulation records the group's state as groupImporting. The importing

@@ -389,7 +389,7 @@ func TestNodeIsUnreadyWhileItFetchesAState(t *testing.T) {
 // The node that has the only state wants to empty its disk. Two of the nodes that it asks have no
 // replica from which they could tell. The others fetch the state only after a restart has cleared
 // the damage, which was merely reported. Then the disk may go. With a log that is really damaged,
-// they may have to wait for the operator (ADR 0007).
+// they may have to wait for the operator (internal/host/replica/DESIGN.md#repair-from-peers).
 func TestDiskWithTheLastStateIsKept(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }

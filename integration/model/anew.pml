@@ -1,5 +1,5 @@
 /*
- * Replicas made anew (packages raft, catalog; docs/internals/adr/0006).
+ * Replicas made anew (packages raft, catalog; internal/host/steward/DESIGN.md#automatic-membership).
  *
  * A few nodes decide by a membership that changes one node at a time and takes effect where it is known to be committed. Node X
  * loses its disk and is taken out and added again: a replica without log, term or vote, under an id that was a member before. A node that

@@ -1,5 +1,5 @@
 /*
- * Replica generations (packages catalog, internal/host/bootstrap, quictransport; docs/internals/adr/0002).
+ * Replica generations (packages catalog, internal/host/bootstrap, quictransport; internal/host/DESIGN.md#the-clusters-id).
  *
  * Three nodes are started from one list, and two of them decide. Each data directory draws a generation; group 0's log
  * registers it, the first one of a node wins, and any node that has applied that refuses every other body of the node at the
@@ -13,7 +13,7 @@
  *   OneLeaderPerTerm  nobody votes twice in a term
  *
  * They hold under ASSUME: by default, that a directory is lost only after every other node has applied its registration.
- * Without that they do not, and scripts/model.sh demands that each of these limits of ADR 0002 is found:
+ * Without that they do not, and scripts/model.sh demands that each of these limits of internal/host/DESIGN.md#the-clusters-id is found:
  *
  *   LIMIT_EARLY   a disk is lost before
  *   LIMIT_READY   a disk is lost once every node has printed its ready line (it has applied its own registration)
@@ -25,7 +25,7 @@
  * REJOIN is a rule that is not built: the last registration of a node counts, not the first. With one disk lost it is as safe: who
  * could elect the new body has applied its registration, and with it all that the old one had acknowledged.
  *
- * MEET is the rule of a first start (ADR 0002): nobody votes or acknowledges before every other node has noted its generation on
+ * MEET is the rule of a first start (internal/host/DESIGN.md#the-clusters-id): nobody votes or acknowledges before every other node has noted its generation on
  * disk. It closes the first three, for two lost disks at any time. Its price is that a cluster is born only when all are there.
  */
 

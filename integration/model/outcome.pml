@@ -1,5 +1,5 @@
 /*
- * A forwarded write whose answer is lost (raft/multiraft/failover.go; docs/internals/adr/0054).
+ * A forwarded write whose answer is lost (raft/multiraft/failover.go; raft/multiraft/DESIGN.md#forwarded-writes).
  *
  * One call of Propose at a follower, the origin, makes attempts 1, 2, ... Each has its number as its id, and the term that the origin knows.
  *

@@ -1,5 +1,5 @@
 /*
- * A read at a follower (raft/read.go; docs/internals/adr/0049).
+ * A read at a follower (raft/read.go; raft/DESIGN.md#follower-reads).
  *
  * Node 0 leads term 1 and never hears that another node has won a later term and committed a write. A read then begins at any other
  * node. The leader counts itself, the asker if its request says so, and those that answer a round.

@@ -1,5 +1,5 @@
 /*
- * The fence during a recovery of group 0 (internal/host/recovery, catalog.Recover, ADR 0032).
+ * The fence during a recovery of group 0 (internal/host/recovery, catalog.Recover, internal/host/recovery/DESIGN.md#recovering-group-0).
  *
  * A lost majority goes on alone, and each of its entries raises the epoch. Three survivors hear it at any time until they have shut
  * it out, and restart at any time. Once all have shut it out, the furthest commits the recovery, which leaps over the lost epochs.

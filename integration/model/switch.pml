@@ -1,5 +1,5 @@
 /*
- * The switch of a keyspace from its source (server/link, ADR 0040).
+ * The switch of a keyspace from its source (server/link, server/link/DESIGN.md#following-a-source).
  *
  * Each leader makes one attempt, whose id is its term. It may crash at any step, or be deposed and run on without knowing. Its
  * proposals and its alarm arrive at any later time or never, and it may stop waiting for them. A forgotten client writes to the source

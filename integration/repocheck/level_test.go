@@ -135,8 +135,9 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 }
 
 // A level goes by a command's operation alone. An older replica would skip a new field of a known
-// operation, and so diverge. Two fields are exceptions (ADR 0071): the leader checks the level of a
-// seal by its field, and the mark of mvccwire.OfPresent is only on queries.
+// operation, and so diverge. Two fields are exceptions (server/keyspaces/DESIGN.md#seal-then-swap):
+// the leader checks the level of a seal by its field, and the mark of mvccwire.OfPresent is only on
+// queries.
 func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
 	const known = 33
 	found := 0

@@ -9,8 +9,8 @@ import (
 )
 
 // This file is about the nodes that wait on an empty data directory, because the cluster needs
-// their old one for a majority (ADR 0065). The steward tells them to wait, and package recovery
-// gives the old directory up.
+// their old one for a majority (DESIGN.md#empty-directories). The steward tells them to wait, and
+// package recovery gives the old directory up.
 
 // GiveUpDisks lets nodes join that wait on an empty data directory or on an older copy
 // (Health.Waiting), and returns once they have.

@@ -8,7 +8,8 @@ import (
 	"flotilla/quictransport"
 )
 
-// This file handles a cluster that was founded again while the first one still exists (ADR 0066).
+// This file handles a cluster that was founded again while the first one still exists
+// (DESIGN.md#the-founding-mark).
 //
 // That happens when all founders start without their data directories, as when their volumes are
 // not mounted. They have nobody to ask, and find out only when they meet a node with a directory of

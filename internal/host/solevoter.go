@@ -12,7 +12,7 @@ import (
 )
 
 // This file keeps a group's only voter from serving out of a data directory that the cluster has
-// replaced (ADR 0065).
+// replaced (DESIGN.md#empty-directories).
 //
 // Any other voter needs a peer to commit, and peers refuse such a directory. An only voter needs
 // nobody. So after a start it is held: it takes no command and answers no query until group 0 has

@@ -25,11 +25,11 @@ import (
 // they remember it, and would acknowledge writes that the cluster never sees. Nodes that were
 // removed while they were down or cut off can do the same.
 //
-// So after a start or a long pause, a node checks its membership before its replicas act (ADR
-// 0032). It dials its peers, and each accepts or refuses the connection. If it is refused as shut
-// out or removed, it stops permanently, and stores the refusal so that a restart changes nothing.
-// The refusal also names the other banned nodes. The node refuses those in turn, so that they learn
-// of their ban too.
+// So after a start or a long pause, a node checks its membership before its replicas act (
+// internal/host/recovery/DESIGN.md#recovering-group-0). It dials its peers, and each accepts or
+// refuses the connection. If it is refused as shut out or removed, it stops permanently, and stores
+// the refusal so that a restart changes nothing. The refusal also names the other banned nodes. The
+// node refuses those in turn, so that they learn of their ban too.
 
 // A process that has not run for pauseElections election timeouts, and at least for minPause,
 // checks its membership again, just as if it had restarted. Its peers have closed their connections

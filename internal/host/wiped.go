@@ -16,7 +16,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file lets a node that has lost its disk join its cluster again while it runs (ADR 0062).
+// This file lets a node that has lost its disk join its cluster again while it runs
+// (DESIGN.md#wiped-nodes).
 //
 // Started with Config.InitialCluster, such a node bootstraps, and waits for the listed nodes. One
 // of them refuses it, because it knows the node by another data directory. No peer has counted on

@@ -5,7 +5,7 @@
 // Every replica counts the full time from the moment at which it applied the last grant or renewal.
 // That moment comes after the holder's request, so no replica's deadline is early. Only a leader
 // acts on its deadlines, by proposing an expiry to the log. A short lease can also be renewed at
-// the leader alone (Queue.Extend). ADR 0014 has the reasons.
+// the leader alone (Queue.Extend). server/keyspaces/DESIGN.md#leases has the reasons.
 //
 // A queue from NewWithin has bounded memory. The leases that do not fit in it still expire, but may
 // be late (overflow.go).

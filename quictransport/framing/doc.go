@@ -21,5 +21,5 @@
 //	r := wire.NewReader(frame)
 //	stamp, withNotice, err := framing.ReadHead(r) // check the stamp before reading on
 //
-// The tables of bytes are in docs/internals/format.md.
+// The tables of bytes are in quictransport/FORMAT.md.
 package framing

@@ -37,7 +37,7 @@ const (
 // Preface is the first thing that a node writes on each stream to a peer. It identifies the node,
 // its process and the stream's lane, which is the kind of traffic that the stream carries.
 // Generation identifies the node's data directory, and Incarnation counts the starts from that
-// directory. docs/internals/format.md has the layout.
+// directory. quictransport/FORMAT.md has the layout.
 type Preface struct {
 	Cluster     wire.ClusterID
 	Node        wire.NodeID

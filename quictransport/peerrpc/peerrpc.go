@@ -7,7 +7,7 @@
 // The calls must not crowd out the clients' requests. So the calls to each peer have a budget of
 // their own, and a large reply is not sent whole. The serving node "parks" it, which means that it
 // keeps the reply in memory, and answers with a ticket. The caller uses the ticket to fetch the
-// reply in chunks. docs/internals/format.md describes the encoding.
+// reply in chunks. FORMAT.md describes the encoding.
 //
 // Exchange sends and serves calls as plain bytes. The rest of flotilla declares each call as a
 // Service, which adds Go types for the request and the reply.

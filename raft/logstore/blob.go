@@ -13,7 +13,7 @@ import (
 // updates of many groups in one commit, and a blob is the bytes of one commit. A blob has one
 // record for each update (a wire.LogUpdate: new entries, hard state and so on, of one group). Two
 // numbers identify a blob: seg is the segment that holds it (error texts say "edition"), and seq is
-// the blob's sequence number. docs/internals/format.md has the byte table. Numbers are big endian.
+// the blob's sequence number. FORMAT.md has the byte table. Numbers are big endian.
 //
 //	header (32)  magic u32, version u32, segment u64, sequence u64, count u32,
 //	             CRC32C u32 of header and directory

@@ -10,10 +10,10 @@ import (
 
 // A group whose log is damaged is quarantined, which takes it out of service. The store then
 // removes old files even if they hold entries of that group. But the group may have lost just one
-// entry, and this may be its last replica (ADR 0007). So each of the log's files is set aside for
-// manual recovery, as a hard link with the suffix ".bad", which outlives the removal. The links are
-// removed once the logs of all quarantined groups have been dropped. The log of a last replica is
-// never dropped, so its files stay.
+// entry, and this may be its last replica (internal/host/replica/DESIGN.md#repair-from-peers). So
+// each of the log's files is set aside for manual recovery, as a hard link with the suffix ".bad",
+// which outlives the removal. The links are removed once the logs of all quarantined groups have
+// been dropped. The log of a last replica is never dropped, so its files stay.
 //
 // A link can fail, as on a full disk. Until all links are durable, the store removes no segment,
 // and tries again with each commit. That costs no space at first, since a link would keep the file

@@ -21,7 +21,7 @@ import (
 //
 // This file encodes and decodes those values. Each is a CRC32C of four bytes, followed by the
 // payload. The checksum also covers the segment's number (seg) and the key. A decoder that finds a
-// value corrupt returns a *blobDamage. docs/internals/format.md has the fields.
+// value corrupt returns a *blobDamage. FORMAT.md has the fields.
 
 const (
 	// formatVersion is stored in the marker. In this format a segment may have a journal, a second

@@ -12,7 +12,7 @@ import (
 // not ticked. In their place, each node sends each other node one beacon per tick (beacon.go).
 // Sleep is never needed for safety, because a woken leader still needs a majority for every read
 // and write. The rules of a single core are in raft/sleep.go, and the reasons in
-// docs/internals/adr/0010-sleep.md.
+// DESIGN.md#sleep.
 //
 // # When a group sleeps
 //

@@ -12,7 +12,8 @@ import (
 // it can compact the log. A machine on disk has made its state durable when Freeze returns, so the
 // log can be compacted without such a copy. For a large state, the engine then stores only a
 // reference: a snapshotstream.Source that reads the frozen state from the machine's own file.
-// Transfers to followers and exports read from it. docs/internals/adr/0028 has the reasons.
+// Transfers to followers and exports read from it. snapshotstream/DESIGN.md#references has the
+// reasons.
 //
 // A reference is no second copy, so it cannot rebuild a damaged machine. Such a machine needs the
 // state of a peer (ErrNoState). A group with one voter has no peer to rely on, so it always gets a

@@ -10,8 +10,8 @@ import (
 )
 
 // lossSteps are the steps by which a Cluster loses a disk or a majority, and recovers. They keep
-// the rules that a real host keeps (docs/internals/adr/0006 and 0032), because Raft is safe only
-// then.
+// the rules that a real host keeps (internal/host/steward/DESIGN.md#automatic-membership and
+// internal/host/recovery/DESIGN.md#recovering-group-0), because Raft is safe only then.
 type lossSteps struct{ *Cluster }
 
 func init() {

@@ -59,8 +59,8 @@ func BenchmarkReadMessages(b *testing.B) {
 }
 
 // BenchmarkLibraryMessages is the two benchmarks above with msgpack/v5 encoding the same structs.
-// It checks no limits, so it is a lower bound for what internal/format/record would cost. ADR 0001
-// has the figures.
+// It checks no limits, so it is a lower bound for what internal/format/record would cost.
+// DESIGN.md#dependencies has the figures.
 func BenchmarkLibraryMessages(b *testing.B) {
 	for name, msgs := range map[string][]Message{"64appends": benchAppends(), "1000heartbeats": benchHeartbeats()} {
 		var buf bytes.Buffer

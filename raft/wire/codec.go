@@ -3,7 +3,7 @@ package wire
 import "unicode/utf8"
 
 // This file encodes Raft's basic types in MessagePack. A value is an array with a fixed number of
-// fields, which the constants below give. docs/internals/format.md lists the fields.
+// fields, which the constants below give. FORMAT.md lists the fields.
 //
 // Each Append function appends one value to dst, and returns the result. Each Read function reads
 // one value from a Reader, and validates it. It returns no error. Instead the Reader keeps its

@@ -6,5 +6,5 @@
 //
 // The codec is a bounded subset of msgpack, without reflection. Each declared length is compared
 // with the bytes left before anything is allocated. It serves the hot path; other records are
-// structs that the library encodes. docs/internals/format.md has the byte tables.
+// structs that the library encodes. FORMAT.md has the byte tables.
 package wire

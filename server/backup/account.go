@@ -57,8 +57,8 @@ func (q question) selects(name string) bool {
 	return slices.Contains(q.names, "") || slices.Contains(q.names, name)
 }
 
-// account is the one view of a backup on which every reader decides (ADR 0056). It joins three
-// sources, none of which is enough by itself:
+// account is the one view of a backup on which every reader decides (DESIGN.md#one-account). It
+// joins three sources, none of which is enough by itself:
 //   - The records of uploads (see uploads) say what the bucket has once had.
 //   - The saved catalog says which groups exist, and which of them has a name.
 //   - The packs and the folders say what the bucket has now. A sealed inventory may stand in for a

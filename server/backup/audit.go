@@ -79,7 +79,7 @@ func (r *auditResult) isComplete() bool {
 
 // audit checks that the backup's folder still has everything that the nodes have shipped. Objects
 // can vanish, for example through a lifecycle rule of the bucket. The coordinator, which is the
-// node that maintains the whole folder, runs the audit (ADR 0050):
+// node that maintains the whole folder, runs the audit (DESIGN.md#audits):
 //  1. It collects the positions. A position says up to which log index a group was shipped. They
 //     are collected before the listing, so everything that they cover must appear in the listing.
 //  2. It lists the folder, and compares each group's history with its position. A history is the

@@ -22,8 +22,8 @@ import (
 
 // When a group loses its quorum, the surviving replicas may be behind, and the lost nodes may have
 // uploaded (shipped) later writes to the backup. So a recovery first compares each such group with
-// the backup (ADR 0051). The comparison reads no data, only listings and the indexes of objects,
-// and so needs no private key.
+// the backup (internal/host/recovery/DESIGN.md#comparing-with-the-backup). The comparison reads no
+// data, only listings and the indexes of objects, and so needs no private key.
 //
 // A life is one history of the cluster, with a folder of its own in the bucket. The recovery itself
 // may have begun a new life already. A group without a quorum is not shipped to the new life, so

@@ -23,11 +23,11 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-// A deletion waits for the backup (ADR 0067). The keyspace first only loses its name, and is then
-// at the stage Deleting. The rounds ship it like any other, under its former name. The steward
-// discards it once BackupLag finds nothing lacking. If that takes long, finishDeletions asks the
-// steward again. All of that follows from the catalog, so it goes on after a restart, at another
-// leader, and at another location.
+// A deletion waits for the backup (server/keyspaces/DESIGN.md#deletion-and-expiry). The keyspace
+// first only loses its name, and is then at the stage Deleting. The rounds ship it like any other,
+// under its former name. The steward discards it once BackupLag finds nothing lacking. If that
+// takes long, finishDeletions asks the steward again. All of that follows from the catalog, so it
+// goes on after a restart, at another leader, and at another location.
 
 // finishTimeout bounds one attempt to discard a deleted keyspace.
 const finishTimeout = 10 * time.Second

@@ -1,6 +1,6 @@
 // Package backup ships the changes of all keyspaces to a directory or a bucket as they happen, and
 // brings any keyspace back to any moment from there. docs/backup.md is the manual, DESIGN.md has a
-// row for each kind of object, and docs/internals/adr/0026-continuous-backup.md gives the reasons.
+// row for each kind of object, and DESIGN.md#continuous-backup gives the reasons.
 //
 //	shipper := backup.Start(node, dir, logger) // at every node, after keyspaces.Node.Start
 //	defer shipper.Close()
@@ -23,7 +23,7 @@
 // has shipped; they agree where they do.
 //
 // Each Life (history) of a cluster has a folder of its own
-// (docs/internals/adr/0029-lives-of-the-backup.md).
+// (DESIGN.md#timelines).
 //
 // # Files
 //

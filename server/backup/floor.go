@@ -20,9 +20,9 @@ import (
 // than that, or whose node's clock is further behind, has to be uploaded twice.
 const floorLag = time.Minute
 
-// The floor says from where on the packs must be listed (ADR 0057). Busy nodes upload and delete
-// 52,000 packs a day. A bucket with versioning passes a delete marker for each before it comes to
-// the packs that exist, and a replica of the bucket may even keep them all.
+// The floor says from where on the packs must be listed (DESIGN.md#markers-and-the-floor). Busy
+// nodes upload and delete 52,000 packs a day. A bucket with versioning passes a delete marker for
+// each before it comes to the packs that exist, and a replica of the bucket may even keep them all.
 //
 // The key of a pack begins with a time from its node's clock. The invariant is that every pack
 // which counts as shipped is sorted, or has a time from Sorted on. No clock is trusted for that:

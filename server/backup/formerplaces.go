@@ -16,7 +16,7 @@ import (
 
 // A move of the backup is no decision about what the former place has. That may be writes which
 // the cluster is known to lack, or writes that it has lost unnoticed while the place was down. So
-// the leader of group 0 visits each former place once (ADR 0070):
+// the leader of group 0 visits each former place once (DESIGN.md#writes-left-behind):
 //
 //  1. It compares the lives there with the cluster, including the one that the backup has left, and
 //     adds the result to the present record (see lacking.go).

@@ -16,7 +16,7 @@ import (
 )
 
 // This file is what the survivors of a recovery do about the nodes that it has given up, the gone
-// nodes (ADR 0057). Those may still run, take writes, and reach the bucket.
+// nodes (DESIGN.md#markers-and-the-floor). Those may still run, take writes, and reach the bucket.
 //
 //  1. Before the survivors compare the backup or ship anything, they store a marker for each gone
 //     node. A node that finds its marker changes nothing any more (see shutout.go).

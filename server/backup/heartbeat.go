@@ -20,9 +20,9 @@ import (
 )
 
 // Nothing on a disk tells a clone from its original. So a running cluster shows in the bucket that
-// it is alive (ADR 0082): the leader of group 0 keeps replacing one small object, the heartbeat.
-// Each version of that object is a beat, and has a random token. This file sends the beats, and
-// heartbeatwatch.go decides from them whether a node may change the folder.
+// it is alive (DESIGN.md#the-heartbeat): the leader of group 0 keeps replacing one small object,
+// the heartbeat. Each version of that object is a beat, and has a random token. This file sends the
+// beats, and heartbeatwatch.go decides from them whether a node may change the folder.
 //
 // The leader tells its peers each token before it stores it. So its successor knows the last beat
 // for its own cluster's, and goes on at once. Tokens are kept only in memory, which a copy of the

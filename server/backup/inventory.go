@@ -21,7 +21,7 @@ import (
 
 // The inventory is a stored list of the objects that are needed to restore the newest state of each
 // group. It saves a recovery from listing the groups' folders, which grow with the backup's
-// age (ADR 0053). These words are used:
+// age (DESIGN.md#the-inventory). These words are used:
 //   - A base is a full copy of a keyspace. The newest state needs only the last base, and the
 //     changes after it. A group that is not a keyspace needs its last snapshot (see snapshots.go).
 //   - An intent is a small object that announces a direct upload to a group's folder.

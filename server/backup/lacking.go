@@ -16,8 +16,8 @@ import (
 )
 
 // This file keeps track of the writes that an earlier life of the backup has and the cluster lacks
-// (ADR 0070). It does not matter why that life was left: a revert of all disks, a recovery, a
-// restore of the cluster or a new bootstrap. The leader of group 0 does the work:
+// (DESIGN.md#writes-left-behind). It does not matter why that life was left: a revert of all disks,
+// a recovery, a restore of the cluster or a new bootstrap. The leader of group 0 does the work:
 //
 //  1. It lists each earlier life once, and notes where its groups end (lackingends.go).
 //  2. It judges those ends against the Raft logs (lackingjudge.go), and drops the ones that the

@@ -19,7 +19,7 @@ import (
 
 // A life is one history of a cluster, with a folder of its own in the bucket. When group 0 is
 // recovered from a lost quorum, its latest changes may be lost. The backup then begins a new life,
-// and leaves the old one behind (ADR 0052).
+// and leaves the old one behind (DESIGN.md#timelines-after-a-recovery).
 //
 // The old life may have keyspaces and revocations that the recovered catalog lacks. They are dealt
 // with as follows:

@@ -15,10 +15,11 @@ import (
 	"flotilla/server/backup/internal/records"
 )
 
-// This file checks the backup's folder against a recovered catalog (ADR 0052). The folder is the
-// part of the bucket that holds one history of the cluster, which is called a life. A target t is
-// the opened bucket, and t.lifeID is the id of the life and names its folder. The folder consists
-// of pieces, each a part of one group's history, and an extent describes such a piece.
+// This file checks the backup's folder against a recovered catalog
+// (DESIGN.md#timelines-after-a-recovery). The folder is the part of the bucket that holds one
+// history of the cluster, which is called a life. A target t is the opened bucket, and t.lifeID is
+// the id of the life and names its folder. The folder consists of pieces, each a part of one
+// group's history, and an extent describes such a piece.
 //
 // When group 0 loses its quorum, it is recovered from the surviving nodes. That may lose the last
 // changes of the catalog, although the lost nodes have uploaded ("shipped") their effects already:

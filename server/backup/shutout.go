@@ -12,9 +12,10 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// This file keeps a node that a recovery has given up from changing the backup (ADR 0057). Such a
-// node may only have been paused or cut off, and still reach the bucket. It cannot hear of the
-// recovery from the survivors, so it looks for their markers in the bucket (see gonenodes.go).
+// This file keeps a node that a recovery has given up from changing the backup
+// (DESIGN.md#markers-and-the-floor). Such a node may only have been paused or cut off, and still
+// reach the bucket. It cannot hear of the recovery from the survivors, so it looks for their
+// markers in the bucket (see gonenodes.go).
 
 // shutOutCheckLasts is how long a node goes on writing after it has found that it is not shut out.
 const shutOutCheckLasts = time.Second

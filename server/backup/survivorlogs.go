@@ -20,7 +20,8 @@ import (
 )
 
 // This file decides whether a replica that survived the loss of its quorum has every write that the
-// backup has (ADR 0051). If no survivor does, a recovery from the survivors would lose writes.
+// backup has (internal/host/recovery/DESIGN.md#comparing-with-the-backup). If no survivor does, a
+// recovery from the survivors would lose writes.
 //
 // Indexes alone cannot tell. Everything in the backup was committed, but a log that reaches the
 // same index may hold other entries, because a deposed leader keeps entries that no other node

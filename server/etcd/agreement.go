@@ -9,7 +9,7 @@ import (
 
 // Several parts of a request can name a keyspace. If two of them differ, one is a mistake, and the
 // node cannot tell which. A client that dials staging with the certificate of prod would delete
-// prod's keys. So such a request is refused (ADR 0081).
+// prod's keys. So such a request is refused (DESIGN.md#names-and-credentials).
 
 // These are the parts of a request that can name a keyspace, as messages call them.
 const (

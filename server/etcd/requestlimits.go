@@ -3,8 +3,9 @@ package etcd
 import "cmp"
 
 // The size of a request and the operations of a transaction are limited by the keyspace's settings
-// max-request-bytes and max-txn-ops, or else by the node's Limits (ADR 0078). A call looks them up
-// in the catalog for each message, so a change reaches open connections too.
+// max-request-bytes and max-txn-ops, or else by the node's Limits
+// (server/DESIGN.md#limits-of-a-tenant). A call looks them up in the catalog for each message, so a
+// change reaches open connections too.
 //
 // They act only here, at the port. A replica applies whatever is in its log, under any limit.
 

@@ -22,7 +22,7 @@ import (
 )
 
 // This file has the etcd port's part in a standby, which is a cluster that keeps a copy of every
-// keyspace of a source cluster (ADR 0048).
+// keyspace of a source cluster (server/link/DESIGN.md#standby-clusters).
 //
 //   - At the source, the standby uses one certificate to read all keyspaces. It names the keyspace
 //     in the gRPC path of each call.

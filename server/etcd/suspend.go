@@ -16,8 +16,8 @@ import (
 	"flotilla/internal/inside"
 )
 
-// This file takes access away from clients that are already connected (ADR 0025). There are three
-// reasons:
+// This file takes access away from clients that are already connected
+// (catalog/DESIGN.md#revocations). There are three reasons:
 //
 //   - The client's certificate is revoked, or is that of a removed node. That closes its
 //     connection.

@@ -15,7 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace is deleted in two steps, and group 0 checks each by name and group (ADR 0077):
+// A keyspace is deleted in two steps, and group 0 checks each by name and group
+// (catalog/DESIGN.md#names-and-tenants):
 //
 //  1. SetAside frees the name, and notes the tenure. The keyspace is NAME-deleted-GROUP from then
 //     on, and the deletion has succeeded.

@@ -65,7 +65,7 @@ func (lc *Lifecycle) start(host *flotilla.Host) {
 }
 
 // WithSeen returns a Lifecycle for one request of an operator. It refuses a name that stands for
-// another tenant than the operator has seen (ADR 0074).
+// another tenant than the operator has seen (DESIGN.md#confirmed-tenants).
 func (lc *Lifecycle) WithSeen(seen ops.Seen) *Lifecycle {
 	copied := *lc
 	copied.admin = lc.admin.WithSeen(seen)

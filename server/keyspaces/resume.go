@@ -17,9 +17,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A keyspace that is set aside is immutable (ADR 0077). To resume it, its leader builds a successor
-// from its state, and one swap gives that the name and begins the deletion of the immutable one.
-// Until the swap nothing has changed, and a successor that does not get there is discarded.
+// A keyspace that is set aside is immutable (catalog/DESIGN.md#names-and-tenants). To resume it,
+// its leader builds a successor from its state, and one swap gives that the name and begins the
+// deletion of the immutable one. Until the swap nothing has changed, and a successor that does not
+// get there is discarded.
 //
 // A large copy outlasts a request, and a client then asks again, perhaps at another node. So the
 // copy does not end with the request, and a later one waits for it.

@@ -11,7 +11,7 @@ import (
 
 // SeenHost is a node as one request of an operator sees it. It replaces both methods through which
 // a flotilla.Host looks up a name, and refuses another tenant than that operator has seen under
-// the name (ADR 0074).
+// the name (DESIGN.md#confirmed-tenants).
 type SeenHost struct {
 	*flotilla.Host
 	Seen ops.Seen

@@ -41,7 +41,7 @@ const (
 //
 // The leader may fail or be deposed at any step, and any request may take effect after its sender
 // has given up. Each crashpoint.Here marks a place at which tests crash the node. These invariants
-// keep the two sides from both taking writes (ADR 0040, model/switch.pml):
+// keep the two sides from both taking writes (DESIGN.md#following-a-source, model/switch.pml):
 //
 //  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has
 //     that id.

@@ -1,8 +1,9 @@
 package link
 
 // A link that came with a restored cluster is inherited. That cluster may be a drill beside the
-// real standby, so the link fences nothing until a declaration adopts it (ADR 0073). A planned
-// switch is therefore refused, and no advice may lead the operator to disturb the source.
+// real standby, so the link fences nothing until a declaration adopts it
+// (DESIGN.md#inherited-links). A planned switch is therefore refused, and no advice may lead the
+// operator to disturb the source.
 
 // refusedAsInherited is the result of the check "state" before a planned switch.
 const refusedAsInherited = "this cluster was restored and may be a drill, so the keyspace must not fence its source. " +

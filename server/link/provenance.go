@@ -11,8 +11,8 @@ import (
 )
 
 // A follower has the data of its source's tenant, so it gets a name only as that tenant would
-// (ADR 0080). The source reports its lineage, which all copies of a tenant share. etcd reports
-// none, and counts as a new tenant.
+// (catalog/DESIGN.md#reserved-names). The source reports its lineage, which all copies of a tenant
+// share. etcd reports none, and counts as a new tenant.
 
 // lineageOf returns the lineage of a source, or 0 for etcd.
 func lineageOf(source linkwire.Identity) uint64 { return cmp.Or(source.Lineage, source.Tenant) }

@@ -17,7 +17,7 @@ import (
 
 const (
 	// An archive is a file with a backup of a cluster: one snapshot for each group. It consists of
-	// these records, whose bytes docs/internals/format.md describes:
+	// these records, whose bytes snapshotstream/FORMAT.md describes:
 	//
 	//   - a header with the Manifest, which error texts call the lead;
 	//   - for each group, a record with the length of its snapshot, followed by the snapshot;

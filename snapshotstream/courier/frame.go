@@ -42,7 +42,7 @@ const (
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
 // greetingRequest is the sender's half of the greeting. announcement is Raft's MsgSnapshot.
-// docs/internals/format.md has the layout.
+// snapshotstream/FORMAT.md has the layout.
 type greetingRequest struct {
 	stamp        epoch.Stamp
 	announcement wire.Message

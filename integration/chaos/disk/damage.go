@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// Kind is a kind of file in a data directory. docs/internals/format.md describes them all.
+// Kind is a kind of file in a data directory. internal/format/FORMAT.md describes them all.
 type Kind string
 
 // These are the kinds of files. Temporary files, and damaged files that a node has set aside,

@@ -8,10 +8,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Imports checks that an import is atomic (ADR 0008). An import makes a new group from an existing
-// state. One node reserves a group id (Begun), and restores the state into its own replica
-// (Restored). Only then does the group appear in the catalog (Made). An import can also be
-// cancelled before that (Ended).
+// Imports checks that an import is atomic (internal/host/steward/DESIGN.md#importing-a-group). An
+// import makes a new group from an existing state. One node reserves a group id (Begun), and
+// restores the state into its own replica (Restored). Only then does the group appear in the
+// catalog (Made). An import can also be cancelled before that (Ended).
 //
 // The simulation calls the method of that name at each of these steps. A method returns an error if
 // one of these rules is broken:

@@ -9,8 +9,8 @@ import (
 
 // Recreations checks that a node that has lost its replica of a group gets a new one only after the
 // group has removed the node from its members. Otherwise the group would still count on the votes
-// and entries that the node has forgotten (ADR 0006). The memberships come from the groups' logs,
-// not from the catalog.
+// and entries that the node has forgotten (internal/host/steward/DESIGN.md#automatic-membership).
+// The memberships come from the groups' logs, not from the catalog.
 type Recreations struct {
 	groups []groupMembers
 }

@@ -1,5 +1,5 @@
 // Package canvass guards the commands that give something up: a node, the quorum of a group, or a
-// whole cluster (ADR 0058).
+// whole cluster (internal/operator/DESIGN.md#preflight-checks).
 //
 // A node knows only whom it reaches itself, and a node that is cut off takes all others for dead.
 // The machine that runs the command often sees more. So the command asks every node that it can

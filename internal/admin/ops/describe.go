@@ -7,7 +7,7 @@ import (
 )
 
 // Describe is the operation with which "flotilla apply" reads the cluster before it changes
-// anything (ADR 0037).
+// anything (client/declared/DESIGN.md#declared-keyspaces).
 //
 // The operator declares the wanted settings and keyspaces in a file. The command sends them to a
 // node as a Declaration. The node answers with a Description, which has the current values. For

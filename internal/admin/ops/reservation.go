@@ -4,8 +4,9 @@ import (
 	"flotilla/catalog"
 )
 
-// ReuseName lifts the reservation of a name (ADR 0080). It works before an upgrade is finalized,
-// because the nodes refuse reserved names from the moment that they are upgraded.
+// ReuseName lifts the reservation of a name (catalog/DESIGN.md#reserved-names). It works before an
+// upgrade is finalized, because the nodes refuse reserved names from the moment that they are
+// upgraded.
 var ReuseName = NewCommand[ReuseRequest, None](Op{
 	Name:   "keyspace reuse",
 	Action: "reuse the name",

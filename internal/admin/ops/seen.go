@@ -7,9 +7,9 @@ import (
 
 // A command asks its question about the keyspace that has a name now, and the answer may take days.
 // By then the name may be another tenant's. So the tenant id that the operator has seen travels
-// with the name (ADR 0074): in the command's client, in each request that changes something, and in
-// the Admin that serves that request at the node. A lookup of the name there refuses any other
-// tenant.
+// with the name (server/keyspaces/DESIGN.md#confirmed-tenants): in the command's client, in each
+// request that changes something, and in the Admin that serves that request at the node. A lookup
+// of the name there refuses any other tenant.
 
 // Seen says which tenant had a keyspace's name when the operator looked. It sets no condition if
 // Tenant is 0.

@@ -11,7 +11,7 @@ import (
 
 // These are the administrative commands for a standby (see package server/link/standby). An
 // operator sets it up with a declaration (catalog.Standby), which names the source and the
-// keyspaces to copy (ADR 0048).
+// keyspaces to copy (server/link/DESIGN.md#standby-clusters).
 //
 // Each command has the types of its request and reply, and an Op that says who may call it and how.
 // inPart says that the command is carried out by an optional part of the node, here Standbys.

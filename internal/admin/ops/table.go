@@ -175,8 +175,8 @@ type AccessSummary struct {
 }
 
 // A client that names no keyspace is sent to the keyspace to which its certificate's CA is bound
-// (ADR 0033). PlanTrust reports what trusting a CA would do to such clients, and MoveClients binds
-// the CA to another keyspace.
+// (server/etcd/DESIGN.md#routing-of-clients). PlanTrust reports what trusting a CA would do to such
+// clients, and MoveClients binds the CA to another keyspace.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name:   "keyspace trust --dry-run",

@@ -14,7 +14,7 @@ import (
 var ErrNoUsableFile = errors.New("no local file is recent enough to continue from the log")
 
 // FileRepairer repairs the damaged file of a keyspace's replica with intact pieces of other files
-// (docs/internals/adr/0030-replicas-repair-each-other.md). Patch and Stitch are two ways to repair
+// (mvcc/DESIGN.md#piecewise-repair). Patch and Stitch are two ways to repair
 // the file here, and Testify helps a peer to repair its own.
 //
 // The methods wait for the disk. Patch and Stitch may only be called for a replica that is out of

@@ -9,8 +9,8 @@
 //
 // A revision is "short" if it has at most 14 digits, and "long" otherwise. Version 0.3 took the
 // Unix time in microseconds, and so restored to long revisions, which some clients cannot handle.
-// An operator can "renumber" such a keyspace, which gives it short revisions. ADR 0035 has the
-// reasons.
+// An operator can "renumber" such a keyspace, which gives it short revisions.
+// mvcc/DESIGN.md#short-revisions has the reasons.
 //
 // Four functions choose the new revision, and build on each other:
 //   - Fresh gives a revision from the present clock, above one known revision.

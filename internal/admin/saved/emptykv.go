@@ -3,7 +3,7 @@ package saved
 import "io"
 
 // EmptyKV is the state of a new machine of package kv, in version 1 of its format
-// (docs/internals/format.md). It is spelled out so that a client need not import that package.
+// (internal/format/FORMAT.md). It is spelled out so that a client need not import that package.
 const EmptyKV = "\x95\x01\x00\x00\x00\x00"
 
 // WriteEmptyKV writes EmptyKV. It fits State.Write.

@@ -13,7 +13,7 @@ import (
 // maxHeadBytes is the size of the head of a state: an array of five numbers.
 const maxHeadBytes = 5 + 5*9
 
-// SavedState is the state of a group of kv, as a snapshot has it (docs/internals/format.md, "kv
+// SavedState is the state of a group of kv, as a snapshot has it (internal/format/FORMAT.md, "kv
 // state"). It lets a restore change the group's revision without a machine.
 type SavedState struct {
 	Revision Revision

@@ -18,7 +18,7 @@
 //  5. Once a cluster is in use, only the operator can raise its level above Floor. A new cluster
 //     begins at Top.
 //
-// docs/internals/adr/0018-upgrade-levels.md has the reasons, and CONTRIBUTING.md the steps for
+// DESIGN.md#upgrade-levels has the reasons, and CONTRIBUTING.md the steps for
 // adding a level.
 package level
 

@@ -8,7 +8,7 @@ import (
 
 // Machine says how far a cluster has got with the versions of the embedding program's own state
 // machines. Such a version is a second number beside the level, which belongs to the program.
-// docs/internals/adr/0061-machine-versions.md has the reasons.
+// DESIGN.md#machine-versions has the reasons.
 //
 // These invariants hold:
 //   - Neither field ever falls, and Usable is at most Required.

@@ -1,7 +1,7 @@
 // Package record writes and reads Go structs as msgpack arrays, with
 // github.com/vmihailenco/msgpack/v5 ("the library"). It uses reflection, and is meant for data that
 // is not on a hot path. Raft's messages, entries and log use package wire directly
-// (docs/internals/adr/0001-dependencies.md).
+// (DESIGN.md#dependencies).
 //
 //	var codec = record.Codec{Limits: record.Limits{"text": 512, "tags": 16}}
 //

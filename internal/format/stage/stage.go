@@ -23,7 +23,8 @@
 //
 // A live keyspace may also be kept at once, a replaced one expires, and a forced deletion leads
 // from any stage to deleted. No arrow leads back to live: from upgrade level 9 on, a keyspace that
-// has lost its name is immutable, and its resumption makes a live copy (ADR 0077).
+// has lost its name is immutable, and its resumption makes a live copy
+// (catalog/DESIGN.md#names-and-tenants).
 package stage
 
 import (

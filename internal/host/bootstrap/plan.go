@@ -1,7 +1,7 @@
 // Package bootstrap bootstraps a cluster. It computes the initial state: the id, the placement of
 // groups and the routing. Each node writes that state on its own, so the same Plan gives the same
-// bytes everywhere (ADR 0002). The package also checks restarts, registers a node, and marks a
-// directory that must rejoin.
+// bytes everywhere (internal/host/DESIGN.md#the-clusters-id). The package also checks restarts,
+// registers a node, and marks a directory that must rejoin.
 //
 //	nodes := map[wire.NodeID]string{1: "a:7400"}
 //	plan := bootstrap.Plan{Name: "flotilla", Nodes: nodes, Groups: 4, Replication: 3, Authority: ca}

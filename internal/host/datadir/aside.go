@@ -25,8 +25,9 @@ import (
 )
 
 // This file clears the data directory of a node that is to start as an empty one. The node never
-// erases it (ADR 0064): whatever says that the cluster does not need the files may be wrong. It
-// renames them into a folder below aside/, in one of three steps of Prepare:
+// erases it (internal/host/DESIGN.md#setting-aside): whatever says that the cluster does not need
+// the files may be wrong. It renames them into a folder below aside/, in one of three steps of
+// Prepare:
 //   - startEmpty, because the operator has asked for it.
 //   - startOver, because the directory is marked as superseded.
 //   - setAsideWithoutCatalog, because the node is about to join beside files of an earlier life.

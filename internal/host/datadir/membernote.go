@@ -8,9 +8,10 @@ import (
 	"flotilla/internal/host/replica/owner"
 )
 
-// A member must not found a second cluster when it starts without its data directory (ADR 0066).
-// Its credentials often outlast the volume, so it notes beside them that it is a member. With
-// another directory it may then join, but it stays undecided until it has.
+// A member must not found a second cluster when it starts without its data directory
+// (internal/host/DESIGN.md#the-founding-mark). Its credentials often outlast the volume, so it
+// notes beside them that it is a member. With another directory it may then join, but it stays
+// undecided until it has.
 //
 // Credentials that are read-only, rebuilt or given as Config.TLS have no such note. The second
 // cluster is then found only when it meets the first (refounded.go in package host).

@@ -1,5 +1,5 @@
 // Package recovery brings groups back that have lost their majority permanently, while the nodes
-// and all other groups go on (ADR 0032).
+// and all other groups go on (DESIGN.md#recovering-group-0).
 //
 // This is what the nodes do during `flotilla cluster recover`. The command's own logic is in
 // package flotilla/internal/operator/disaster. Package passedover keeps the replicas that a
@@ -20,7 +20,7 @@
 //
 // If group 0 has its quorum among the survivors, it removes the lost nodes by ordinary commits in
 // step 2. Once they are removed, [Groups] brings back the data groups by the same election, side by
-// side (ADR 0046).
+// side (DESIGN.md#recovery-in-place).
 //
 // # Files
 //

@@ -15,8 +15,9 @@ import (
 )
 
 // A node that starts on an empty data directory waits if the cluster needs its old one for a
-// majority (ADR 0065). This file gives that old directory up, once the operator has said that its
-// disk is lost (--lost-disk). Unlike a node that is gone, the node stays a member:
+// majority (internal/host/DESIGN.md#empty-directories). This file gives that old directory up, once
+// the operator has said that its disk is lost (--lost-disk). Unlike a node that is gone, the node
+// stays a member:
 //
 //  1. Every survivor durably refuses the old directory. It may hold entries that the survivors are
 //     about to replace, so no catalog, however new, may let it back in.

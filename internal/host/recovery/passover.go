@@ -18,7 +18,7 @@ import (
 
 // A recovery takes one source for a group, and passes over all other replicas that may have
 // something which that source lacks. This file has the nodes set those aside before it acts
-// (ADR 0069). If a node cannot, the group is left as it is.
+// (DESIGN.md#passed-over-replicas). If a node cannot, the group is left as it is.
 //
 // The command first names all its groups in one request, so that each node makes one folder. Each
 // step that destroys something then asks again for its own groups, which normally changes nothing.

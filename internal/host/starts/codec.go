@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// format is the version of the encoding; docs/internals/format.md has the layout.
+// format is the version of the encoding; internal/host/FORMAT.md has the layout.
 const format = 1
 
 // ErrDamaged says that the bytes of a Record are not those that were written.

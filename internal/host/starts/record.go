@@ -15,7 +15,7 @@
 // directory's start 5 ends at 700.
 //
 // Record holds the rules and does no I/O. File keeps a Record in a data directory.
-// docs/internals/adr/0009-reverted-directories.md has the reasons and the limits.
+// internal/host/DESIGN.md#reverted-directories has the reasons and the limits.
 package starts
 
 import (

@@ -39,7 +39,8 @@ type Admin struct {
 	seen ops.Seen
 }
 
-// WithSeen returns an Admin for which seen.Name stands only for that tenant (ADR 0074).
+// WithSeen returns an Admin for which seen.Name stands only for that tenant
+// (server/keyspaces/DESIGN.md#confirmed-tenants).
 func (a *Admin) WithSeen(seen ops.Seen) *Admin { return &Admin{s: a.s, seen: seen} }
 
 // View returns this node's catalog.

@@ -12,9 +12,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// bulkHolds keeps bulk plans from overriding other commands (ADR 0012). For example, an operator
-// moves group 7 to node 4, while a plan that was made a moment earlier is about to put it on node
-// 5.
+// bulkHolds keeps bulk plans from overriding other commands (DESIGN.md#work-follows-changes). For
+// example, an operator moves group 7 to node 4, while a plan that was made a moment earlier is
+// about to put it on node 5.
 //
 // A placement is a command of group 0 that says on which nodes a group is wanted. An ordinary
 // placement names the version of the topology for which it was planned (IfVersion), and is refused

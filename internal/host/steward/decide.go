@@ -300,7 +300,7 @@ func (o *Observation) leaderTasks(r *Replica) []Task {
 		// The catalog does not have the group's present members yet. A removed node destroys its
 		// replica once they are reported. The barrier, an empty entry, first makes a majority store
 		// on disk that the change is committed. Without it, the others could restart with the old
-		// membership, and need the vote of the destroyed replica (ADR 0006).
+		// membership, and need the vote of the destroyed replica (DESIGN.md#automatic-membership).
 		report := catalog.ReportMembers{ID: r.Group, Members: r.Members}
 		return []Task{groupTask(r.Group, "report the members", Barrier{}, Propose{report})}
 	case placement.Change:

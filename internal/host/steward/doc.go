@@ -1,6 +1,6 @@
-// Package steward reconciles a node with the catalog (ADR 0006). On every node it creates and
-// destroys replicas and takes the next membership step of each group that the node leads. On the
-// leader of group 0 it also plans placements.
+// Package steward reconciles a node with the catalog (DESIGN.md#automatic-membership). On every
+// node it creates and destroys replicas and takes the next membership step of each group that the
+// node leads. On the leader of group 0 it also plans placements.
 //
 // The steward stores nothing. It finds unfinished work again in the catalog and in the groups'
 // memberships, so a crash at any step only costs time. Its decisions are plain functions, which the

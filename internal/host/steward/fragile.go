@@ -10,7 +10,8 @@ import (
 
 // A group with a replication of 1 or 2 has no majority without any one of its disks. If it kept a
 // node waiting for good, all other groups would stay one replica short. So such a fragile group
-// holds a node up only for replace-after (ADR 0065), the time to mount a forgotten volume.
+// holds a node up only for replace-after (internal/host/DESIGN.md#empty-directories), the time to
+// mount a forgotten volume.
 
 // replacementCommand returns the command that gives up the directory c.Old, or the reason why the
 // node must wait. check returns an error if some group of a catalog needs that directory.

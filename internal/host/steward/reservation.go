@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file decides who may have a name that no keyspace has (ADR 0080). Every way of giving a name
-// goes through admitName. From upgrade level 10 on, group 0 checks the reservation again when it
-// applies the command.
+// This file decides who may have a name that no keyspace has (catalog/DESIGN.md#reserved-names).
+// Every way of giving a name goes through admitName. From upgrade level 10 on, group 0 checks the
+// reservation again when it applies the command.
 
 // ErrNameReserved means that a name is free, but that a new tenant gets it only after
 // Admin.ReuseKeyspaceName. It is the Cause of a wire.Error with CodeUnsafe.

@@ -16,10 +16,11 @@ import (
 
 // An empty data directory does not prove that a node's old one is lost: a volume may not be
 // mounted, or a path may be wrong. So a member admits a new directory in place of an old one only
-// if every group keeps its majority without the old one (ADR 0065). Otherwise the node waits and
-// keeps asking, for some groups only for a while (fragile.go). This file has that rule, and the
-// list of the nodes that wait, from which the status and a recovery learn of them. The list is in
-// memory, because group 0 may have no quorum.
+// if every group keeps its majority without the old one
+// (internal/host/DESIGN.md#empty-directories). Otherwise the node waits and keeps asking, for some
+// groups only for a while (fragile.go). This file has that rule, and the list of the nodes that
+// wait, from which the status and a recovery learn of them. The list is in memory, because group 0
+// may have no quorum.
 
 // waitingList has the last request of each node that this member has told to wait. Its zero value
 // is ready for use, and it is safe for concurrent use.

@@ -9,7 +9,7 @@
 //
 // Each group comes from the source that has its newest intact state, and goes straight into the new
 // directory. A known loss is refused until the caller accepts it. The sources are only read.
-// docs/internals/adr/0047-restoring-a-cluster.md gives the reasons.
+// internal/operator/DESIGN.md#restoring-a-cluster gives the reasons.
 //
 // # Files
 //

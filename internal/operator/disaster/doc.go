@@ -1,6 +1,7 @@
 // Package disaster carries out `flotilla cluster recover`. After some nodes are permanently lost,
-// it brings back every group that has lost its quorum as a result (ADR 0046). The remaining nodes
-// are called the survivors.
+// it brings back every group that has lost its quorum as a result
+// (internal/host/recovery/DESIGN.md#recovery-in-place). The remaining nodes are called the
+// survivors.
 //
 // The package runs in the client, because only the client has the private key of the backup. It
 // keeps no state, so an interrupted recovery is continued by repeating the same call. The nodes
@@ -18,13 +19,13 @@
 //
 //	request.go  the request, the result and the errors
 //	plan.go     the plan
-//	guard.go    refusing to give up a node that answers the command (ADR 0058)
-//	oldmachines.go  refusing to recover a group whose replaced voter may still run (ADR 0065)
-//	heartbeat.go  refusing to give up nodes whose heartbeat in the backup goes on (ADR 0082)
+//	guard.go    refusing to give up a node that answers the command (internal/operator/DESIGN.md#preflight-checks)
+//	oldmachines.go  refusing to recover a group whose replaced voter may still run (internal/host/DESIGN.md#empty-directories)
+//	heartbeat.go  refusing to give up nodes whose heartbeat in the backup goes on (server/backup/DESIGN.md#the-heartbeat)
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
 //	floor.go    step 3
-//	passover.go  setting aside the replicas that are passed over, before step 6 (ADR 0069)
+//	passover.go  setting aside the replicas that are passed over, before step 6 (internal/host/recovery/DESIGN.md#passed-over-replicas)
 //	backup.go   restoring the groups whose backup is newer than their survivors
 //	namedplace.go  having the nodes compare the place that --from names
 //	repeat.go   repeating those restores if they lose their connection

@@ -10,9 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// After replace-after, a new machine is admitted in place of a group's only voter (ADR 0065).
-// Nobody has said that the old machine is off. It may only be cut off, and it needs no peer to
-// acknowledge writes. So the group is recovered only if the operator names that node.
+// After replace-after, a new machine is admitted in place of a group's only voter
+// (internal/host/DESIGN.md#empty-directories). Nobody has said that the old machine is off. It may
+// only be cut off, and it needs no peer to acknowledge writes. So the group is recovered only if
+// the operator names that node.
 
 // requireOldMachinesOff gives a Problem to each group whose replaced voters may still serve it.
 func (r *run) requireOldMachinesOff(ctx context.Context) error {

@@ -11,7 +11,7 @@ import (
 )
 
 // This file tells the operator which replicas the recovery passes over, and has the nodes set them
-// aside in one folder each (ADR 0069).
+// aside in one folder each (internal/host/recovery/DESIGN.md#passed-over-replicas).
 
 // maxNamed bounds the groups that a note names.
 const maxNamed = 5

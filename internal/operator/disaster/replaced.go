@@ -11,8 +11,9 @@ import (
 
 // A restore can replace a keyspace whose majority is cut off. If the restoring side is then lost,
 // the old keyspace has the name again. It has kept its quorum, and may have taken writes, so it
-// stays (ADR 0052). But clients have seen the higher revisions of its successor, and their watches
-// would wait for those in silence. So the recovery raises the keyspace's revision.
+// stays (server/backup/DESIGN.md#timelines-after-a-recovery). But clients have seen the higher
+// revisions of its successor, and their watches would wait for those in silence. So the recovery
+// raises the keyspace's revision.
 //
 // Only the backup can tell of such a successor. To raise every keyspace on suspicion would cost
 // the history and the logins of all tenants that the loss has not touched.

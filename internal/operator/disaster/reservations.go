@@ -9,7 +9,8 @@ import (
 )
 
 // lostReservations returns a revocation for each name whose certificates may be another tenant's
-// than live knows of (ADR 0080). A recovery repeats no deletion, so it cannot repeat a reservation.
+// than live knows of (catalog/DESIGN.md#reserved-names). A recovery repeats no deletion, so it
+// cannot repeat a reservation.
 func (b *Bucket) lostReservations(live, later *catalog.View) (changes []lostChange) {
 	revoke := func(name, why string) {
 		changes = append(changes, lostChange{

@@ -22,9 +22,10 @@ const (
 	votersHaveDoubts   = "may be running"
 )
 
-// Canvass guards a promotion from the command's own seat (ADR 0058). A keyspace's voters refuse to
-// give up a source that they reach. But the network between the sites may be cut, while the
-// operator's machine reaches both. So the command asks at the link's URLs too.
+// Canvass guards a promotion from the command's own seat
+// (internal/operator/DESIGN.md#preflight-checks). A keyspace's voters refuse to give up a source
+// that they reach. But the network between the sites may be cut, while the operator's machine
+// reaches both. So the command asks at the link's URLs too.
 type Canvass struct {
 	// Standby is the cluster whose keyspaces are to be promoted.
 	Standby ops.Sender

@@ -1,6 +1,6 @@
 // Package helm implements the jobs of the Helm chart in deploy/helm. The pods run a plain "flotilla
 // serve". The jobs decide which node each pod is, record that in the roster (a ConfigMap), and
-// provide the certificates (ADR 0024).
+// provide the certificates (deploy/DESIGN.md#the-helm-chart).
 //
 // Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. After a disaster,
 // Recover or Restore runs between those two. Certificates are renewed by the controller, which

@@ -12,7 +12,8 @@ import (
 )
 
 // A question may wait for hours, and a transfer for minutes. So the request to restore says what
-// the operator has confirmed, and the node checks that when the name moves (ADR 0071).
+// the operator has confirmed, and the node checks that when the name moves
+// (server/keyspaces/DESIGN.md#seal-then-swap).
 
 // lookUp finds out who has the name, before the question is asked.
 func (a *applier) lookUp(ctx context.Context, o client.RestoreOptions) (err error) {

@@ -15,7 +15,8 @@ import (
 )
 
 // The clients of a name read whatever is restored under it. So the saved state must be that of the
-// name's tenant: of the live keyspace, or of the last one if the name is reserved (ADR 0080).
+// name's tenant: of the live keyspace, or of the last one if the name is reserved
+// (catalog/DESIGN.md#reserved-names).
 
 // OtherTenantError is returned if a restore would give one tenant's keys to the clients of another.
 // Nothing has been changed. Request.OtherTenant allows such a restore.

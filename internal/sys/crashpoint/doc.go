@@ -57,7 +57,7 @@ const (
 )
 
 // The steps of an import, which makes a new group from a saved state; see
-// docs/internals/adr/0008-import-of-one-group.md.
+// internal/host/steward/DESIGN.md#importing-a-group.
 const (
 	ImportStaged   Point = "import-staged"   // the state is on the disk, and belongs to no group
 	ImportReserved Point = "import-reserved" // the catalog has given it an id
@@ -67,7 +67,7 @@ const (
 )
 
 // The steps of a switch, in which a keyspace stops following its source and takes over from it; see
-// docs/internals/adr/0040-following-a-source.md. The keyspace commits an attempt to its log, and
+// server/link/DESIGN.md#following-a-source. The keyspace commits an attempt to its log, and
 // "fences" the source with an alarm that stops writes there. It replays the source's last changes,
 // and commits the takeover. If the attempt is aborted, the fence is lifted.
 const (

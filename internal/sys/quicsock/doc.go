@@ -1,5 +1,5 @@
 // Package quicsock stands between quic-go and the network, and does there what the kernel does for
-// a user of TCP (ADR 0063). Nodes, clients and joiners all use it.
+// a user of TCP (quictransport/DESIGN.md#bad-paths). Nodes, clients and joiners all use it.
 //
 //   - Packets keep one size, so a path whose MTU falls loses none of them (Config).
 //   - A datagram that cannot be sent is lost like any other, and ends no connection (Wrap).

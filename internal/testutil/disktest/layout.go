@@ -13,7 +13,7 @@ import (
 //
 // A keyspace's file begins with two headers. Each has the number of a commit, a reference to the
 // root of a B-tree, and a "note" of variable length, which is followed by zeros. The header with
-// the higher commit number is the current one. See docs/internals/format.md.
+// the higher commit number is the current one. See internal/format/FORMAT.md.
 const (
 	headerBytes = 4096
 

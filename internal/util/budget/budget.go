@@ -20,7 +20,7 @@
 // it is small, no earlier request of its keyspace is waiting (Reservation.takeNow). What happens
 // otherwise is the caller's choice: Reservation.Take waits, TryTake refuses, and Count takes the
 // memory regardless. The package comment of server/etcd says which request does which.
-// docs/internals/adr/0015-memory-budget.md gives the reasons.
+// server/DESIGN.md#the-memory-budget gives the reasons.
 package budget
 
 import (

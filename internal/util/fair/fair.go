@@ -11,7 +11,7 @@
 // also get as much as lets their writes take a target time (steering.go).
 //
 // No request waits for a request of another keyspace, so a keyspace whose file hangs blocks nobody
-// else. docs/internals/adr/0016-fair-shares.md gives the reasons.
+// else. server/DESIGN.md#fair-shares gives the reasons.
 package fair
 
 import (

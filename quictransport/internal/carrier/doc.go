@@ -1,6 +1,6 @@
 // Package carrier spreads the bytes of a connection's bulk lanes over further connections to the
-// same peer, its carriers (ADR 0076). Each has a congestion window of its own, so that a lost
-// packet slows only a part of the bulk.
+// same peer, its carriers (quictransport/DESIGN.md#carriers). Each has a congestion window of its
+// own, so that a lost packet slows only a part of the bulk.
 //
 // The rules are:
 //

@@ -1,6 +1,6 @@
 // Package detour takes the datagrams of two nodes around a broken path, through a third node that
-// reaches both (ADR 0075). It works below QUIC, which sees the same addresses as before. So the
-// connection lives on, and stays encrypted from end to end.
+// reaches both (quictransport/DESIGN.md#detours). It works below QUIC, which sees the same
+// addresses as before. So the connection lives on, and stays encrypted from end to end.
 //
 // There is one hop, and no routing protocol. The rules are:
 //

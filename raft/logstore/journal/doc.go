@@ -9,6 +9,6 @@
 // older record; bit rot does not. That is how Scan tells the two apart, even in the last record.
 // Only trailers have checksums: the caller must verify the data.
 //
-// The package has no clock and no goroutine, so a simulator can run it. docs/internals/format.md
+// The package has no clock and no goroutine, so a simulator can run it. raft/logstore/FORMAT.md
 // has the bytes.
 package journal

@@ -11,7 +11,7 @@
 // request for each node. A node that gets no answer from the leader keeps to the rate by itself,
 // and so adds to that for as long as it lasts.
 //
-// docs/internals/adr/0079-write-rate.md gives the reasons.
+// server/DESIGN.md#the-write-rate gives the reasons.
 package pace
 
 import "time"

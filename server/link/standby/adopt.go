@@ -21,7 +21,8 @@ import (
 
 // A link that came with a restored cluster never fences its source, because the restore may be a
 // drill. But a drill gets no declaration without --not-a-drill. A cluster that has one is the real
-// standby, so its loop adopts those links, and they fence again (ADR 0073).
+// standby, so its loop adopts those links, and they fence again
+// (server/link/DESIGN.md#inherited-links).
 
 // adoptable returns the names of the keyspaces here whose inherited links the declaration d adopts,
 // sorted. Those are the links with its addresses, and those of the keyspaces in linked, which the

@@ -1,6 +1,6 @@
 // Package standby keeps in this cluster a copy of the keyspaces of another cluster, the source.
 // This cluster is then the source's standby. An operator asks for that with a declaration, which is
-// stored as catalog.Standby (ADR 0048).
+// stored as catalog.Standby (server/link/DESIGN.md#standby-clusters).
 //
 // The leader of group 0 reads a description of both clusters every few seconds, and compares them.
 // For each keyspace of the source that lacks a copy, it has package link make one and keep it up to

@@ -12,7 +12,7 @@ import (
 // About prepares c and sh for a command that may ask a question about these keyspaces, and then
 // acts on them by name. Call it before anything is read for the question. The command is refused if
 // one of the names passes to another tenant, or is taken or freed, while the question waits. The
-// nodes also check the tenant of each request (ADR 0074).
+// nodes also check the tenant of each request (server/keyspaces/DESIGN.md#confirmed-tenants).
 //
 // A command that asks nothing means whichever keyspace has the name, so About does nothing then.
 func (c Connection) About(sh *shell.Shell, yes bool, names ...string) error {

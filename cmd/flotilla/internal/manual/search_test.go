@@ -136,7 +136,7 @@ func TestWordsOfTheGlossaryAreExplained(t *testing.T) {
 		"set aside": "reference/set-aside.md",
 		"seal":      "troubleshooting.md#keyspace_sealed",
 		"detour":    "reference/failures.md#a-broken-path",
-		"life":      "reference/backup.md#lives",
+		"life":      "reference/backup.md#timelines",
 		"drill":     "reference/properties.md#standbys",
 		"sorting":   "reference/backup.md#cost",
 		"standby":   "standby.md",

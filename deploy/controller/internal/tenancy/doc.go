@@ -1,4 +1,5 @@
-// Package tenancy reconciles Keyspace resources with a flotilla cluster (ADR 0038).
+// Package tenancy reconciles Keyspace resources with a flotilla cluster
+// (deploy/DESIGN.md#a-ca-per-resource).
 //
 // A tenant controls its resource and its Secrets, so neither proves anything. What a resource owns
 // is in its record, which is a Secret in the controller's namespace. The record has a claim on each

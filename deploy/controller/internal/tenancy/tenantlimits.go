@@ -13,7 +13,8 @@ import (
 )
 
 // Some settings of a keyspace are limits, such as write-rate, with which the operator bounds the
-// tenant. The spec belongs to the tenant, so it may only lower them (ADR 0078).
+// tenant. The spec belongs to the tenant, so it may only lower them
+// (server/DESIGN.md#limits-of-a-tenant).
 //
 // A keyspace stores one value for each limit, so the tenant's overwrites the operator's. The claim
 // therefore notes both (loweredLimit). Any value that the controller has not written is the

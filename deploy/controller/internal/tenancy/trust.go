@@ -231,8 +231,9 @@ func (p *reconciliation) syncTenantCAs(ctx context.Context) (firstErr error) {
 // admitCA returns an error unless the resource may trust ca.
 //
 // A client that names no keyspace is sent to the first keyspace that has trusted its CA, or that
-// CA's parent (ADR 0033). A CA's certificate is public, so a tenant could list another tenant's CA,
-// and receive that tenant's clients. Therefore the operator must allow each CA for the namespace.
+// CA's parent (server/etcd/DESIGN.md#routing-of-clients). A CA's certificate is public, so a tenant
+// could list another tenant's CA, and receive that tenant's clients. Therefore the operator must
+// allow each CA for the namespace.
 func (p *reconciliation) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	if certauth.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared",

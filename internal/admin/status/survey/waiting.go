@@ -13,10 +13,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file has the advice about nodes that run without their data (ADR 0065). Such a node either
-// waits, because a group may need its old data directory, or has rejoined, so that the catalog
-// lists its replicas as lost. The members that a waiting node has asked report it in the finding
-// DiskAwaited. Only the merged status knows all such nodes, and so the one command for them.
+// This file has the advice about nodes that run without their data
+// (internal/host/DESIGN.md#empty-directories). Such a node either waits, because a group may need
+// its old data directory, or has rejoined, so that the catalog lists its replicas as lost. The
+// members that a waiting node has asked report it in the finding DiskAwaited. Only the merged
+// status knows all such nodes, and so the one command for them.
 
 // maxFlagBytes bounds the flags of that command, so that the advice fits into
 // protocol.MaxTextBytes.

@@ -1,11 +1,11 @@
 // Package certauth decides what a client's certificate grants: which keyspace it reaches, and
 // whether it is still valid.
 //
-// A client that names no keyspace stays with the keyspace that it has always reached (ADR 0033). A
-// certificate from a tenant's CA does not say which keyspace it is for, and several keyspaces may
-// trust the same CA. So each trusted CA is bound to one keyspace name, its home, to which its
-// clients go if they name none. The binding stays when other keyspaces trust the CA too, and when
-// the home is deleted or stops trusting the CA.
+// A client that names no keyspace stays with the keyspace that it has always reached
+// (server/etcd/DESIGN.md#routing-of-clients). A certificate from a tenant's CA does not say which
+// keyspace it is for, and several keyspaces may trust the same CA. So each trusted CA is bound to
+// one keyspace name, its home, to which its clients go if they name none. The binding stays when
+// other keyspaces trust the CA too, and when the home is deleted or stops trusting the CA.
 //
 // The bindings are stored in the catalog, but this package does not write there. It only reads
 // views of the catalog, and returns the changes to make. The steward proposes those changes to
@@ -13,7 +13,7 @@
 //
 // Every port of a node asks here whether a client that was let in may still be served: whether its
 // certificate has been revoked or has expired, and whether the node knows enough to decide
-// (ADR 0025).
+// (catalog/DESIGN.md#revocations).
 //
 // # Files
 //

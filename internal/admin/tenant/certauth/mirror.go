@@ -56,8 +56,8 @@ func (b Bound) Compare(o Bound) int { return cmp.Compare(b.CA, o.CA) }
 func (b Bound) LeadsTo(keyspace string) bool { return Binding{home: b.Home}.LeadsTo(keyspace) }
 
 // Mirror is what a standby copies from the catalog of its source, besides the access of each
-// keyspace (ADR 0048): revocations of certificates, bindings, and reserved names. Changes compares
-// these with the standby's own catalog.
+// keyspace (server/link/DESIGN.md#standby-clusters): revocations of certificates, bindings, and
+// reserved names. Changes compares these with the standby's own catalog.
 //
 // The catalog stores bindings and reserved names in its list of revocations, as "records" that
 // revoke nothing. The key of a binding's record begins with caPrefix. A reserved name is recorded

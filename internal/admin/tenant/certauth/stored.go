@@ -16,7 +16,7 @@ import (
 // The stored format of the catalog has no place for bindings, so each is disguised as the
 // revocation of a certificate that does not exist. Its kind is RevokedForeign, which is meant for
 // certificates from CAs other than the cluster's. Such a revocation is called a record here. Its
-// fields are used as follows (docs/internals/format.md has the layout):
+// fields are used as follows (internal/format/FORMAT.md has the layout):
 //   - Name is the record's key, followed by the record's version.
 //   - Note is the home.
 //   - Until is the binding's rank. If a certificate's chain has several bound CAs, the rank decides

@@ -10,7 +10,7 @@ import (
 	"flotilla/internal/util/textutil"
 )
 
-// The names of the limits of a tenant (ADR 0078).
+// The names of the limits of a tenant (server/DESIGN.md#limits-of-a-tenant).
 const (
 	WriteRate    = "write-rate"
 	TxnOps       = "max-txn-ops"

@@ -1,4 +1,5 @@
-// Package settings has the table of the settings of a cluster and of a keyspace (ADR 0022).
+// Package settings has the table of the settings of a cluster and of a keyspace
+// (internal/host/steward/DESIGN.md#zones-and-dead-nodes).
 //
 // Operators read and write a setting as a name and a text. The catalog stores it in a field of a
 // group's Wishes, where those of group 0 stand for the whole cluster. A row of the table converts

@@ -1,5 +1,5 @@
 // Package catalogsync keeps the catalogs of nodes in sync while they have no leader of group 0
-// (ADR 0031).
+// (internal/host/DESIGN.md#serving-without-group-0).
 //
 // The catalog is the state of group 0, and normally that group's leader brings every node up to
 // date. Without a leader, a node that has missed a change, such as a revocation or a new epoch,

@@ -1,5 +1,5 @@
 // Package clocks gives a node the time by which things expire, so that a wrong wall clock destroys
-// nothing early (docs/internals/adr/0067-deletions-wait.md).
+// nothing early (server/keyspaces/DESIGN.md#deletion-and-expiry).
 //
 // Each time that the wall clock is stepped, the node in effect gets another clock. It remembers the
 // former one, and lets that run on by the monotonic clock, which cannot be stepped. It does the

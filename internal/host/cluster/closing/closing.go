@@ -1,6 +1,6 @@
 // Package closing ends a group with a last entry in its own log, before the catalog deletes it.
 // Otherwise replicas that are cut off from group 0 could go on acknowledging writes to a deleted
-// group (docs/internals/adr/0017-closing-a-group.md).
+// group (internal/host/steward/DESIGN.md#closing-a-group).
 package closing
 
 import (

@@ -1,4 +1,5 @@
-// Package rollcall helps a node to find out whether it is still a member of its cluster (ADR 0032).
+// Package rollcall helps a node to find out whether it is still a member of its cluster
+// (internal/host/recovery/DESIGN.md#recovering-group-0).
 //
 // A node may have been removed while it was stopped or its process was paused. So after such an
 // absence it asks its peers. A Presence tells the node when it has to ask, and a Roll tracks which

@@ -1,4 +1,5 @@
-// Package passedover sets aside a node's replicas that a recovery does not take (ADR 0069).
+// Package passedover sets aside a node's replicas that a recovery does not take
+// (internal/host/recovery/DESIGN.md#passed-over-replicas).
 //
 // After a recovery, a group has a history that such a replica is no part of. The node then removes
 // the replica or overwrites its log, as it may within one history. So before the recovery acts,

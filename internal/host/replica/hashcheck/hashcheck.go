@@ -1,5 +1,5 @@
 // Package hashcheck has the replicas of a group compare a hash of their state at one index, to find
-// a replica that differs. docs/internals/adr/0021-replicas-check-each-other.md gives the reasons.
+// a replica that differs. internal/host/replica/DESIGN.md#hash-checks gives the reasons.
 //
 // In a pass, a node checks all groups that it leads. For each group it runs a round, in which it
 // sends these requests to all members, including itself:

@@ -1,7 +1,7 @@
 // Package records is the format of the continuous backup: the key of each object, and the encoding
 // of its content. It opens no bucket, and knows neither the nodes that write a backup nor its
 // readers. Package backup has both, and defines the words that are used here. Its DESIGN.md says
-// who writes and reads each record, and docs/internals/format.md gives the bytes.
+// who writes and reads each record, and server/backup/FORMAT.md gives the bytes.
 //
 // Every release reads what the earlier ones have stored, so no key or encoding here may change.
 // A struct is encoded by the order of its fields.

@@ -11,8 +11,9 @@ var lackingFormat = level.Floor.Format("backup lacking")
 // MaxLackingBytes bounds the object, which takes about 150 bytes for each entry.
 const MaxLackingBytes = 64 << 20
 
-// Lacking says which writes of earlier lives the cluster lacks (ADR 0070). It is stored
-// in the folder of the present life, so that no other cluster changes it.
+// Lacking says which writes of earlier lives the cluster lacks
+// (server/backup/DESIGN.md#writes-left-behind). It is stored in the folder of the present life, so
+// that no other cluster changes it.
 //
 // Invariant: each group of a life in Covered has an entry, unless the cluster has its writes, the
 // operator has settled them, or they have left the bucket. No two entries have the same id.

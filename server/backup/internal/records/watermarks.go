@@ -7,7 +7,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Watermark says how far the backup of a keyspace is known to be complete (ADR 0050).
+// Watermark says how far the backup of a keyspace is known to be complete
+// (server/backup/DESIGN.md#audits).
 //
 // The backup of a keyspace is a chain of objects in the cluster's folder of a bucket: a base with
 // the whole state, and the changes after it. Suppose that the chain ends at 10:00. The keyspace may

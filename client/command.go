@@ -15,8 +15,8 @@ import (
 )
 
 // Command sends an administrative command by its name, and retries as Administer does. request and
-// the result are encoded records, whose layout internal/format/FORMAT.md lists under the
-// command's name.
+// the result are encoded records, whose types package internal/admin/ops declares with the
+// command.
 //
 // During an upgrade, some nodes may run a release that does not know the command. If the node that
 // is asked is too old, the others are asked. If all that can be reached are too old, the error is

@@ -49,7 +49,7 @@
 //	keyspace*.go     creating, listing and deleting keyspaces; imports, exports and restores
 //	access.go        trusted CAs; opening and suspending a keyspace
 //	showaccess.go    who has access to a keyspace; the dry run of `flotilla apply`
-//	parts.go         passing commands to the parts that a program may leave out
+//	parts.go         Add, and the parts that a program may leave out
 //	connect.go       the lines to paste with which a client reaches a keyspace
 //	diagnosis.go     diagnosing and compacting a keyspace
 //	bundle.go        the node's part of a debug bundle
@@ -120,24 +120,22 @@
 //
 //	reply, err := ops.Trim.Call(ctx, c, ops.TrimRequest{Keyspace: name})
 //
-// List the command in docs/reference/interfaces.md, and its records in internal/format/FORMAT.md.
+// List the command in docs/reference/interfaces.md.
 // The checks of rights and level, the retries and the audit log follow from the row. A test fails
 // for a row that lacks one of these, or a handler. The client looks for a node that knows the
 // command, and otherwise says that the nodes are too old.
 //
 // The backup, the links and the standby are parts that a program may leave out, so this package
-// does not import them. A command of theirs is not bound in handlers.go. Its row names the part and
-// the text for the audit log, and the part registers the handler in its init function:
+// does not import them. A command of theirs is not bound in handlers.go.
+// It is listed in the method Part of its own package, beside the code that does its work:
 //
-//	var Pause = NewCommand[KeyspaceRequest, None](Op{...}).
-//		inPart(partRow[KeyspaceRequest, None]{part: linkPart, subject: pauseText})
-//
-//	ops.Register(ops.Pause, Admin.Pause)
+//	part.Handle(ops.Pause, part.Plain(s.handlePause), pauseText),
 //
 // The handler needs no check that its part runs. A node that lacks the part refuses the command,
 // and one whose part has yet to start says so.
 //
-// A new method of the host goes into internal/host/steward/admin.go. A new kind of change to the
+// A new method of the host goes into internal/host/steward if it only changes the catalog, and
+// into keyspaces.Lifecycle if it involves a keyspace's own log. A new kind of change to the
 // catalog needs a Change in catalog/command.go. A new HTTP route is forbidden to restricted
 // certificates until rights.go lists it.
 package server

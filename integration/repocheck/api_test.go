@@ -107,7 +107,7 @@ var (
 func shownWords(t *testing.T) map[string]bool {
 	var texts []string
 	for _, file := range filesOfModule(t) {
-		isManual := file == "README.md" || strings.HasPrefix(file, "docs/") && !strings.HasPrefix(file, "docs/internals/")
+		isManual := file == "README.md" || strings.HasPrefix(file, "docs/")
 		if isManual && path.Ext(file) == ".md" {
 			texts = append(texts, codeSpan.FindAllString(read(t, file), -1)...)
 		}

@@ -86,11 +86,10 @@ func TestGuideChoosesEveryValidity(t *testing.T) {
 // changelogPage has all that concerns older releases and upgrade levels.
 const changelogPage = "docs/reference/changelog.md"
 
-// mayNameOldVersions lists the pages on upgrades, and the folder of the ADRs.
+// mayNameOldVersions lists the pages on upgrades.
 var mayNameOldVersions = []string{
 	"docs/upgrading.md",
 	changelogPage,
-	"docs/internals/adr/",
 }
 
 // besideCode lists the names of the files on formats and designs, which may name old versions too.

@@ -20,6 +20,9 @@ import (
 // methods.
 type someKeyspaces struct{ KeyspaceHost }
 
+func (someKeyspaces) ReusesNames() bool { return false }
+func (someKeyspaces) Hosts() []string   { return nil }
+
 func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	s, m := newTestSteward(t)
 	s.cfg.Keyspaces = someKeyspaces{}

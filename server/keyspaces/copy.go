@@ -40,7 +40,7 @@ func (lc *Lifecycle) Copy(
 ) (imported flotilla.Imported, _ error) {
 	from, err := lc.admin.FindKeyspace(ctx, original)
 	if err == nil {
-		err = lc.admin.CheckCanCreateKeyspace(ctx, name, lc.admin.View().ProvenanceOfCopy(from, name))
+		err = lc.checkCanCreate(ctx, name, lc.admin.View().ProvenanceOfCopy(from, name))
 	}
 	if err != nil {
 		return imported, err

@@ -74,6 +74,15 @@ func (n *Node) withLimitNotes(name string, produce producer) producer {
 	}
 }
 
+// checkCanCreate returns an error if a keyspace with this name and provenance cannot be created
+// now, or if too few nodes have disk space for it.
+func (lc *Lifecycle) checkCanCreate(ctx context.Context, name string, p catalog.Provenance) error {
+	if err := lc.admin.CheckCanCreateKeyspace(ctx, name, p); err != nil {
+		return err
+	}
+	return lc.node.AdmitKeyspace(ctx)
+}
+
 // create makes a keyspace from the state that produce writes. The name must be free.
 func (lc *Lifecycle) create(
 	ctx context.Context,
@@ -181,6 +190,9 @@ func (lc *Lifecycle) install(
 	provenance catalog.Provenance,
 	r io.Reader,
 ) (imported flotilla.Imported, err error) {
+	if err := lc.checkCanCreate(ctx, name, provenance); err != nil {
+		return imported, err
+	}
 	imported, err = lc.admin.ImportKeyspaceOf(ctx, name, provenance, r)
 	if imported.Group == 0 {
 		return imported, err

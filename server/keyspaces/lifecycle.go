@@ -22,7 +22,8 @@ const backgroundTimeout = 10 * time.Second
 // Lifecycle directs every operation that gives a keyspace its data or takes its name: imports,
 // restores, copies, resumptions, setting aside, expiry and deletion. Each is a sequence of commands
 // in two logs, that of the keyspace and that of group 0. Lifecycle proposes the first kind itself,
-// and calls down to the steward for the second. The steward never calls back.
+// and calls down to the steward for the second. The steward asks back only which names are
+// reserved (hooks.Keyspaces), and hands over an Admin.DeleteGroup that meets a keyspace.
 //
 // Its methods are safe for concurrent use once Node.Start has returned.
 type Lifecycle struct {

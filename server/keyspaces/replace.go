@@ -35,9 +35,9 @@ type Replacement struct {
 	Confirm func(ctx context.Context, old, successor wire.GroupID) error
 }
 
-// succeed is Replace for a Confirm that may seal the old keyspace. If the name certainly
+// replaceOrUnseal is Replace for a Confirm that may seal the old keyspace. If the name certainly
 // stays, it lifts the seal at once.
-func (lc *Lifecycle) succeed(ctx context.Context, r Replacement) (_ flotilla.Imported, oldName string, _ error) {
+func (lc *Lifecycle) replaceOrUnseal(ctx context.Context, r Replacement) (_ flotilla.Imported, oldName string, _ error) {
 	var confirmed sealRequest
 	confirm := r.Confirm
 	r.Confirm = func(ctx context.Context, old, successor flotilla.GroupID) error {

@@ -7,8 +7,9 @@
 // rule says which of the two wins, or that the property is dropped.
 //
 // table.go has those rules. It names every field of the catalog and of a keyspace's head, which is
-// the part of its state that is not keys, leases or users. The code that carries out a recovery
-// copies fields only through Table.Carry. It warns the operator of the properties that
+// the part of its state that is not keys, leases or users. A restore under a free name carries a
+// catalog.Policy, so a field that it is to give back must be in that type too. All other paths copy
+// fields only through Table.Carry. The code warns the operator of the properties that
 // Table.Dropped returns. To add a field, give it a row in table.go: a test in
 // internal/admin/carry fails until it has one. docs/reference/properties.md is generated from
 // the table.

@@ -73,6 +73,11 @@ func (a *Admin) CreateKeyspace(ctx context.Context, name string) (wire.GroupID, 
 	if err := a.CheckCanCreateKeyspace(ctx, name, newTenant); err != nil {
 		return 0, err
 	}
+	if admit := a.s.cfg.AdmitKeyspace; admit != nil {
+		if err := admit(ctx); err != nil {
+			return 0, err
+		}
+	}
 	// newGroup chooses the nodes from the catalog, which does not show the groups that other calls
 	// are still creating. So concurrent calls share one chooser, which remembers its choices and
 	// spreads their groups.
@@ -230,8 +235,8 @@ func (a *Admin) CheckCanChangeKeyspaces(ctx context.Context) error {
 }
 
 // CheckCanCreateKeyspace returns an error if a keyspace with the given name and provenance cannot
-// be created now. Besides the name, it checks the programs of the nodes, and the space on their
-// disks (AdmitKeyspace).
+// be created now. Besides the name, it checks the programs of the nodes, but not the space on their
+// disks.
 func (a *Admin) CheckCanCreateKeyspace(ctx context.Context, name string, p catalog.Provenance) error {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
@@ -261,9 +266,6 @@ func (a *Admin) CheckCanCreateKeyspace(ctx context.Context, name string, p catal
 		}
 		return catalog.CreateGroup{Name: name}, a.s.checkAllNodesHostKeyspaces(v)
 	})
-	if err == nil && a.s.cfg.AdmitKeyspace != nil {
-		return a.s.cfg.AdmitKeyspace(ctx)
-	}
 	return err
 }
 

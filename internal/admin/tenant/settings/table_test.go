@@ -140,7 +140,7 @@ func TestEverySettingIsAProperty(t *testing.T) {
 
 func TestPageOfFormatsHasEverySetting(t *testing.T) {
 	const file = "catalog/FORMAT.md"
-	page, err := os.ReadFile("../../../" + file)
+	page, err := os.ReadFile("../../../../" + file)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -92,7 +92,7 @@ func (o *fileOwner) check(path string, want fileOwner) error {
 	return &foreignError{path: path, found: *o, want: want}
 }
 
-// Identify implements hooks.Storage. It tells the store which cluster it belongs to. From
+// Identify serves hooks.Keyspaces. It tells the store which cluster it belongs to. From
 // then on the store writes that cluster into the headers of its files, and refuses files whose
 // header names another cluster.
 func (s *Store) Identify(cluster wire.ClusterID) {

@@ -17,7 +17,7 @@ const (
 	scrubOpening = 16 << 10
 )
 
-// Scrub implements hooks.Storage. It reads the files of all keyspaces in the background,
+// Scrub serves hooks.Keyspaces. It reads the files of all keyspaces in the background,
 // to find damage before a client needs the data.
 //
 // Each keyspace has a Machine, whose current state is its view. view.data.Stored is the tree of

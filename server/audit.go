@@ -142,16 +142,24 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	if t.admin.Node != wire.NoNode {
 		targets = append(targets, "node "+t.admin.Node.String())
 	}
-	// subject describes the operation's arguments, for example with one of the ...Text functions.
-	if subject := t.conn.server.handlerOf(t.op).auditSubject; subject != nil {
-		keyspace, target := subject(t)
-		targets = append(targets, target)
-		e.Keyspace = cmp.Or(e.Keyspace, keyspace)
-	}
+	keyspace, target := t.auditSubject()
+	targets = append(targets, target)
+	e.Keyspace = cmp.Or(e.Keyspace, keyspace)
 
 	e.Target = strings.TrimSpace(strings.Join(targets, " "))
 	e.Outcome, e.Error = t.auditOutcome(reply, err)
 	s.cfg.Audit.Write(e)
+}
+
+// auditSubject returns the keyspace and the arguments of the request, as the audit log shows them.
+func (t *task) auditSubject() (keyspace, target string) {
+	if t.op.Subject != nil {
+		return t.op.Subject(t.payload)
+	}
+	if subject := t.conn.server.handlerOf(t.op).auditSubject; subject != nil {
+		return subject(t)
+	}
+	return "", ""
 }
 
 // auditOutcome returns the outcome and the error's text for a task that has ended with reply

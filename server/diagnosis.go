@@ -52,7 +52,7 @@ func compactText(q ops.CompactRequest) (keyspace, target string) {
 // request with the parameter "keys" goes to browse instead, which checks the caller's rights
 // in the keyspace.
 func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Query().Has("keys") {
+	if r.URL.Query().Has("keys") && s.parts.Load().browse != nil {
 		r.SetPathValue("what", "diagnosis")
 		s.browse(w, r)
 		return

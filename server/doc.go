@@ -126,10 +126,10 @@
 // command, and otherwise says that the nodes are too old.
 //
 // The backup, the links and the standby are parts that a program may leave out, so this package
-// does not import them. A command of theirs is not bound in handlers.go.
-// It is listed in the method Part of its own package, beside the code that does its work:
+// does not import them. A command of theirs is not bound in handlers.go. Its row in package ops
+// says what the audit log shows of it (withSubject). The method Part of its own package binds it:
 //
-//	part.Handle(ops.Pause, part.Plain(s.handlePause), pauseText),
+//	part.Handle(ops.Pause, part.Plain(s.handlePause)),
 //
 // The handler needs no check that its part runs. A node that lacks the part refuses the command,
 // and one whose part has yet to start says so.

@@ -23,7 +23,7 @@ import (
 const kvPrefix = "/v1/kv/"
 
 // browsePrefix begins the paths about a single keyspace. The live page, which is the node's web
-// page at "/", uses them to browse the keyspace's keys (Config.Browse).
+// page at "/", uses them to browse the keyspace's keys (Part.Browse).
 const browsePrefix = "/v1/keyspaces/"
 
 // manualPrefix begins the paths of the manual (Config.Manual).

@@ -46,8 +46,8 @@ func TestCommandsOfALink(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		n, links := startAuditedNode(t), slowLinks{ended: make(chan error, 1000)}
 		n.Server.Add(part.Part{Links: links, Handlers: []part.Handler{
-			part.Handle(ops.Compare, part.Plain(links.Compare), ops.CompareText),
-			part.Handle(ops.Follow, part.Plain(links.Follow), ops.FollowText),
+			part.Handle(ops.Compare, part.Plain(links.Compare)),
+			part.Handle(ops.Follow, part.Plain(links.Follow)),
 		}})
 		admin, compare := n.dial(pki.AllRights()), ops.CompareRequest{Keyspace: "a"}
 

@@ -82,7 +82,7 @@ func partHandler(h part.Handler) handler {
 	do := func(ctx context.Context, t *task, request any) (any, error) {
 		return h.Do(ctx, part.Call{Seen: t.seen, CheckTakesReplicas: t.checkTakesReplicas}, request)
 	}
-	return bindCommand(h.Op, h.Decode, do, h.Encode, h.Subject)
+	return bindCommand(h.Op, h.Decode, do, h.Encode, nil)
 }
 
 // partFindings returns the findings of the parts, and those of Config.Findings.

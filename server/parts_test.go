@@ -19,15 +19,15 @@ func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
 
 		_, err := ops.Finish.Call(t.Context(), admin, ops.FinishRequest{Keyspace: "a", Force: true})
 		wantText(t, err, "this program does not offer `keyspace finish`")
-		wantText(t, n.newEvents(), `"keyspace finish" keyspace="" target="" failed`)
+		wantText(t, n.newEvents(), `"keyspace finish" keyspace="a" target="--force" failed`)
 
 		_, err = ops.SetStandby.Call(t.Context(), admin, catalog.Standby{})
 		wantText(t, err, "this program does not offer `standby declare`")
-		wantText(t, n.newEvents(), `"standby declare" keyspace="" target="" failed`)
+		wantText(t, n.newEvents(), `"standby declare" keyspace="" target="none" failed`)
 
 		_, err = ops.RestoreGroup.Call(t.Context(), admin, ops.SavedGroup{Group: 7})
 		wantText(t, err, "this program does not offer `group restore`")
-		wantText(t, n.newEvents(), `"group restore" keyspace="" target="" failed`)
+		wantText(t, n.newEvents(), `"group restore" keyspace="" target="group 7" failed`)
 
 		review, err := ops.ReviewBackup.Call(t.Context(), admin, ops.KeyspaceRequest{})
 		if err != nil || review.Error != "" {

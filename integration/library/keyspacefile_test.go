@@ -177,3 +177,25 @@ func TestFileOutlastsItsReplicaUntilTheNextIsComplete(t *testing.T) {
 		}
 	})
 }
+
+func TestKeyspaceCallsBeforeStartAreRefused(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		cfg := c.config(1)
+		n, err := keyspaces.Open(&cfg, mvcc.Options{})
+		check(t, err)
+		c.hosts[1], err = flotilla.Open(c.probing(1), cfg)
+		check(t, err)
+
+		admin, ctx := c.hosts[1].Admin(), t.Context()
+		_, exported := admin.ExportKeyspace(ctx, "a", new(bytes.Buffer))
+		_, imported := admin.ImportKeyspace(ctx, "a", new(bytes.Buffer), 0)
+		_, hashed := admin.HashKeyspace(ctx, "a")
+		for i, err := range []error{exported, imported, hashed, admin.DeleteKeyspace(ctx, "a")} {
+			if flotilla.CodeOf(err) != flotilla.CodeNoLeader {
+				t.Errorf("call %d: %v", i, err)
+			}
+		}
+		c.close(1)
+		check(t, n.Close())
+	})
+}

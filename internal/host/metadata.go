@@ -125,7 +125,7 @@ func (m *metadata) dialPeers() {
 		case n.State == catalog.NodeRemoved:
 			m.host.transport.RemovePeer(n.ID)
 		default:
-			// addrChange.Addr returns the address in the catalog, unless the node was started with
+			// AddrChange.Addr returns the address in the catalog, unless the node was started with
 			// a newer list of addresses.
 			m.host.transport.SetPeer(n.ID, m.host.dir.AddrChange.Addr(n))
 		}

@@ -342,6 +342,11 @@ func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 		h.awaitDecision(stewardCtx)
 		h.steward.Run(stewardCtx)
 	})
+	h.tasks.Go(func() {
+		if h.awaitDecision(stewardCtx); stewardCtx.Err() == nil {
+			h.keyspaces.Tend(stewardCtx)
+		}
+	})
 	h.tasks.Go(func() { h.repairer.Run(stewardCtx) })
 	h.tasks.Go(func() { h.catalogSync.Run(stewardCtx) })
 	h.tasks.Go(func() { h.dir.Starts.Run(h.ctx) })

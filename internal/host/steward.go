@@ -31,8 +31,7 @@ import (
 // each callback, and stewardHost implements most of them.
 //
 // newSteward also registers three services that peers call: closing a group before its deletion,
-// reporting load (loadService), and listing
-// the nodes in reach (connectedService).
+// reporting load (loadService), and listing the nodes in reach (connectedService).
 func (h *Host) newSteward() *steward.Steward {
 	h.stewardFeed = h.engine.Follow()
 	closer := &closing.Closer{

@@ -21,7 +21,7 @@ import (
 // A node with a list of founders decides when it has met them all (meetInitialMembers). A node that
 // has bootstrapped alone has nobody to ask. It decides when no node has dialled it as a peer for
 // Config.FoundingWait, since only a member of an earlier cluster would. Neither founds a cluster if
-// it knows that it has been a member of one (wasMemberElsewhere).
+// it knows that it has been a member of one (WasMemberElsewhere).
 
 // founding tracks whether the node's cluster is a new one.
 type founding struct {

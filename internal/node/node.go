@@ -116,11 +116,11 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		}
 		return nil, errors.Join(err, n.audit.Close())
 	}
-	if cfg.HTTPListener != nil {
-		n.stopHTTP = n.serveHTTP(cfg)
-	}
 	if cfg.EtcdListener != nil {
 		if err := n.serveEtcd(cfg); err != nil {
+			if cfg.HTTPListener != nil {
+				err = errors.Join(err, cfg.HTTPListener.Close())
+			}
 			return nil, errors.Join(err, n.Close(ctx))
 		}
 	} else {
@@ -131,6 +131,10 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	if !cfg.Bare {
 		n.completeServer(cfg)
+	}
+	// HTTP comes last, so that its first status and metrics already cover all parts.
+	if cfg.HTTPListener != nil {
+		n.stopHTTP = n.serveHTTP(cfg)
 	}
 	return n, nil
 }

@@ -19,8 +19,8 @@ import (
 const maxWaitingConns = 64
 
 // answerWhileWaiting makes the HTTP port say why, if a member tells the node to wait, until stop is
-// called. Such a wait may last until an operator
-// acts, who would otherwise find a port that never answers.
+// called. Such a wait may last until an operator acts, who would otherwise find a port that never
+// answers.
 //
 // A listener that is wrapped is left alone: in a pod of the Helm chart it answers by itself.
 func answerWhileWaiting(cfg *Config) (stop func()) {

@@ -222,7 +222,7 @@ func (s *Shipper) discardIfShipped(g *catalog.Group) bool {
 		return false
 	}
 
-	// DiscardKeyspace checks again, with a quorum. After a failure the next pass tries again.
+	// Lifecycle.Discard checks again, with a quorum. After a failure the next pass tries again.
 	ctx, cancel := context.WithTimeout(s.ctx, finishTimeout)
 	defer cancel()
 	return s.node.Lifecycle().Discard(ctx, g.ID) == nil

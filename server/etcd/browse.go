@@ -70,8 +70,8 @@ type browserPage struct {
 	Compacted bool  `json:"compacted,omitzero"`
 }
 
-// Browse serves the requests of the status page's read-only browser of keys. It is meant for
-// server.Config.Browse. The path value "keyspace" names the keyspace, and the path value "what"
+// Browse serves the requests of the status page's read-only browser of keys. Part adds it to
+// the native server. The path value "keyspace" names the keyspace, and the path value "what"
 // names the request: keys, history, diagnosis or login.
 //
 // The HTTP client may read exactly what it could read at the etcd port, because the browser has no

@@ -250,8 +250,7 @@ func (lc *Lifecycle) finishWithoutBackup(ctx context.Context, g *catalog.Group) 
 
 // finishDeletionsLoop finishes the interrupted deletions that await no backup, while this node
 // leads group 0. After a failure the next pass tries again.
-func (lc *Lifecycle) finishDeletionsLoop() {
-	ctx := lc.node.ctx
+func (lc *Lifecycle) finishDeletionsLoop(ctx context.Context) {
 	for ticks.Sleep(ctx, finishInterval) == nil {
 		if !lc.leadsCatalog() {
 			continue

@@ -16,8 +16,7 @@ const expiryCheckInterval = time.Minute
 // expireLoop deletes the keyspaces whose catalog.Group.Until has passed, while this node leads
 // group 0. A group is normally closed by a last log entry before it is deleted. These need none,
 // because they are suspended.
-func (lc *Lifecycle) expireLoop() {
-	ctx := lc.node.ctx
+func (lc *Lifecycle) expireLoop(ctx context.Context) {
 	for {
 		// Every node reads its clock, since the leader asks all for the clocks that they have seen.
 		now := lc.admin.Clock().Now()

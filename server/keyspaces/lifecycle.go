@@ -1,12 +1,15 @@
 package keyspaces
 
 import (
+	"context"
+	"io"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/singleflight"
 
 	"flotilla"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/hooks"
 	"flotilla/internal/host/recovery"
@@ -35,6 +38,8 @@ type Lifecycle struct {
 }
 
 type lifecycleState struct {
+	// started is closed by start.
+	started chan struct{}
 	// seals has the local replicas that are sealed.
 	seals localSeals
 	// retired has, by group, whether a replaced keyspace confirmed its retirement when
@@ -61,8 +66,20 @@ func (lc *Lifecycle) start(host *flotilla.Host) {
 	sealService.Serve(host, lc.serveSeal)
 	lc.node.runPeriodically(sealInterval, lc.liftAbandonedSeals)
 	lc.node.runLoop("checking the replaced keyspaces", lc.watchReplaced)
-	lc.node.runLoop("expiring the replaced keyspaces", lc.expireLoop)
-	lc.node.runLoop("finishing deletions", lc.finishDeletionsLoop)
+	close(lc.shared.started)
+}
+
+// Tend implements hooks.Keyspaces.
+func (lc *Lifecycle) Tend(ctx context.Context) {
+	select {
+	case <-lc.shared.started:
+	case <-ctx.Done():
+		return
+	}
+	var loops sync.WaitGroup
+	loops.Go(func() { lc.node.guard.Keep(ctx, "expiring the replaced keyspaces", func() { lc.expireLoop(ctx) }) })
+	loops.Go(func() { lc.node.guard.Keep(ctx, "finishing deletions", func() { lc.finishDeletionsLoop(ctx) }) })
+	loops.Wait()
 }
 
 // WithSeen returns a Lifecycle for one request of an operator. It refuses a name that stands for
@@ -80,13 +97,54 @@ func (lc *Lifecycle) leadsCatalog() bool {
 	return meta.Leader == lc.host.NodeID() && isInService && !inside.Host(lc.host).BelowFloor()
 }
 
-// forHost is the value of flotilla.Config.Keyspaces.
+// forHost is the value of flotilla.Config.Keyspaces. The methods of flotilla.Admin can be called
+// before Node.Start, so it refuses those until then.
 type forHost struct {
 	*Node
 	*Lifecycle
 }
 
 var _ hooks.Keyspaces = forHost{}
+
+// errNotStarted has CodeNoLeader, because callers retry after that code.
+var errNotStarted = &wire.Error{Code: wire.CodeNoLeader, Detail: "the keyspaces are not started yet"}
+
+func (h forHost) Restore(
+	ctx context.Context, name string, r io.Reader, o protocol.RestoreOptions,
+) (protocol.Imported, error) {
+	if !h.Started() {
+		return protocol.Imported{}, errNotStarted
+	}
+	return h.Lifecycle.Restore(ctx, name, r, o)
+}
+
+func (h forHost) Export(ctx context.Context, name string, w io.Writer) (int64, error) {
+	if !h.Started() {
+		return 0, errNotStarted
+	}
+	return h.Lifecycle.Export(ctx, name, w)
+}
+
+func (h forHost) Hash(ctx context.Context, name string) (hooks.StateHash, error) {
+	if !h.Started() {
+		return hooks.StateHash{}, errNotStarted
+	}
+	return h.Lifecycle.Hash(ctx, name)
+}
+
+func (h forHost) Delete(ctx context.Context, name string, how steward.Removal) (string, error) {
+	if !h.Started() {
+		return "", errNotStarted
+	}
+	return h.Lifecycle.Delete(ctx, name, how)
+}
+
+func (h forHost) DeleteGroup(ctx context.Context, id wire.GroupID, force bool) error {
+	if !h.Started() {
+		return errNotStarted
+	}
+	return h.Lifecycle.DeleteGroup(ctx, id, force)
+}
 
 // Memory implements hooks.Keyspaces.
 func (h forHost) Memory(id flotilla.GroupID) *budget.Account { return h.Tenant(id).Memory }

@@ -26,7 +26,7 @@ const (
 //
 // Each node records only what it has seen itself, so Recent asks all reachable nodes
 // (recentService) and merges their answers. A node that has not answered when ctx ends is left out.
-// The call wakes no sleeping group. Recent is meant for server.Config.KeyspaceHistory.
+// The call wakes no sleeping group.
 func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory {
 	// The node has not started yet, so the history is empty.
 	if !n.hasHost.Load() {

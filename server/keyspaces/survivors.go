@@ -62,9 +62,8 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 // ExportRemains is like Export, but works for a keyspace without a quorum, even if group 0 has none
 // either. It exports the best surviving replica, which may lack writes that were acknowledged.
 //
-// It asks all reachable nodes, and not only the members
-// that the local catalog lists. A replica may have moved just before the quorum was lost, and the
-// catalog may never learn of that.
+// It asks all reachable nodes, and not only the members that the local catalog lists. A replica may
+// have moved just before the quorum was lost, and the catalog may never learn of that.
 func (lc *Lifecycle) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, _ error) {
 	if err := lc.admin.CheckFloor(ctx); err != nil {
 		return 0, err

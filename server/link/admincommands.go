@@ -49,14 +49,14 @@ func (m *Manager) Part() part.Part {
 	a := Admin{Keyspaces: m.node, Manager: m}
 	return part.Part{
 		Handlers: []part.Handler{
-			part.Handle(ops.Follow, a.handleFollow, ops.FollowText),
-			part.Handle(ops.Compare, withSeen(a, Admin.Compare), ops.CompareText),
-			part.Handle(ops.PlanSwitch, withSeen(a, Admin.PlanSwitch), ops.SwitchText),
-			part.Handle(ops.Switch, withSeen(a, Admin.Switch), ops.SwitchText),
-			part.Handle(ops.PlanPromotion, withSeen(a, Admin.planPromotion), nil),
-			part.Handle(ops.Promote, withSeen(a, Admin.promote), ops.SwitchText),
-			part.Handle(ops.Finish, withSeen(a, Admin.Finish), ops.FinishText),
-			part.Handle(ops.ShowLink, withSeen(a, Admin.Show), nil),
+			part.Handle(ops.Follow, a.handleFollow),
+			part.Handle(ops.Compare, withSeen(a, Admin.Compare)),
+			part.Handle(ops.PlanSwitch, withSeen(a, Admin.PlanSwitch)),
+			part.Handle(ops.Switch, withSeen(a, Admin.Switch)),
+			part.Handle(ops.PlanPromotion, withSeen(a, Admin.planPromotion)),
+			part.Handle(ops.Promote, withSeen(a, Admin.promote)),
+			part.Handle(ops.Finish, withSeen(a, Admin.Finish)),
+			part.Handle(ops.ShowLink, withSeen(a, Admin.Show)),
 		},
 		Findings:   a.Findings,
 		Collectors: []prometheus.Collector{a},

@@ -12,9 +12,9 @@ import (
 // The functions in this file describe a request for the audit log. Each returns the keyspace that
 // the request is about, and its arguments as they would appear on a command line.
 
-// FollowText describes a request to follow a source. It drops everything in the endpoints before an
+// followText describes a request to follow a source. It drops everything in the endpoints before an
 // @, which may be a password in a refused URL.
-func FollowText(q FollowRequest) (keyspace, target string) {
+func followText(q FollowRequest) (keyspace, target string) {
 	from := strings.Join(q.Source.Endpoints, ",")
 	target = fmt.Sprintf("from %.1024s", textutil.Redact(from[strings.LastIndex(from, "@")+1:]))
 	target += textIf(q.Source.Credentials != "", fmt.Sprintf(" --credentials %.512s", q.Source.Credentials))
@@ -24,24 +24,24 @@ func FollowText(q FollowRequest) (keyspace, target string) {
 	return q.Keyspace, target
 }
 
-// StandbyText describes a declaration of a standby.
-func StandbyText(q catalog.Standby) (keyspace, target string) {
+// standbyText describes a declaration of a standby.
+func standbyText(q catalog.Standby) (keyspace, target string) {
 	if q.IsZero() {
 		return "", "none"
 	}
-	_, target = FollowText(FollowRequest{Source: Source{Endpoints: q.Of, Credentials: q.Credentials}})
+	_, target = followText(FollowRequest{Source: Source{Endpoints: q.Of, Credentials: q.Credentials}})
 	target += textIf(len(q.Keyspaces) > 0, fmt.Sprint(" keyspaces ", q.Keyspaces))
 	target += textIf(len(q.Except) > 0, fmt.Sprint(" except ", q.Except))
 	return "", target
 }
 
-// CompareText describes a request to compare a keyspace with its source.
-func CompareText(q CompareRequest) (keyspace, target string) {
+// compareText describes a request to compare a keyspace with its source.
+func compareText(q CompareRequest) (keyspace, target string) {
 	return q.Keyspace, textIf(q.Hash, "--hash")
 }
 
-// SwitchText describes a switch or a promotion.
-func SwitchText(q SwitchRequest) (keyspace, target string) {
+// switchText describes a switch or a promotion.
+func switchText(q SwitchRequest) (keyspace, target string) {
 	target = textIf(q.Rehearsed || q.Failover, " --all")
 	target += textIf(q.SourceLost, " --source-lost")
 	target += textIf(q.Bump != 0, fmt.Sprint(" --bump-revision ", q.Bump))
@@ -50,16 +50,16 @@ func SwitchText(q SwitchRequest) (keyspace, target string) {
 	return q.Keyspace, target
 }
 
-// FinishText describes a request to end a link.
-func FinishText(q FinishRequest) (keyspace, target string) {
+// finishText describes a request to end a link.
+func finishText(q FinishRequest) (keyspace, target string) {
 	return q.Keyspace, textIf(q.Force, "--force")
 }
 
-// LivesText describes a request to settle lives of the backup.
-func LivesText(q Lives) (keyspace, target string) { return "", strings.Join(q.IDs, ",") }
+// livesText describes a request to settle lives of the backup.
+func livesText(q Lives) (keyspace, target string) { return "", strings.Join(q.IDs, ",") }
 
-// SavedGroupText describes a request to restore a group.
-func SavedGroupText(q SavedGroup) (keyspace, target string) {
+// savedGroupText describes a request to restore a group.
+func savedGroupText(q SavedGroup) (keyspace, target string) {
 	return "", fmt.Sprintf("group %d", q.Group)
 }
 

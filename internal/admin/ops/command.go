@@ -87,6 +87,17 @@ func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
 	return Command[Request, Reply]{&o}
 }
 
+// withSubject sets c.Subject.
+func (c Command[Request, Reply]) withSubject(of func(Request) (keyspace, target string)) Command[Request, Reply] {
+	c.Subject = func(encoded []byte) (keyspace, target string) {
+		if q, err := c.DecodeRequest(encoded); err == nil {
+			return of(q)
+		}
+		return "", ""
+	}
+	return c
+}
+
 // Sender sends an encoded request to a node that knows the named command, and waits for the encoded
 // reply. *client.Client implements it.
 type Sender interface {

@@ -29,7 +29,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	})
+	}).withSubject(lackingText)
 	// ShowLeftLives lists the lives that the backup has left, at its present place and at others.
 	// Nothing expires in those.
 	ShowLeftLives = NewCommand[None, LeftLives](Op{
@@ -59,8 +59,8 @@ func (q LackingRequest) Selects(k Lacking) bool {
 	return strings.HasPrefix(k.Life, q.Life) && (q.Keyspace == "" || q.Keyspace == k.Keyspace)
 }
 
-// LackingText describes a request for the audit log.
-func LackingText(q LackingRequest) (keyspace, target string) {
+// lackingText describes a request for the audit log.
+func lackingText(q LackingRequest) (keyspace, target string) {
 	return q.Keyspace, textIf(q.Life != "", "life "+q.Life)
 }
 

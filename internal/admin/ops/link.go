@@ -21,8 +21,7 @@ import (
 //
 // Each Op gives the command's name, the rights that it needs, whether the client retries it, and
 // whether it is audited. Untimed lets a command run for any length of time, on a connection of its
-// own. inPart says that an optional part of the node carries the command out, here Links. subject
-// describes the request for the audit log, and admit may refuse the request beforehand.
+// own. The method Part of package server/link binds the handlers.
 var (
 	Follow = NewCommand[FollowRequest, Followed](Op{
 		Name:   "keyspace follow",
@@ -31,7 +30,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).withSubject(followText)
 	// Compare counts as a change, because the keyspace records its result.
 	Compare = NewCommand[CompareRequest, Comparison](Op{
 		Name:   "keyspace compare",
@@ -40,7 +39,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed | Bookkeeping,
-	})
+	}).withSubject(compareText)
 	// PlanSwitch counts as a change, because it runs a comparison.
 	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch --dry-run",
@@ -49,7 +48,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed | Bookkeeping,
-	})
+	}).withSubject(switchText)
 	Switch = NewCommand[SwitchRequest, Switchover](Op{
 		Name:   "keyspace switch",
 		Action: "switch",
@@ -57,7 +56,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).withSubject(switchText)
 	// PlanPromotion and Promote are PlanSwitch and Switch for a source that is lost (SourceLost).
 	// They differ from PlanSwitch and Switch in two ways:
 	//
@@ -79,7 +78,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	})
+	}).withSubject(switchText)
 	Finish = NewCommand[FinishRequest, Finished](Op{
 		Name:   "keyspace finish",
 		Action: "finish",
@@ -87,7 +86,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).withSubject(finishText)
 	// The reply of ShowLink may contain one of the keyspace's keys, in Link.Reason. That reveals
 	// nothing new, because every role that may call ShowLink may also export the keyspace.
 	ShowLink = NewCommand[KeyspaceRequest, Link](Op{

@@ -64,6 +64,10 @@ type Op struct {
 	Retry  Retry
 	Audit  Audit
 	Traits Traits
+	// Subject returns the keyspace and the arguments that the audit log shows for an encoded
+	// request. It is set for the commands of a node's optional parts, since a node without the part
+	// audits them too. It must return no secret.
+	Subject func(request []byte) (keyspace, target string)
 }
 
 // Rights says which callers may ask for an operation. A caller's rights are in its certificate.

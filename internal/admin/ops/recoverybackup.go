@@ -114,8 +114,8 @@ func (c BackupCopy) CopyCommand() string {
 		c.Name, c.Life, c.Group)
 }
 
-// The commands with which a recovery uses the backup. inPart says that they are carried out by the
-// backup, which is an optional part of a node.
+// The commands with which a recovery uses the backup. The method Part of package server/backup
+// binds their handlers.
 //
 // A life is one history of the cluster in the bucket. A recovery that loses changes can leave them
 // behind in an earlier life. ReviewBackup finds such changes, and SettleBackup marks them as
@@ -141,7 +141,7 @@ var (
 		Retry:  Idempotent,
 		Audit:  LogChange,
 		Traits: LongTimeout,
-	})
+	}).withSubject(livesText)
 	// RestoreGroup replaces a group of the plain key-value store (package kv) that has lost its
 	// quorum. The node reads the group's last snapshot from the backup, and makes the replacement
 	// from it.
@@ -152,7 +152,7 @@ var (
 		Retry:  Once,
 		Audit:  LogChange,
 		Traits: Untimed,
-	})
+	}).withSubject(savedGroupText)
 )
 
 // SavedGroup names a group of kv to restore. If the backup is encrypted, FileKey opens the group's

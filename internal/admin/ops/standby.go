@@ -14,7 +14,7 @@ import (
 // keyspaces to copy (server/link/DESIGN.md#standby-clusters).
 //
 // Each command has the types of its request and reply, and an Op that says who may call it and how.
-// inPart says that the command is carried out by an optional part of the node, here Standbys.
+// The method Part of package server/link/standby binds the handlers.
 var (
 	// ShowStandby compares the cluster with its declared source, and replies with what is left
 	// to do.
@@ -43,7 +43,7 @@ var (
 		Rights: Admins,
 		Retry:  Idempotent,
 		Audit:  LogChange,
-	})
+	}).withSubject(standbyText)
 	// SetIssuers sets the other clusters whose certificates a keyspace accepts
 	// (catalog.Access.Issuers). A restore uses it to bring that setting back.
 	SetIssuers = NewCommand[IssuersRequest, None](Op{

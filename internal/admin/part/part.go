@@ -70,11 +70,10 @@ type Call struct {
 // Handler carries out one command. It hides the types of request and reply, so that the server can
 // treat all commands alike.
 type Handler struct {
-	Op      *ops.Op
-	Decode  func([]byte) (request any, _ error)
-	Do      func(_ context.Context, _ Call, request any) (reply any, _ error)
-	Encode  func(reply any) ([]byte, error)
-	Subject func(request any) (keyspace, target string)
+	Op     *ops.Op
+	Decode func([]byte) (request any, _ error)
+	Do     func(_ context.Context, _ Call, request any) (reply any, _ error)
+	Encode func(reply any) ([]byte, error)
 }
 
 // Handle returns the handler that carries out c by calling do.
@@ -82,25 +81,15 @@ type Handler struct {
 // do is called concurrently. If it fails for lack of a leader it may be called again, so it must
 // have had no effect then. Its refusals should be *wire.Error, flotilla.ErrNoKeyspace or
 // flotilla.ErrKeyspaceExists. Any other error of a change counts as an unknown outcome.
-//
-// subject returns the keyspace and the arguments that the audit log shows. It may be nil, and must
-// return no secret.
 func Handle[Request, Reply any](
 	c ops.Command[Request, Reply],
 	do func(context.Context, Call, Request) (Reply, error),
-	subject func(Request) (keyspace, target string),
 ) Handler {
 	return Handler{
 		Op:     c.Op,
 		Decode: func(encoded []byte) (any, error) { return c.DecodeRequest(encoded) },
 		Do:     func(ctx context.Context, call Call, q any) (any, error) { return do(ctx, call, q.(Request)) },
 		Encode: func(reply any) ([]byte, error) { return c.EncodeReply(reply.(Reply)) },
-		Subject: func(q any) (keyspace, target string) {
-			if subject == nil {
-				return "", ""
-			}
-			return subject(q.(Request))
-		},
 	}
 }
 

@@ -26,7 +26,7 @@ type Logs interface {
 //   - A crash has interrupted an earlier bootstrap. The logs then have no vote and no entry.
 //     CreateLogs replaces them.
 //   - The node has run before and has lost its catalog. Some log may then hold a vote or an entry,
-//     and CreateLogs returns an *catalog.UnsafeError, whose field Next tells the operator what to
+//     and CreateLogs returns a *catalog.UnsafeError, whose field Next tells the operator what to
 //     do.
 func CreateLogs(store Logs, self wire.NodeID, groups []catalog.Group) error {
 	var create []wire.LogUpdate
@@ -80,7 +80,7 @@ func mayHoldVoteOrEntry(g wire.GroupState) bool {
 	return g.Err != nil || g.Last >= g.First || g.HardState != (wire.HardState{})
 }
 
-// CheckLogs is called for a data directory that has a catalog. It returns an *catalog.UnsafeError
+// CheckLogs is called for a data directory that has a catalog. It returns a *catalog.UnsafeError
 // if the logs were lost. With empty logs the node could vote again in terms in which it has already
 // voted.
 //

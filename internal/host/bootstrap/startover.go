@@ -147,7 +147,7 @@ func Unmark(dir string) error {
 // CreateBase creates the log of group 0 on a node that joins a cluster. The log is empty, and
 // begins after its base: the entry with the given index and term, at which the group has the given
 // members. CreateBase drops the logs that an interrupted first start has left. If one may hold an
-// entry, it changes nothing and returns an *catalog.UnsafeError.
+// entry, it changes nothing and returns a *catalog.UnsafeError.
 func CreateBase(store Logs, index wire.Index, term wire.Term, members wire.Membership) error {
 	for _, old := range store.Groups() {
 		if old.Err != nil || old.Last >= old.First {

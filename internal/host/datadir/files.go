@@ -47,7 +47,7 @@ func (d *Dir) openLog(ctx context.Context) (err error) {
 }
 
 // openSocket opens the node's UDP socket. It runs before bootstrap, which may need to know the
-// port. Until the transport owns the socket, Open closes it after a failure.
+// port. Until the transport owns the socket, Dir.Close closes it after a failure.
 func (d *Dir) openSocket(ctx context.Context) (err error) {
 	if d.Config.Conn == nil {
 		d.Config.Conn, err = d.Names.ListenUDP(ctx, d.Config.Listen)

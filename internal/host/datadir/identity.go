@@ -202,7 +202,7 @@ func (d *Dir) undoBootstrap(ctx context.Context) error {
 
 	old := d.Catalog
 	if err := d.openCatalog(ctx); err != nil {
-		d.Catalog = old // so that Open closes it
+		d.Catalog = old // so that Prepare closes it
 		return err
 	}
 	d.Identity = catalog.Identity{}

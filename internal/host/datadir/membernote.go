@@ -40,7 +40,7 @@ func (d *Dir) WasMemberElsewhere() bool {
 	return hasPlace && note.IsOfAnother(d.Identity)
 }
 
-// SecondFounding is the refusal of a node for which wasMemberElsewhere holds.
+// SecondFounding is the refusal of a node for which WasMemberElsewhere holds.
 func (d *Dir) SecondFounding() error {
 	note, _ := d.membership()
 	return &catalog.UnsafeError{

@@ -49,7 +49,7 @@ func (d *Dir) sweepUnusedFiles(context.Context) error {
 
 // StoredGroup returns the catalog's entry of a group that has a log here. A catalog that is an
 // older copy lacks the entry until it has applied its own log. A keyspace's file then shows the
-// KindOf, since the keyspace's log must not be applied to another kind of machine.
+// kind, since the keyspace's log must not be applied to another kind of machine.
 func (d *Dir) StoredGroup(id wire.GroupID) *catalog.Group {
 	g := d.Group(id)
 	if _, isNamed := d.Catalog.View().FindGroup(id); !isNamed && g.Kind == "" && len(d.Sweeper().FilesOf(id)) > 0 {

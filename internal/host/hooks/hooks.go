@@ -25,6 +25,9 @@ type Keyspaces interface {
 	Hash(ctx context.Context, name string) (StateHash, error)
 	Delete(ctx context.Context, name string, how steward.Removal) (warning string, _ error)
 	DeleteGroup(ctx context.Context, id wire.GroupID, force bool) error
+	// Tend expires keyspaces and finishes interrupted deletions, until ctx ends. The node runs it
+	// exactly as long as its steward, because it too acts on the catalog.
+	Tend(ctx context.Context)
 
 	// ReusesNames and Hosts tell the steward which free names a new keyspace may have. See
 	// steward.KeyspaceHost.

@@ -66,6 +66,8 @@ func (none) AdmitSnapshot(wire.GroupID, wire.Index, int64) error { return nil }
 
 func (none) SetWriter(string) {}
 
+func (none) Tend(context.Context) {}
+
 func (none) SetAsideUnlessWrittenBy(wire.GroupID, func(string) bool) error { return nil }
 
 func (n none) Room() (int64, map[wire.GroupID]int64, error) {

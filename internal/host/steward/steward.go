@@ -79,11 +79,10 @@ type Config struct {
 	NodeOfSerial func(serial string) wire.NodeID
 	// Revoked reports whether a running node shows a revoked certificate. May be nil.
 	Revoked func(wire.NodeID) bool
-	// Close shuts a data group down through its own log, so that it acknowledges nothing more. May
-	// be nil.
+	// Close shuts a data group down through its own log, so that it acknowledges nothing more.
 	Close func(context.Context, wire.GroupID) error
 	// CheckClosable returns the error with which Close would refuse for want of a quorum, and
-	// changes nothing. May be nil.
+	// changes nothing.
 	CheckClosable func(context.Context, wire.GroupID) error
 	// KeepReplaced has the nodes set aside their replicas of a group that is being replaced. An
 	// error stops the replacement. May be nil.

@@ -18,7 +18,7 @@ import (
 // not in use. Past reports which of them once belonged to a keyspace with data, and how that data
 // can be restored.
 //
-// There are two sources for the answer. Past first asks the backup (backup), if the node runs
+// There are two sources for the answer. Past first asks the backup, if the node runs
 // one. It then adds the former keyspaces that the catalog has a record of.
 func Past(
 	ctx context.Context,

@@ -36,9 +36,9 @@ import (
 func (k *Keeper) Part() part.Part {
 	return part.Part{
 		Handlers: []part.Handler{
-			part.Handle(ops.ShowStandby, part.Plain(k.Show), nil),
-			part.Handle(ops.PlanStandby, part.Plain(k.Plan), nil),
-			part.Handle(ops.SetStandby, part.Plain(k.Declare), ops.StandbyText),
+			part.Handle(ops.ShowStandby, part.Plain(k.Show)),
+			part.Handle(ops.PlanStandby, part.Plain(k.Plan)),
+			part.Handle(ops.SetStandby, part.Plain(k.Declare)),
 		},
 		Findings:   k.Findings,
 		Collectors: []prometheus.Collector{k.Collector()},

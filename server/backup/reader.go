@@ -99,7 +99,13 @@ type Reader struct {
 	freeSpace func(dir string) (int64, error)
 	// isThorough is set by SetThorough.
 	isThorough bool
+	// onRead is set by SetProgress.
+	onRead io.Writer
 }
+
+// SetProgress makes the reader write a copy of the stored bytes that it decodes to w, which can
+// count them. It is exported for flotilla's own packages. The reader must not be in use.
+func (r *Reader) SetProgress(w io.Writer) { r.onRead = w }
 
 // SetThorough makes the reader look for the objects that its plan needs. Otherwise it may rely on a
 // stored list of them, and notices a missing one only when it reads it. It is for dry runs, which
@@ -441,6 +447,9 @@ func (r *Reader) readPiece(
 		}
 		defer body.Close()
 		stored = body
+	}
+	if r.onRead != nil {
+		stored = io.TeeReader(stored, r.onRead)
 	}
 
 	for _, s := range o.sections {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
@@ -93,6 +95,12 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 	counted := &byteio.CountingWriter{To: w}
 	err := s.machine.WriteState(counted)
 	return counted.N, err
+}
+
+// Pairs yields the keys of the state that are in a range, in order. It is exported for flotilla's own
+// packages.
+func (s *State) Pairs(keys mvccwire.KeyRange) iter.Seq2[mvccwire.KeyValue, error] {
+	return s.machine.Pairs(keys)
 }
 
 // Close removes the temporary directory.

@@ -21,10 +21,16 @@ type Namesake struct {
 	HasData bool
 }
 
+// IsSameTenant reports whether n and other are known to belong to one tenant. A standby's copy is the
+// same tenant as its original.
+func (n Namesake) IsSameTenant(other Namesake) bool {
+	return n.Tenant != 0 && (n.Tenant == other.Tenant || cmp.Or(n.Lineage, n.Tenant) == cmp.Or(other.Lineage, other.Tenant))
+}
+
 // Namesakes is like Groups, but also says whose each keyspace was. If the last one of the name was
 // deleted and has no data left, it ends with that. Without the decryption key it knows no tenants.
 // It is exported for flotilla's own packages.
-func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ error) {
+func (r *Reader) Namesakes(ctx context.Context, name string) ([]Namesake, error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
@@ -33,6 +39,11 @@ func (r *Reader) Namesakes(ctx context.Context, name string) (all []Namesake, _ 
 		return nil, err
 	}
 
+	return a.namesakes(ctx, name)
+}
+
+// namesakes implements Namesakes, for an account of that one name.
+func (a *account) namesakes(ctx context.Context, name string) (all []Namesake, err error) {
 	var last savedRow
 	for _, history := range a.histories {
 		if a.newest.View != nil {

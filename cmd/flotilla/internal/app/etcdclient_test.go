@@ -7,16 +7,16 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"flotilla/cmd/flotilla/internal/etcdclient"
-	"flotilla/cmd/flotilla/internal/exit"
-	"flotilla/cmd/flotilla/internal/shell"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/format/mvccwire"
 )
 
 // fakeEtcd is an etcd port with the failures that a real node shows only in a race.
@@ -145,7 +145,7 @@ func TestWatchDoesNotResumeInAnotherKeyspace(t *testing.T) {
 
 func TestPrefixRange(t *testing.T) {
 	for prefix, end := range map[string]string{"a": "b", "a/": "a0", "a\xff": "b", "\xff\xff": "\x00", "": "\x00"} {
-		got := etcdclient.PrefixRange([]byte(prefix))
+		got := mvccwire.PrefixRange([]byte(prefix))
 		if string(got.End) != end || prefix != "" && string(got.Key) != prefix {
 			t.Errorf("%q: from %q to %q, want to %q", prefix, got.Key, got.End, end)
 		}

@@ -47,7 +47,7 @@ func Command(sh *shell.Shell) *cli.Command {
 	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
 	return &cli.Command{
 		Name: "backup", Usage: "back up all keyspaces continuously, to a directory or to S3",
-		Subcommands: []*cli.Command{
+		Subcommands: append([]*cli.Command{
 			{
 				Name: "configure", Usage: "start the continuous backup, or change its settings; an omitted flag keeps its value",
 				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("at each node"),
@@ -103,7 +103,7 @@ func Command(sh *shell.Shell) *cli.Command {
 			},
 			purgeCommand(sh, from),
 			settleCommand(sh),
-		},
+		}, pastCommands(sh, from)...),
 	}
 }
 

@@ -69,7 +69,7 @@ func ReadClusterSources(s *cmdline.Settings) clusterrestore.Request {
 	q := clusterrestore.Request{
 		From:          s.Paths("from"),
 		Backup:        readSource(s),
-		At:            readAt(s),
+		At:            readTime(s, "at"),
 		AcceptLoss:    s.On("accept-loss"),
 		WithoutBackup: s.On("without-backup"),
 	}

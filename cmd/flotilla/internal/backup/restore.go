@@ -60,26 +60,26 @@ const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
 // latest state.
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
 	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
-	m.Time = readAt(s)
+	m.Time = readTime(s, "at")
 	if s.Given("at") && m.Revision != 0 {
 		s.Refuse("give --at or --revision, not both")
 	}
 	return m
 }
 
-// readAt returns the value of --at, or the zero time without one.
-func readAt(s *cmdline.Settings) time.Time {
-	if !s.Given("at") {
+// readTime returns the value of a flag that names a past time, or the zero time without one.
+func readTime(s *cmdline.Settings, flag string) time.Time {
+	if !s.Given(flag) {
 		return time.Time{}
 	}
-	at, ok := textutil.ParseTime(s.Text("at"), time.Now())
+	at, ok := textutil.ParseTime(s.Text(flag), time.Now())
 	switch {
 	case !ok || at.IsZero():
-		s.Refuse("--at %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'",
-			s.Text("at"))
+		s.Refuse("--%s %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'",
+			flag, s.Text(flag))
 	case at.After(time.Now()):
-		s.Refuse("--at %s is in the future: this machine's clock says %s",
-			at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
+		s.Refuse("--%s %s is in the future: this machine's clock says %s",
+			flag, at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
 	}
 	return at
 }

@@ -176,10 +176,16 @@ func manifestOf(st *client.Status, program string) (archive.Manifest, error) {
 		Saved:   time.Now().UTC().Truncate(time.Second),
 		Program: program,
 	}
+	var err error
+	m.ClusterID, err = clusterIDOf(st)
+	return m, err
+}
+
+// clusterIDOf parses the id in a status.
+func clusterIDOf(st *client.Status) (wire.ClusterID, error) {
 	id, err := hex.DecodeString(st.ClusterID)
-	if err != nil || len(id) != len(m.ClusterID) {
-		return m, fmt.Errorf("the cluster says that its id is %q", st.ClusterID)
+	if err != nil || len(id) != len(wire.ClusterID{}) {
+		return wire.ClusterID{}, fmt.Errorf("the cluster says that its id is %q", st.ClusterID)
 	}
-	m.ClusterID = wire.ClusterID(id)
-	return m, nil
+	return wire.ClusterID(id), nil
 }

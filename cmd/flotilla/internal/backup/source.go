@@ -187,11 +187,8 @@ func withBackup(
 	}
 	if source.URL == "" {
 		err := connect.WithClient(ctx, sh, s, use)
-		// If no cluster could be reached to ask for the place, point out that --from needs none.
 		if !opened && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, connect.ErrNoCluster)) {
-			e := *exit.Classify(err)
-			e.Hint = "to read the backup without a cluster, name its directory or bucket: --from PLACE; else: " + e.Hint
-			return &e
+			return suggestFrom(err)
 		}
 		return err
 	}
@@ -203,6 +200,14 @@ func withBackup(
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	return use(ctx, connect.Connection{BaseCtx: ctx, Mode: mode})
+}
+
+// suggestFrom returns err, which says that no cluster could be asked for the backup's place, with
+// the hint that --from needs none.
+func suggestFrom(err error) error {
+	e := *exit.Classify(err)
+	e.Hint = "to read the backup without a cluster, name its directory or bucket: --from PLACE; else: " + e.Hint
+	return &e
 }
 
 // classifyBackupError adds to an error of package backup the program's exit code and a hint at what

@@ -5,17 +5,16 @@ import (
 	"fmt"
 	"math"
 
-	"flotilla/client/protocol"
+	"github.com/urfave/cli/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/etcdclient"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/util/phrase"
 	"flotilla/server/etcd"
-
-	"github.com/urfave/cli/v2"
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
 // etcdPageKeys is how many keys `get --prefix` asks for in one request. A node limits the memory of
@@ -31,7 +30,7 @@ const etcdPageKeys = 100
 // keyspace. That client retries at other nodes, and its Mode is the output format.
 func EtcdCommand(sh *shell.Shell) *cli.Command {
 	const once = "how long to try, a `DURATION`"
-	prefix := cmdline.Toggle("prefix", "select every key that begins with KEY ('' for all)")
+	prefix := etcdclient.PrefixFlag()
 	return &cli.Command{
 		Name:  "etcd",
 		Usage: "write, read and watch the keys of a keyspace; for transactions, locks and passwords use etcdctl",
@@ -68,28 +67,13 @@ func EtcdCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// readKeyRange returns the keys that the argument KEY and --prefix select. Its End is nil for a
-// single key.
-func readKeyRange(s *cmdline.Settings) etcdclient.KeyRange {
-	if s.On("prefix") {
-		return etcdclient.PrefixRange([]byte(s.Args[0]))
-	}
-	return etcdclient.KeyRange{Key: readEtcdKey(s)}
-}
 
-// readEtcdKey returns the argument KEY, which must not be empty.
-func readEtcdKey(s *cmdline.Settings) []byte {
-	if s.Args[0] == "" {
-		s.Refuse("the key is empty")
-	}
-	return []byte(s.Args[0])
-}
 
 // readRevision returns the value of --rev, or 0 if it is not given.
 func readRevision(s *cmdline.Settings) int64 { return int64(s.Number("rev", 0, math.MaxInt64)) }
 
 func etcdPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	request := &pb.PutRequest{Key: readEtcdKey(s), Value: readValue(s, sh, etcd.MaxRequestBytes)}
+	request := &pb.PutRequest{Key: etcdclient.ReadKey(s, 0), Value: readValue(s, sh, etcd.MaxRequestBytes)}
 	if s.Given("lease") {
 		request.Lease = int64(readLeaseID(s, s.Text("lease")))
 	}
@@ -102,18 +86,18 @@ func etcdPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		revision := r.GetHeader().GetRevision()
 		return sh.ShowDone(
 			k.Mode,
-			fmt.Sprintf("%s: revision %d in keyspace %s", printable(request.Key), revision, k.Name),
+			fmt.Sprintf("%s: revision %d in keyspace %s", escape.Bytes(request.Key), revision, k.Name),
 			struct {
-				keyJSON
+				etcdclient.KeyJSON
 				Revision int64  `json:"revision"`
 				Keyspace string `json:"keyspace"`
-			}{keyAsJSON(request.Key), revision, k.Name},
+			}{etcdclient.KeyAsJSON(request.Key), revision, k.Name},
 		)
 	})
 }
 
 func etcdGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	keys := readKeyRange(s)
+	keys := etcdclient.ReadKeys(s, 0)
 	request := &pb.RangeRequest{
 		Key:      keys.Key,
 		RangeEnd: keys.End,
@@ -138,7 +122,7 @@ func etcdGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			_, err = sh.Binary().Write(r.Kvs[0].Value)
 			return err
 		}
-		return sh.Show(k.Mode, printable(r.Kvs[0].Value), pairAsJSON(r.Kvs[0]))
+		return sh.Show(k.Mode, escape.Bytes(r.Kvs[0].Value), etcdclient.PairAsJSON(r.Kvs[0]))
 	})
 }
 
@@ -155,12 +139,12 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 		for _, pair := range page.Kvs {
 			if k.Mode != "json" {
 				t.Row(
-					printable(pair.Key),
+					escape.Bytes(pair.Key),
 					pair.ModRevision,
-					shell.OrDash(leaseID(pair.Lease).String()),
-					printable(pair.Value),
+					shell.OrDash(etcdclient.LeaseID(pair.Lease).String()),
+					escape.Bytes(pair.Value),
 				)
-			} else if err := shell.PrintJSON(sh.Out, pairAsJSON(pair)); err != nil {
+			} else if err := shell.PrintJSON(sh.Out, etcdclient.PairAsJSON(pair)); err != nil {
 				return err
 			}
 		}
@@ -182,7 +166,7 @@ func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, reques
 }
 
 func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	keys, yes := readKeyRange(s), s.On("yes")
+	keys, yes := etcdclient.ReadKeys(s, 0), s.On("yes")
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		// loss describes what is deleted. ConfirmAndRun asks the user only if loss lists costs or
 		// deletions, or is Strict.
@@ -228,45 +212,19 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}
 
 		key, revision := []byte(s.Args[0]), r.GetHeader().GetRevision()
-		message := fmt.Sprintf("%s: deleted at revision %d", printable(key), revision)
+		message := fmt.Sprintf("%s: deleted at revision %d", escape.Bytes(key), revision)
 		if keys.End != nil {
 			message = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)
 		}
 
 		return sh.ShowDone(k.Mode, message, struct {
-			keyJSON
+			etcdclient.KeyJSON
 			Count    int64 `json:"count"`
 			Revision int64 `json:"revision"`
-		}{keyAsJSON(key), r.Deleted, revision})
+		}{etcdclient.KeyAsJSON(key), r.Deleted, revision})
 	})
 }
 
-// keyJSON is the JSON form of a key. A key that is not valid UTF-8 is given in base64, and
-// KeyEncoding then says so.
-type keyJSON struct {
-	Key         string `json:"key"`
-	KeyEncoding string `json:"key_encoding,omitempty"`
-}
 
-func keyAsJSON(key []byte) keyJSON {
-	return keyJSON{protocol.AsText(key), protocol.EncodingOf(key)}
-}
 
-// pairJSON is the JSON form of a key with its value. Revision is the revision of its last change,
-// which etcd calls mod_revision.
-type pairJSON struct {
-	keyJSON
-	Value          string `json:"value"`
-	Encoding       string `json:"encoding,omitempty"`
-	Revision       int64  `json:"revision"`
-	CreateRevision int64  `json:"create_revision,omitempty"`
-	Version        int64  `json:"version,omitempty"`
-	Lease          string `json:"lease,omitempty"`
-}
 
-func pairAsJSON(p *mvccpb.KeyValue) pairJSON {
-	return pairJSON{
-		keyAsJSON(p.Key), protocol.AsText(p.Value), protocol.EncodingOf(p.Value),
-		p.ModRevision, p.CreateRevision, p.Version, leaseID(p.Lease).String(),
-	}
-}

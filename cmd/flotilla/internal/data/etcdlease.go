@@ -49,24 +49,13 @@ func leaseCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-// leaseID is written in hexadecimal, as etcdctl does, so that either program takes the ids of
-// the other.
-type leaseID int64
 
-// String returns "" for 0, which stands for no lease.
-func (id leaseID) String() string {
-	if id == 0 {
-		return ""
-	}
-	return fmt.Sprintf("%016x", int64(id))
-}
-
-func readLeaseID(s *cmdline.Settings, text string) leaseID {
+func readLeaseID(s *cmdline.Settings, text string) etcdclient.LeaseID {
 	id, err := strconv.ParseInt(text, 16, 64)
 	if err != nil || id == 0 {
 		s.Refuse("%q is no lease id: want the hexadecimal number that lease grant printed", text)
 	}
-	return leaseID(id)
+	return etcdclient.LeaseID(id)
 }
 
 // readTTL reads the argument TTL, in seconds.
@@ -96,7 +85,7 @@ func leaseGrant(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error
 		if err != nil {
 			return err
 		}
-		id := leaseID(r.ID).String()
+		id := etcdclient.LeaseID(r.ID).String()
 		if k.Mode == "raw" {
 			return sh.ShowDone(k.Mode, id, nil)
 		}
@@ -154,7 +143,7 @@ func leaseKeepAlive(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 }
 
 // renewLease renews a lease once, and returns its TTL in seconds.
-func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, timeout time.Duration) (int64, error) {
+func renewLease(ctx context.Context, conn *grpc.ClientConn, id etcdclient.LeaseID, timeout time.Duration) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)

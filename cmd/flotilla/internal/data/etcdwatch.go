@@ -4,14 +4,16 @@ import (
 	"context"
 	"fmt"
 
-	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/etcdclient"
-	"flotilla/cmd/flotilla/internal/exit"
-	"flotilla/cmd/flotilla/internal/shell"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/format/mvccwire"
 )
 
 // watcher prints each change of a range of keys once and in order. If its node fails, it continues
@@ -23,7 +25,7 @@ import (
 type watcher struct {
 	sh       *shell.Shell
 	keyspace *etcdclient.Client
-	keys     etcdclient.KeyRange
+	keys     mvccwire.KeyRange
 	// next is the first revision that has not been printed. If the user has named no revision, it
 	// is 0 until the first node has told its current revision.
 	next int64
@@ -32,7 +34,7 @@ type watcher struct {
 // etcdWatch runs the command that watches keys in a keyspace. Stream calls watchAt, and calls it
 // again with another node after each transient failure.
 func etcdWatch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
-	w := watcher{sh: sh, keys: readKeyRange(s), next: readRevision(s)}
+	w := watcher{sh: sh, keys: etcdclient.ReadKeys(s, 0), next: readRevision(s)}
 	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
 		w.keyspace = k
 		return k.Stream(ctx, sh, w.watchAt)
@@ -101,13 +103,13 @@ func (w *watcher) watchAt(ctx context.Context, conn *grpc.ClientConn, addr strin
 // print prints one event, as a line of text or as JSON, depending on the output mode.
 func (w *watcher) print(e *mvccpb.Event) error {
 	kind := "put"
-	message := fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
+	message := fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, escape.Bytes(e.Kv.Key), escape.Bytes(e.Kv.Value))
 	if e.Type == mvccpb.DELETE {
 		kind = "delete"
-		message = fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
+		message = fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, escape.Bytes(e.Kv.Key))
 	}
 	return w.sh.Show(w.keyspace.Mode, message, struct {
 		Type string `json:"type"`
-		pairJSON
-	}{kind, pairAsJSON(e.Kv)})
+		etcdclient.PairJSON
+	}{kind, etcdclient.PairAsJSON(e.Kv)})
 }

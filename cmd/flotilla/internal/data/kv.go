@@ -6,17 +6,17 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/format/kvwire"
 	"flotilla/internal/util/textutil"
-
-	"github.com/urfave/cli/v2"
 )
 
 // KVCommand returns "flotilla kv", the command for the plain key-value store. That store spreads
@@ -117,7 +117,7 @@ func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 
 		return sh.ShowDone(
 			c.Mode,
-			fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group),
+			fmt.Sprintf("%s: revision %d in group %d", escape.Bytes(key), r.Revision, r.Group),
 			struct {
 				Key         string          `json:"key"`
 				KeyEncoding string          `json:"key_encoding,omitempty"`
@@ -145,7 +145,7 @@ func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			_, err = sh.Binary().Write(item.Value)
 			return err
 		}
-		return sh.Show(c.Mode, printable(item.Value), itemJSON(item))
+		return sh.Show(c.Mode, escape.Bytes(item.Value), itemJSON(item))
 	})
 }
 
@@ -174,7 +174,7 @@ func kvDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		if err != nil {
 			return mentionKeyspaces(err, "del", key)
 		}
-		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
+		return sh.ShowDone(c.Mode, fmt.Sprintf("%s: deleted at revision %d", escape.Bytes(key), r.Revision), struct {
 			Key         string          `json:"key"`
 			KeyEncoding string          `json:"key_encoding,omitempty"`
 			Deleted     bool            `json:"deleted"`
@@ -201,7 +201,7 @@ func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			// JSON is printed item by item. The rows of a table are collected, and printed at
 			// the end.
 			if c.Mode != "json" {
-				t.Row(printable(item.Key), item.Revision, item.Group, printable(item.Value))
+				t.Row(escape.Bytes(item.Key), item.Revision, item.Group, escape.Bytes(item.Value))
 			} else if err := shell.PrintJSON(sh.Out, itemJSON(item)); err != nil {
 				return err
 			}
@@ -237,12 +237,3 @@ func itemJSON(i client.Item) any {
 	}
 }
 
-// printable formats b for a terminal. It returns b unchanged if b is UTF-8 that needs no escapes,
-// in whatever language. Otherwise it returns b as a quoted Go string.
-func printable(b []byte) string {
-	q := fmt.Sprintf("%q", b)
-	if utf8.Valid(b) && q == `"`+string(b)+`"` {
-		return string(b)
-	}
-	return q
-}

@@ -3,7 +3,9 @@
 package escape
 
 import (
+	"fmt"
 	"io"
+	"unicode/utf8"
 
 	"flotilla/internal/util/textutil"
 )
@@ -37,4 +39,14 @@ func Bypass(w io.Writer) io.Writer {
 
 func escaped(p []byte, keep string) []byte {
 	return textutil.AppendEscaped(make([]byte, 0, len(p)), p, keep)
+}
+
+// Bytes formats b for a terminal. It returns b unchanged if b is UTF-8 that needs no escapes,
+// in whatever language. Otherwise it returns b as a quoted Go string.
+func Bytes(b []byte) string {
+	q := fmt.Sprintf("%q", b)
+	if utf8.Valid(b) && q == `"`+string(b)+`"` {
+		return string(b)
+	}
+	return q
 }

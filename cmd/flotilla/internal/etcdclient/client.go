@@ -56,6 +56,10 @@ type Client struct {
 	clusterID uint64
 }
 
+// Expect makes every call fail unless the keyspace has the given cluster id, which stands for one
+// group of one cluster (catalog.EtcdClusterID).
+func (k *Client) Expect(clusterID uint64) { k.clusterID = clusterID }
+
 // Method is a method of a generated client, such as pb.KVClient.Put.
 type Method[Client, Request, Response any] func(Client, context.Context, Request, ...grpc.CallOption) (Response, error)
 

@@ -4,9 +4,14 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/urfave/cli/v2"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -14,10 +19,6 @@ import (
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/server/etcd"
-
-	"github.com/urfave/cli/v2"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/keepalive"
 )
 
 // StandardPort is the port to which etcdctl connects by default.
@@ -50,17 +51,23 @@ func Flags(timeoutHelp string, more ...cli.Flag) []cli.Flag {
 
 // EndpointFlags returns the flags that say how to reach the nodes' etcd ports.
 func EndpointFlags() []cli.Flag {
+	return slices.Concat(PortFlags(), []cli.Flag{
+		cmdline.Text("endpoints", "",
+			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port, and a URL as it is"),
+		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
+	})
+}
+
+// PortFlags returns those of EndpointFlags that a command lacks which has connect.Flags.
+func PortFlags() []cli.Flag {
 	return []cli.Flag{
 		cmdline.Text("etcd-endpoints", "",
 			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: the ports of a running dev)"),
-		cmdline.Text("endpoints", "",
-			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port, and a URL as it is"),
 		cmdline.Text(
 			"etcd-port",
 			strconv.Itoa(StandardPort),
 			"TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS",
 		),
-		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
 		cmdline.Text("etcd-ca", "", "`FILE` with the CA of the certificate of a proxy or of --etcd-cert; without it, nodes are asked for their own"),
 	}
 }
@@ -80,15 +87,26 @@ func WithKeyspace(
 	s *cmdline.Settings,
 	fn func(context.Context, *Client) error,
 ) error {
+	name := s.Text("keyspace")
+	if err := catalog.CheckKeyspaceName(name); err != nil && s.Given("keyspace") {
+		s.Invalid(s.Find("keyspace"), "%v", err)
+	}
+	return WithName(ctx, sh, s, name, fn)
+}
+
+// WithName is like WithKeyspace, with name in place of --keyspace.
+func WithName(
+	ctx context.Context,
+	sh *shell.Shell,
+	s *cmdline.Settings,
+	name string,
+	fn func(context.Context, *Client) error,
+) error {
 	k := &Client{
-		Name:    s.Text("keyspace"),
+		Name:    name,
 		Mode:    shell.ReadOutput(s, sh),
 		timeout: s.Duration("timeout", time.Millisecond, time.Hour),
 	}
-	if err := catalog.CheckKeyspaceName(k.Name); err != nil && s.Given("keyspace") {
-		s.Invalid(s.Find("keyspace"), "%v", err)
-	}
-
 	nodes, err := ReadNodes(s)
 	if err != nil {
 		return err

@@ -83,7 +83,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Flags:     connect.Flags(),
 				Action:    sh.Action(keyspaceQuota),
 			},
-			backup.RestoreCommand(sh), copyCommand(sh), setAsideCommand(sh), reuseCommand(sh),
+			backup.RestoreCommand(sh), backup.UndoCommand(sh), copyCommand(sh), setAsideCommand(sh), reuseCommand(sh),
 		},
 			slices.Concat(
 				linkCommands(sh),

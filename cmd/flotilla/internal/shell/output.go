@@ -6,14 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/raft/wire"
-
-	"github.com/urfave/cli/v2"
 )
 
 // OutputFlag returns the flag --output, or -o, which chooses the format of a command's result. That
@@ -39,7 +40,7 @@ func OutputMode(asked string, sh *Shell) string {
 // recorded as an error in s.
 func ReadOutput(s *cmdline.Settings, sh *Shell) string {
 	formats := []string{"table", "json"}
-	if s.Command == "kv get" || s.Command == "etcd get" || s.Command == "etcd lease grant" {
+	if slices.Contains([]string{"kv get", "etcd get", "etcd lease grant", "backup get"}, s.Command) {
 		formats = append(formats, "raw")
 	} else if s.Command == "cluster dump" {
 		formats = append(formats, "yaml")

@@ -1,0 +1,282 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// past reads what one tenant's keys have held, for "backup history", "backup get" and "keyspace
+// undo". It decides two things for all three: which keyspaces of a name are that tenant's, and up
+// to when the backup is complete.
+type past struct {
+	sh *shell.Shell
+	// Connection has no Client if no cluster was reached.
+	connect.Connection
+	reader *backup.Reader
+	name   string
+	// group is the value of --group, or 0.
+	group wire.GroupID
+	// isOwn says that reader reads what the cluster uploads to.
+	isOwn bool
+	// live describes the keyspace that has the name now. Its Group is 0 if there is none.
+	live ops.DescribedKeyspace
+	// needsLive refuses a backup that is not known to be of the tenant of live.
+	needsLive bool
+}
+
+// withPast opens the backup for a command that only reads it. With --from it still asks the cluster
+// whose the name is, if it can reach one.
+func withPast(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(*past) error) error {
+	x := &past{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], group: wire.GroupID(s.Number("group", 1, wire.MaxNumber))}
+	source, reached := readSource(s), false
+	err := connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		if err := x.describe(c); err != nil {
+			return err
+		}
+		reached = true
+		return x.open(ctx, source, fn)
+	})
+	lacksCluster := errors.Is(err, client.ErrUnavailable) || errors.Is(err, connect.ErrNoCluster)
+	switch {
+	case reached || !lacksCluster:
+		return err
+	case source.URL == "":
+		return suggestFrom(err)
+	}
+
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	x.Connection = connect.Connection{BaseCtx: ctx, Mode: shell.ReadOutput(s, sh)}
+	return exit.OrInterrupted(ctx, x.open(ctx, source, fn))
+}
+
+// describe sets x.Connection and x.live.
+func (x *past) describe(c connect.Connection) error {
+	x.Connection = c
+	asked := ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{{Name: x.name}}}
+	d, err := ops.Describe.Call(c.BaseCtx, connect.PerRequest{Connection: c}, asked)
+	if err == nil && len(d.Keyspaces) == 1 {
+		x.live = d.Keyspaces[0]
+	}
+	return err
+}
+
+// open sets x.reader, and calls fn.
+func (x *past) open(ctx context.Context, source backup.Source, fn func(*past) error) (err error) {
+	x.reader, err = openNamedOrOwnBackup(ctx, x.Connection, source)
+	if errors.Is(err, errNoBackup) {
+		return exit.New(exit.Precondition, fmt.Errorf("%w, which is where the past of keys is kept", errNoBackup),
+			"start one with 'flotilla backup configure --to PLACE', or name one with --from; "+
+				"until the next compaction, 'flotilla etcd get KEY --rev N' and 'flotilla etcd watch KEY --rev N' show earlier values")
+	} else if err != nil {
+		return err
+	}
+	defer x.reader.Close()
+	x.isOwn = isOwnBackup(x.Connection, x.reader, source)
+	return fn(x)
+}
+
+// read calls fn, which reads the backup, while it shows the progress. It gives the error its exit
+// code.
+func (x *past) read(fn func(context.Context) error) error {
+	ctx, endListing := ShowListing(x.BaseCtx, x.sh)
+	defer endListing()
+	counter := &readCounter{bar: x.sh.Progress()}
+	defer counter.bar.End()
+	x.reader.SetProgress(counter)
+	defer x.reader.SetProgress(nil)
+
+	err := fn(ctx)
+	if errors.Is(err, backup.ErrOtherTenant) {
+		hint := "only the present tenant's keys are read; 'flotilla backup list " + x.name + " -o json' shows each group's times"
+		if !x.needsLive {
+			hint += ", and --group ID reads another"
+		}
+		return exit.New(exit.Refused, err, hint)
+	}
+	return classifyBackupError(suggestOtherLives(x.BaseCtx, x.reader, x.name, err))
+}
+
+// readCounter shows how much of the backup has been read.
+type readCounter struct {
+	bar   *progress.Progress
+	bytes int64
+}
+
+func (c *readCounter) Write(p []byte) (int, error) {
+	c.bytes += int64(len(p))
+	c.bar.Transferred("replaying the backup", c.bytes, 0)
+	return len(p), nil
+}
+
+// groups returns the keyspaces of the name that may be read: the one of --group, or else those of
+// the present tenant. If the cluster cannot say who that is, it is the last one in the backup.
+func (x *past) groups(ctx context.Context) (own []wire.GroupID, _ error) {
+	all, err := x.reader.Namesakes(ctx, x.name)
+	if err != nil {
+		return nil, err
+	}
+	hasGroup := func(n backup.Namesake) bool { return n.Group == x.group && n.HasData }
+	switch {
+	case len(all) == 0:
+		return nil, notInBackup(x.name, x.running())
+	case x.group != 0 && !slices.ContainsFunc(all, hasGroup):
+		return nil, fmt.Errorf("%w: it has no group %d under the name %s", backup.ErrNoMoment, x.group, x.name)
+	case x.group != 0:
+		return []wire.GroupID{x.group}, nil
+	}
+
+	tenant := backup.Namesake{Group: x.live.Group, Tenant: x.live.Tenant, Lineage: x.live.Lineage}
+	// A group's id means the same in the backup only if the cluster uploads to it.
+	knowsGroup := x.isOwn
+	if x.live.Group == 0 {
+		tenant, knowsGroup = all[len(all)-1], true
+		if !tenant.HasData {
+			return nil, fmt.Errorf("%w: the last keyspace %s, group %d, is purged or has expired", backup.ErrNoMoment, x.name, tenant.Group)
+		}
+		if x.Client == nil && len(all) > 1 {
+			x.sh.PrintNotes([]string{fmt.Sprintf("no cluster was asked, so the last tenant of %s in this backup is read", x.name)})
+		}
+	}
+	for _, n := range all {
+		if n.HasData && (n.IsSameTenant(tenant) || (knowsGroup && n.Group == tenant.Group)) {
+			own = append(own, n.Group)
+		}
+	}
+	if len(own) == 0 {
+		return nil, fmt.Errorf("%w: this backup has nothing that is known to be of the present tenant of %s, and its last %[2]s is group %d",
+			backup.ErrOtherTenant, x.name, all[len(all)-1].Group)
+	}
+	return own, nil
+}
+
+// running returns the status of the live keyspace, if the cluster uploads it to this backup.
+func (x *past) running() map[wire.GroupID]protocol.KeyspaceStatus {
+	if !x.isOwn {
+		return nil
+	}
+	return runningKeyspaces(x.Connection, x.name)
+}
+
+// shipping is what the cluster says of the live keyspace's uploads.
+type shipping struct {
+	status protocol.KeyspaceStatus
+	// until is the time up to which every change is uploaded. It is zero if that is unknown.
+	until time.Time
+}
+
+// awaitShipping waits a limited time until the backup has the live keyspace's changes up to m.
+func (x *past) awaitShipping(m backup.Moment) (s shipping) {
+	if !x.isOwn || x.live.Group == 0 {
+		return s
+	}
+	bar := x.sh.Progress()
+	defer bar.End()
+	bar.Waiting("waiting for the backup")
+
+	asked := time.Now()
+	if m.Revision != 0 {
+		if s.status = x.running()[x.live.Group]; s.status.Backup != nil && s.status.Backup.Revision >= m.Revision {
+			return s
+		}
+	}
+	s.status = awaitShipping(x.Connection, x.name, cmp.Or(m.Time, asked))[x.live.Group]
+	switch b := s.status.Backup; {
+	case b == nil || LagUnknown(s.status):
+	case b.BehindSeconds == 0:
+		s.until = asked
+	default:
+		s.until = time.Now().Add(-surveyAge - time.Duration(b.BehindSeconds*float64(time.Second)))
+	}
+	return s
+}
+
+// complete returns the time up to which a group has had no change after revision, at which its
+// backup ends. recorded is that time as the backup itself shows it.
+func (s shipping) complete(group wire.GroupID, revision int64, recorded time.Time) (time.Time, error) {
+	if group != s.status.Group {
+		return recorded, nil
+	}
+	if err := missingObjects(s.status, revision); err != nil {
+		return recorded, exit.New(exit.Corrupt, err, "'flotilla backup verify' shows what is intact")
+	}
+	if s.until.After(recorded) {
+		return s.until, nil
+	}
+	return recorded, nil
+}
+
+// stateAt rebuilds the tenant's keyspace as it was at m, which must not be zero.
+func (x *past) stateAt(m backup.Moment) (state *backup.State, err error) {
+	shipped := x.awaitShipping(m)
+	err = x.read(func(ctx context.Context) error {
+		own, err := x.groups(ctx)
+		if err != nil {
+			return err
+		}
+		state, err = x.reader.RestoreNamesake(ctx, x.name, x.group, m)
+		if err != nil {
+			return err
+		}
+		if err := x.checkState(state, m, own, shipped); err != nil {
+			return errors.Join(err, state.Close())
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	x.sh.PrintNotes(state.Avoided)
+	return state, nil
+}
+
+// checkState fails unless state is certainly that of one of the groups own at m.
+func (x *past) checkState(state *backup.State, m backup.Moment, own []wire.GroupID, shipped shipping) error {
+	if !slices.Contains(own, state.Group) {
+		return fmt.Errorf("%w: %s was group %d", backup.ErrOtherTenant, x.name, state.Group)
+	}
+	if !state.Latest || m.Time.IsZero() {
+		return nil
+	}
+	complete, err := shipped.complete(state.Group, state.Revision, state.Complete)
+	if err == nil && m.Time.Truncate(time.Millisecond).After(complete) {
+		err = exit.New(exit.Precondition,
+			fmt.Errorf("%w: it is known to have the changes of %s only up to %s",
+				backup.ErrNoMoment, x.name, complete.UTC().Format(TimeLayout)),
+			fmt.Sprintf("--revision %d gives its last state; if the keyspace runs, 'flotilla status' says why its backup is behind", state.Revision))
+	}
+	return err
+}
+
+// momentFlags returns --at and --revision.
+func momentFlags() []cli.Flag {
+	return []cli.Flag{
+		cmdline.Text("at", "", "the point in `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago'"),
+		cmdline.Text("revision", "", "revision `N`, in place of --at"),
+	}
+}
+
+// readRequiredMoment is like readMoment, but refuses a command line without one.
+func readRequiredMoment(s *cmdline.Settings) backup.Moment {
+	if !s.Given("at") && !s.Given("revision") {
+		s.Refuse("give --at TIME or --revision N; 'flotilla backup history' shows both for each change")
+	}
+	return readMoment(s)
+}

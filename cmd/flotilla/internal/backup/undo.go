@@ -1,0 +1,309 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/status/selection"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/admin/tenant/settings"
+	"flotilla/internal/format/linkwire"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/operator/undo"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/phrase"
+	"flotilla/server/backup"
+	"flotilla/server/keyspaces"
+)
+
+// UndoCommand returns "flotilla keyspace undo".
+func UndoCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name:      "undo",
+		ArgsUsage: "NAME KEY",
+		Usage:     "put KEY back as the backup has it at a time or a revision; other keys, and all clients, are left alone",
+		Flags: sourceFlags("the backup's `PLACE`, a directory or s3://BUCKET/PREFIX (default: the cluster's)",
+			slices.Concat(momentFlags(), []cli.Flag{
+				etcdclient.PrefixFlag(),
+				cmdline.Toggle("delete-newer", "also delete the selected keys that did not exist then"),
+				cmdline.Toggle("dry-run", "only show the difference"),
+				cmdline.Toggle("yes", "do not ask; required without a terminal"),
+			}, etcdclient.PortFlags())...),
+		Action: sh.Action(keyspaceUndo),
+	}
+}
+
+// undoer is one run of "keyspace undo". Package undo compares and writes the keys. undoer checks
+// that the keyspace can take the writes, shows the difference, and asks.
+type undoer struct {
+	*past
+	etcd                     liveKeyspace
+	keys                     mvccwire.KeyRange
+	moment                   backup.Moment
+	deleteNewer, dryRun, yes bool
+}
+
+// liveKeyspace implements undo.Keyspace.
+type liveKeyspace struct{ *etcdclient.Client }
+
+func (k liveKeyspace) Range(ctx context.Context, q *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return etcdclient.Read(ctx, k.Client, pb.NewKVClient, pb.KVClient.Range, q)
+}
+
+func (k liveKeyspace) Txn(ctx context.Context, q *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return etcdclient.Write(ctx, k.Client, pb.NewKVClient, pb.KVClient.Txn, q)
+}
+
+// undoResult is the JSON form of the last line.
+type undoResult struct {
+	// Type is "undone", or "plan" if nothing was written.
+	Type          string `json:"type"`
+	Keyspace      string `json:"keyspace"`
+	SavedRevision int64  `json:"saved_revision"`
+	Recreate      int    `json:"recreate"`
+	Revert        int    `json:"revert"`
+	Delete        int    `json:"delete"`
+	Keep          int    `json:"keep"`
+	Skip          int    `json:"skip"`
+	Transactions  int    `json:"transactions"`
+	// Revision is that of the last transaction.
+	Revision int64 `json:"revision,omitempty"`
+}
+
+func keyspaceUndo(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	x := undoer{
+		past:        &past{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], needsLive: true},
+		keys:        etcdclient.ReadKeys(s, 1),
+		moment:      readRequiredMoment(s),
+		deleteNewer: s.On("delete-newer"),
+		dryRun:      s.On("dry-run"),
+		yes:         s.On("yes"),
+	}
+	source := readSource(s)
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		if err := x.describe(c); err != nil {
+			return err
+		}
+		if x.live.Group == 0 {
+			return exit.Named(exit.Precondition, "no_keyspace", fmt.Errorf("there is no keyspace %s", x.name),
+				"'flotilla keyspace restore "+x.name+"' brings back one that was deleted")
+		}
+		return x.open(ctx, source, func(*past) error {
+			return etcdclient.WithName(c.BaseCtx, sh, s, x.name, func(_ context.Context, k *etcdclient.Client) error {
+				x.etcd = liveKeyspace{k}
+				return x.run()
+			})
+		})
+	})
+}
+
+func (x *undoer) run() error {
+	// Check the keyspace and its etcd port first, because reading the backup may take long.
+	if err := x.checkWritable(0); err != nil {
+		return err
+	}
+	if _, err := x.etcd.Range(x.BaseCtx, &pb.RangeRequest{Key: x.keys.Key, CountOnly: true}); err != nil {
+		return err
+	}
+	plan, savedRevision, err := x.compare()
+	if err != nil {
+		return err
+	}
+	defer plan.Close()
+	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan) }); err != nil {
+		return err
+	}
+
+	n := plan.Counts
+	result := undoResult{
+		Type: "plan", Keyspace: x.name, SavedRevision: savedRevision,
+		Recreate: n[undo.Recreate], Revert: n[undo.Revert], Delete: n[undo.Delete], Keep: n[undo.Keep], Skip: n[undo.Skip],
+	}
+	x.sh.PrintNotes(result.leftAlone())
+	if plan.Writes() == 0 {
+		return x.sh.Show(x.Mode, fmt.Sprintf("nothing to undo: no key can be put back to revision %d", savedRevision), result)
+	}
+	if err := x.checkWritable(plan.Growth); err != nil {
+		return err
+	}
+	limits := x.limits()
+	if result.Transactions, err = plan.Transactions(limits); err != nil {
+		return err
+	}
+	if result.Transactions > 1 {
+		x.sh.Warn([]string{fmt.Sprintf(
+			"this takes %d transactions of at most %d keys and %s, so clients may see it half done; "+
+				"if it is interrupted, repeat it with --revision %d",
+			result.Transactions, limits.Operations, phrase.Size(int64(limits.Bytes)), savedRevision)})
+	}
+	if x.dryRun {
+		return x.sh.Show(x.Mode, "dry run: this would "+result.changes("recreate", "revert", "delete"), result)
+	}
+	return x.confirmAndApply(plan, limits, result)
+}
+
+// compare reads the saved state, and compares it with the live keys.
+func (x *undoer) compare() (_ *undo.Plan, savedRevision int64, _ error) {
+	state, err := x.stateAt(x.moment)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer state.Close()
+	bar := x.sh.Progress()
+	defer bar.End()
+	plan, err := undo.Compare(x.BaseCtx, x.etcd, undo.Request{
+		Keys:        x.keys,
+		Saved:       state.Pairs(x.keys),
+		DeleteNewer: x.deleteNewer,
+		Progress: func(keys int) {
+			if keys%1000 == 0 {
+				bar.Working(fmt.Sprintf("comparing: %d keys so far", keys))
+			}
+		},
+	})
+	if fileutil.IsDiskFull(err) {
+		err = classifyBackupError(fmt.Errorf("%w: %w", backup.ErrScratch, err))
+	}
+	return plan, state.Revision, err
+}
+
+// checkWritable fails unless the keyspace takes writes of its own, and has the quota for growth more
+// bytes. A write beyond the quota would raise the alarm NOSPACE for all its clients. It also ties
+// the etcd client to the keyspace that it has checked.
+func (x *undoer) checkWritable(growth int64) error {
+	ctx, cancel := x.OperationContext()
+	defer cancel()
+	status, err := x.Survey(selection.With(ctx, selection.Names(x.name)))
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(status.Keyspaces, func(k protocol.KeyspaceStatus) bool {
+		return k.Name == x.name && k.Group == x.live.Group
+	})
+	if i < 0 {
+		return exit.New(exit.Precondition,
+			fmt.Errorf("keyspace %s was deleted or replaced meanwhile: nothing was changed", x.name),
+			"look at it, and repeat the command if you still want to")
+	}
+	cluster, err := clusterIDOf(status)
+	if err != nil {
+		return err
+	}
+	x.etcd.Expect(catalog.EtcdClusterID(cluster, x.live.Group))
+
+	k := status.Keyspaces[i]
+	refuse := func(why, next string) error {
+		return exit.New(exit.Refused, fmt.Errorf("keyspace %s %s: nothing was changed", x.name, why), next)
+	}
+	switch obstacle := serving.Check(k); {
+	case k.Link != nil && k.Link.State != linkwire.Switched.String():
+		// One that forwards would take the writes, and pass them to its source.
+		return refuse("follows a source", "undo the keys at the source, or take over first with 'flotilla keyspace switch "+x.name+"'")
+	case obstacle != serving.None && !(obstacle.Brief && k.Measured):
+		return refuse(obstacle.Text, obstacle.Next.For(x.name).String())
+	case k.SizeBytes+growth > k.QuotaBytes:
+		return refuse(
+			fmt.Sprintf("has %s of its quota left, and the undo needs %s", phrase.Size(k.QuotaBytes-k.SizeBytes), phrase.Size(growth)),
+			fmt.Sprintf("raise the quota with 'flotilla keyspace quota %s SIZE', or free space with 'flotilla keyspace compact %[1]s'", x.name))
+	}
+	return nil
+}
+
+// limits returns the keyspace's own limits on a transaction, or else etcd's defaults. The nodes do
+// not tell the values of their flags.
+func (x *undoer) limits() undo.Limits {
+	standard := keyspaces.DefaultRequestLimits()
+	amount := func(name string, standard int64) int {
+		for _, setting := range x.live.Settings {
+			if n, ok := settings.Keyspace.Find(name).Limit.Amount(setting.Value); ok && setting.Name == name {
+				return int(n)
+			}
+		}
+		return int(standard)
+	}
+	return undo.Limits{Bytes: amount(settings.RequestBytes, standard.Bytes), Operations: amount(settings.TxnOps, standard.TxnOps)}
+}
+
+func (x *undoer) confirmAndApply(plan *undo.Plan, limits undo.Limits, result undoResult) error {
+	if !x.yes {
+		question := fmt.Sprintf("In keyspace %s, %s?", x.name, result.changes("recreate", "revert", "delete"))
+		if err := x.sh.Confirm(x.BaseCtx, question); err != nil {
+			return err
+		}
+		if err := x.checkWritable(plan.Growth); err != nil {
+			return err
+		}
+	}
+
+	bar := x.sh.Progress()
+	done, err := plan.Apply(x.BaseCtx, x.etcd, limits, func(p undo.Progress) {
+		bar.Working(fmt.Sprintf("writing: %d of %d keys", p.Keys, plan.Writes()))
+	})
+	bar.End()
+	if err != nil {
+		return x.explainFailure(err, done, plan.Writes(), result.SavedRevision)
+	}
+	result.Type, result.Revision = "undone", done.Revision
+	return x.sh.ShowDone(x.Mode, fmt.Sprintf("keyspace %s: %s at revision %d",
+		x.name, result.changes("recreated", "reverted", "deleted"), done.Revision), result)
+}
+
+// explainFailure says how much of the undo is done, and how to go on. The exit code is exit.Unknown
+// unless nothing was written.
+func (x *undoer) explainFailure(err error, done undo.Progress, total int, savedRevision int64) error {
+	e := *exit.Classify(err)
+	// A relative time would select another state at the next try.
+	repeat := fmt.Sprintf("repeat the command with --revision %d, which shows what still differs", savedRevision)
+	switch {
+	case exit.HasCause[*undo.ConflictError](err):
+		e = exit.Error{Code: exit.Precondition, Name: "conflict", Err: err, Hint: "that change was kept; " + repeat}
+	case e.Name == "bad_request":
+		e.Hint = fmt.Sprintf("set max-txn-ops and max-request-bytes with 'flotilla keyspace set %s' to what the nodes allow, "+
+			"or higher for a large value; then %s", x.name, repeat)
+	case e.Code == exit.Unknown || done.Keys > 0:
+		e.Hint = repeat
+	}
+
+	switch {
+	case done.Keys > 0:
+		e.Code, e.Err = exit.Unknown, fmt.Errorf("the undo has stopped after %d of %d keys: %w", done.Keys, total, e.Err)
+	case e.Code != exit.Unknown:
+		e.Err = fmt.Errorf("%w; nothing was changed", e.Err)
+	}
+	return &e
+}
+
+// changes lists the writes, with the given verbs, as in "recreate 2 keys and revert 1 key".
+func (r undoResult) changes(recreate, revert, remove string) string {
+	var parts []string
+	for i, n := range []int{r.Recreate, r.Revert, r.Delete} {
+		if n > 0 {
+			parts = append(parts, []string{recreate, revert, remove}[i]+" "+phrase.Plural(n, "key"))
+		}
+	}
+	return strings.Join(parts, " and ")
+}
+
+// leftAlone says which keys differ, and are not written.
+func (r undoResult) leftAlone() (notes []string) {
+	if r.Keep > 0 {
+		notes = append(notes, "keeping "+phrase.Plural(r.Keep, "newer key")+"; --delete-newer deletes such keys")
+	}
+	if r.Skip > 0 {
+		notes = append(notes, "skipping "+phrase.Plural(r.Skip, "key")+" with a lease, which only the client that holds it can renew")
+	}
+	return notes
+}

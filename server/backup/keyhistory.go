@@ -1,0 +1,246 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/sys/templist"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/internal/records"
+)
+
+// This file chooses the parts of the backup from which the changes of some keys are listed, and
+// keyreplay.go replays them. Their exported names are for flotilla's own packages.
+
+// KeyQuery asks for the changes of some keys between two times, both included.
+type KeyQuery struct {
+	Name string
+	// Groups are those keyspaces of the name that may be read.
+	Groups []wire.GroupID
+	Keys   mvccwire.KeyRange
+	// Until is zero for the end of the backup.
+	Since, Until time.Time
+}
+
+// EntryKind says what an Entry stands for.
+type EntryKind string
+
+// These are the kinds of entries. The last four are markers, at which keys may have changed without
+// an event. Each marker is followed by an EntryState for every selected key.
+const (
+	EntryPut    EntryKind = "put"
+	EntryDelete EntryKind = "delete"
+	// EntryState is a key as it stands at the marker before it.
+	EntryState EntryKind = "state"
+
+	// EntryBegin says that the backup has nothing earlier.
+	EntryBegin EntryKind = "begin"
+	// EntryRestore says that a restore has replaced the keyspace.
+	EntryRestore EntryKind = "restore"
+	// EntryGap says that the backup lacks the changes since Entry.After.
+	EntryGap EntryKind = "gap"
+	// EntryRecovery says that a recovery or a promotion has made the revision jump. Writes that
+	// were acknowledged before it may have been lost.
+	EntryRecovery EntryKind = "recovery"
+)
+
+// Entry is one item of a KeyHistory.
+type Entry struct {
+	Kind EntryKind
+	// Time and Revision are those of the change, or of the marker. Time is in Unix milliseconds.
+	Time, Revision int64
+	// Pair has only the key for a deletion, and is zero for a marker.
+	Pair mvccwire.KeyValue
+	// After is the time of the last known state before an EntryRestore or an EntryGap.
+	After int64
+}
+
+// KeyHistory is the answer to a KeyQuery. All of it has passed the backup's checksums. It lies in a
+// temporary file, and must be closed.
+type KeyHistory struct {
+	// Group and Revision are those of the last state that was read.
+	Group    wire.GroupID
+	Revision int64
+	// Complete is the time up to which no change is missing, besides those that a marker stands for.
+	// Latest says that the backup of Group ends there.
+	Complete time.Time
+	Latest   bool
+
+	entries *templist.List[Entry]
+}
+
+// All yields the entries, oldest first.
+func (h *KeyHistory) All() iter.Seq2[Entry, error] { return h.entries.All() }
+
+// Close frees the temporary file.
+func (h *KeyHistory) Close() error { return h.entries.Close() }
+
+// ErrOtherTenant says that a moment is one at which a name belonged to another tenant.
+var ErrOtherTenant = errors.New("the name belonged to another tenant then")
+
+// KeyHistory lists the changes that q asks for. It fails if q.Since or q.Until lies in a gap, or is
+// in doubt because of a wrong clock, and if the name belonged to a keyspace outside q.Groups in
+// between. Errors are ErrOtherTenant, and those of Restore.
+func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err error) {
+	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
+		return nil, err
+	}
+	err = r.consult(ctx, question{names: []string{q.Name}, need: wholeHistory, waits: true}, func(a *account) error {
+		// A try that fails may have listed damaged data, so each has a list of its own.
+		entries, err := templist.New[Entry](r.tempDir)
+		if err != nil {
+			return fmt.Errorf("%w: %w", ErrScratch, err)
+		}
+		h = &KeyHistory{entries: entries}
+		if err := cmp.Or(a.readKeyHistory(ctx, q, h), entries.Flush()); err != nil {
+			return errors.Join(wrapScratchError(err), entries.Close())
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// leg is one chain of one of the keyspaces that have had a name.
+type leg struct {
+	history *keyspaceHistory
+	chain
+}
+
+// readKeyHistory fills in h.
+func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory) error {
+	histories, err := a.unmixedUpTo(ctx, a.histories, Moment{Time: q.Until})
+	if err != nil {
+		return err
+	}
+	legs, err := a.chooseLegs(ctx, histories, q)
+	if err != nil {
+		return err
+	}
+
+	for i, l := range legs {
+		x := keyReplay{Reader: a.Reader, query: q, out: h.entries, isListing: i > 0}
+		marker := Entry{Kind: EntryBegin}
+		if i > 0 {
+			marker = Entry{Kind: EntryRestore, After: legs[i-1].end.Last}
+			if legs[i-1].history == l.history {
+				marker.Kind = EntryGap
+			}
+		}
+		stopped, err := x.run(ctx, l, marker)
+		if err != nil {
+			return err
+		}
+
+		h.Group, h.Revision = l.base.Group, x.revision
+		h.Complete, h.Latest = q.Until, !stopped && l.afterGap == nil
+		if !h.Latest {
+			continue
+		}
+		// Changes after the end of the chain may be lost, or in a pack that cannot be read.
+		complete, lost := a.completeUntil(l.chain)
+		if q.Until.IsZero() || q.Until.After(complete) {
+			h.Complete = complete
+			if err := cmp.Or(lost, a.unreadableSince(complete.UnixMilli())); err != nil {
+				return fmt.Errorf("%w; --until %s lists the changes before that", err, formatTime(l.end.Last))
+			}
+		}
+	}
+	return nil
+}
+
+// legsOf returns the chains of the histories of one name, in the order in which they had the name.
+func legsOf(histories []*keyspaceHistory) (legs []leg) {
+	for i, history := range histories {
+		for _, c := range history.chains() {
+			// A keyspace that has lost the name still gets a base when the backup moves. That base
+			// does not show what the name held at its time.
+			isLeftOver := i+1 < len(histories) && c.base.Last >= histories[i+1].began() && c.end.Revision == c.base.Revision
+			if !isLeftOver {
+				legs = append(legs, leg{history, c})
+			}
+		}
+	}
+	return legs
+}
+
+// chooseLegs returns the chains that cover the times of q. There is at least one.
+func (a *account) chooseLegs(ctx context.Context, histories []*keyspaceHistory, q KeyQuery) ([]leg, error) {
+	all := legsOf(histories)
+	isOwn := func(l leg) bool { return slices.Contains(q.Groups, l.base.Group) }
+	beginsAfter := func(at time.Time) func(leg) bool {
+		return func(l leg) bool { return !at.IsZero() && l.base.Last > at.UnixMilli() }
+	}
+
+	// The legs from first up to end are those of the name at q.Since, and those that begin in time.
+	first := max(indexOrEnd(all, beginsAfter(q.Since))-1, 0)
+	end := indexOrEnd(all, beginsAfter(q.Until))
+	legs := all[min(first, end):end]
+	if len(legs) > 1 && !isOwn(legs[0]) && legs[0].end.Last < q.Since.UnixMilli() && legs[0].afterGap == nil {
+		legs = legs[1:] // The earlier tenant had gone by then.
+	}
+	if len(legs) == 0 {
+		return nil, fmt.Errorf("%w: it has %s", ErrNoMoment, describeSpans(histories))
+	}
+
+	for i, l := range slices.Backward(legs) {
+		if isOwn(l) {
+			continue
+		}
+		err := fmt.Errorf("%w: group %d was called %s from %s to %s", ErrOtherTenant,
+			l.base.Group, q.Name, formatTime(l.base.Last), formatTime(l.end.Last))
+		if i+1 < len(legs) {
+			err = fmt.Errorf("%w; --since %s begins after that", err, formatTime(legs[i+1].base.Last))
+		}
+		return nil, err
+	}
+
+	if l := legs[0]; l.afterGap != nil && l.end.Last < q.Since.UnixMilli() {
+		return nil, fmt.Errorf("%w; give --since a time outside the gap", l.gapError())
+	}
+	if l := legs[len(legs)-1]; l.afterGap != nil && (q.Until.IsZero() || l.end.Last < q.Until.UnixMilli()) {
+		return nil, fmt.Errorf("%w; --until %s lists the changes before the gap", l.gapError(), formatTime(l.end.Last))
+	}
+	if beginsAfter(q.Since)(legs[0]) {
+		return legs, a.checkNoneRemoved(ctx, q, legs[0])
+	}
+	return legs, nil
+}
+
+// indexOrEnd is like slices.IndexFunc, but returns len(legs) if none matches.
+func indexOrEnd(legs []leg, matches func(leg) bool) int {
+	if i := slices.IndexFunc(legs, matches); i >= 0 {
+		return i
+	}
+	return len(legs)
+}
+
+// checkNoneRemoved is called if the backup has no state as early as q.Since. It fails if a saved
+// catalog shows that another keyspace than that of first had the name then, and has been purged.
+func (a *account) checkNoneRemoved(ctx context.Context, q KeyQuery, first leg) error {
+	earlier := a.catalogs[:countSavedBy(a.catalogs, q.Since)]
+	if len(earlier) == 0 {
+		return nil
+	}
+	c, _, err := a.lastCatalog(ctx, earlier)
+	if isPieceError(err) {
+		return nil // A single keyspace can be read without a catalog.
+	} else if err != nil {
+		return err
+	}
+	id, found := c.Keyspace(q.Name)
+	if !found || a.byID()[records.HistoryID{Name: q.Name, Group: id}] != nil {
+		return nil
+	}
+	return fmt.Errorf("%w: at that time %s was group %d, which is purged or has expired; --since %s begins after that",
+		ErrNoMoment, q.Name, id, formatTime(first.base.Last))
+}

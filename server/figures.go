@@ -191,6 +191,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 
 	c.collectTotals(ch, list)
 	collectBusiest(ch, list)
+	collectFullest(ch, list)
 	collectBackupLag(ch, list)
 }
 
@@ -247,6 +248,21 @@ func collectBusiest(ch chan<- prometheus.Metric, list []protocol.KeyspaceStatus)
 	}
 }
 
+// collectFullest sends the metrics with which an alert names a keyspace that is full or nearly so.
+// Such a keyspace need not be among the busiest.
+func collectFullest(ch chan<- prometheus.Metric, list []protocol.KeyspaceStatus) {
+	alarm := func(k protocol.KeyspaceStatus) float64 { return map[bool]float64{true: 1}[k.Alarm != ""] }
+	measured := slices.DeleteFunc(slices.Clone(list), func(k protocol.KeyspaceStatus) bool { return !k.Measured })
+	slices.SortStableFunc(measured, func(a, b protocol.KeyspaceStatus) int {
+		return cmp.Or(cmp.Compare(alarm(b), alarm(a)), cmp.Compare(survey.QuotaUsed(b), survey.QuotaUsed(a)))
+	})
+	const which = ", for the hundred fullest keyspaces with a replica here."
+	for _, k := range measured[:min(len(measured), labelledKeyspaces)] {
+		sendGauge(ch, "keyspace_quota_used_ratio", "The share of its quota that a keyspace uses"+which, survey.QuotaUsed(k), k.Name)
+		sendGauge(ch, "keyspace_alarm", "1 while a keyspace has raised NOSPACE"+which, alarm(k), k.Name)
+	}
+}
+
 // collectBackupLag sends the lag of the keyspaces whose backup is furthest behind. They need not be
 // among the busiest.
 func collectBackupLag(ch chan<- prometheus.Metric, list []protocol.KeyspaceStatus) {
@@ -278,7 +294,7 @@ func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 	total := k.Usage.Total
 	times := prometheus.NewDesc(
 		"flotilla_keyspace_request_seconds",
-		"Duration of the keyspace's reads and writes at this node.",
+		"Duration of the keyspace's reads and writes at this node, from their arrival, with any wait for its write rate.",
 		[]string{"keyspace", "kind"},
 		nil,
 	)

@@ -147,18 +147,18 @@ groups:
           summary: A client certificate in use expires soon; flotilla status says which. Renew it, and have the client reconnect.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#client_certificate
       - alert: FlotillaKeyspaceFilling
-        expr: max without (instance) (flotilla_keyspaces_fullest_ratio) >= 0.8
+        expr: max without (instance) (flotilla_keyspace_quota_used_ratio) >= 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A keyspace uses 80% of its quota or more; flotilla status names it. Compact it, or raise the quota.
+          summary: Keyspace {{ $labels.keyspace }} uses 80% of its quota or more. Compact it, or raise the quota.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#keyspace_filling
       - alert: FlotillaKeyspaceFull
-        expr: max without (instance) (flotilla_keyspaces_alarms) > 0
+        expr: max without (instance) (flotilla_keyspace_alarm) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A keyspace takes no puts; flotilla status names it. Delete keys and compact, or raise the quota.
+          summary: Keyspace {{ $labels.keyspace }} takes no puts. Delete keys and compact, or raise the quota.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#keyspace_full
       - alert: FlotillaKeyspaceGrowthRefused
         expr: max without (instance) (flotilla_keyspaces_growth_refused) > 0
@@ -178,17 +178,20 @@ groups:
             {{ .Labels.keyspace }} ({{ .Value | humanize1024 }}B){{ end }}
           runbook_url: http://localhost:7480/docs/troubleshooting.md#memory_full
       - alert: FlotillaLeasesOverflow
-        expr: flotilla_leases_overflow > 0
+        expr: flotilla_keyspace_leases_overflow > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A keyspace has so many leases that some may expire late; flotilla status names it. Look for a leak, or raise --memory.
+          summary: Keyspace {{ $labels.keyspace }} has so many leases that some may expire late. Look for a leak, or raise --memory.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#leases_overflow
       - alert: FlotillaBackupBehind
         expr: flotilla_backup_behind_seconds > 300 unless flotilla_backup_late_keyspaces == 0
         labels: {severity: warning}
         annotations:
           summary: The backup lacks changes that are five minutes old; flotilla status names the keyspaces. Check the connection to the bucket.
+          description: >-
+            The keyspaces that are most behind:{{ range printf "topk(3, flotilla_keyspace_backup_behind_seconds{instance=%q} > 300)" $labels.instance | query }}
+            {{ .Labels.keyspace }}{{ end }}
           runbook_url: http://localhost:7480/docs/troubleshooting.md#backup_behind
       - alert: FlotillaBackupFailing
         expr: flotilla_backup_failing > 0
@@ -208,14 +211,14 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: A keyspace lags behind the source that it follows, so promoting it would lose writes; flotilla status says why.
+          summary: Keyspace {{ $labels.keyspace }} lags behind the source that it follows, so promoting it would lose writes; flotilla status says why.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#link_behind
       - alert: FlotillaLinkFailing
-        expr: flotilla_link_problems{problem!~"link_behind|link_diverged|source_disarmed|source_still_fenced"} > 0
+        expr: flotilla_keyspace_link_problem{problem!~"link_behind|link_diverged|source_disarmed|source_still_fenced"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The link between a keyspace and its source has a problem; flotilla status names the keyspace.
+          summary: The link between keyspace {{ $labels.keyspace }} and its source has the problem {{ $labels.problem }}; flotilla status gives the next step.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#flotillalinkfailing
       - alert: FlotillaStandbyUnmet
         expr: flotilla_standby_problems > 0
@@ -225,23 +228,23 @@ groups:
           summary: The cluster is not the standby that it is declared to be, so a failover would lack something; flotilla status says what.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#standby_incomplete
       - alert: FlotillaLinkDiverged
-        expr: flotilla_link_problems{problem="link_diverged"} > 0
+        expr: flotilla_keyspace_link_problem{problem="link_diverged"} > 0
         labels: {severity: critical}
         annotations:
-          summary: A keyspace differs from its source, and serves no clients. Move them back to the source.
+          summary: Keyspace {{ $labels.keyspace }} differs from its source, and serves no clients. Move them back to the source.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#link_diverged
       - alert: FlotillaSourceDisarmed
-        expr: flotilla_link_problems{problem="source_disarmed"} > 0
+        expr: flotilla_keyspace_link_problem{problem="source_disarmed"} > 0
         labels: {severity: critical}
         annotations:
-          summary: The fence of a former source was lifted; flotilla status says whether it stands again.
+          summary: The fence of the former source of keyspace {{ $labels.keyspace }} was lifted; flotilla status says whether it stands again.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#source_disarmed
       - alert: FlotillaSourceStillFenced
-        expr: flotilla_link_problems{problem="source_still_fenced"} > 0
+        expr: flotilla_keyspace_link_problem{problem="source_still_fenced"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: An aborted switch may have left its source read-only, and the node cannot lift the alarm there.
+          summary: An aborted switch of keyspace {{ $labels.keyspace }} may have left its source read-only, and the node cannot lift the alarm there.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#source_still_fenced
       - alert: FlotillaLimitNear
         expr: max without (instance) (flotilla_limit_used_ratio) >= 0.8

@@ -221,17 +221,25 @@ tests:
         exp_samples: [{labels: '{cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
-      - {series: 'flotilla_keyspaces_fullest_ratio{cluster="bad",instance="1"}', values: 0.9+0x30}
-      - {series: 'flotilla_keyspaces_fullest_ratio{cluster="bad",instance="2"}', values: 0.9+0x30}
-      - {series: 'flotilla_keyspaces_fullest_ratio{cluster="good",instance="3"}', values: 0.7+0x30}
-      - {series: 'flotilla_keyspaces_alarms{cluster="bad",instance="1"}', values: 1+0x30}
-      - {series: 'flotilla_keyspaces_alarms{cluster="good",instance="3"}', values: 0+0x30}
+      - {series: 'flotilla_keyspace_quota_used_ratio{keyspace="a",cluster="bad",instance="1"}', values: 0.9+0x30}
+      - {series: 'flotilla_keyspace_quota_used_ratio{keyspace="a",cluster="bad",instance="2"}', values: 0.9+0x30}
+      - {series: 'flotilla_keyspace_quota_used_ratio{keyspace="a",cluster="good",instance="3"}', values: 0.7+0x30}
+      - {series: 'flotilla_keyspace_alarm{keyspace="a",cluster="bad",instance="1"}', values: 1+0x30}
+      - {series: 'flotilla_keyspace_alarm{keyspace="a",cluster="good",instance="3"}', values: 0+0x30}
       - {series: 'flotilla_keyspaces_growth_refused{cluster="bad",instance="1"}', values: 1+0x30}
       - {series: 'flotilla_keyspaces_growth_refused{cluster="good",instance="3"}', values: 0+0x30}
     promql_expr_test:
       - expr: count by (cluster) (ALERTS{alertname=~"FlotillaKeyspace(Filling|Full|GrowthRefused)",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{cluster="bad"}', value: 3}]
+    alert_rule_test:
+      - alertname: FlotillaKeyspaceFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {cluster: bad, keyspace: a, severity: critical}
+            exp_annotations:
+              summary: Keyspace a takes no puts. Delete keys and compact, or raise the quota.
+              runbook_url: http://localhost:7480/docs/troubleshooting.md#keyspace_full
   - interval: 1m
     input_series:
       - {series: 'flotilla_backup_behind_seconds{instance="bad"}', values: 0+60x30}
@@ -252,8 +260,8 @@ tests:
       - {series: 'flotilla_memory_budget_full{instance="good"}', values: 0+0x29 1}
       - {series: 'flotilla_keyspace_memory_bytes{instance="bad",keyspace="a"}', values: 1048576+0x30}
       - {series: 'flotilla_keyspace_memory_bytes{instance="good",keyspace="b"}', values: 1048576+0x30}
-      - {series: 'flotilla_leases_overflow{instance="bad"}', values: 9+0x30}
-      - {series: 'flotilla_leases_overflow{instance="good"}', values: 0+0x30}
+      - {series: 'flotilla_keyspace_leases_overflow{keyspace="a",instance="bad"}', values: 9+0x30}
+      - {series: 'flotilla_keyspace_leases_overflow{keyspace="a",instance="good"}', values: 0+0x30}
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertname=~"Flotilla(MemoryBudgetFull|LeasesOverflow)",alertstate="firing"})
         eval_time: 30m
@@ -289,14 +297,14 @@ tests:
     input_series:
       - {series: 'flotilla_keyspace_link_lag_seconds{instance="bad",keyspace="a"}', values: 0+60x30}
       - {series: 'flotilla_keyspace_link_lag_seconds{instance="good",keyspace="b"}', values: 0+0x29 45}
-      - {series: 'flotilla_link_problems{instance="bad",problem="source_unreachable"}', values: 1+0x30}
-      - {series: 'flotilla_link_problems{instance="good",problem="source_unreachable"}', values: 0+0x29 1}
-      - {series: 'flotilla_link_problems{instance="bad",problem="link_diverged"}', values: 1+0x30}
-      - {series: 'flotilla_link_problems{instance="good",problem="link_diverged"}', values: 0+0x30}
-      - {series: 'flotilla_link_problems{instance="bad",problem="source_disarmed"}', values: 1+0x30}
-      - {series: 'flotilla_link_problems{instance="good",problem="source_disarmed"}', values: 0+0x30}
-      - {series: 'flotilla_link_problems{instance="bad",problem="source_still_fenced"}', values: 1+0x30}
-      - {series: 'flotilla_link_problems{instance="good",problem="source_still_fenced"}', values: 0+0x29 1}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="bad",problem="source_unreachable"}', values: 1+0x30}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="good",problem="source_unreachable"}', values: 0+0x29 1}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="bad",problem="link_diverged"}', values: 1+0x30}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="good",problem="link_diverged"}', values: 0+0x30}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="bad",problem="source_disarmed"}', values: 1+0x30}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="good",problem="source_disarmed"}', values: 0+0x30}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="bad",problem="source_still_fenced"}', values: 1+0x30}
+      - {series: 'flotilla_keyspace_link_problem{keyspace="a",instance="good",problem="source_still_fenced"}', values: 0+0x29 1}
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertname=~"Flotilla(Link(Behind|Failing|Diverged)|Source(Disarmed|StillFenced))",alertstate="firing"})
         eval_time: 30m

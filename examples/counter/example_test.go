@@ -44,7 +44,7 @@ func Example() {
 		}
 
 		// A query sees every write that was answered before it.
-		count, err := node.Group(1).Query(ctx, []byte("visits"))
+		count, err := node.Group(1).QueryWait(ctx, []byte("visits"))
 		fmt.Printf("%s\n", count)
 		return err
 	}

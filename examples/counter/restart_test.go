@@ -64,11 +64,7 @@ func TestRestart(t *testing.T) {
 		check(nodes[id].WaitReady(ctx))
 		for _, g := range []flotilla.GroupID{1, 2} {
 			group := nodes[id].Group(g)
-			_, err := group.Query(ctx, nil)
-			for err != nil && ctx.Err() == nil { // until the group has a leader
-				time.Sleep(10 * time.Millisecond)
-				_, err = group.Query(ctx, nil)
-			}
+			_, err := group.QueryWait(ctx, nil)
 			check(err)
 			result, err := group.ProposeWait(ctx, []byte("visits"))
 			check(err)

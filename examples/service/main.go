@@ -52,7 +52,7 @@ func main() {
 		reply(w, result.Value, err)
 	})
 	mux.HandleFunc("GET /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
-		count, err := node.Group(1).Query(r.Context(), []byte(r.PathValue("name")))
+		count, err := node.Group(1).QueryWait(r.Context(), []byte(r.PathValue("name")))
 		reply(w, count, err)
 	})
 	mux.Handle("/", node.Handler()) // the status page, /readyz and /metrics

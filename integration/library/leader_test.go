@@ -97,6 +97,22 @@ func TestProposeWaitOutlastsAnElection(t *testing.T) {
 	})
 }
 
+func TestQueryWaitOutlastsAnElection(t *testing.T) {
+	threeCounters(t, func(t *testing.T, c *clustertest.Cluster) {
+		c.Partition(1)
+		time.Sleep(10 * time.Second)
+		group := c.Node(1).Group(1)
+		_, err := group.QueryWait(testenv.Context(t, 20*time.Second), nil)
+		if flotilla.CodeOf(err) != flotilla.CodeNoLeader || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("without a majority: %v", err)
+		}
+
+		time.AfterFunc(20*time.Second, c.Heal)
+		_, err = group.QueryWait(t.Context(), nil)
+		check(t, err)
+	})
+}
+
 func TestProposeWaitRepeatsNothingThatMayBeApplied(t *testing.T) {
 	threeCounters(t, func(t *testing.T, c *clustertest.Cluster) {
 		leader := c.Leader(1)

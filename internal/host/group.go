@@ -56,6 +56,11 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 	return response, g.confirmUnknown(ctx, err)
 }
 
+// QueryWait is Query for a caller that would rather wait than be refused.
+func (g *Group) QueryWait(ctx context.Context, request []byte) ([]byte, error) {
+	return retryUntilDone(ctx, g, func() ([]byte, error) { return g.Query(ctx, request) })
+}
+
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	if err := g.awaitFounding(ctx); err != nil {
 		return nil, err

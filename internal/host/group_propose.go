@@ -41,8 +41,14 @@ func (g *Group) admitProposal(ctx context.Context, data []byte) error {
 
 // ProposeWait is Propose for a caller that would rather wait than be refused.
 func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
+	return retryUntilDone(ctx, g, func() (Result, error) { return g.propose(ctx, data, (*multiraft.Engine).ProposeQueued) })
+}
+
+// retryUntilDone calls try again while it is refused for a reason that may pass, until ctx ends or
+// the node stops.
+func retryUntilDone[T any](ctx context.Context, g *Group, try func() (T, error)) (T, error) {
 	for delay := time.Millisecond; ; delay = min(2*delay, g.host.cfg.Heartbeat) {
-		result, err := g.propose(ctx, data, (*multiraft.Engine).ProposeQueued)
+		result, err := try()
 		if !wire.MayRetryLater(err) || g.host.Err() != nil {
 			return result, err
 		}

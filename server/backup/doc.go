@@ -110,6 +110,8 @@
 //	integrity.go       checking all keyspaces for mixed histories and lost tails
 //	absence.go         whether a keyspace has ended while the backup was elsewhere
 //	replay.go          Restore
+//	keyhistory.go      KeyHistory: which chains cover a period
+//	keyreplay.go       the changes of some keys in one chain
 //	restoreeach.go     restoring many keyspaces side by side
 //	presence.go        whether the objects of a dry run's plan exist
 //	retry.go           downloads and listings that resume after a failure

@@ -68,8 +68,8 @@ type KeyHistory struct {
 	// Group and Revision are those of the last state that was read.
 	Group    wire.GroupID
 	Revision int64
-	// Complete is the time up to which no change is missing, besides those that a marker stands for.
-	// Latest says that the backup of Group ends there.
+	// Complete is the time up to which no change is missing, besides those that a marker stands
+	// for. Latest says that the backup of Group ends there.
 	Complete time.Time
 	Latest   bool
 
@@ -162,9 +162,9 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 func legsOf(histories []*keyspaceHistory) (legs []leg) {
 	for i, history := range histories {
 		for _, c := range history.chains() {
-			// A keyspace that has lost the name still gets a base when the backup moves. That base
-			// does not show what the name held at its time.
-			isLeftOver := i+1 < len(histories) && c.base.Last >= histories[i+1].began() && c.end.Revision == c.base.Revision
+			// A keyspace that has lost the name still gets a base when the backup moves. No changes
+			// follow it, and the backup was elsewhere from its time until the next chain.
+			isLeftOver := i+1 < len(histories) && len(c.changes) == 0
 			if !isLeftOver {
 				legs = append(legs, leg{history, c})
 			}

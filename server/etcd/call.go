@@ -129,6 +129,8 @@ type call struct {
 	// has read. Both are for the diagnosis of slow keyspaces.
 	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
+	// isUntimed says that the call is unary, and that arrival has yet to be called.
+	isUntimed atomic.Bool
 
 	// These fields record what the call holds of the memory budget and the limits. When the handler
 	// returns, run releases all of it, except the memory of a response that is still being sent.
@@ -165,6 +167,16 @@ func (c *call) withContext(ctx context.Context) *call {
 		needsSlot:   c.needsSlot,
 		memory:      c.memory,
 	}
+}
+
+// arrival returns the time from which the keyspace's statistics measure a read or a write that
+// begins now. For the first of a unary call that is when the call has arrived, because its client
+// has also waited for the admission. Any other, such as one of a stream, counts from now.
+func (c *call) arrival() time.Time {
+	if c.isUntimed.Swap(false) {
+		return c.stopwatch.Began()
+	}
+	return time.Now()
 }
 
 // releaseResponse releases the memory of the latest response. It does nothing if that response was
@@ -223,6 +235,7 @@ func (c *call) serve(m *method) (err error) {
 	defer c.server.guard.Recover(guard.NoGroup, panicLabelRequest, &err)
 
 	c.stopwatch.Start()
+	c.isUntimed.Store(m.unary != nil)
 	// Count the calls that a disconnect would break, so that the server can wait for an idle moment
 	// if it has to close the connection. Watches and keep-alives are not counted, because clients
 	// resume them on a new connection.

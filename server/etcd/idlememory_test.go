@@ -5,11 +5,13 @@ package etcd_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
@@ -108,6 +110,14 @@ func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 
 		if got := findingText(cluster.Node(1), "leases_overflow"); !strings.HasSuffix(got, " of default") {
 			t.Errorf("the finding is %q", got)
+		}
+		registry := prometheus.NewPedanticRegistry()
+		registry.MustRegister(cluster.Node(1).Keyspaces.Collector())
+		namesKeyspace := func(f *dto.MetricFamily) bool {
+			return f.GetName() == "flotilla_keyspace_leases_overflow" && f.Metric[0].Label[0].GetValue() == "default"
+		}
+		if !slices.ContainsFunc(mustValue(registry.Gather()), namesKeyspace) {
+			t.Error("no metric names the keyspace")
 		}
 		stream := mustValue(c.LeaseKeepAlive(t.Context()))
 		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: leases}), nil)

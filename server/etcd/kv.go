@@ -70,7 +70,7 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 	case hasCaller:
 		request = mvccwire.Request(op, message) // A query gets its caller later.
 	}
-	defer c.countRead(time.Now())
+	defer c.countRead(c.arrival())
 
 	var answer mvccwire.Answer
 	// A request that may read many keys runs as a scan, for which there are separate limits.
@@ -107,7 +107,7 @@ func (c *call) rangeStream() error {
 	}
 
 	ask := func(query []byte) ([]byte, error) {
-		defer c.countRead(time.Now())
+		defer c.countRead(c.arrival())
 		return c.scan(query, traits.Serializable)
 	}
 	return mvcc.StreamRange(message, ask, func(chunk mvccwire.Answer, last bool) error {

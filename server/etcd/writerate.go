@@ -84,7 +84,7 @@ func (c *call) waitInLine(line rateLine, size int64) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout())
 	defer cancel()
 	defer context.AfterFunc(k.ctx, cancel)()
-	c.stopwatch.Enter(diagnose.Admission)
+	c.stopwatch.Enter(diagnose.Rate)
 	began := time.Now()
 	err := k.pacer.Pay(ctx, line, size, line.kind == leasedWrite)
 	k.tenant.Meter.WaitedForRate(time.Since(began))

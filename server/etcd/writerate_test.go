@@ -278,3 +278,17 @@ func TestHowAWaitForTheRateEnds(t *testing.T) {
 		})
 	}
 }
+
+func TestTheTimeOfAWriteIncludesItsWaitForTheRate(t *testing.T) {
+	withRate(t, etcdtest.Options{}, "16KiB/s", func(t *testing.T, c *paced) {
+		conn, began := c.Dial(1, "default"), time.Now()
+		for range 4 {
+			wantError(t, tryPut(c.ctx, conn, "k", strings.Repeat("x", 32<<10)), nil)
+		}
+		waited := time.Since(began)
+		measured := time.Duration(c.Node(1).Keyspaces.Tenant(c.Create("default")).Meter.Total().WriteUS) * time.Microsecond
+		if waited < 4*time.Second || measured < waited*9/10 || measured > waited {
+			t.Errorf("the client has waited for %v, and the keyspace says %v", waited, measured)
+		}
+	})
+}

@@ -138,9 +138,9 @@ type memoryCollector struct{ node *Node }
 
 // Describe implements prometheus.Collector.
 func (c memoryCollector) Describe(ch chan<- *prometheus.Desc) {
-	// Describe the metrics of a made-up report. It needs one holder of memory, because
-	// keyspace_memory_bytes would otherwise be missing.
-	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}}
+	// Describe the metrics of a made-up report. It needs one keyspace, because the labelled metrics
+	// would otherwise be missing.
+	example := memoryReport{used: map[flotilla.GroupID]int64{0: 1}, overflow: map[flotilla.GroupID]int64{0: 1}}
 	c.sendMetrics(example, func(m prometheus.Metric) { ch <- m.Desc() })
 }
 
@@ -178,6 +178,10 @@ func (c memoryCollector) sendMetrics(r memoryReport, send func(prometheus.Metric
 	gauge("memory_budget_full", "1 while some keyspace is refused memory because others hold it.", full)
 	gauge("leases_memory_bytes", "The memory of the deadlines of leases.", r.leaseBytes)
 	gauge("leases_overflow", "Leases whose deadlines do not fit in memory, and that may expire late.", overflow)
+	for _, g := range largest(r.overflow, labelledHolders) {
+		gauge("keyspace_leases_overflow", "Leases whose deadlines do not fit in memory, for the ten keyspaces that have most of them. Only while one has any.",
+			r.overflow[g], c.node.holderName(g))
+	}
 	paused := prometheus.NewDesc("flotilla_write_pause_seconds_total",
 		"Time for which keyspaces have held writes back because their files did not keep up. The log names them and the cause.",
 		nil, nil)

@@ -11,7 +11,8 @@ import (
 	"flotilla/internal/util/guard"
 )
 
-// labelledLinks bounds how many keyspaces get a lag series of their own in one scrape.
+// labelledLinks bounds how many keyspaces get a series of their own in one scrape, for their lag
+// and for each problem.
 const labelledLinks = 100
 
 var (
@@ -21,6 +22,9 @@ var (
 	problemsDesc = prometheus.NewDesc("flotilla_link_problems",
 		"Keyspaces led here whose link has a problem, by the code of its finding. Only while one has a source.",
 		[]string{"problem"}, nil)
+	problemDesc = prometheus.NewDesc("flotilla_keyspace_link_problem",
+		"1 for each problem of the link of a keyspace led here, for up to a hundred keyspaces with that problem.",
+		[]string{"keyspace", "problem"}, nil)
 	lagDesc = prometheus.NewDesc("flotilla_keyspace_link_lag_seconds",
 		"Age of the oldest change of its source that a keyspace may lack, for the hundred led here that are most behind.",
 		[]string{"keyspace"}, nil)
@@ -30,6 +34,7 @@ var (
 func (Admin) Describe(ch chan<- *prometheus.Desc) {
 	ch <- linksDesc
 	ch <- problemsDesc
+	ch <- problemDesc
 	ch <- lagDesc
 }
 
@@ -37,6 +42,14 @@ func (Admin) Describe(ch chan<- *prometheus.Desc) {
 func (a Admin) Collect(ch chan<- prometheus.Metric) {
 	defer a.Keyspaces.Guard().Recover(guard.NoGroup, "the metrics", nil)
 	collect(ch, a.ledLinks())
+}
+
+// problemCodes returns the codes of l's problems, each once.
+func problemCodes(l *protocol.KeyspaceLink) (codes []string) {
+	for _, p := range l.Problems {
+		codes = append(codes, p.Code)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(codes)))
 }
 
 // collect sends the metrics of the links that this node leads: their counts by state and by
@@ -50,8 +63,10 @@ func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 	var replaying []protocol.KeyspaceStatus
 	for _, k := range led {
 		byState[k.Link.State]++
-		for _, p := range k.Link.Problems {
-			byProblem[p.Code]++
+		for _, code := range problemCodes(k.Link) {
+			if byProblem[code]++; byProblem[code] <= labelledLinks {
+				ch <- prometheus.MustNewConstMetric(problemDesc, prometheus.GaugeValue, 1, k.Name, code)
+			}
 		}
 		if k.Link.State == linkwire.Following.String() || k.Link.State == linkwire.Switching.String() {
 			replaying = append(replaying, k)

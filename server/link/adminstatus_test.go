@@ -101,8 +101,12 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	series := map[string]float64{}
+	series, named := map[string]float64{}, 0
 	for _, f := range families {
+		if f.GetName() == "flotilla_keyspace_link_problem" {
+			named = len(f.Metric)
+			continue
+		}
 		for _, m := range f.Metric {
 			series[m.Label[0].GetValue()] = m.Gauge.GetValue()
 		}
@@ -110,7 +114,7 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 
 	const states = 5
 	if len(series) != labelledLinks+states+len(problemKinds) || series["team-999"] != 999 ||
-		series["following"] != 1000 || series["source_unreachable"] != 1000 {
-		t.Errorf("series: %v", series)
+		series["following"] != 1000 || series["source_unreachable"] != 1000 || named != labelledLinks {
+		t.Errorf("%d keyspaces are named with their problem, and the other series are %v", named, series)
 	}
 }

@@ -208,6 +208,9 @@ var (
 	word      = regexp.MustCompile(`\b([a-zA-Z_][\w:]*)( *\(|\{[^}]*\})?`)
 	matcher   = regexp.MustCompile(`(\w+) *[=!]~?=? *"[^"]*"`)
 	operators = []string{"and", "or", "unless", "bool", "offset"}
+	// onlyInTrouble are the metrics that a healthy node lacks. The tests of their packages check
+	// them.
+	onlyInTrouble = []string{"flotilla_keyspace_link_problem", "flotilla_keyspace_leases_overflow"}
 )
 
 // check fails if the query does, if one of its selectors matches no series, or if it names a label
@@ -224,7 +227,7 @@ func (q query) check() error {
 	}
 
 	for _, m := range word.FindAllStringSubmatch(grouping.ReplaceAllString(q.text, ""), -1) {
-		if slices.Contains(operators, m[1]) || strings.HasSuffix(m[2], "(") {
+		if slices.Contains(operators, m[1]) || slices.Contains(onlyInTrouble, m[1]) || strings.HasSuffix(m[2], "(") {
 			continue
 		}
 		found, err := someSeries(m[0])

@@ -140,12 +140,22 @@ func (a *applier) repeatRevocations(ctx context.Context) error {
 		a.hasRevokedName = a.hasRevokedName || r.Kind == catalog.RevokedKeyspace
 	}
 
+	var revokedAt uint64
 	for _, r := range slices.Concat(present, a.policy.Revoked) {
-		// If the keyspace's certificates were revoked after the policy was saved, as by "delete
-		// --revoke", do not restore any access.
-		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name && r.At >= uint64(a.policy.Saved.Unix()) {
-			a.denied = errRevokedSince
+		if r.Kind == catalog.RevokedKeyspace && r.Name == a.name {
+			revokedAt = max(revokedAt, r.At)
 		}
+	}
+	if revokedAt == 0 {
+		return nil
+	}
+	a.warnings = append(a.warnings, fmt.Sprintf(
+		"the certificates that were issued for %s up to %s stay revoked: give their clients new ones",
+		a.name, time.Unix(int64(revokedAt), 0).UTC().Format(time.RFC3339)))
+	// If the keyspace's certificates were revoked after the policy was saved, as by "delete
+	// --revoke", do not restore any access.
+	if revokedAt >= uint64(a.policy.Saved.Unix()) {
+		a.denied = errRevokedSince
 	}
 	return nil
 }

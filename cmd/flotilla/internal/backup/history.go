@@ -94,8 +94,8 @@ func (x *past) stream(write func(io.Writer) error) error {
 	return errors.Join(write(out), out.Flush())
 }
 
-// lineBuffer passes each Write on in one piece, because stdout escapes what it gets, and so must not
-// get half of a character.
+// lineBuffer passes each Write on in one piece, because stdout escapes what it gets, and so must
+// not get half of a character.
 type lineBuffer struct{ *bufio.Writer }
 
 func (b *lineBuffer) Write(p []byte) (int, error) {
@@ -170,7 +170,7 @@ func printEntry(out io.Writer, mode string, e backup.Entry) error {
 	return printLine(out, mode, marker, func() string {
 		what := map[backup.EntryKind]string{
 			backup.EntryBegin:    "the backup of this keyspace begins here",
-			backup.EntryRestore:  "the keyspace was restored after " + marker.After + ", and its backup begins again here",
+			backup.EntryRestore:  "the keyspace was restored, and the backup lacks any changes since " + marker.After,
 			backup.EntryGap:      "the backup lacks the changes since " + marker.After,
 			backup.EntryRecovery: "the keyspace was recovered or promoted, and may have lost writes",
 		}[e.Kind]

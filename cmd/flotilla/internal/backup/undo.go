@@ -180,9 +180,9 @@ func (x *undoer) compare() (_ *undo.Plan, savedRevision int64, _ error) {
 	return plan, state.Revision, err
 }
 
-// checkWritable fails unless the keyspace takes writes of its own, and has the quota for growth more
-// bytes. A write beyond the quota would raise the alarm NOSPACE for all its clients. It also ties
-// the etcd client to the keyspace that it has checked.
+// checkWritable fails unless the keyspace takes writes of its own, and has the quota for growth
+// more bytes. A write beyond the quota would raise the alarm NOSPACE for all its clients. It also
+// ties the etcd client to the keyspace that it has checked.
 func (x *undoer) checkWritable(growth int64) error {
 	ctx, cancel := x.OperationContext()
 	defer cancel()
@@ -198,7 +198,7 @@ func (x *undoer) checkWritable(growth int64) error {
 			fmt.Errorf("keyspace %s was deleted or replaced meanwhile: nothing was changed", x.name),
 			"look at it, and repeat the command if you still want to")
 	}
-	cluster, err := clusterIDOf(status)
+	cluster, err := clusterIDOf(&status)
 	if err != nil {
 		return err
 	}

@@ -144,6 +144,9 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		result := newApplyResult(plan, len(file.Keyspaces), dryRun)
 		result.terminal = sh.Terminal
 		if dryRun {
+			if result.Undeclared, err = findUndeclared(c, file); err != nil {
+				return err
+			}
 			sh.Warn(result.Warnings)
 			return sh.Show(c.Mode, result.String(), result)
 		}
@@ -164,6 +167,22 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 			return sh.Show(c.Mode, result.String(), result)
 		})
 	})
+}
+
+// findUndeclared returns the keyspaces that file lacks, and that nothing else declares either:
+// neither a Keyspace resource, nor the cluster's declaration as a standby.
+func findUndeclared(c connect.Connection, file declared.File) ([]string, error) {
+	state, err := declared.ReadAll(c.BaseCtx, connect.PerRequest{Connection: c})
+	if err != nil {
+		return nil, err
+	}
+	isDeclared := map[string]bool{}
+	for _, name := range file.Names() {
+		isDeclared[name] = true
+	}
+	return slices.DeleteFunc(state.File().Names(), func(name string) bool {
+		return isDeclared[name] || state.Standby.Covers(name)
+	}), nil
 }
 
 // applyPlan makes the changes of plan. If some fail and others succeed, its error says so, and has
@@ -220,6 +239,8 @@ type applyResult struct {
 	Changes   []declared.Change `json:"changes"`
 	Warnings  []string          `json:"warnings,omitempty"`
 	Standby   *standbyResult    `json:"standby,omitempty"`
+	// Undeclared is the result of findUndeclared, in a dry run.
+	Undeclared []string `json:"undeclared,omitempty"`
 
 	// clusterSettings counts the changes of the cluster's own settings.
 	clusterSettings int
@@ -312,6 +333,9 @@ func (r applyResult) String() string {
 		for _, name := range s.Copy {
 			lines = append(lines, escape.Line("+ copy of keyspace "+name))
 		}
+	}
+	for _, name := range r.Undeclared {
+		lines = append(lines, escape.Line("? keyspace "+name+" is not in the files, and stays as it is"))
 	}
 	return strings.Join(append(lines, r.summary()), "\n")
 }

@@ -95,14 +95,17 @@ type Counts struct {
 // Requests returns the number of requests of all kinds.
 func (c *Counts) Requests() int64 { return c.Gets + c.Lists + c.Writes + c.Watches + c.Other }
 
-// load estimates the CPU time of the requests in microseconds, for ranking clients. The duration of
-// the requests would be a poor measure: many cheap writes that wait for the disk add up to more
-// time than one list that keeps a core busy.
+// Cost estimates the CPU time of some requests in microseconds, from their number and the bytes
+// that they have sent and received. Clients and keyspaces are ranked by it. The duration of the
+// requests would be a poor measure: many cheap writes that wait for the disk add up to more time
+// than one list that keeps a core busy.
+func Cost(requests, bytes int64) int64 { return 25*requests + bytes/256 }
+
+// load refines Cost with what is known of a client.
 func (c *Counts) load() int64 {
-	// The estimate is 25 µs for a request, 75 µs more for a list, 500 µs for a new connection, and
-	// 1 µs for each 256 bytes. Reads add their measured time, but at least 1 µs for each key.
-	return 25*c.Requests() + 75*c.Lists + 500*c.Connects + max(c.Keys, c.ExecutionUS) +
-		(c.SentBytes+c.ReceivedBytes)/256
+	// A list takes 75 µs more, and a new connection 500 µs. Reads add their measured time, but at
+	// least 1 µs for each key.
+	return Cost(c.Requests(), c.SentBytes+c.ReceivedBytes) + 75*c.Lists + 500*c.Connects + max(c.Keys, c.ExecutionUS)
 }
 
 func (c *Counts) add(d *Counts) {

@@ -30,13 +30,15 @@ const (
 	Forwarded
 	// Sending is the wait for the client to take the answer.
 	Sending
+	// Rate is the wait for the keyspace's write rate.
+	Rate
 
 	phases
 	// phases, above, is the number of phases. phaseBits is the number of bits that a Phase needs.
 	phaseBits = 3
 )
 
-var phaseNames = [phases]string{"admission", "receiving", "quorum", "apply", "execution", "forwarded", "sending"}
+var phaseNames = [phases]string{"admission", "receiving", "quorum", "apply", "execution", "forwarded", "sending", "write-rate"}
 
 // Stopwatch measures how long one request spends in each Phase, so that the report of a slow
 // request can say what it has waited for.

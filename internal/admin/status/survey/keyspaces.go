@@ -227,8 +227,8 @@ func QuotaUsed(k protocol.KeyspaceStatus) float64 {
 	return float64(k.SizeBytes) / float64(k.QuotaBytes)
 }
 
-// Busiest returns up to limit keyspaces, the busiest first. They are ordered by the sum of their
-// reads, writes and refusals, then by their watches, and then by their size.
+// Busiest returns up to limit keyspaces, the busiest first. They are ordered by the cost of their
+// requests, then by their watches, and then by their size.
 func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
 	return slices.SortedFunc(slices.Values(list), busier)[:min(len(list), limit)]
 }
@@ -241,7 +241,7 @@ func TroubledFirst(list []protocol.KeyspaceStatus, limit int) []protocol.Keyspac
 }
 
 func busier(a, b protocol.KeyspaceStatus) int {
-	return cmp.Or(cmp.Compare(requestsPerSecond(&b), requestsPerSecond(&a)), cmp.Compare(b.Watches, a.Watches),
+	return cmp.Or(cmp.Compare(recentCost(&b), recentCost(&a)), cmp.Compare(b.Watches, a.Watches),
 		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
 }
 

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/status/diagnose"
 )
 
 // orders maps the name of each sort order to a function that returns the number to sort a keyspace
@@ -22,7 +24,7 @@ import (
 // Usage.Recent has the totals of the last protocol.LoadSeconds seconds.
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	"name":  func(*protocol.KeyspaceStatus) float64 { return 0 },
-	"load":  requestsPerSecond,
+	"load":  recentCost,
 	"state": func(k *protocol.KeyspaceStatus) float64 { return float64(severity(*k)) },
 	"size":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.SizeBytes) },
 	"keys":  func(k *protocol.KeyspaceStatus) float64 { return float64(k.Keys) },
@@ -57,15 +59,16 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	},
 }
 
-// requestsPerSecond returns the rate of k's reads, writes and refused requests together.
+// recentCost estimates the CPU time of k's recent reads, writes and refused requests, and of the
+// events of its watches.
 //
 // There are two counts of writes, and each misses some, so the higher one is taken. WritesPerSecond
 // counts new revisions, but the renewal of a lease makes none. recent.Writes counts the requests of
 // clients, but not those that came through a node that has not reported.
-func requestsPerSecond(k *protocol.KeyspaceStatus) float64 {
+func recentCost(k *protocol.KeyspaceStatus) float64 {
 	recent := &k.Usage.Recent
-	return float64(recent.Reads+recent.Refusals)/protocol.LoadSeconds +
-		max(k.WritesPerSecond, float64(recent.Writes)/protocol.LoadSeconds)
+	writes := max(int64(math.Round(k.WritesPerSecond*protocol.LoadSeconds)), recent.Writes)
+	return float64(diagnose.Cost(recent.Reads+recent.Refusals+writes, recent.ReceivedBytes+recent.SentBytes))
 }
 
 // Sorted returns a sorted copy of list. order names what to sort by, such as "reads", and the

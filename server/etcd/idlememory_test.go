@@ -5,13 +5,11 @@ package etcd_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
@@ -113,10 +111,11 @@ func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
 		}
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(cluster.Node(1).Keyspaces.Collector())
-		namesKeyspace := func(f *dto.MetricFamily) bool {
-			return f.GetName() == "flotilla_keyspace_leases_overflow" && f.Metric[0].Label[0].GetValue() == "default"
+		isNamed := false
+		for _, f := range mustValue(registry.Gather()) {
+			isNamed = isNamed || (f.GetName() == "flotilla_keyspace_leases_overflow" && f.Metric[0].Label[0].GetValue() == "default")
 		}
-		if !slices.ContainsFunc(mustValue(registry.Gather()), namesKeyspace) {
+		if !isNamed {
 			t.Error("no metric names the keyspace")
 		}
 		stream := mustValue(c.LeaseKeepAlive(t.Context()))

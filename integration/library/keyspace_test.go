@@ -455,7 +455,7 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 			cancel()
 			last = id.Group
 			if id.Group == 0 || err == nil {
-				t.Fatalf("group %d, %v", id, err)
+				t.Fatalf("group %d, %v", id.Group, err)
 			}
 		}
 

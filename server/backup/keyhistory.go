@@ -22,8 +22,10 @@ import (
 // KeyQuery asks for the changes of some keys between two times, both included.
 type KeyQuery struct {
 	Name string
-	// Groups are those keyspaces of the name that may be read.
+	// Groups are those keyspaces of the name that may be read. Only, unless it is 0, is one of them,
+	// and makes the query ignore all others.
 	Groups []wire.GroupID
+	Only   wire.GroupID
 	Keys   mvccwire.KeyRange
 	// Until is zero for the end of the backup.
 	Since, Until time.Time
@@ -92,7 +94,8 @@ func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err
 	}
-	err = r.consult(ctx, question{names: []string{q.Name}, need: wholeHistory, waits: true}, func(a *account) error {
+	asked := question{names: []string{q.Name}, group: q.Only, need: wholeHistory, waits: true}
+	err = r.consult(ctx, asked, func(a *account) error {
 		// A try that fails may have listed damaged data, so each has a list of its own.
 		entries, err := templist.New[Entry](r.tempDir)
 		if err != nil {
@@ -210,7 +213,7 @@ func (a *account) chooseLegs(ctx context.Context, histories []*keyspaceHistory, 
 	if l := legs[len(legs)-1]; l.afterGap != nil && (q.Until.IsZero() || l.end.Last < q.Until.UnixMilli()) {
 		return nil, fmt.Errorf("%w; --until %s lists the changes before the gap", l.gapError(), formatTime(l.end.Last))
 	}
-	if beginsAfter(q.Since)(legs[0]) {
+	if q.Only == 0 && beginsAfter(q.Since)(legs[0]) {
 		return legs, a.checkNoneRemoved(ctx, q, legs[0])
 	}
 	return legs, nil

@@ -59,7 +59,7 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		shipped := x.awaitShipping(backup.Moment{Time: q.Until})
 		var h *backup.KeyHistory
 		err := x.read(func(ctx context.Context) (err error) {
-			q.Name = x.name
+			q.Name, q.Only = x.name, x.group
 			if q.Groups, err = x.groups(ctx); err == nil {
 				h, err = x.reader.KeyHistory(ctx, q)
 			}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -73,4 +74,40 @@ func TestRewind(t *testing.T) {
 	}
 	must(t, p.fill(ctx, "shop", "after", 0, 3))
 	must(t, p.expect(ctx, "after", version, additions(3)))
+}
+
+// TestUndo brings back the config maps of one namespace, while those of another move on.
+func TestUndo(t *testing.T) {
+	const objects = 9 // with one digit, the order of the keys is that of the numbers
+	ctx, c := t.Context(), startFlotilla(t)
+	ran := func(_ string, err error) {
+		t.Helper()
+		must(t, err)
+	}
+	ran(c.Admin(ctx, "keyspace", "create", "prod"))
+	ran(c.Admin(ctx, "backup", "configure", "--to", filepath.Join(testbed.TempDir(t, "", "flotilla-kubernetes-"), "bucket")))
+	p := startPlane(t, keyspaceFlags(t, c, "prod")...)
+	eventually(t, func(ctx context.Context) error {
+		_, err := c.Admin(ctx, "backup", "list", "prod")
+		return err
+	})
+	must(t, p.fill(ctx, "shop", "shop", 0, objects))
+	before := time.Now()
+	testbed.Sleep(ctx, time.Second)
+
+	must(t, p.ConfigMaps("shop").DeleteCollection(ctx, meta.DeleteOptions{}, meta.ListOptions{}))
+	must(t, p.fill(ctx, "other", "other", 0, 3))
+	left, version := p.list(t, 0)
+	if len(left) != 3 {
+		t.Fatalf("after the mistake: %q", left)
+	}
+	watching := make(chan error, 1)
+	go func() { watching <- p.expect(ctx, "shop", version, additions(objects)) }()
+
+	ran(c.Admin(ctx, "keyspace", "undo", "prod", "/registry/configmaps/shop/", "--prefix", "--yes",
+		"--at", before.Format(time.RFC3339Nano), "--etcd-endpoints", strings.Join(c.Endpoints(), ",")))
+	must(t, <-watching)
+	if got, _ := p.list(t, 0); len(got) != objects+len(left) {
+		t.Errorf("after the undo: %q", got)
+	}
 }

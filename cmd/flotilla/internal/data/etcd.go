@@ -67,8 +67,6 @@ func EtcdCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-
-
 // readRevision returns the value of --rev, or 0 if it is not given.
 func readRevision(s *cmdline.Settings) int64 { return int64(s.Number("rev", 0, math.MaxInt64)) }
 
@@ -224,7 +222,3 @@ func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		}{etcdclient.KeyAsJSON(key), r.Deleted, revision})
 	})
 }
-
-
-
-

@@ -49,7 +49,6 @@ func leaseCommand(sh *shell.Shell) *cli.Command {
 	}
 }
 
-
 func readLeaseID(s *cmdline.Settings, text string) etcdclient.LeaseID {
 	id, err := strconv.ParseInt(text, 16, 64)
 	if err != nil || id == 0 {

@@ -236,4 +236,3 @@ func itemJSON(i client.Item) any {
 		protocol.EncodingOf(i.Value), i.Revision, uint64(i.Group),
 	}
 }
-

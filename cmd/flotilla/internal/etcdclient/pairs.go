@@ -78,4 +78,3 @@ func (id LeaseID) String() string {
 	}
 	return fmt.Sprintf("%016x", int64(id))
 }
-

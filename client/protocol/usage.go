@@ -34,7 +34,8 @@ type KeyspaceUsage struct {
 // Load sums up what the clients of a keyspace have asked for in some span of time.
 type Load struct {
 	// Reads counts range requests, and transactions that change nothing. Writes counts every
-	// request that goes through the Raft log, including the renewal of leases.
+	// request that goes through the Raft log, including the renewal of leases, and one that has
+	// waited for the write rate in vain.
 	Reads  int64 `json:"reads"`
 	Writes int64 `json:"writes"`
 	// ReadUS and WriteUS are the total microseconds that the reads and the writes took.

@@ -22,8 +22,8 @@ import (
 // KeyQuery asks for the changes of some keys between two times, both included.
 type KeyQuery struct {
 	Name string
-	// Groups are those keyspaces of the name that may be read. Only, unless it is 0, is one of them,
-	// and makes the query ignore all others.
+	// Groups are those keyspaces of the name that may be read. Only, unless it is 0, is one of
+	// them, and makes the query ignore all others.
 	Groups []wire.GroupID
 	Only   wire.GroupID
 	Keys   mvccwire.KeyRange
@@ -162,23 +162,42 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 }
 
 // legsOf returns the chains of the histories of one name, in the order in which they had the name.
-func legsOf(histories []*keyspaceHistory) (legs []leg) {
+func (a *account) legsOf(ctx context.Context, histories []*keyspaceHistory) (legs []leg, _ error) {
 	for i, history := range histories {
 		for _, c := range history.chains() {
-			// A keyspace that has lost the name still gets a base when the backup moves. No changes
-			// follow it, and the backup was elsewhere from its time until the next chain.
-			isLeftOver := i+1 < len(histories) && len(c.changes) == 0
-			if !isLeftOver {
-				legs = append(legs, leg{history, c})
+			l := leg{history, c}
+			if i+1 < len(histories) {
+				if isLeftOver, err := a.isLeftOver(ctx, l); err != nil {
+					return nil, err
+				} else if isLeftOver {
+					continue
+				}
 			}
+			legs = append(legs, l)
 		}
 	}
-	return legs
+	return legs, nil
+}
+
+// isLeftOver reports whether l is only a base that was taken after its keyspace had lost the name,
+// as when the backup moves. The backup has nothing of the name from that base until the next chain.
+func (a *account) isLeftOver(ctx context.Context, l leg) (bool, error) {
+	if len(l.changes) > 0 || !a.hasTenures() {
+		return false, nil
+	}
+	row, err := a.lastRow(ctx, l.history.id())
+	if isPieceError(err) {
+		return false, nil // A single keyspace can be read without a catalog.
+	}
+	return row.Last.Ended != 0 && l.base.Last >= row.Last.Ended, err
 }
 
 // chooseLegs returns the chains that cover the times of q. There is at least one.
 func (a *account) chooseLegs(ctx context.Context, histories []*keyspaceHistory, q KeyQuery) ([]leg, error) {
-	all := legsOf(histories)
+	all, err := a.legsOf(ctx, histories)
+	if err != nil {
+		return nil, err
+	}
 	isOwn := func(l leg) bool { return slices.Contains(q.Groups, l.base.Group) }
 	beginsAfter := func(at time.Time) func(leg) bool {
 		return func(l leg) bool { return !at.IsZero() && l.base.Last > at.UnixMilli() }
@@ -212,6 +231,10 @@ func (a *account) chooseLegs(ctx context.Context, histories []*keyspaceHistory, 
 	}
 	if l := legs[len(legs)-1]; l.afterGap != nil && (q.Until.IsZero() || l.end.Last < q.Until.UnixMilli()) {
 		return nil, fmt.Errorf("%w; --until %s lists the changes before the gap", l.gapError(), formatTime(l.end.Last))
+	}
+	// A wrong clock may hide that a later keyspace had the name at one of the two times.
+	if err := cmp.Or(checkSuccessors(histories, legs[0].chain, q.Since), checkSuccessors(histories, legs[len(legs)-1].chain, q.Until)); err != nil {
+		return nil, err
 	}
 	if q.Only == 0 && beginsAfter(q.Since)(legs[0]) {
 		return legs, a.checkNoneRemoved(ctx, q, legs[0])

@@ -244,6 +244,21 @@ func TestKeyHistoryMarksAGapAndRefusesATimeInIt(t *testing.T) {
 	})
 }
 
+func TestKeyHistoryKeepsAnIdleChainOfAReplacedKeyspace(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.stopBackup()
+		c.wait(time.Minute)
+		within := c.apply(g, put("k", "within", 0)).time
+		c.configure(catalog.Backup{})
+		c.replace(c.nodes[1], "a", g)
+		c.wait(2 * shipInterval)
+
+		c.expectHistory(KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
+		c.expectNoHistory(KeyQuery{Since: within}, ErrNoMoment, "outside the gap")
+	})
+}
+
 func TestKeyHistoryMarksARecovery(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

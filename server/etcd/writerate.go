@@ -24,7 +24,7 @@ type rateLine struct {
 
 // awaitRate returns once the keyspace's write rate allows a command, which is op with message. If
 // it returns an error, the command must not be proposed.
-func (c *call) awaitRate(op mvccwire.Op, message, command []byte) error {
+func (c *call) awaitRate(op mvccwire.Op, message, command []byte, arrived time.Time) error {
 	if !c.countsForRate(op, command) {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (c *call) awaitRate(op mvccwire.Op, message, command []byte) error {
 		if kind == lockWrite {
 			return nil
 		}
-		if err := c.waitInLine(rateLine{c.conn, kind}, size); err != nil {
+		if err := c.waitInLine(rateLine{c.conn, kind}, size, arrived); err != nil {
 			return err
 		}
 	}
@@ -72,7 +72,7 @@ func (c *call) sizeOfKeptValues(command []byte) int64 {
 }
 
 // waitInLine waits until the write has paid for size bytes, but at most for a request's timeout.
-func (c *call) waitInLine(line rateLine, size int64) error {
+func (c *call) waitInLine(line rateLine, size int64, arrived time.Time) error {
 	k := c.keyspace
 	memory := c.heldMemory()
 	if !c.takeRoomToWait(line, memory) {
@@ -88,6 +88,10 @@ func (c *call) waitInLine(line rateLine, size int64) error {
 	began := time.Now()
 	err := k.pacer.Pay(ctx, line, size, line.kind == leasedWrite)
 	k.tenant.Meter.WaitedForRate(time.Since(began))
+	if err != nil {
+		// These are the keyspace's slowest writes, so its times would flatter it without them.
+		k.tenant.Meter.Wrote(time.Since(arrived))
+	}
 	switch {
 	case err == nil:
 		// The keyspace may have been suspended meanwhile, perhaps because of these very writes.

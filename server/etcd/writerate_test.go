@@ -285,6 +285,9 @@ func TestTheTimeOfAWriteIncludesItsWaitForTheRate(t *testing.T) {
 		for range 4 {
 			wantError(t, tryPut(c.ctx, conn, "k", strings.Repeat("x", 32<<10)), nil)
 		}
+		if tryPut(c.ctx, conn, "k", strings.Repeat("x", 1<<20)) == nil {
+			t.Error("a put that needs a minute has not timed out")
+		}
 		waited := time.Since(began)
 		measured := time.Duration(c.Node(1).Keyspaces.Tenant(c.Create("default")).Meter.Total().WriteUS) * time.Microsecond
 		if waited < 4*time.Second || measured < waited*9/10 || measured > waited {

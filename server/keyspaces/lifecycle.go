@@ -74,6 +74,8 @@ func (lc *Lifecycle) Tend(ctx context.Context) {
 	select {
 	case <-lc.shared.started:
 	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
 		return
 	}
 	var loops sync.WaitGroup

@@ -103,7 +103,7 @@ func Command(sh *shell.Shell) *cli.Command {
 			},
 			purgeCommand(sh, from),
 			settleCommand(sh),
-		}, pastCommands(sh, from)...),
+		}, pastCommands(sh)...),
 	}
 }
 

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,9 +21,9 @@ import (
 	"flotilla/server/backup"
 )
 
-// pastCommands returns "flotilla backup history" and "flotilla backup get". from is the help of
-// --from.
-func pastCommands(sh *shell.Shell, from string) []*cli.Command {
+// pastCommands returns "flotilla backup history" and "flotilla backup get".
+func pastCommands(sh *shell.Shell) []*cli.Command {
+	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; a cluster is then asked only whose NAME is, if one answers (default: the cluster's)"
 	group := func() cli.Flag {
 		return cmdline.Text("group", "", "read the keyspace with this group `ID`, even if it was another tenant's (default: the present tenant's)")
 	}
@@ -76,13 +77,14 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				return err
 			}
 		}
-		if !q.Until.IsZero() && reach.After(q.Until) {
-			reach = q.Until
+		if limit := cmp.Or(q.Until, time.Now()); reach.After(limit) {
+			reach = limit
 		}
 		if reach.Before(q.Since) {
-			return exit.New(exit.Precondition,
-				fmt.Errorf("%w: it is known to have the changes of %s only up to %s", backup.ErrNoMoment, x.name, formatTime(reach)),
-				"give --since an earlier time; if the keyspace runs, 'flotilla status' says why its backup is behind")
+			return x.endsEarly(reach, "give --since an earlier time")
+		}
+		if x.isOwn && x.group == 0 && x.live.Group != 0 && x.live.Group != h.Group && h.Latest && !reach.Equal(q.Until) {
+			sh.PrintNotes([]string{x.name + " was restored after the end of this list, and the backup has no base of the result yet"})
 		}
 		return x.stream(func(out io.Writer) error { return printHistory(x.BaseCtx, out, x.Mode, h, reach) })
 	})

@@ -1,11 +1,11 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -18,6 +18,8 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/status/serving"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -37,21 +39,29 @@ type past struct {
 	isOwn bool
 	// live describes the keyspace that has the name now. Its Group is 0 if there is none.
 	live ops.DescribedKeyspace
-	// needsLive refuses a backup that is not known to be of the tenant of live.
-	needsLive bool
+	// hasGroupFlag says that the command takes --group.
+	hasGroupFlag bool
 }
 
 // withPast opens the backup for a command that only reads it. With --from it still asks the cluster
 // whose the name is, if it can reach one.
 func withPast(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(*past) error) error {
 	x := &past{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], group: wire.GroupID(s.Number("group", 1, wire.MaxNumber))}
+	x.hasGroupFlag = true
 	source, reached := readSource(s), false
+	// A reader such as head may close stdout early, which is no failure.
+	read := func(x *past) error {
+		if err := fn(x); !errors.Is(err, syscall.EPIPE) {
+			return err
+		}
+		return nil
+	}
 	err := connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
 		if err := x.describe(c); err != nil {
 			return err
 		}
 		reached = true
-		return x.open(ctx, source, fn)
+		return x.open(ctx, source, read)
 	})
 	lacksCluster := errors.Is(err, client.ErrUnavailable) || errors.Is(err, connect.ErrNoCluster)
 	switch {
@@ -64,7 +74,7 @@ func withPast(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func
 	ctx, stop := shell.UntilSignal(ctx)
 	defer stop()
 	x.Connection = connect.Connection{BaseCtx: ctx, Mode: shell.ReadOutput(s, sh)}
-	return exit.OrInterrupted(ctx, x.open(ctx, source, fn))
+	return exit.OrInterrupted(ctx, x.open(ctx, source, read))
 }
 
 // describe sets x.Connection and x.live.
@@ -89,6 +99,10 @@ func (x *past) open(ctx context.Context, source backup.Source, fn func(*past) er
 		return err
 	}
 	defer x.reader.Close()
+	// A closed pipe would end the process, and leave the keyspace's data in the temporary
+	// directory.
+	stop := shell.SurviveBrokenPipes()
+	defer stop()
 	x.isOwn = isOwnBackup(x.Connection, x.reader, source)
 	return fn(x)
 }
@@ -106,7 +120,7 @@ func (x *past) read(fn func(context.Context) error) error {
 	err := fn(ctx)
 	if errors.Is(err, backup.ErrOtherTenant) {
 		hint := "only the present tenant's keys are read; 'flotilla backup list " + x.name + " -o json' shows each group's times"
-		if !x.needsLive {
+		if x.hasGroupFlag {
 			hint += ", and --group ID reads another"
 		}
 		return exit.New(exit.Refused, err, hint)
@@ -175,14 +189,18 @@ func (x *past) running() map[wire.GroupID]protocol.KeyspaceStatus {
 	return runningKeyspaces(x.Connection, x.name)
 }
 
-// shipping is what the cluster says of the live keyspace's uploads.
+// shipping is what the cluster has said of the live keyspace. Its status is zero if it has said
+// nothing.
 type shipping struct {
+	// status is the last that was read.
 	status protocol.KeyspaceStatus
-	// until is the time up to which every change is uploaded. It is zero if that is unknown.
-	until time.Time
+	// The keyspace had at most the revision at the time at. Both are zero if no leader has said so.
+	revision int64
+	at       time.Time
 }
 
-// awaitShipping waits a limited time until the backup has the live keyspace's changes up to m.
+// awaitShipping asks for the live keyspace's revision, and waits a limited time until the backup
+// has that. It does not wait if the backup seems to have passed m.
 func (x *past) awaitShipping(m backup.Moment) (s shipping) {
 	if !x.isOwn || x.live.Group == 0 {
 		return s
@@ -191,25 +209,37 @@ func (x *past) awaitShipping(m backup.Moment) (s shipping) {
 	defer bar.End()
 	bar.Waiting("waiting for the backup")
 
-	asked := time.Now()
-	if m.Revision != 0 {
-		if s.status = x.running()[x.live.Group]; s.status.Backup != nil && s.status.Backup.Revision >= m.Revision {
+	for began := time.Now(); ; {
+		asked := time.Now()
+		s.status = x.running()[x.live.Group]
+		if s.at.IsZero() && serving.HasLeader(s.status.State) && s.status.Measured {
+			s.revision, s.at = s.status.Revision, asked
+		}
+		if !s.isWorthWaiting(m) || time.Since(began) > shippingTimeout || syncutil.Sleep(x.BaseCtx, 200*time.Millisecond) != nil {
 			return s
 		}
 	}
-	s.status = awaitShipping(x.Connection, x.name, cmp.Or(m.Time, asked))[x.live.Group]
+}
+
+// isWorthWaiting reports whether uploads that m may need are expected to arrive.
+func (s shipping) isWorthWaiting(m backup.Moment) bool {
 	switch b := s.status.Backup; {
-	case b == nil || LagUnknown(s.status):
-	case b.BehindSeconds == 0:
-		s.until = asked
+	case b == nil:
+		return willShip(s.status, time.Now())
+	case b.Error != "" || (m.Revision != 0 && b.Revision >= m.Revision):
+		return false
+	case !m.Time.IsZero() && b.Shipped.After(m.Time.Add(shippingTimeout)):
+		return false
 	default:
-		s.until = time.Now().Add(-surveyAge - time.Duration(b.BehindSeconds*float64(time.Second)))
+		return b.Revision < s.revision
 	}
-	return s
 }
 
 // complete returns the time up to which a group has had no change after revision, at which its
 // backup ends. recorded is that time as the backup itself shows it.
+//
+// Only the revision proves a later time. The lag that a leader reports does not: it counts from the
+// backup's last start, so it hides the changes that were made while the backup was stopped.
 func (s shipping) complete(group wire.GroupID, revision int64, recorded time.Time) (time.Time, error) {
 	if group != s.status.Group {
 		return recorded, nil
@@ -217,10 +247,17 @@ func (s shipping) complete(group wire.GroupID, revision int64, recorded time.Tim
 	if err := missingObjects(s.status, revision); err != nil {
 		return recorded, exit.New(exit.Corrupt, err, "'flotilla backup verify' shows what is intact")
 	}
-	if s.until.After(recorded) {
-		return s.until, nil
+	if revision >= s.revision && s.at.After(recorded) {
+		return s.at, nil
 	}
 	return recorded, nil
+}
+
+// endsEarly returns the error for a time after complete. next says what to ask for instead.
+func (x *past) endsEarly(complete time.Time, next string) error {
+	return exit.New(exit.Precondition,
+		fmt.Errorf("%w: it is known to have the changes of %s only up to %s", backup.ErrNoMoment, x.name, formatTime(complete)),
+		next+"; if the keyspace runs, 'flotilla status' says why its backup is behind")
 }
 
 // stateAt rebuilds the tenant's keyspace as it was at m, which must not be zero.
@@ -257,10 +294,7 @@ func (x *past) checkState(state *backup.State, m backup.Moment, own []wire.Group
 	}
 	complete, err := shipped.complete(state.Group, state.Revision, state.Complete)
 	if err == nil && m.Time.Truncate(time.Millisecond).After(complete) {
-		err = exit.New(exit.Precondition,
-			fmt.Errorf("%w: it is known to have the changes of %s only up to %s",
-				backup.ErrNoMoment, x.name, complete.UTC().Format(TimeLayout)),
-			fmt.Sprintf("--revision %d gives its last state; if the keyspace runs, 'flotilla status' says why its backup is behind", state.Revision))
+		err = x.endsEarly(complete, fmt.Sprintf("--revision %d gives its last state", state.Revision))
 	}
 	return err
 }

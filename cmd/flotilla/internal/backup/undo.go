@@ -85,7 +85,7 @@ type undoResult struct {
 
 func keyspaceUndo(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	x := undoer{
-		past:        &past{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], needsLive: true},
+		past:        &past{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0]},
 		keys:        etcdclient.ReadKeys(s, 1),
 		moment:      readRequiredMoment(s),
 		deleteNewer: s.On("delete-newer"),

@@ -218,9 +218,9 @@ func classifyCertificateError(err error, e *pki.Error) *Error {
 }
 
 // OrInterrupted returns err. If err is not nil and ctx has ended, which a signal causes, it returns
-// an Error with the code Interrupted instead.
+// an Error with the code Interrupted instead. It leaves such an Error as it is.
 func OrInterrupted(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil && Classify(err).Code != Interrupted {
 		if err == ctx.Err() {
 			return New(Interrupted, errors.New("interrupted"), "")
 		}

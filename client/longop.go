@@ -34,6 +34,9 @@ type longOp struct {
 	fileTouched   bool           // input or output was used, so the operation cannot be retried
 	mayTakeEffect bool           // the node may have all that it needs to make the change
 	localErr      error          // an error of input or output
+	// mayBeTooNew says that a node of the previous release refuses the request as malformed. The
+	// client then asks each of the other nodes once.
+	mayBeTooNew bool
 }
 
 func (op *longOp) request() *protocol.Request {
@@ -92,9 +95,14 @@ func (c *Client) retryLongOp(ctx context.Context, op *longOp) error {
 
 	// diskFaults counts, for each node, how often it has refused because of its disk.
 	diskFaults := map[*peer]int{}
+	// untried has the nodes that are still to be asked. It is nil until one may have been too old.
+	var untried []*peer
 	for delay, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
-		op.mayTakeEffect = false
+		if len(untried) > 0 {
+			at, untried = untried[0], untried[1:]
+		}
+		op.mayTakeEffect, op.reply = false, protocol.Reply{}
 		err := c.tryLongOp(ctx, at, op, idle)
 		// Take the node's refusal from the reply and not from err. If ctx has ended, err is its
 		// cause, which may be a refusal that some other call has got.
@@ -114,6 +122,14 @@ func (c *Client) retryLongOp(ctx context.Context, op *longOp) error {
 			at.avoid()
 		}
 
+		if op.mayBeTooNew && !op.fileTouched && refusal != nil && refusal.Code == wire.CodeBadRequest {
+			if untried == nil {
+				untried = c.peersBesides(at)
+			}
+			if len(untried) > 0 {
+				continue
+			}
+		}
 		if refusal != nil && refusal.Code == wire.CodeStorage {
 			diskFaults[at]++
 		}
@@ -128,6 +144,17 @@ func (c *Client) retryLongOp(ctx context.Context, op *longOp) error {
 			return aboutKeyspace(op.keyspaceOp.Name, noEffectError(action, nil, err))
 		}
 	}
+}
+
+// peersBesides returns the peers of all known nodes but one. The result is not nil.
+func (c *Client) peersBesides(except *peer) []*peer {
+	others := []*peer{}
+	for _, addr := range c.routes.Load().allAddrs {
+		if p := c.peer(addr); p != nil && p != except {
+			others = append(others, p)
+		}
+	}
+	return others
 }
 
 // tryLongOp makes one attempt at the node p, on a connection of its own. Each reply before the

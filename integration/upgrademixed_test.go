@@ -50,6 +50,7 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 		}
 		if upgraded < c.Size() {
 			c.deleteInMixedCluster(t, upgraded)
+			c.restoreInMixedCluster(t, upgraded)
 		}
 	}
 
@@ -57,6 +58,23 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 		got := c.etcd(t, 1, k, "kv/range", fields{"key": []byte("first")}).Kvs
 		if len(got) != 1 || string(got[0].Value) != k.name {
 			t.Errorf("what the older version stored in %s reads %v", k.name, got)
+		}
+	}
+}
+
+// restoreInMixedCluster deletes a keyspace and restores it, once through each node. An upgraded
+// node gives the name only to data that is known to be its tenant's, and an older one cannot be
+// told so.
+func (c *testCluster) restoreInMixedCluster(t *testing.T, upgraded int) {
+	t.Helper()
+	name, file := fmt.Sprint("returning-", upgraded), filepath.Join(t.TempDir(), "saved.snap")
+	c.newKeyspace(t, name)
+	c.mustCommand(t, "snapshot", "save", file)
+	for _, node := range c.nodes {
+		at := []string{"--yes", "--endpoints", node.Peer, "--tls-dir", c.AdminCertificate()}
+		for _, args := range [][]string{{"keyspace", "delete", name}, {"keyspace", "restore", name, "--from", file}} {
+			_, err := run(c.bin, append(args, at...)...)
+			must(t, err)
 		}
 	}
 }

@@ -111,8 +111,8 @@ func (a *applier) addProvenance(o *client.RestoreOptions, at level.Level) {
 	}
 }
 
-// send sends the data. During a rolling upgrade it may reach a node that cannot read a provenance,
-// and needs none. That node refuses the request before it asks for any data.
+// send sends the data. During a rolling upgrade it may reach only nodes that cannot read a
+// provenance, and need none. Those refuse the request before they ask for any data.
 func (a *applier) send(ctx context.Context, data io.Reader, o client.RestoreOptions) (client.Imported, error) {
 	counted := &byteio.CountingWriter{To: io.Discard}
 	imported, err := a.cluster.RestoreKeyspace(ctx, a.name, io.TeeReader(data, counted), o)

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -235,6 +236,25 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 		}
 		end()
 		waitFor(t, "a fit replica", func() bool { return impaired.engine.Condition(1) == Fit })
+	})
+}
+
+// The proposal waits for the applier, which the query holds. The leader hands over, but the cause is
+// the machine.
+func TestProposalFromInsideAQueryNamesTheStuckMachine(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		leader := c.leader(1)
+		leader.machines[1].onQuery = func([]byte) {
+			_, err := leader.engine.Propose(timeoutCtx(time.Minute), 1, []byte("from inside"))
+			wantCode(t, err, wire.CodeUnknownOutcome)
+			if want := "stuck in Query"; !strings.Contains(err.Error(), want) {
+				t.Errorf("the error does not say %q: %v", want, err)
+			}
+		}
+		_, err := leader.engine.Query(timeoutCtx(2*time.Minute), 1, nil)
+		testenv.NoError(t, err)
 	})
 }
 

@@ -61,8 +61,8 @@ func (g *group) faultDetail(fault *wire.Error) string {
 }
 
 // explainUnknownOutcome returns the error with which r has ended. If r is a command whose outcome
-// is unknown, and the replica that should have told the outcome is quarantined, it adds the reason.
-// That is how a proposer learns why Apply has failed.
+// is unknown, and the replica that should have told the outcome is quarantined or stuck, it adds
+// the reason. That is how a proposer learns why Apply has failed, or has not been called.
 //
 // The code stays, because other replicas or a corrected program may apply the command. For that
 // code, wire.Error.Unwrap hides whatever in the cause would pass for a refusal.
@@ -70,14 +70,16 @@ func (r *request) explainUnknownOutcome() error {
 	if r.op != opPropose || wire.CodeOf(r.out.err) != wire.CodeUnknownOutcome {
 		return r.out.err
 	}
-	fault := r.knownFault()
-	if fault == nil {
+	fault, call := r.knownFault(), r.e.calls.stuckNow()[r.group]
+	if fault == nil && !blocksApplier(call.Method) {
 		return r.out.err
 	}
 
 	// Change a copy, because many requests may have got the same error.
 	failure := *toWireError(r.group, r.out.err, wire.CodeUnknownOutcome)
 	switch {
+	case fault == nil:
+		failure.Detail = fmt.Sprintf("the state machine on node %d has been stuck in %s for %v", r.e.cfg.Self, call.Method, call.For)
 	case r.fromPeer:
 		failure.Detail = r.g.faultDetail(fault)
 	case failure.Cause == nil || failure.Cause == fault:

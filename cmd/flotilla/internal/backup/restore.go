@@ -75,7 +75,7 @@ func readTime(s *cmdline.Settings, flag string) time.Time {
 	at, ok := textutil.ParseTime(s.Text(flag), time.Now())
 	switch {
 	case !ok || at.IsZero():
-		s.Refuse("--%s %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'",
+		s.Refuse("--%s %.60q: it must be a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400, '10 minutes ago' or '1 day ago'",
 			flag, s.Text(flag))
 	case at.After(time.Now()):
 		s.Refuse("--%s %s is in the future: this machine's clock says %s",

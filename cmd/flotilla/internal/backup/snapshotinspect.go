@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -12,6 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -51,7 +54,12 @@ func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error
 		[]string{"group", "kind", "index", "term", "epoch", "bytes", "shards"},
 		"keyspace",
 	)...)
-	for _, h := range sum.Groups {
+	byName := func(a, b snapshotstream.Header) int {
+		x, _ := view.FindGroup(a.Group)
+		y, _ := view.FindGroup(b.Group)
+		return strings.Compare(x.Name, y.Name)
+	}
+	for _, h := range slices.SortedStableFunc(slices.Values(sum.Groups), byName) {
 		g, _ := view.FindGroup(h.Group)
 		groups.Row(shell.Columns[any](
 			view.UsesKeyspaces,

@@ -105,7 +105,8 @@ func reportSaving(p *progress.Progress, saving *client.Saving) {
 		// The group's header has not arrived yet.
 		p.Waiting(what + ": the node that leads it writes its snapshot")
 	case saving.Saved:
-		p.Step(fmt.Sprintf("%s: %s at index %d", what, progress.Size(int64(saving.Header.BodyLength)), saving.Header.Index))
+		// The summary lists every group, so none needs a permanent line here.
+		p.Working(what + ": saved")
 	default:
 		p.Transferred(what, saving.Done, saving.Total)
 	}

@@ -11,7 +11,6 @@ import (
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
 
-	"github.com/prometheus/procfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -103,15 +102,11 @@ func (k *largeKeyspace) record(name string, figures sample) error {
 // count, because the kernel can drop their pages.
 func (k *largeKeyspace) maxAnonymousMiB() (peak float64, err error) {
 	for _, m := range k.Members {
-		proc, err := procfs.NewProc(m.Pid())
+		now, err := anonymousMiB(m.Pid())
 		if err != nil {
 			return 0, err
 		}
-		status, err := proc.NewStatus()
-		if err != nil {
-			return 0, err
-		}
-		peak = max(peak, float64(status.RssAnon)/(1<<20))
+		peak = max(peak, now)
 	}
 	return peak, nil
 }

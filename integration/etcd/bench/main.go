@@ -54,6 +54,7 @@ var scenarios = []scenario{
 	{"guesses", onFlotilla(guesses)},
 	{"create", onFlotilla(create)},
 	{"import", onFlotilla(importFile)},
+	{"history", onFlotilla(history)},
 	{"disk", disk},
 	{"loss", loss},
 	{"cuts", cuts},

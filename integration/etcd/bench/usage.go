@@ -57,6 +57,16 @@ func usageOf(members []*rig.Member) (u usage, err error) {
 	return u, err
 }
 
+// anonymousMiB returns the memory of a process, without the files that it has mapped.
+func anonymousMiB(pid int) (float64, error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0, err
+	}
+	status, err := proc.NewStatus()
+	return float64(status.RssAnon) / (1 << 20), err
+}
+
 // awaitCPUIdle waits until the nodes have done their deferred work, which would disturb the next
 // measurement on this machine. They count as idle once they use less than idleCores cores during
 // one step. It gives up after ten seconds.

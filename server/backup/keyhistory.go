@@ -17,9 +17,10 @@ import (
 )
 
 // This file chooses the parts of the backup from which the changes of some keys are listed, and
-// keyreplay.go replays them. Their exported names are for flotilla's own packages.
+// keyreplay.go replays them.
 
-// KeyQuery asks for the changes of some keys between two times, both included.
+// KeyQuery asks for the changes of some keys between two times, both included. It is exported for
+// flotilla's own packages.
 type KeyQuery struct {
 	Name string
 	// Groups are those keyspaces of the name that may be read. Only, unless it is 0, is one of
@@ -53,7 +54,7 @@ const (
 	EntryRecovery EntryKind = "recovery"
 )
 
-// Entry is one item of a KeyHistory.
+// Entry is one item of a KeyHistory. It is exported for flotilla's own packages.
 type Entry struct {
 	Kind EntryKind
 	// Time and Revision are those of the change, or of the marker. Time is in Unix milliseconds.
@@ -65,7 +66,7 @@ type Entry struct {
 }
 
 // KeyHistory is the answer to a KeyQuery. All of it has passed the backup's checksums. It lies in a
-// temporary file, and must be closed.
+// temporary file, and must be closed. It is exported for flotilla's own packages.
 type KeyHistory struct {
 	// Group and Revision are those of the last state that was read.
 	Group    wire.GroupID
@@ -78,10 +79,10 @@ type KeyHistory struct {
 	entries *templist.List[Entry]
 }
 
-// All yields the entries, oldest first.
+// All yields the entries, oldest first. It is exported for flotilla's own packages.
 func (h *KeyHistory) All() iter.Seq2[Entry, error] { return h.entries.All() }
 
-// Close frees the temporary file.
+// Close frees the temporary file. It is exported for flotilla's own packages.
 func (h *KeyHistory) Close() error { return h.entries.Close() }
 
 // ErrOtherTenant says that a moment is one at which a name belonged to another tenant.
@@ -89,7 +90,8 @@ var ErrOtherTenant = errors.New("the name belonged to another tenant then")
 
 // KeyHistory lists the changes that q asks for. It fails if q.Since or q.Until lies in a gap, or is
 // in doubt because of a wrong clock, and if the name belonged to a keyspace outside q.Groups in
-// between. Errors are ErrOtherTenant, and those of Restore.
+// between. Errors are ErrOtherTenant, and those of Restore. It is exported for flotilla's own
+// packages.
 func (r *Reader) KeyHistory(ctx context.Context, q KeyQuery) (h *KeyHistory, err error) {
 	if err := catalog.CheckKeyspaceName(q.Name); err != nil {
 		return nil, err

@@ -31,8 +31,8 @@ type keyReplay struct {
 	revision  int64
 }
 
-// run replays l. If l begins after query.Since, it first lists the marker, and the keys of l's base.
-// stopped reports that l goes on after query.Until.
+// run replays l. If l begins after query.Since, it first lists the marker, and the keys of l's
+// base. stopped reports that l goes on after query.Until.
 func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool, err error) {
 	c, laterBases := l.shortenedTo(x.query.Since, x.isListing)
 	if _, err := x.checkSpace(ctx, l.stagesFrom(c.base, x.query.Until), Moment{Time: x.query.Until}); err != nil {
@@ -55,7 +55,8 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 	times := newTimeline(l.history)
 	times.consumePieces(c.base.To, commandsUnread)
 	err = x.advance(ctx, x.state, c.changes, func(next records.Change) (bool, error) {
-		if stopped = !x.query.Until.IsZero() && next.Time > x.query.Until.UnixMilli(); stopped {
+		stopped = !x.query.Until.IsZero() && next.Time > x.query.Until.UnixMilli()
+		if stopped {
 			return false, nil
 		}
 		times.addCommand(next)

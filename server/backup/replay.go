@@ -97,11 +97,15 @@ func (s *State) WriteTo(w io.Writer) (int64, error) {
 	return counted.N, err
 }
 
-// Pairs yields the keys of the state that are in a range, in order. It is exported for flotilla's own
-// packages.
+// Pairs yields the keys of the state that are in a range, in order. It is exported for flotilla's
+// own packages.
 func (s *State) Pairs(keys mvccwire.KeyRange) iter.Seq2[mvccwire.KeyValue, error] {
 	return s.machine.Pairs(keys)
 }
+
+// TakesNoWrites reports whether the keyspace followed a source in this state, or was fenced by its
+// successor. It is exported for flotilla's own packages.
+func (s *State) TakesNoWrites() bool { return s.machine.Link().Follows() || s.machine.Fenced() }
 
 // Close removes the temporary directory.
 func (s *State) Close() error {

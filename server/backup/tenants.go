@@ -21,8 +21,8 @@ type Namesake struct {
 	HasData bool
 }
 
-// IsSameTenant reports whether n and other are known to belong to one tenant. A standby's copy is the
-// same tenant as its original.
+// IsSameTenant reports whether n and other are known to belong to one tenant. A standby's copy is
+// the same tenant as its original.
 func (n Namesake) IsSameTenant(other Namesake) bool {
 	return n.Tenant != 0 && (n.Tenant == other.Tenant || cmp.Or(n.Lineage, n.Tenant) == cmp.Or(other.Lineage, other.Tenant))
 }

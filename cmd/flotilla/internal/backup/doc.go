@@ -19,6 +19,10 @@
 //	purgeguard.go       refuses a forced purge while the cluster has the keyspace
 //	restore.go          keyspace restore; see flotilla/internal/operator/keyspacerestore
 //	restoreconfirm.go   says what a restore changes, and asks for confirmation
+//	past.go             which tenant's past is read, and how far the backup reaches
+//	history.go          backup history and backup get
+//	undo.go             keyspace undo; see flotilla/internal/operator/undo
+//	undodiff.go         prints the difference that an undo would write
 //	snapshot.go         snapshot, with snapshotsave.go and snapshotinspect.go
 //	offline.go          offline verify and dump
 //	offlinesave.go      offline save

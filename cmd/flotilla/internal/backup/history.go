@@ -61,7 +61,8 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		var h *backup.KeyHistory
 		err := x.read(func(ctx context.Context) (err error) {
 			q.Name, q.Only = x.name, x.group
-			if q.Groups, err = x.groups(ctx); err == nil {
+			q.Groups, err = x.groups(ctx)
+			if err == nil {
 				h, err = x.reader.KeyHistory(ctx, q)
 			}
 			return err
@@ -73,7 +74,8 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 
 		reach := h.Complete
 		if h.Latest {
-			if reach, err = shipped.complete(h.Group, h.Revision, reach); err != nil {
+			reach, err = shipped.complete(h.Group, h.Revision, reach)
+			if err != nil {
 				return err
 			}
 		}
@@ -138,7 +140,8 @@ type markerJSON struct {
 // printHistory prints the entries of h, and then that they are complete up to reach.
 func printHistory(ctx context.Context, out io.Writer, mode string, h *backup.KeyHistory, reach time.Time) error {
 	for e, err := range h.All() {
-		if err = errors.Join(err, ctx.Err()); err == nil {
+		err = errors.Join(err, ctx.Err())
+		if err == nil {
 			err = printEntry(out, mode, e)
 		}
 		if err != nil {
@@ -233,7 +236,8 @@ func backupGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error 
 
 func (x *past) printPairs(out io.Writer, state *backup.State, keys mvccwire.KeyRange) error {
 	for pair, err := range state.Pairs(keys) {
-		if err = errors.Join(err, x.BaseCtx.Err()); err == nil {
+		err = errors.Join(err, x.BaseCtx.Err())
+		if err == nil {
 			err = printLine(out, x.Mode, pairAsJSON(pair), func() string { return describePair(pair) })
 		}
 		if err != nil {

@@ -123,9 +123,14 @@ func (x *past) read(fn func(context.Context) error) error {
 		if x.hasGroupFlag {
 			hint += ", and --group ID reads another"
 		}
-		return exit.New(exit.Refused, err, hint)
+		return exit.Named(exit.Refused, "other_tenant", err, hint)
 	}
-	return classifyBackupError(suggestOtherLives(x.BaseCtx, x.reader, x.name, err))
+	err = suggestOtherLives(x.BaseCtx, x.reader, x.name, err)
+	if errors.Is(err, backup.ErrNoMoment) && !exit.HasCause[*exit.Error](err) && !exit.HasCause[*backup.ObjectError](err) {
+		return exit.New(exit.Precondition, err,
+			"'flotilla backup list' shows what this location has; if the backup has moved since, name its former location with --from")
+	}
+	return classifyBackupError(err)
 }
 
 // readCounter shows how much of the backup has been read.
@@ -272,7 +277,7 @@ func (x *past) stateAt(m backup.Moment) (state *backup.State, err error) {
 		if err != nil {
 			return err
 		}
-		if err := x.checkState(state, m, own, shipped); err != nil {
+		if err := x.checkState(ctx, state, m, own, shipped); err != nil {
 			return errors.Join(err, state.Close())
 		}
 		return nil
@@ -285,18 +290,45 @@ func (x *past) stateAt(m backup.Moment) (state *backup.State, err error) {
 }
 
 // checkState fails unless state is certainly that of one of the groups own at m.
-func (x *past) checkState(state *backup.State, m backup.Moment, own []wire.GroupID, shipped shipping) error {
+func (x *past) checkState(ctx context.Context, state *backup.State, m backup.Moment, own []wire.GroupID, shipped shipping) error {
 	if !slices.Contains(own, state.Group) {
 		return fmt.Errorf("%w: %s was group %d", backup.ErrOtherTenant, x.name, state.Group)
 	}
-	if !state.Latest || m.Time.IsZero() {
+	if m.Time.IsZero() {
 		return nil
+	}
+	if err := x.checkTookWrites(ctx, state, own); err != nil || !state.Latest {
+		return err
 	}
 	complete, err := shipped.complete(state.Group, state.Revision, state.Complete)
 	if err == nil && m.Time.Truncate(time.Millisecond).After(complete) {
 		err = x.endsEarly(complete, fmt.Sprintf("--revision %d gives its last state", state.Revision))
 	}
 	return err
+}
+
+// checkTookWrites fails if the tenant may have written at another site at the time that has
+// selected state. The revisions of both sites agree, but only the one that takes a write knows its
+// time.
+func (x *past) checkTookWrites(ctx context.Context, state *backup.State, own []wire.GroupID) error {
+	isElsewhere := state.TakesNoWrites()
+	if !isElsewhere && state.Group != own[len(own)-1] {
+		// A site that was down at a failover is fenced only when it returns, and its keyspace is
+		// then replaced. So the failover may lie anywhere after that keyspace's last write.
+		last, err := x.reader.RestoreNamesake(ctx, x.name, state.Group, backup.Moment{})
+		if err != nil {
+			return err
+		}
+		defer last.Close()
+		isElsewhere = last.TakesNoWrites() && last.Revision == state.Revision
+	}
+	if !isElsewhere {
+		return nil
+	}
+	return exit.New(exit.Precondition,
+		fmt.Errorf("%w: at that time the writes of %s may have gone to another site, and this one had only revision %d",
+			backup.ErrNoMoment, x.name, state.Revision),
+		"choose a --revision with 'flotilla backup history', or read the other site's backup with --from")
 }
 
 // momentFlags returns --at and --revision.

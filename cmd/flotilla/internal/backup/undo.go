@@ -2,10 +2,13 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/urfave/cli/v2"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -45,6 +48,10 @@ func UndoCommand(sh *shell.Shell) *cli.Command {
 		Action: sh.Action(keyspaceUndo),
 	}
 }
+
+// rateWait is how long a transaction may wait for the keyspace's write rate. At the lowest rate,
+// one of the default size takes 96 s.
+const rateWait = 2 * time.Minute
 
 // undoer is one run of "keyspace undo". Package undo compares and writes the keys. undoer checks
 // that the keyspace can take the writes, shows the difference, and asks.
@@ -123,7 +130,10 @@ func (x *undoer) run() error {
 		return err
 	}
 	defer plan.Close()
-	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan) }); err != nil {
+	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan) }); errors.Is(err, syscall.EPIPE) {
+		return exit.New(exit.Precondition, errors.New("the output was closed before the end of the difference: nothing was changed"),
+			"let the reader take all of it, or write it to a file")
+	} else if err != nil {
 		return err
 	}
 
@@ -134,19 +144,24 @@ func (x *undoer) run() error {
 	}
 	x.sh.PrintNotes(result.leftAlone())
 	if plan.Writes() == 0 {
-		return x.sh.Show(x.Mode, fmt.Sprintf("nothing to undo: no key can be put back to revision %d", savedRevision), result)
+		which := "the selected keys"
+		if result.Keep+result.Skip > 0 {
+			which = "the other selected keys"
+		}
+		return x.sh.Show(x.Mode, fmt.Sprintf("nothing to undo: %s are as they were at revision %d", which, savedRevision), result)
 	}
 	if err := x.checkWritable(plan.Growth); err != nil {
 		return err
 	}
 	limits := x.limits()
-	if result.Transactions, err = plan.Transactions(limits); err != nil {
+	result.Transactions, err = plan.Transactions(limits)
+	if err != nil {
 		return err
 	}
 	if result.Transactions > 1 {
 		x.sh.Warn([]string{fmt.Sprintf(
 			"this takes %d transactions of at most %d keys and %s, so clients may see it half done; "+
-				"if it is interrupted, repeat it with --revision %d",
+				"if it is interrupted, repeat it with --revision %d and without --at",
 			result.Transactions, limits.Operations, phrase.Size(int64(limits.Bytes)), savedRevision)})
 	}
 	if x.dryRun {
@@ -206,7 +221,7 @@ func (x *undoer) checkWritable(growth int64) error {
 
 	k := status.Keyspaces[i]
 	refuse := func(why, next string) error {
-		return exit.New(exit.Refused, fmt.Errorf("keyspace %s %s: nothing was changed", x.name, why), next)
+		return exit.Named(exit.Refused, "not_writable", fmt.Errorf("keyspace %s %s: nothing was changed", x.name, why), next)
 	}
 	switch obstacle := serving.Check(k); {
 	case k.Link != nil && k.Link.State != linkwire.Switched.String():
@@ -248,7 +263,9 @@ func (x *undoer) confirmAndApply(plan *undo.Plan, limits undo.Limits, result und
 		}
 	}
 
+	x.etcd.ExtendTimeout(rateWait)
 	bar := x.sh.Progress()
+	bar.Waiting(fmt.Sprintf("writing: 0 of %d keys", plan.Writes()))
 	done, err := plan.Apply(x.BaseCtx, x.etcd, limits, func(p undo.Progress) {
 		bar.Working(fmt.Sprintf("writing: %d of %d keys", p.Keys, plan.Writes()))
 	})
@@ -266,7 +283,7 @@ func (x *undoer) confirmAndApply(plan *undo.Plan, limits undo.Limits, result und
 func (x *undoer) explainFailure(err error, done undo.Progress, total int, savedRevision int64) error {
 	e := *exit.Classify(err)
 	// A relative time would select another state at the next try.
-	repeat := fmt.Sprintf("repeat the command with --revision %d, which shows what still differs", savedRevision)
+	repeat := fmt.Sprintf("repeat the command with --revision %d and without --at, which shows what still differs", savedRevision)
 	switch {
 	case exit.HasCause[*undo.ConflictError](err):
 		e = exit.Error{Code: exit.Precondition, Name: "conflict", Err: err, Hint: "that change was kept; " + repeat}

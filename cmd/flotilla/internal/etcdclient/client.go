@@ -60,6 +60,9 @@ type Client struct {
 // group of one cluster (catalog.EtcdClusterID).
 func (k *Client) Expect(clusterID uint64) { k.clusterID = clusterID }
 
+// ExtendTimeout gives every later call d more time.
+func (k *Client) ExtendTimeout(d time.Duration) { k.timeout += d }
+
 // Method is a method of a generated client, such as pb.KVClient.Put.
 type Method[Client, Request, Response any] func(Client, context.Context, Request, ...grpc.CallOption) (Response, error)
 

@@ -18,8 +18,8 @@ func PrefixFlag() cli.Flag {
 	return cmdline.Toggle("prefix", "select every key that begins with KEY ('' for all)")
 }
 
-// ReadKeys returns the keys that the argument KEY, at index arg, and --prefix select. Its End is nil
-// for a single key.
+// ReadKeys returns the keys that the argument KEY, at index arg, and --prefix select. Its End is
+// nil for a single key.
 func ReadKeys(s *cmdline.Settings, arg int) mvccwire.KeyRange {
 	if s.On("prefix") {
 		return mvccwire.PrefixRange([]byte(s.Args[arg]))

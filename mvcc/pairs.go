@@ -37,7 +37,8 @@ func (m *Machine) firstPairs(keys mvccwire.KeyRange) (pairs []mvccwire.KeyValue,
 		var found []position
 		size := int64(0)
 		d.eachKey(span{keys.Key, keys.End}, d.Revision, func(_ []byte, v version) bool {
-			if more = size >= chunkBytes; !more {
+			more = size >= chunkBytes
+			if !more {
 				found, size = append(found, v.position), size+v.size+recordOverhead
 			}
 			return !more

@@ -3,6 +3,7 @@ package repocheck_test
 import (
 	"flag"
 	"go/ast"
+	"go/token"
 	"os"
 	"path"
 	"regexp"
@@ -15,7 +16,7 @@ var rewriteAPI = flag.Bool("rewrite-api", false, "write the names that the manua
 
 const (
 	apiFile = "testdata/api.txt"
-	// notForUsers, in the comment of a function, takes it out of the API.
+	// notForUsers, in the comment of a function or type, takes it out of the API.
 	notForUsers = "flotilla's own packages"
 )
 
@@ -169,7 +170,7 @@ func missingFrom(sorted, names []string) []string {
 }
 
 // exportedNames returns the exported declarations of a file. Methods and fields are named as
-// Type.Name. It leaves out the functions that are marked with notForUsers.
+// Type.Name. It leaves out the functions and types that are marked with notForUsers.
 func exportedNames(f *ast.File) (names []string) {
 	add := func(prefix string, ids ...*ast.Ident) {
 		for _, id := range ids {
@@ -178,10 +179,15 @@ func exportedNames(f *ast.File) (names []string) {
 			}
 		}
 	}
+	isMarked := func(doc *ast.CommentGroup) bool {
+		return strings.Contains(strings.ReplaceAll(doc.Text(), "\n", " "), notForUsers)
+	}
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
+		case *ast.GenDecl:
+			return n.Tok != token.TYPE || !isMarked(n.Doc)
 		case *ast.FuncDecl:
-			if strings.Contains(strings.ReplaceAll(n.Doc.Text(), "\n", " "), notForUsers) {
+			if isMarked(n.Doc) {
 				break
 			} else if n.Recv == nil {
 				add("", n.Name)

@@ -13,8 +13,8 @@ var (
 	// programs do, such as the client of the etcd port that tests share.
 	mayCallRaw = regexp.MustCompile(`^((host|group|internal/host/call)\.go$|quictransport/peerrpc/|internal/testutil/etcdcaller/|examples/|integration/)`)
 	// notAHost matches the receivers whose Handle or Call is another method: of a peerrpc.Service,
-	// an ops.Command, net/http or log/slog.
-	notAHost = regexp.MustCompile(`[sS]ervice$|\bop$|^ops\.|^mux$|^http$|\.Handler$`)
+	// an ops.Command, package part, net/http or log/slog.
+	notAHost = regexp.MustCompile(`[sS]ervice$|\bop$|^ops\.|^part$|^mux$|^http$|\.Handler$`)
 )
 
 // A raw Host.Handle, Host.Call or Group.Call encodes by hand, so nothing makes its two ends agree.

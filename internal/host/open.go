@@ -343,7 +343,8 @@ func (h *Host) startBackgroundTasks(stewardCtx context.Context) {
 		h.steward.Run(stewardCtx)
 	})
 	h.tasks.Go(func() {
-		if h.awaitDecision(stewardCtx); stewardCtx.Err() == nil {
+		h.awaitDecision(stewardCtx)
+		if stewardCtx.Err() == nil {
 			h.keyspaces.Tend(stewardCtx)
 		}
 	})

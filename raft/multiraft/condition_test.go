@@ -239,8 +239,8 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 	})
 }
 
-// The proposal waits for the applier, which the query holds. The leader hands over, but the cause is
-// the machine.
+// The proposal waits for the applier, which the query holds. The leader hands over, but the cause
+// is the machine.
 func TestProposalFromInsideAQueryNamesTheStuckMachine(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)

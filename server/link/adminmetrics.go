@@ -64,7 +64,8 @@ func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
 	for _, k := range led {
 		byState[k.Link.State]++
 		for _, code := range problemCodes(k.Link) {
-			if byProblem[code]++; byProblem[code] <= labelledLinks {
+			byProblem[code]++
+			if byProblem[code] <= labelledLinks {
 				ch <- prometheus.MustNewConstMetric(problemDesc, prometheus.GaugeValue, 1, k.Name, code)
 			}
 		}

@@ -18,8 +18,8 @@ import (
 var historyMiB = flag.Int("history-mib", 100, "history: size of the keyspace's values")
 
 // history measures the time and memory of the commands that read a keyspace's past, beside those of
-// a point-in-time restore. The backup begins before the keyspace is filled, so each key has a change
-// in it. Then the keys with one prefix are deleted, which is the mistake to undo.
+// a point-in-time restore. The backup begins before the keyspace is filled, so each key has a
+// change in it. Then the keys with one prefix are deleted, which is the mistake to undo.
 func history(ctx context.Context, c *cluster) error {
 	const valueSize, lostKeys, lostPrefix = 1 << 10, 1000, keyPrefix + "000/00000"
 	keys := max(*historyMiB<<20/valueSize, lostKeys)

@@ -22,7 +22,8 @@ const pageKeys = 100
 // and four numbers.
 const pairFraming = 6 + 2*5 + 4*10
 
-// Keyspace is the running keyspace. Range must be linearizable, and Txn must never be applied twice.
+// Keyspace is the running keyspace. Range must be linearizable, and Txn must never be applied
+// twice.
 type Keyspace interface {
 	Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
 	Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error)

@@ -24,7 +24,7 @@ var layout = cmdline.Layout{
 		},
 		"keyspace": {
 			{Title: "Manage", Names: "create list show top get set quota compact set-aside delete reuse"},
-			{Title: "Restore and copy", Detail: cmdline.Named, Names: "restore copy import export"},
+			{Title: "Restore and copy", Detail: cmdline.Named, Names: "undo restore copy import export"},
 			{
 				Title:  "Control access",
 				Detail: cmdline.Named,
@@ -52,6 +52,7 @@ var layout = cmdline.Layout{
 		"backup": {
 			{Title: "Set up", Names: "configure show stop"},
 			{Title: "Check and clean up", Names: "list verify lives settle purge"},
+			{Title: "Read the past of keys", Names: "history get"},
 		},
 		"bench": {
 			{Title: "Commands", Names: "keyspaces etcd"},

@@ -144,7 +144,8 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 		result := newApplyResult(plan, len(file.Keyspaces), dryRun)
 		result.terminal = sh.Terminal
 		if dryRun {
-			if result.Undeclared, err = findUndeclared(c, file); err != nil {
+			result.Undeclared, err = findUndeclared(c, file)
+			if err != nil {
 				return err
 			}
 			sh.Warn(result.Warnings)

@@ -44,6 +44,9 @@ var commandsNotDrawn = map[string][]string{
 		"bench keyspaces", "bench etcd", "bench put", "bench get", "bench mixed",
 	},
 	"it lists the backup as each reader does, and the damages compare that list": {"backup list", "backup lives"},
+	"it replays the backup as a restore does, and writes at most as a tenant; TestKeyHistory* of package backup crosses it": {
+		"backup history", "backup get", "keyspace undo",
+	},
 	"it reads files, and touches neither a running cluster nor a backup": {
 		"offline verify", "offline dump", "offline save", "snapshot inspect",
 		"cert init", "cert node", "cert client", "cert token", "cert inspect",

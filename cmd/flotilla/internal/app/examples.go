@@ -67,15 +67,15 @@ var examples = map[string][]string{
 		"flotilla keyspace restore team-a --from night.snap --as team-a-old",
 	},
 	"keyspace undo": {
-		"flotilla keyspace undo team-a orders/ --prefix --at '10 minutes ago'",
+		"flotilla keyspace undo team-a orders/ --prefix --at 2026-03-01T12:00:00Z",
 		"flotilla keyspace undo team-a settings --revision 4711 --dry-run",
 	},
 	"backup history": {
-		"flotilla backup history team-a settings --since '1 day ago'",
+		"flotilla backup history team-a settings --since 2026-03-01T12:00:00Z",
 		"flotilla backup history team-a orders/ --prefix --since 2026-03-01 --until 2026-03-02",
 	},
 	"backup get": {
-		"flotilla backup get team-a settings --at '1 day ago'",
+		"flotilla backup get team-a settings --at 2026-03-01T12:00:00Z",
 		"flotilla backup get team-a orders/ --prefix --revision 4711",
 	},
 	"keyspace copy":  {"flotilla keyspace copy team-a rehearsal"},

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"flotilla/internal/format/linkwire"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -20,6 +21,10 @@ import (
 // The exception is a fall between two sortings, if the first section of the later one overlaps the
 // earlier one. The first time of that object belongs to an index before the fall.
 const lookAhead = 10 * 60 * 1000
+
+// recoveryLead is how long before a recovery's own command others may be dated that belong to the
+// recovery, in milliseconds. Those are the commands that only a survivor had.
+const recoveryLead = 60 * 1000
 
 // errClock says that a node's clock was wrong, so that the times in the backup do not show which
 // state a keyspace had at the requested time. A restore refuses such a time, and offers revisions
@@ -54,7 +59,7 @@ func (r *Reader) checkTimes(
 	if err := r.readAhead(ctx, c, s.index, times); err != nil {
 		return err
 	}
-	s.timesFall = len(times.falls()) > 0
+	s.timesFall, s.precedesRecovery = len(times.falls()) > 0, times.precedesRecovery
 	f, found := times.fallAt(at)
 	if !found {
 		return nil
@@ -106,6 +111,9 @@ func (r *Reader) readAhead(ctx context.Context, c chain, index wire.Index, times
 				firstTime = c.Time
 			}
 			times.addCommand(c)
+			if c.Time <= firstTime+recoveryLead && linkwire.MayBump(c.Data) {
+				times.precedesRecovery = true
+			}
 			farEnough = farEnough || c.Time > firstTime+lookAhead
 			return nil
 		})

@@ -35,7 +35,7 @@ type KeyQuery struct {
 // EntryKind says what an Entry stands for.
 type EntryKind string
 
-// These are the kinds of entries. The last four are markers, at which keys may have changed without
+// These are the kinds of entries. The last five are markers, at which keys may have changed without
 // an event. Each marker is followed by an EntryState for every selected key.
 const (
 	EntryPut    EntryKind = "put"
@@ -47,6 +47,9 @@ const (
 	EntryBegin EntryKind = "begin"
 	// EntryRestore says that a restore has replaced the keyspace.
 	EntryRestore EntryKind = "restore"
+	// EntryCopy says that a copy from another site has replaced the keyspace. The writes that were
+	// made there meanwhile are not listed.
+	EntryCopy EntryKind = "copy"
 	// EntryGap says that the backup lacks the changes since Entry.After.
 	EntryGap EntryKind = "gap"
 	// EntryRecovery says that a recovery or a promotion has made the revision jump. Writes that
@@ -63,6 +66,8 @@ type Entry struct {
 	Pair mvccwire.KeyValue
 	// After is the time of the last known state before an EntryRestore or an EntryGap.
 	After int64
+	// Copied says that a change was made at another site, and that Time is when it was copied.
+	Copied bool
 }
 
 // KeyHistory is the answer to a KeyQuery. All of it has passed the backup's checksums. It lies in a
@@ -75,6 +80,9 @@ type KeyHistory struct {
 	// for. Latest says that the backup of Group ends there.
 	Complete time.Time
 	Latest   bool
+	// MayLackWrites says that the tenant may have made further changes by the time Complete: at
+	// another site, or before a recovery that has lost them.
+	MayLackWrites bool
 
 	entries *templist.List[Entry]
 }
@@ -132,20 +140,26 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 		return err
 	}
 
+	wasElsewhere := false
 	for i, l := range legs {
 		x := keyReplay{Reader: a.Reader, query: q, out: h.entries, isListing: i > 0}
 		marker := Entry{Kind: EntryBegin}
-		if i > 0 {
+		switch {
+		case i == 0:
+		case legs[i-1].history == l.history:
+			marker = Entry{Kind: EntryGap, After: legs[i-1].end.Last}
+		case wasElsewhere:
+			marker = Entry{Kind: EntryCopy}
+		default:
 			marker = Entry{Kind: EntryRestore, After: legs[i-1].end.Last}
-			if legs[i-1].history == l.history {
-				marker.Kind = EntryGap
-			}
 		}
 		stopped, err := x.run(ctx, l, marker)
 		if err != nil {
 			return err
 		}
 
+		wasElsewhere = x.takesNoWrites
+		h.MayLackWrites = x.takesNoWrites || x.precedesRecovery
 		h.Group, h.Revision = l.base.Group, x.revision
 		h.Complete, h.Latest = q.Until, !stopped && l.afterGap == nil
 		if !h.Latest {

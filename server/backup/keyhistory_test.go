@@ -271,6 +271,40 @@ func TestKeyHistoryMarksARecovery(t *testing.T) {
 	})
 }
 
+// A recovery from a survivor that lagged has lost whatever was written before it.
+func TestATimeBeforeARecoveryIsInDoubt(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.putAndShip(g, "early")
+		early := time.Now()
+		c.wait(time.Minute)
+		c.putAndShip(g, "last")
+		c.wait(time.Hour)
+		outage := time.Now()
+		c.wait(time.Hour)
+		check(t, c.write(c.nodes[1], g, put("k", "only at the survivor", 0)))
+		c.wait(time.Second)
+		check(t, c.write(c.nodes[1], g, mvccwire.Recover(1000, time.Now().UnixMilli())))
+		c.wait(time.Second)
+		after := time.Now()
+		c.wait(time.Second)
+		c.putAndShip(g, "after")
+
+		for at, want := range map[time.Time]bool{early: false, outage: true, after: false} {
+			s, err := c.reader().Restore(t.Context(), "a", Moment{Time: at})
+			check(t, err)
+			h, err := c.reader().KeyHistory(t.Context(), KeyQuery{
+				Name: "a", Groups: []wire.GroupID{s.Group}, Keys: mvccwire.PrefixRange(nil), Since: early, Until: at,
+			})
+			check(t, err)
+			if s.PrecedesRecovery() != want || h.MayLackWrites != want {
+				t.Errorf("at %v: the state says %t and the history %t, want %t", at, s.PrecedesRecovery(), h.MayLackWrites, want)
+			}
+			check(t, errors.Join(s.Close(), h.Close()))
+		}
+	})
+}
+
 func TestKeyHistoryRefusesAnotherTenantsTime(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		first := c.createBackedUp("a")

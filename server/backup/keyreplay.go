@@ -29,6 +29,8 @@ type keyReplay struct {
 	// are listed or skipped.
 	isListing bool
 	revision  int64
+	// takesNoWrites and precedesRecovery describe the last state, as the methods of State do.
+	takesNoWrites, precedesRecovery bool
 }
 
 // run replays l. If l begins after query.Since, it first lists the marker, and the keys of l's
@@ -80,6 +82,7 @@ func (x *keyReplay) run(ctx context.Context, l leg, marker Entry) (stopped bool,
 	if err == nil {
 		err = x.checkBounds(ctx, c, times)
 	}
+	x.takesNoWrites, x.precedesRecovery = x.state.TakesNoWrites(), times.precedesRecovery
 	return stopped, err
 }
 
@@ -177,6 +180,8 @@ func (x *keyReplay) listEvent(e mvcc.Event) error {
 		return err
 	}
 	entry := Entry{Kind: EntryPut, Time: x.state.Time.UnixMilli(), Revision: e.Revision, Pair: pair}
+	link := x.state.machine.Link()
+	entry.Copied = link.Follows() || e.Revision <= link.Final
 	if e.Deleted {
 		entry.Kind = EntryDelete
 	}

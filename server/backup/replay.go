@@ -87,6 +87,8 @@ type State struct {
 	lastCutOff   bool
 	// timesFall says that a restore to a time has seen the keyspace's times go backwards somewhere.
 	timesFall bool
+	// precedesRecovery is the result of PrecedesRecovery.
+	precedesRecovery bool
 }
 
 // WriteTo writes the state as a stream of package internal/format/state, which
@@ -106,6 +108,11 @@ func (s *State) Pairs(keys mvccwire.KeyRange) iter.Seq2[mvccwire.KeyValue, error
 // TakesNoWrites reports whether the keyspace followed a source in this state, or was fenced by its
 // successor. It is exported for flotilla's own packages.
 func (s *State) TakesNoWrites() bool { return s.machine.Link().Follows() || s.machine.Fenced() }
+
+// PrecedesRecovery reports whether a recovery is among the next commands after the time that has
+// selected the state. The keyspace may then have had writes by that time which the recovery has
+// lost. It is exported for flotilla's own packages.
+func (s *State) PrecedesRecovery() bool { return s.precedesRecovery }
 
 // Close removes the temporary directory.
 func (s *State) Close() error {

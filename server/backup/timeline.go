@@ -72,6 +72,8 @@ type timeline struct {
 	pending  []piece
 	reached  wire.Index
 	revision int64
+	// precedesRecovery says that readAhead has found a recovery among the next commands.
+	precedesRecovery bool
 }
 
 // newTimeline returns a timeline in which all pieces of a group are pending.

@@ -65,7 +65,14 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			if err == nil {
 				h, err = x.reader.KeyHistory(ctx, q)
 			}
-			return err
+			if err != nil || h.MayLackWrites {
+				return err
+			}
+			h.MayLackWrites, err = x.isTakenOver(ctx, h.Group, h.Latest, shipped)
+			if err != nil {
+				return errors.Join(err, h.Close())
+			}
+			return nil
 		})
 		if err != nil {
 			return err
@@ -127,6 +134,7 @@ type changeJSON struct {
 	Type backup.EntryKind `json:"type"`
 	Time string           `json:"time"`
 	etcdclient.PairJSON
+	Copied bool `json:"copied,omitempty"`
 }
 
 // markerJSON is the JSON form of a marker, and of the last line, whose type is "end".
@@ -135,6 +143,8 @@ type markerJSON struct {
 	Time     string           `json:"time"`
 	Revision int64            `json:"revision"`
 	After    string           `json:"after,omitempty"`
+	// MayLackWrites is set only in the last line.
+	MayLackWrites bool `json:"may_lack_writes,omitempty"`
 }
 
 // printHistory prints the entries of h, and then that they are complete up to reach.
@@ -148,8 +158,12 @@ func printHistory(ctx context.Context, out io.Writer, mode string, h *backup.Key
 			return err
 		}
 	}
-	end := markerJSON{Type: "end", Time: formatTime(reach), Revision: h.Revision}
+	end := markerJSON{Type: "end", Time: formatTime(reach), Revision: h.Revision, MayLackWrites: h.MayLackWrites}
 	return printLine(out, mode, end, func() string {
+		if end.MayLackWrites {
+			return fmt.Sprintf("%s  revision %d: the list ends here; by this time there may have been further writes, at another site or lost in a recovery",
+				end.Time, end.Revision)
+		}
 		return fmt.Sprintf("%s  revision %d: the list is complete up to this time", end.Time, end.Revision)
 	})
 }
@@ -157,7 +171,10 @@ func printHistory(ctx context.Context, out io.Writer, mode string, h *backup.Key
 func printEntry(out io.Writer, mode string, e backup.Entry) error {
 	at := formatTime(time.UnixMilli(e.Time))
 	if e.Pair.Key != nil {
-		return printLine(out, mode, changeJSON{e.Kind, at, pairAsJSON(e.Pair)}, func() string {
+		return printLine(out, mode, changeJSON{e.Kind, at, pairAsJSON(e.Pair), e.Copied}, func() string {
+			if e.Copied {
+				at = "copied " + at
+			}
 			switch e.Kind {
 			case backup.EntryDelete:
 				return fmt.Sprintf("%s  revision %d: delete %s", at, e.Revision, escape.Bytes(e.Pair.Key))
@@ -176,6 +193,7 @@ func printEntry(out io.Writer, mode string, e backup.Entry) error {
 		what := map[backup.EntryKind]string{
 			backup.EntryBegin:    "the backup of this keyspace begins here",
 			backup.EntryRestore:  "the keyspace was restored, and the backup lacks any changes since " + marker.After,
+			backup.EntryCopy:     "a copy from another site has replaced the keyspace, and the changes made there are not listed",
 			backup.EntryGap:      "the backup lacks the changes since " + marker.After,
 			backup.EntryRecovery: "the keyspace was recovered or promoted, and may have lost writes",
 		}[e.Kind]

@@ -297,7 +297,7 @@ func (x *past) checkState(ctx context.Context, state *backup.State, m backup.Mom
 	if m.Time.IsZero() {
 		return nil
 	}
-	if err := x.checkTookWrites(ctx, state, own); err != nil || !state.Latest {
+	if err := x.checkTimesAreKnown(ctx, state, shipped); err != nil || !state.Latest {
 		return err
 	}
 	complete, err := shipped.complete(state.Group, state.Revision, state.Complete)
@@ -307,28 +307,43 @@ func (x *past) checkState(ctx context.Context, state *backup.State, m backup.Mom
 	return err
 }
 
-// checkTookWrites fails if the tenant may have written at another site at the time that has
-// selected state. The revisions of both sites agree, but only the one that takes a write knows its
-// time.
-func (x *past) checkTookWrites(ctx context.Context, state *backup.State, own []wire.GroupID) error {
-	isElsewhere := state.TakesNoWrites()
-	if !isElsewhere && state.Group != own[len(own)-1] {
-		// A site that was down at a failover is fenced only when it returns, and its keyspace is
-		// then replaced. So the failover may lie anywhere after that keyspace's last write.
-		last, err := x.reader.RestoreNamesake(ctx, x.name, state.Group, backup.Moment{})
-		if err != nil {
-			return err
+// checkTimesAreKnown fails if the tenant may have made writes that state lacks, by the time that
+// has selected it.
+func (x *past) checkTimesAreKnown(ctx context.Context, state *backup.State, shipped shipping) error {
+	isTakenOver, err := x.isTakenOver(ctx, state.Group, state.Latest, shipped)
+	switch {
+	case err != nil:
+		return err
+	case isTakenOver || state.TakesNoWrites():
+		return exit.New(exit.Precondition,
+			fmt.Errorf("%w: at that time the writes of %s may have gone to another site", backup.ErrNoMoment, x.name),
+			"find the revision with 'flotilla backup history' in the backup of the site that took the writes then, and give it with --revision")
+	case state.PrecedesRecovery():
+		return exit.New(exit.Precondition,
+			fmt.Errorf("%w: a recovery of %s follows that time, and may have lost earlier writes", backup.ErrNoMoment, x.name),
+			fmt.Sprintf("--revision %d gives what the backup has; 'flotilla backup history' shows the changes around it", state.Revision))
+	}
+	return nil
+}
+
+// isTakenOver reports whether another site has taken over from a group. A site that was down at a
+// failover is fenced only when it returns, so it cannot tell since when it has missed writes. If
+// hasLatest is set, the caller judges the group's last state in the backup itself.
+func (x *past) isTakenOver(ctx context.Context, group wire.GroupID, hasLatest bool, shipped shipping) (bool, error) {
+	if live := shipped.status; live.Group == group && live.Measured {
+		if isFenced := live.State == protocol.GroupFenced; isFenced || serving.Check(live) == serving.None {
+			return isFenced, nil
 		}
-		defer last.Close()
-		isElsewhere = last.TakesNoWrites() && last.Revision == state.Revision
 	}
-	if !isElsewhere {
-		return nil
+	if hasLatest {
+		return false, nil
 	}
-	return exit.New(exit.Precondition,
-		fmt.Errorf("%w: at that time the writes of %s may have gone to another site, and this one had only revision %d",
-			backup.ErrNoMoment, x.name, state.Revision),
-		"choose a --revision with 'flotilla backup history', or read the other site's backup with --from")
+	last, err := x.reader.RestoreNamesake(ctx, x.name, group, backup.Moment{})
+	if err != nil {
+		return false, err
+	}
+	defer last.Close()
+	return last.TakesNoWrites(), nil
 }
 
 // momentFlags returns --at and --revision.

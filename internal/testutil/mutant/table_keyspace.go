@@ -309,7 +309,7 @@ var keyspaceFaults = []Mutant{
 	{
 		Name:   "keyspace-deleted-host-ignored",
 		Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
-		Killer: "integration/crossings TestClientsKeepTheirKeyspaceAndRights",
+		Killer: "server/etcd TestSelectKeyspace",
 		Edits: []Edit{{
 			"server/etcd/selection.go",
 			"certauth.IsKeyspaceName(view, s.host)",

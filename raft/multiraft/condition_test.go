@@ -246,15 +246,16 @@ func TestProposalFromInsideAQueryNamesTheStuckMachine(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()
 		leader := c.leader(1)
+		var proposed error
 		leader.machines[1].onQuery = func([]byte) {
-			_, err := leader.engine.Propose(timeoutCtx(time.Minute), 1, []byte("from inside"))
-			wantCode(t, err, wire.CodeUnknownOutcome)
-			if want := "stuck in Query"; !strings.Contains(err.Error(), want) {
-				t.Errorf("the error does not say %q: %v", want, err)
-			}
+			_, proposed = leader.engine.Propose(timeoutCtx(time.Minute), 1, []byte("from inside"))
 		}
 		_, err := leader.engine.Query(timeoutCtx(2*time.Minute), 1, nil)
 		testenv.NoError(t, err)
+		wantCode(t, proposed, wire.CodeUnknownOutcome)
+		if want := "stuck in Query"; !strings.Contains(proposed.Error(), want) {
+			t.Errorf("the error does not say %q: %v", want, proposed)
+		}
 	})
 }
 

@@ -22,8 +22,8 @@ import (
 // earlier one. The first time of that object belongs to an index before the fall.
 const lookAhead = 10 * 60 * 1000
 
-// recoveryLead is how long before a recovery's own command others may be dated that belong to the
-// recovery, in milliseconds. Those are the commands that only a survivor had.
+// recoveryLead bounds the time from the first command after an outage to the recovery's own, in
+// milliseconds. Commands that only a survivor had come first, and may be dated that late.
 const recoveryLead = 60 * 1000
 
 // errClock says that a node's clock was wrong, so that the times in the backup do not show which

@@ -47,9 +47,9 @@ const (
 	EntryBegin EntryKind = "begin"
 	// EntryRestore says that a restore has replaced the keyspace.
 	EntryRestore EntryKind = "restore"
-	// EntryCopy says that a copy from another site has replaced the keyspace. The writes that were
-	// made there meanwhile are not listed.
-	EntryCopy EntryKind = "copy"
+	// EntryTakeover says that the keyspace was replaced after another site had taken the writes.
+	// Those are not listed.
+	EntryTakeover EntryKind = "takeover"
 	// EntryGap says that the backup lacks the changes since Entry.After.
 	EntryGap EntryKind = "gap"
 	// EntryRecovery says that a recovery or a promotion has made the revision jump. Writes that
@@ -149,7 +149,7 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 		case legs[i-1].history == l.history:
 			marker = Entry{Kind: EntryGap, After: legs[i-1].end.Last}
 		case wasElsewhere:
-			marker = Entry{Kind: EntryCopy}
+			marker = Entry{Kind: EntryTakeover}
 		default:
 			marker = Entry{Kind: EntryRestore, After: legs[i-1].end.Last}
 		}

@@ -68,10 +68,9 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			if err != nil || h.MayLackWrites {
 				return err
 			}
-			h.MayLackWrites, err = x.isTakenOver(ctx, h.Group, h.Latest, shipped)
-			if err != nil {
-				return errors.Join(err, h.Close())
-			}
+			// Damage after --until must not end the command, but it may hide a takeover.
+			isTakenOver, err := x.isTakenOver(ctx, h.Group, h.Latest, shipped)
+			h.MayLackWrites = isTakenOver || err != nil
 			return nil
 		})
 		if err != nil {
@@ -193,7 +192,7 @@ func printEntry(out io.Writer, mode string, e backup.Entry) error {
 		what := map[backup.EntryKind]string{
 			backup.EntryBegin:    "the backup of this keyspace begins here",
 			backup.EntryRestore:  "the keyspace was restored, and the backup lacks any changes since " + marker.After,
-			backup.EntryCopy:     "a copy from another site has replaced the keyspace, and the changes made there are not listed",
+			backup.EntryTakeover: "the keyspace was replaced after another site had taken the writes, which are not listed",
 			backup.EntryGap:      "the backup lacks the changes since " + marker.After,
 			backup.EntryRecovery: "the keyspace was recovered or promoted, and may have lost writes",
 		}[e.Kind]

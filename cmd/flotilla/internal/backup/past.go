@@ -307,17 +307,23 @@ func (x *past) checkState(ctx context.Context, state *backup.State, m backup.Mom
 	return err
 }
 
-// checkTimesAreKnown fails if the tenant may have made writes that state lacks, by the time that
-// has selected it.
+// checkTimesAreKnown is for a state that was selected by a time. It fails if the tenant may have
+// made writes before that time which the state lacks.
 func (x *past) checkTimesAreKnown(ctx context.Context, state *backup.State, shipped shipping) error {
 	isTakenOver, err := x.isTakenOver(ctx, state.Group, state.Latest, shipped)
 	switch {
-	case err != nil:
-		return err
+	case ctx.Err() != nil:
+		return ctx.Err()
 	case isTakenOver || state.TakesNoWrites():
 		return exit.New(exit.Precondition,
 			fmt.Errorf("%w: at that time the writes of %s may have gone to another site", backup.ErrNoMoment, x.name),
 			"find the revision with 'flotilla backup history' in the backup of the site that took the writes then, and give it with --revision")
+	case err != nil:
+		// err is left out, because it advises the revision before the damage, and not this one.
+		return exit.New(exit.Precondition,
+			fmt.Errorf("%w: the last state of %s cannot be read, which would show whether another site has taken over",
+				backup.ErrNoMoment, x.name),
+			fmt.Sprintf("if none has, give --revision %d; 'flotilla backup verify' shows what is intact", state.Revision))
 	case state.PrecedesRecovery():
 		return exit.New(exit.Precondition,
 			fmt.Errorf("%w: a recovery of %s follows that time, and may have lost earlier writes", backup.ErrNoMoment, x.name),

@@ -27,7 +27,9 @@ type KeyQuery struct {
 	// them, and makes the query ignore all others.
 	Groups []wire.GroupID
 	Only   wire.GroupID
-	Keys   mvccwire.KeyRange
+	// TakenOver is the result of the function of that name.
+	TakenOver []wire.GroupID
+	Keys      mvccwire.KeyRange
 	// Until is zero for the end of the backup.
 	Since, Until time.Time
 }
@@ -158,8 +160,8 @@ func (a *account) readKeyHistory(ctx context.Context, q KeyQuery, h *KeyHistory)
 			return err
 		}
 
-		wasElsewhere = x.takesNoWrites
-		h.MayLackWrites = x.takesNoWrites || x.precedesRecovery
+		wasElsewhere = x.takesNoWrites || slices.Contains(q.TakenOver, l.base.Group)
+		h.MayLackWrites = wasElsewhere || x.precedesRecovery
 		h.Group, h.Revision = l.base.Group, x.revision
 		h.Complete, h.Latest = q.Until, !stopped && l.afterGap == nil
 		if !h.Latest {

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/stage"
@@ -25,6 +26,19 @@ type Namesake struct {
 // the same tenant as its original.
 func (n Namesake) IsSameTenant(other Namesake) bool {
 	return n.Tenant != 0 && (n.Tenant == other.Tenant || cmp.Or(n.Lineage, n.Tenant) == cmp.Or(other.Lineage, other.Tenant))
+}
+
+// TakenOver returns those of a name's keyspaces, which are in order, whose tenant has later come
+// back from another site. A restore passes the tenant id on, while a follower gets one of its own.
+// It is exported for flotilla's own packages.
+func TakenOver(all []Namesake) (groups []wire.GroupID) {
+	for i, n := range all {
+		cameBack := func(later Namesake) bool { return later.IsSameTenant(n) && later.Tenant != n.Tenant }
+		if slices.ContainsFunc(all[i+1:], cameBack) {
+			groups = append(groups, n.Group)
+		}
+	}
+	return groups
 }
 
 // Namesakes is like Groups, but also says whose each keyspace was. If the last one of the name was

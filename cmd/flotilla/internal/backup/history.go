@@ -63,6 +63,7 @@ func backupHistory(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			q.Name, q.Only = x.name, x.group
 			q.Groups, err = x.groups(ctx)
 			if err == nil {
+				q.TakenOver = x.takenOver
 				h, err = x.reader.KeyHistory(ctx, q)
 			}
 			if err != nil || h.MayLackWrites {

@@ -41,6 +41,8 @@ type past struct {
 	live ops.DescribedKeyspace
 	// hasGroupFlag says that the command takes --group.
 	hasGroupFlag bool
+	// takenOver is what backup.TakenOver says of the name. groups sets it.
+	takenOver []wire.GroupID
 }
 
 // withPast opens the backup for a command that only reads it. With --from it still asks the cluster
@@ -152,6 +154,7 @@ func (x *past) groups(ctx context.Context) (own []wire.GroupID, _ error) {
 	if err != nil {
 		return nil, err
 	}
+	x.takenOver = backup.TakenOver(all)
 	hasGroup := func(n backup.Namesake) bool { return n.Group == x.group && n.HasData }
 	switch {
 	case len(all) == 0:
@@ -317,7 +320,8 @@ func (x *past) checkTimesAreKnown(ctx context.Context, state *backup.State, ship
 	case isTakenOver || state.TakesNoWrites():
 		return exit.New(exit.Precondition,
 			fmt.Errorf("%w: at that time the writes of %s may have gone to another site", backup.ErrNoMoment, x.name),
-			"find the revision with 'flotilla backup history' in the backup of the site that took the writes then, and give it with --revision")
+			"find the revision with 'flotilla backup history' in the backup of the site that took the writes then, "+
+				"and give it with --revision, and that backup with --from")
 	case err != nil:
 		// err is left out, because it advises the revision before the damage, and not this one.
 		return exit.New(exit.Precondition,
@@ -336,6 +340,9 @@ func (x *past) checkTimesAreKnown(ctx context.Context, state *backup.State, ship
 // failover is fenced only when it returns, so it cannot tell since when it has missed writes. If
 // hasLatest is set, the caller judges the group's last state in the backup itself.
 func (x *past) isTakenOver(ctx context.Context, group wire.GroupID, hasLatest bool, shipped shipping) (bool, error) {
+	if slices.Contains(x.takenOver, group) {
+		return true, nil
+	}
 	if live := shipped.status; live.Group == group && live.Measured {
 		if isFenced := live.State == protocol.GroupFenced; isFenced || serving.Check(live) == serving.None {
 			return isFenced, nil

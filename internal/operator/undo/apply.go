@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"iter"
@@ -81,7 +82,8 @@ func (p *Plan) transactions(l Limits) iter.Seq2[*pb.TxnRequest, error] {
 			// The size of a message is the sum of the sizes of its repeated fields' elements.
 			one := d.transaction()
 			added := proto.Size(one)
-			if n := len(txn.Success); n > 0 && (n == l.Operations || size+added > l.Bytes) {
+			n := len(txn.Success)
+			if n > 0 && (n == l.Operations || size+added > l.Bytes || needsOwnRevision(d.Key) || needsOwnRevision(txn.Compare[0].Key)) {
 				if !yield(txn, nil) {
 					return
 				}
@@ -95,6 +97,10 @@ func (p *Plan) transactions(l Limits) iter.Seq2[*pb.TxnRequest, error] {
 		}
 	}
 }
+
+// needsOwnRevision reports whether key is an object of Kubernetes. Its clients resume a watch after
+// the last revision that they have seen, so they would miss further changes in that revision.
+func needsOwnRevision(key []byte) bool { return bytes.HasPrefix(key, []byte("/registry/")) }
 
 // transaction returns the write of d, guarded by the revision at which the key was last changed.
 // That revision is 0 for a missing key.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -167,6 +168,26 @@ func TestUndoStaysWithinTheLimitsAndItsEstimate(t *testing.T) {
 		}
 		if grown := size() - before; grown > plan.Growth || grown < plan.Growth*99/100 {
 			t.Errorf("the keyspace has grown by %d bytes, and the estimate was %d", grown, plan.Growth)
+		}
+	})
+}
+
+func TestEachObjectOfKubernetesGetsItsOwnRevision(t *testing.T) {
+	withKeyspace(t, func(t *testing.T, k keyspace) {
+		keys := []string{"/a", "/b", "/registry/pods/x", "/registry/pods/y", "/y", "/z"}
+		for _, key := range keys {
+			k.put(key, "v", 0)
+		}
+		plan, err := undo.Compare(t.Context(), k, undo.Request{
+			Keys:  mvccwire.PrefixRange([]byte("/")),
+			Saved: func(func(mvccwire.KeyValue, error) bool) {}, DeleteNewer: true,
+		})
+		testenv.Must(t, err)
+		defer plan.Close()
+		var written []int
+		_, err = plan.Apply(t.Context(), k, standard, func(p undo.Progress) { written = append(written, p.Keys) })
+		if want := []int{2, 3, 4, 6}; err != nil || !slices.Equal(written, want) {
+			t.Errorf("the transactions end after %v keys, want %v: %v", written, want, err)
 		}
 	})
 }

@@ -160,7 +160,7 @@ func (x *undoer) run() error {
 	}
 	if result.Transactions > 1 {
 		x.sh.Warn([]string{fmt.Sprintf(
-			"this takes %d transactions of at most %d keys and %s, so clients may see it half done; "+
+			"this takes %d transactions, each of one object of Kubernetes or of at most %d keys and %s, so clients may see it half done; "+
 				"if it is interrupted, repeat it with --revision %d and without --at",
 			result.Transactions, limits.Operations, phrase.Size(int64(limits.Bytes)), savedRevision)})
 	}

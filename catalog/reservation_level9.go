@@ -14,13 +14,15 @@ import (
 // inferReservation is Reservation below upgrade level 10. It does not know that a reservation was
 // lifted, which package certauth records at those levels.
 func (s *View) inferReservation(name string) Reservation {
-	// A revocation that a standby has copied says nothing of this cluster's keyspaces.
+	// A revocation that a standby has copied says nothing of this cluster's keyspaces. But it ends
+	// HadTenant like any other, so only a last holder that still exists then shows the tenant.
 	revocation, isRevoked := s.FindRevocation(RevokedKeyspace, name)
-	if !s.HadTenant(name) && (!isRevoked || revocation.Origin != 0) {
+	last, hasHolder := s.LastHolder(name)
+	if !s.HadTenant(name) && (!isRevoked || (revocation.Origin != 0 && !hasHolder)) {
 		return Reservation{Name: name}
 	}
 	r := Reservation{Name: name, State: NameReserved}
-	if last, found := s.LastHolder(name); found {
+	if hasHolder {
 		r.Lineage = last.LineageID(s.Identity.ClusterID)
 	}
 	return r
@@ -60,22 +62,23 @@ func (s *View) mayHaveLostName(name string, first wire.GroupID) bool {
 // catalog remembers.
 func (s *pendingView) migrateToReservations() {
 	cluster := s.ClusterAccess()
-	// These names count as older than any that is reserved later. If they are too many, the revoked
-	// ones are dropped first, since their certificates open nothing.
-	orders := map[string]uint64{}
-	for r := range cluster.RevokedNames.All() {
-		if r.Origin == 0 {
-			orders[r.Name] = 0
-		}
-	}
-	for _, name := range cluster.Former {
-		orders[name] = 1
-	}
 	lineages := map[string]uint64{}
 	for g := range s.Live() {
 		if g.isLastHolder() {
 			lineages[g.FormerName] = g.LineageID(s.Identity.ClusterID)
 		}
+	}
+
+	// These names count as older than any that is reserved later. If they are too many, the revoked
+	// ones are dropped first, since their certificates open nothing.
+	orders := map[string]uint64{}
+	for r := range cluster.RevokedNames.All() {
+		if _, hasHolder := lineages[r.Name]; r.Origin == 0 || hasHolder {
+			orders[r.Name] = 0
+		}
+	}
+	for _, name := range cluster.Former {
+		orders[name] = 1
 	}
 
 	var list []Reservation

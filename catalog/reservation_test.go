@@ -168,6 +168,9 @@ func TestNamesThatRelease09RemembersAreReserved(t *testing.T) {
 		}
 	}
 	wantReserved()
+	// A standby copies such a revocation once its source has given the name to another tenant.
+	wantOutcomes(t, apply(t, c, 1, Revoke{Revocation{Kind: RevokedKeyspace, Name: "aside", At: 1, Origin: 7}}), Done)
+	wantReserved()
 
 	node := c.View().Topology.Nodes[0]
 	upgraded := RegisterNode{ID: node.ID, Generation: node.Generation, Addr: node.Addr, Version: MarkVersion("0.10")}

@@ -80,8 +80,11 @@ var clusterRemedies = []remedy{
 	{steps("node_listed/start_or_remove"), occasional, ifCluster(func(w *crossing) bool {
 		return isConnected(w) && len(w.in(down)) == 0
 	}), func(w *crossing, _ advised) {
-		for _, id := range w.in(listed) {
-			w.removeMember(id)
+		// A recovery from a lagging survivor brings back a listed node that was removed.
+		for _, id := range w.in(listed, removed) {
+			if w.member(id).State == catalog.NodeListed {
+				w.removeMember(id)
+			}
 		}
 	}},
 	{

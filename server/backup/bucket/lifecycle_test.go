@@ -27,9 +27,9 @@ func TestHarmfulRulesInEveryForm(t *testing.T) {
 	for rule, want := range map[string][]storage.Rule{
 		enabled + moveTo("GLACIER") + moveTo("STANDARD_IA"):    archives,
 		enabled + moveTo("STANDARD_IA") + moveTo("GLACIER_IR"): nil,
-		deleteIf(""):                       expires,
-		deleteIf("<IsLive>true</IsLive>"):  expires,
-		deleteIf("<IsLive>false</IsLive>"): nil,
+		deleteIf(""):                                                                          expires,
+		deleteIf("<IsLive>true</IsLive>"):                                                     expires,
+		deleteIf("<IsLive>false</IsLive>"):                                                    nil,
 		deleteIf("<NumberOfNewerVersions>2</NumberOfNewerVersions>"):                          nil,
 		deleteIf("<MatchesPrefix><Prefix>logs/</Prefix></MatchesPrefix>"):                     nil,
 		deleteIf("<MatchesPrefix><Prefix>logs/</Prefix><Prefix>pre</Prefix></MatchesPrefix>"): expires,

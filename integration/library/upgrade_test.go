@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/inside"
+	"flotilla/raft/wire"
 )
 
 // runAs makes node id tell its peers, from its next start on, that it knows only the levels up
@@ -48,6 +49,28 @@ func TestNewClusterServesAtTheTopLevel(t *testing.T) {
 		simulated(t, n, func(_ *testing.T, c *testCluster) {
 			c.openAll()
 			c.wantLevel(level.Top)
+		})
+	}
+}
+
+// A joiner that is admitted before the founder has raised the level would keep the cluster at the
+// floor, without a founding mark. That moment is short, so the joiner starts at many times.
+func TestEarlyJoinerLeavesANewClusterAtTheTopLevel(t *testing.T) {
+	for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 10 * time.Millisecond {
+		simulated(t, 2, func(t *testing.T, c *testCluster) {
+			c.change = func(cfg *flotilla.Config) {
+				cfg.InitialCluster, cfg.FoundingWait, cfg.Bootstrap = nil, -1, cfg.NodeID == 1
+				if !cfg.Bootstrap {
+					cfg.Join = []string{c.addrs[1]}
+				}
+			}
+			founder := c.open(1)
+			time.Sleep(delay)
+			c.awaitReady(c.open(2).NodeID())
+			c.wantLevel(level.Top)
+			if mark := founder.View().Founded(); mark <= wire.FoundingUnmarked {
+				t.Errorf("the cluster has the founding mark %d", mark)
+			}
 		})
 	}
 }

@@ -74,8 +74,7 @@ func (h *Host) quarantineAll(why error) {
 // handleRefusal handles a peer's refusal of this node that concerns its identity: the node was
 // removed, replaced or cloned, or its program is too old.
 func (h *Host) handleRefusal(e quictransport.Event) {
-	// If this node is alone in its cluster, the event may show that an earlier cluster still runs.
-	// splitbrain.go deals with that.
+	// The event may show that an earlier cluster still runs. refounded.go deals with that.
 	if h.detectSplitBrain(e) {
 		return
 	}

@@ -148,7 +148,13 @@ func (h *Host) RecoversBelowFloor() bool {
 
 // waitsOnlyForFloor reports whether the node would serve if the cluster were at the floor. It then
 // admits joiners, because the rise needs every member, also one that has lost its disk.
+//
+// A new cluster waits for its founders instead. They can take it to the top level, and give it its
+// founding mark, only until a node has registered, and the admission of a joiner registers it.
 func (h *Host) waitsOnlyForFloor() bool {
+	if bootstrap.IsNew(h.View()) {
+		return false
+	}
 	select {
 	case <-h.engine.Ready():
 		return h.RecoversBelowFloor() && h.Err() == nil && h.dir.Starts.Err() == nil && !h.closing.Load()

@@ -128,6 +128,29 @@ func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
 	}
 }
 
+// A second base would leave a gap before it, which an audit fills only if the log is still there.
+func TestNewKeyspaceContinuesFromItsFirstBaseAfterACrashOfAllNodes(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		c.createBackedUp("older") // so that the nodes have just stored their positions
+		g := c.create("new")
+		c.wait(shipInterval + time.Second)
+		c.setBucketUp(false)
+		first := c.apply(g, put("k", "1", 0))
+		c.apply(g, put("k", "2", 0))
+		c.killAll()
+		c.startAll()
+		c.setBucketUp(true)
+		c.wait(3 * shipInterval)
+
+		c.expect("new", Moment{Time: first.time}, first)
+		histories, err := c.reader().histories(t.Context(), "new")
+		check(t, err)
+		if bases := histories[0].ofKind(records.KindBase); len(bases) != 1 {
+			t.Errorf("the keyspace has %d bases", len(bases))
+		}
+	})
+}
+
 // A node that starts applies its log, and may shorten it, before it has learnt how far the backup
 // has come.
 func TestRestartKeepsTheLogForTheBackup(t *testing.T) {

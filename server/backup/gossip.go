@@ -34,7 +34,7 @@ const (
 	// node would know where to continue after a restart of all nodes, and every keyspace would need
 	// a new base (a full copy in the bucket).
 	positionsFile = "backup-positions"
-	// storeInterval is how often that file is written while positions change.
+	// storeInterval is how often that file is written while positions advance.
 	storeInterval = 30 * time.Second
 )
 
@@ -173,19 +173,23 @@ func readPositions(path string) (cluster wire.ClusterID, g gossip, _ error) {
 	return file.Cluster, g, nil
 }
 
-// positionsFileState describes what was last written to positionsFile, and when. version is the
-// tracker's count of changes at that time.
+// positionsFileState describes what was last written to positionsFile, and when.
 type positionsFileState struct {
-	series, version uint64
-	at              time.Time
+	series  uint64
+	version trackerVersion
+	at      time.Time
 }
 
 // storePositions writes positionsFile if the positions have changed, and returns the file's new
-// state. was is the result of the previous call. It writes at most once in storeInterval, except if
-// the series has changed or if last is true. The caller sets last in its final call.
+// state. was is the result of the previous call, and the caller sets last in its final call.
+//
+// A position that has only advanced waits for storeInterval, since an outdated one merely causes
+// commands to be shipped twice. A new one is written at once. If all nodes crashed without it, the
+// keyspace would begin again with a base, and its last writes before the crash would lie in a gap.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}
-	mayWait := !last && now.series == was.series && time.Since(was.at) < storeInterval
+	onlyAdvanced := now.series == was.series && now.version.beginnings == was.version.beginnings
+	mayWait := !last && onlyAdvanced && time.Since(was.at) < storeInterval
 	if now.version == was.version || mayWait {
 		return was
 	}

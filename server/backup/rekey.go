@@ -31,7 +31,7 @@ func (t *tracker) rekey(series uint64) {
 		}
 	}
 	t.series = series
-	t.changes++
+	t.counts.changes++
 }
 
 // lacksBase reports whether the keyspace has had no base since rekey.

@@ -70,9 +70,12 @@ type tracker struct {
 	// backlogs has the groups with a local replica that may have something to ship, and their
 	// applied points, oldest first.
 	backlogs map[flotilla.GroupID]*backlog
-	// changes counts the changes of positions.
-	changes uint64
+	counts   trackerVersion
 }
+
+// trackerVersion counts the changes of a tracker's positions. beginnings counts only those that
+// give a group its first position, or the first under another name.
+type trackerVersion struct{ changes, beginnings uint64 }
 
 // backlog describes the commands that a replica has applied beyond its group's position.
 type backlog struct {
@@ -98,7 +101,7 @@ func (t *tracker) reset(series uint64) {
 	t.series = series
 	t.positions = map[flotilla.GroupID]position{}
 	t.backlogs = map[flotilla.GroupID]*backlog{}
-	t.changes++
+	t.counts.changes++
 }
 
 func (t *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
@@ -228,7 +231,10 @@ func (t *tracker) merge(series uint64, positions []position) {
 		}
 
 		t.positions[p.Group] = p
-		t.changes++
+		t.counts.changes++
+		if !known || p.Name != old.Name {
+			t.counts.beginnings++
+		}
 		if b := t.backlogs[p.Group]; b != nil {
 			b.dropShipped(p)
 		}
@@ -327,9 +333,9 @@ func (t *tracker) all() (series uint64, positions []position) {
 	return t.series, slices.Collect(maps.Values(t.positions))
 }
 
-// version returns a number that changes when the positions do.
-func (t *tracker) version() uint64 {
+// version returns a value that changes when the positions do.
+func (t *tracker) version() trackerVersion {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.changes
+	return t.counts
 }

@@ -67,10 +67,12 @@ func TestKeyspacesDuringUpgrade(t *testing.T) {
 // told so.
 func (c *testCluster) restoreInMixedCluster(t *testing.T, upgraded int) {
 	t.Helper()
-	name, file := fmt.Sprint("returning-", upgraded), filepath.Join(t.TempDir(), "saved.snap")
+	name := fmt.Sprint("returning-", upgraded)
 	c.newKeyspace(t, name)
-	c.mustCommand(t, "snapshot", "save", file)
 	for _, node := range c.nodes {
+		// Until the upgrade is finalized, only a file with the name's last keyspace shows its tenant.
+		file := filepath.Join(t.TempDir(), "saved.snap")
+		c.mustCommand(t, "snapshot", "save", file)
 		at := []string{"--yes", "--endpoints", node.Peer, "--tls-dir", c.AdminCertificate()}
 		for _, args := range [][]string{{"keyspace", "delete", name}, {"keyspace", "restore", name, "--from", file}} {
 			_, err := run(c.bin, append(args, at...)...)

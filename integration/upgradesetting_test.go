@@ -10,10 +10,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"flotilla/internal/format/mvccwire"
 )
 
 // buildWithNovelSetting builds the program with a further setting, as a developer would who copies
-// audit-writes and forgets the table of levels. Two operations of keyspaces are taken out of that
+// audit-writes and forgets the table of levels. Two operations of keyspaces are made to miss that
 // table, so that they count as new too.
 func buildWithNovelSetting(t *testing.T) string {
 	t.Helper()
@@ -27,9 +29,8 @@ func buildWithNovelSetting(t *testing.T) string {
 	const novelSetting = `{Name: "novel", Scope: Keyspace,
 		value: boolValue("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel })},`
 	for file, edits := range map[string]map[string]string{
-		"../internal/format/level/table.go": {
-			`3:  "DeleteRange",`: "",
-			`15: "SetQuota",`:    "",
+		"../internal/format/level/lookup.go": {
+			"op != 0;": fmt.Sprintf("op != 0 && op != %d && op != %d;", mvccwire.OpDeleteRange, mvccwire.OpSetQuota),
 		},
 		"../catalog/settings.go": {
 			"AuditWrites bool": "AuditWrites, Novel bool",

@@ -36,8 +36,9 @@ const (
 	// catalog: its name, and 10 bytes.
 	perPastTenant = float64(len("tenant-00000") + 10)
 	// buffers allows for the bounded ones that may still be filling: the frames kept for resending,
-	// and the lines kept for a debug bundle.
-	buffers = 1 << 20
+	// the lines kept for a debug bundle, and the certificates of closed connections. Those alone
+	// take 350 KB a quarter.
+	buffers = 1400 << 10
 )
 
 var must = testenv.Must

@@ -2,13 +2,12 @@
 # Runs every fuzz target of the module, one after another. FUZZTIME is the number of new inputs for each (default 10000x), or a duration.
 #   FUZZTIME=100000x scripts/fuzz.sh [FOLDER...]
 # FUZZ_CORPUS names a folder in which the inputs that reach new code are kept, so that the next run goes on from them.
-# A number does the same work on a busy machine. At the end of a duration, go may report its own deadline as a failure,
-# "context deadline exceeded", without an input that fails (golang.org/issue/75804, fixed in Go 1.27).
+# A number does the same work on a busy machine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 fuzztime=${FUZZTIME:-10000x}
 [ $# -gt 0 ] || set -- .
-usage() { sed -n '2,6p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
+usage() { sed -n '2,5p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
 case "$1" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 work=$(mktemp -d)
 said=$work/said

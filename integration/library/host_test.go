@@ -82,15 +82,10 @@ func TestReopen(t *testing.T) {
 	files.Check(t)
 }
 
-// leakedGoroutines asks the runtime for goroutines that can never run again
-// (GOEXPERIMENT=goroutineleakprofile); without the experiment there is nothing to ask.
+// leakedGoroutines asks the runtime for goroutines that can never run again.
 func leakedGoroutines() string {
-	p := pprof.Lookup("goroutineleak")
-	if p == nil {
-		return ""
-	}
 	var b bytes.Buffer
-	_ = p.WriteTo(&b, 1)
+	_ = pprof.Lookup("goroutineleak").WriteTo(&b, 1)
 	if strings.Contains(b.String(), "flotilla") {
 		return b.String()
 	}

@@ -1,9 +1,7 @@
 // Builds kube-apiserver with the versions that Kubernetes chose.
 module flotilla/integration/kubernetes/apiserver
 
-go 1.26.0
-
-require k8s.io/kubernetes v1.37.2 // indirect
+go 1.27.0
 
 require (
 	cel.dev/expr v0.25.1 // indirect
@@ -130,6 +128,7 @@ require (
 	k8s.io/kube-scheduler v0.0.0 // indirect
 	k8s.io/kubectl v0.0.0 // indirect
 	k8s.io/kubelet v0.37.2 // indirect
+	k8s.io/kubernetes v1.37.2 // indirect
 	k8s.io/metrics v0.37.2 // indirect
 	k8s.io/mount-utils v0.0.0 // indirect
 	k8s.io/pod-security-admission v0.0.0 // indirect

@@ -1,7 +1,7 @@
 // This module only builds step-ca and step, for the tests of docs/renewal.md.
 module flotilla/integration/stepca/programs
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	github.com/smallstep/certificates/cmd/step-ca

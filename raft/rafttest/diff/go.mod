@@ -1,6 +1,6 @@
 module flotilla/raft/rafttest/diff
 
-go 1.26.0
+go 1.27.0
 
 require (
 	flotilla v0.0.0-00010101000000-000000000000

@@ -14,10 +14,11 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/yuin/goldmark"
-	"github.com/yuin/goldmark/ast"
-	"github.com/yuin/goldmark/extension"
-	"github.com/yuin/goldmark/text"
+	"github.com/yuin/goldmark/v2/ast"
+	"github.com/yuin/goldmark/v2/extension"
+	"github.com/yuin/goldmark/v2/parser"
+	htmlrenderer "github.com/yuin/goldmark/v2/renderer/html"
+	"github.com/yuin/goldmark/v2/text"
 
 	"flotilla/docs"
 )
@@ -71,13 +72,13 @@ func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // render converts the Markdown source of the named page to HTML. All links are relative, so they
 // also work behind a proxy that adds a prefix to the path.
 func render(name string, source []byte, moves moveTable) []byte {
-	markdown := goldmark.New(goldmark.WithExtensions(extension.Table))
-	tree := markdown.Parser().Parse(text.NewReader(source))
+	tree := parser.New(parser.WithExtensions(extension.NewTableParser())).Parse(source)
 	title := anchorHeadings(tree, source)
-	unlinkOutside(tree, name)
+	unlinkOutside(tree, source, name)
 
 	var body bytes.Buffer
-	_ = markdown.Renderer().Render(&body, source, tree) // only the writer could fail
+	renderer := htmlrenderer.New(htmlrenderer.WithExtensions(extension.NewTableHTMLRenderer()))
+	_ = renderer.Render(&body, source, tree) // only the writer could fail
 	return fmt.Appendf(
 		nil,
 		frame,
@@ -91,25 +92,25 @@ func render(name string, source []byte, moves moveTable) []byte {
 // title of the page.
 func anchorHeadings(tree ast.Node, source []byte) (title string) {
 	for _, h := range nodesOfType[*ast.Heading](tree) {
-		words := string(h.Lines().Value(source))
+		words := text.NewLinesFromSegments(h.Source()).Str(source)
 		title = cmp.Or(title, words)
-		h.SetAttributeString("id", anchor(words))
+		h.SetAttribute("id", text.NewMultiLineValue(anchor(words), text.IdentityDecoder))
 	}
 	return title
 }
 
 // unlinkOutside replaces by its text each link of the named page that leads outside docs/. Such
 // links point to source files, which the program does not embed.
-func unlinkOutside(tree ast.Node, name string) {
+func unlinkOutside(tree ast.Node, source []byte, name string) {
 	for _, l := range nodesOfType[*ast.Link](tree) {
-		if !strings.HasPrefix(path.Join(path.Dir(name), string(l.Destination)), "..") {
+		if !strings.HasPrefix(path.Join(path.Dir(name), l.Destination.Value(source)), "..") {
 			continue
 		}
 		parent := l.Parent()
 		for l.HasChildren() {
-			parent.InsertBefore(parent, l, l.FirstChild())
+			parent.InsertBefore(l, l.FirstChild())
 		}
-		parent.RemoveChild(parent, l)
+		parent.RemoveChild(l)
 	}
 }
 

@@ -1,7 +1,7 @@
 // This module only builds a release of etcd, for the comparison in ../.. and the trials in ../../moving.
 module flotilla/integration/etcd/releases/3.5
 
-go 1.26.0
+go 1.27.0
 
 tool go.etcd.io/etcd/server/v3
 

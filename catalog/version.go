@@ -62,12 +62,11 @@ func (n *Node) parseVersion(version string) {
 		return
 	}
 	n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bootstrappedSuffix)
-	if at := strings.LastIndex(n.Version, levelSuffix); at >= 0 {
-		digits := n.Version[at+len(levelSuffix):]
+	if version, digits, found := strings.CutLast(n.Version, levelSuffix); found {
 		top, err := strconv.ParseUint(digits, 10, 8)
 		// Registered writes the level without leading zeros, and only if it is above 3.
 		if err == nil && digits[0] != '0' && Level(top) > level.Tenants {
-			n.Version, n.TopLevel = n.Version[:at], Level(top)
+			n.Version, n.TopLevel = version, Level(top)
 		}
 	}
 }

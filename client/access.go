@@ -87,13 +87,11 @@ func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, nam
 	if len(value) > protocol.MaxPieceBytes {
 		op := q.Op().Action
 		return &Error{
-			Op:  op,
-			Key: name,
-			Problem: protocol.Problem{
-				Code:    codeBadFile,
-				Class:   protocol.ClassUsage,
-				Message: "too many CAs",
-			},
+			Op:      op,
+			Key:     name,
+			Code:    codeBadFile,
+			Class:   protocol.ClassUsage,
+			Message: "too many CAs",
 		}
 	}
 	_, err := c.sendKeyspaceChange(ctx, &q)

@@ -103,13 +103,11 @@ func newClient(cfg Config) (*Client, error) {
 			err = errors.Join(err, ignoreClosed(cfg.Conn.Close()))
 		}
 		return nil, &Error{
-			Op:  "dial",
-			Err: err,
-			Problem: protocol.Problem{
-				Code:    "usage",
-				Class:   protocol.ClassUsage,
-				Message: err.Error(),
-			},
+			Op:      "dial",
+			Err:     err,
+			Code:    "usage",
+			Class:   protocol.ClassUsage,
+			Message: err.Error(),
 		}
 	}
 

@@ -131,7 +131,8 @@ func noEffectError(op string, key []byte, err error) *Error {
 		Op:      op,
 		Key:     string(key),
 		Err:     err,
-		Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()},
+		Class:   protocol.ClassUnavailable,
+		Message: err.Error(),
 	}
 	var w *wire.Error
 	switch {
@@ -226,7 +227,7 @@ func refused(
 		Op:       op,
 		Key:      string(key),
 		Revision: present,
-		Problem:  protocol.Problem{Class: protocol.ClassPrecondition},
+		Class:    protocol.ClassPrecondition,
 	}
 	switch o {
 	case kvwire.Conflict:

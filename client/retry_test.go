@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client/protocol"
@@ -183,7 +184,7 @@ func TestLeaderWaitEndsARequestWithTheRefusal(t *testing.T) {
 
 // The node is busy between two times without a leader, each of which is below the limit.
 func TestLeaderWaitBeginsAgainAfterAnotherAnswer(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, delay := ops.WithLeaderWait(t.Context(), 5*time.Second), newBackoff()
 		for _, code := range []wire.Code{wire.CodeNoLeader, wire.CodeOverloaded, wire.CodeNotLeader} {
 			for began := time.Now(); time.Since(began) < 4*time.Second; {

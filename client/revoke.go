@@ -53,12 +53,10 @@ func (c *Client) changeRevocation(ctx context.Context, op protocol.AdminOp, r ca
 
 func badRevocation(op protocol.AdminOp, why error) error {
 	return &Error{
-		Op: op.Action(),
-		Problem: protocol.Problem{
-			Code:    "bad_request",
-			Class:   protocol.ClassUsage,
-			Message: why.Error(),
-		},
+		Op:      op.Action(),
+		Code:    "bad_request",
+		Class:   protocol.ClassUsage,
+		Message: why.Error(),
 	}
 }
 

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/format/kvwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -41,7 +41,7 @@ func withFakeCluster(t *testing.T, name string, n wire.NodeID, answer script, te
 	t.Run(name, func(t *testing.T) {
 		// the channel of a pooled call belongs to one bubble
 		defer func() { callPool = sync.Pool{New: callPool.New} }()
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := &fakeCluster{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
 			t.Cleanup(s.net.Close)
 			for id := range n {

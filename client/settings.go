@@ -73,13 +73,11 @@ func settingText(op, name, value string) (string, error) {
 	text := name + "=" + value
 	if len(text) > protocol.MaxTextBytes || strings.Contains(name, "=") {
 		return "", &Error{
-			Op: op,
-			Problem: protocol.Problem{
-				Code:  "bad_request",
-				Class: protocol.ClassUsage,
-				Message: "the setting's name is " +
-					"unknown, or its value is too long",
-			},
+			Op:    op,
+			Code:  "bad_request",
+			Class: protocol.ClassUsage,
+			Message: "the setting's name is " +
+				"unknown, or its value is too long",
 		}
 	}
 	return text, nil

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -54,7 +55,7 @@ func TestOneCommandRecoversAllOnFakeTime(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 
 	t.Run("all survivors restart", func(t *testing.T) {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			o := startOutage(t)
 			o.checkExports()
 			for _, id := range o.survivors {
@@ -78,7 +79,7 @@ func TestOneCommandRecoversAllOnFakeTime(t *testing.T) {
 	})
 
 	t.Run("the dead nodes return", func(t *testing.T) {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			o := startOutage(t)
 			o.recoverAll()
 			o.workWhile(o.tenants, time.Second, o.returnDeadNodes)
@@ -390,7 +391,7 @@ func (o *outage) audit(tenants []*watchingWitness) {
 		must(o.t, o.Node(id).Host.Err())
 	}
 
-	reader, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: o.bucket}})
+	reader, err := backup.Open(ctx, backup.Source{URL: o.bucket})
 	must(o.t, err)
 	defer reader.Close()
 	must(o.t, reader.VerifyLatest(ctx, "", nil, func(v backup.Verdict) {

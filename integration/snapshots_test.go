@@ -104,9 +104,9 @@ func (c *testCluster) lastSnapshot(t *testing.T, id int, group uint64, verb stri
 	t.Helper()
 	log := c.readLog(t, id)
 	prefix := fmt.Sprintf(`"raft: snapshot %s" group=%d snapshot.index=`, verb, group)
-	if at := strings.LastIndex(log, prefix); at >= 0 {
+	if _, rest, found := strings.CutLast(log, prefix); found {
 		// fails only on a line that is still being written
-		_, _ = fmt.Sscan(log[at+len(prefix):], &index)
+		_, _ = fmt.Sscan(rest, &index)
 	}
 	return index
 }

@@ -247,7 +247,7 @@ func (c *testCluster) restoredTenant(t *testing.T, tenant *loggedInTenant, name 
 	})
 	c.mustCommand(t, "keyspace", "restore", tenant.name, "--as", name)
 	return &loggedInTenant{
-		keyspace:  keyspace{name: name},
+		name:      name,
 		ports:     tenant.ports,
 		users:     tenant.users,
 		mebibytes: tenant.mebibytes,

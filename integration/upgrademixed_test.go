@@ -70,7 +70,7 @@ func (c *testCluster) restoreInMixedCluster(t *testing.T, upgraded int) {
 	name := fmt.Sprint("returning-", upgraded)
 	c.newKeyspace(t, name)
 	for _, node := range c.nodes {
-		// Until the upgrade is finalized, only a file with the name's last keyspace shows its tenant.
+		// During an upgrade, only a file with the name's last keyspace shows its tenant.
 		file := filepath.Join(t.TempDir(), "saved.snap")
 		c.mustCommand(t, "snapshot", "save", file)
 		at := []string{"--yes", "--endpoints", node.Peer, "--tls-dir", c.AdminCertificate()}

@@ -268,7 +268,7 @@ func (m *Machine) readHistory(
 	fill func(d *draft, s *Slice, from, oldest int64),
 ) (s Slice, err error) {
 	if now := m.view.Load().Revision; from > now {
-		return Slice{Changes: Changes{Through: now, Revision: now}}, m.failure()
+		return Slice{Through: now, Revision: now}, m.failure()
 	}
 	from = max(from, 1)
 	err = m.read(func(d *draft) error {

@@ -107,7 +107,7 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		// Read only the file, and bypass the cache (Once). The changes that are not flushed yet can
 		// be ignored. The only removed entries that they can refer to are records of deletions, and
 		// readers tolerate it if such a record is missing.
-		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
+		d.data = tree.Reader{Stored: d.data.Stored, Once: true}
 		// removed collects the deletions that this slice commits to the file.
 		var removed tree.Layer
 

@@ -205,7 +205,7 @@ func (d *draft) eachRecord(from position, through int64, yield func(record) bool
 
 	// Records are only appended. So if the recent layer has the first one, it has them all, and the
 	// file need not be read.
-	source := &tree.Reader{Map: tree.Map{Recent: d.data.Recent}}
+	source := &tree.Reader{Recent: d.data.Recent}
 	if source.Get(first) == nil {
 		source = &d.data
 	}

@@ -167,7 +167,7 @@ func (d *draft) spillLayer() {
 	o.earlierBytes = 0
 	o.staged = 0
 	o.mustSpill = false
-	d.data = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}
+	d.data = tree.Reader{Stored: stored, Err: err}
 	d.undo = d.undo[:0]
 }
 

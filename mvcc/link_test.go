@@ -48,7 +48,7 @@ func TestWhatALinkedKeyspaceRefuses(t *testing.T) {
 		linkwire.Diverged:  {mvccwire.ErrDiverged, mvccwire.ErrDiverged, mvccwire.ErrDiverged},
 		linkwire.Switched:  {},
 	} {
-		r := source.linkedCopy(linkwire.Link{State: s, Source: linkwire.Source{Forward: true}})
+		r := source.linkedCopy(linkwire.Link{State: s, Forward: true})
 		r.crash()
 		before := r.state()
 		expect := func(want error, requests ...[]byte) {
@@ -174,7 +174,7 @@ func TestPromotionBumpsOnceAndEndsEveryWatch(t *testing.T) {
 func TestTheLargestLinkFitsInTheHeader(t *testing.T) {
 	const maxUint = math.MaxUint64
 	r := start(t, mvcc.Options{}).enableAuthForAnn().linkedCopy(linkwire.Link{
-		Source:       linkwire.Source{Endpoints: []string{strings.Repeat("e", linkwire.MaxSource-3)}},
+		Endpoints:    []string{strings.Repeat("e", linkwire.MaxSource-3)},
 		State:        linkwire.Switched,
 		ClusterID:    maxUint,
 		AuthRevision: maxUint,

@@ -6,7 +6,6 @@ import (
 	"math"
 	"syscall"
 
-	"flotilla/internal/format/state"
 	"flotilla/internal/util/guard"
 	"flotilla/mvcc/internal/tree"
 )
@@ -46,7 +45,7 @@ func (m *Machine) load() error {
 	if v == nil {
 		// Begin empty. As in etcd, the first revision is 1, and Compacted is -1 before the first
 		// compaction.
-		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own, writer: s.writer}}
+		v = &view{Revision: 1, Compacted: -1, owner: own, writer: s.writer}
 	}
 
 	// A head is the part of the state that the file's header holds, such as the revisions and the

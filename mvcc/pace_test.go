@@ -38,7 +38,7 @@ func (r *replica) pacedPut(key int) (time.Duration, error) {
 }
 
 func TestASlowFileSlowsWritesDownEvenly(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		r := start(t, mvcc.Options{FlushBytes: pacedFlush, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		const syncTime, puts = 700 * time.Millisecond, 2000
@@ -81,7 +81,7 @@ func TestASlowFileSlowsWritesDownEvenly(t *testing.T) {
 }
 
 func TestWritesThatTheFileKeepsUpWithAreNotPaused(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := start(t, mvcc.Options{FlushBytes: pacedFlush})
 		syncWith(r, func() { time.Sleep(20 * time.Millisecond) })
 		for i := range 300 { // no Tick comes, as if it were busy with another keyspace
@@ -98,7 +98,7 @@ func TestWritesThatTheFileKeepsUpWithAreNotPaused(t *testing.T) {
 }
 
 func TestAHungFileStopsWritesUntilItGoesOn(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		r := start(t, mvcc.Options{FlushBytes: pacedFlush, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		disk := make(chan struct{})
@@ -127,7 +127,7 @@ func TestAHungFileStopsWritesUntilItGoesOn(t *testing.T) {
 }
 
 func TestPaceLeavesAFullDiskToApply(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var tries atomic.Int32
 		r := start(t, mvcc.Options{FlushBytes: pacedFlush, FreeSpace: func(string) (int64, error) {
 			tries.Add(1)

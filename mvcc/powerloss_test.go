@@ -120,11 +120,11 @@ func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 			reference := start(t, mvcc.Options{})
 			r := start(t, mvcc.Options{FlushBytes: 512 << (seed % 3)})
 			k := &disk{
-				requestGen: requestGen{Rand: rand.New(rand.NewPCG(seed, 1))},
-				t:          t,
-				r:          r,
-				after:      start(t, mvcc.Options{}),
-				states:     [][]byte{reference.state()},
+				Rand:   rand.New(rand.NewPCG(seed, 1)),
+				t:      t,
+				r:      r,
+				after:  start(t, mvcc.Options{}),
+				states: [][]byte{reference.state()},
 			}
 			r.store.ReplaceSyncs(k.syncFile, k.syncDir)
 			for range 30 {

@@ -205,7 +205,7 @@ func (l *loader) spill(limit int64) (err error) {
 		if err := l.scratch.add(layer); err != nil {
 			return err
 		}
-		l.data = tree.Reader{Map: tree.Map{Stored: l.scratch.version}}
+		l.data = tree.Reader{Stored: l.scratch.version}
 	}
 	return l.writeRecords(limit)
 }
@@ -239,6 +239,6 @@ func (l *loader) finish() error {
 		return err
 	}
 	complete, err := l.scratch.copyTo(l.file, l.data.Recent)
-	l.data = tree.Reader{Map: tree.Map{Stored: complete}}
+	l.data = tree.Reader{Stored: complete}
 	return err
 }

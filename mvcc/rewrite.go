@@ -75,7 +75,7 @@ func (m *Machine) rewriteSlice() error {
 // the bytes that were committed since the last call.
 func (m *Machine) copySlices(d *draft) error {
 	// Read only the file, without the changes in memory. Once makes the reads bypass the cache.
-	d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
+	d.data = tree.Reader{Stored: d.data.Stored, Once: true}
 	if m.rewrite == nil {
 		if err := m.beginRewrite(d.data.Stored.Live); err != nil {
 			return err

@@ -77,7 +77,7 @@ func (x *scratchIndex) copyTo(to tree.Version, layer tree.Layer) (_ tree.Version
 	}
 	// Scan all keys. Each begins with the byte of its table, which is below 0xff. Once makes the
 	// scan bypass the cache.
-	from := tree.Reader{Map: tree.Map{Recent: layer, Stored: x.version}, Once: true}
+	from := tree.Reader{Recent: layer, Stored: x.version, Once: true}
 	from.Scan(nil, []byte{0xff}, func(key, value []byte) bool {
 		batch.Add(key, value)
 		// Write the batch once it is full, and stop the scan if that fails. A batch is as large as

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 )
 
@@ -24,7 +23,7 @@ func TestALargeNodeFlushesSeveralKeyspacesAtOnce(t *testing.T) {
 		"little memory":  {16, 1 << 30, false, 1},
 		"a full disk":    {16, 64 << 30, true, 1},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			before := runtime.GOMAXPROCS(c.processors)
 			r := start(t, mvcc.Options{Memory: c.memory, FlushBytes: 16 << 10})
 			runtime.GOMAXPROCS(before)

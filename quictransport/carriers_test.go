@@ -9,11 +9,11 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/internal/carrier"
 	"flotilla/raft/wire"
@@ -30,7 +30,7 @@ type bulkRig struct {
 
 func onLongPath(t *testing.T, change func(*Config), f func(*testing.T, *bulkRig)) {
 	t.Helper()
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &testNetwork{t: t, ca: newCA(t), cluster: testCluster, sim: slowNetwork(t, 40*time.Millisecond)}
 		w.sim.AllowDetours()
 		r := &bulkRig{t: t, w: w, a: w.node(1, change), b: w.node(2, change)}

@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
@@ -53,7 +54,7 @@ func realNetwork(t testing.TB) *testNetwork {
 // simulated runs f in a bubble with a simulated network.
 func simulated(t *testing.T, f func(t *testing.T, w *testNetwork)) {
 	t.Helper()
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sim := quictest.NewNetwork(time.Millisecond)
 		t.Cleanup(sim.Close)
 		f(t, &testNetwork{t: t, ca: newCA(t), cluster: testCluster, sim: sim})
@@ -257,9 +258,9 @@ func (r *recorder) waitPeer(t testing.TB, id wire.NodeID, event wire.PeerEvent) 
 
 // last returns the last event of a peer, 0 for none; mu is held.
 func (r *recorder) last(id wire.NodeID) wire.PeerEvent {
-	for i := len(r.peerEvents) - 1; i >= 0; i-- {
-		if r.peerEvents[i].id == id {
-			return r.peerEvents[i].event
+	for _, v := range slices.Backward(r.peerEvents) {
+		if v.id == id {
+			return v.event
 		}
 	}
 	return 0

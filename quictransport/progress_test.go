@@ -3,9 +3,9 @@ package quictransport
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
@@ -35,7 +35,7 @@ func TestLargeValueCrossesAThinPath(t *testing.T) {
 }
 
 func TestLargeValueCrossesALongLossyPath(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sim := quictest.NewNetwork(100 * time.Millisecond)
 		t.Cleanup(sim.Close)
 		w := &testNetwork{t: t, ca: newCA(t), cluster: testCluster, sim: sim}

@@ -140,8 +140,7 @@ func (h *hostile) act() {
 	default:
 		if err := c.Step(h.message()); err != nil {
 			h.errors++
-			var refused *MessageError
-			if !errors.As(err, &refused) {
+			if _, ok := errors.AsType[*MessageError](err); !ok {
 				h.t.Fatalf("%v", err)
 			}
 		}

@@ -59,9 +59,11 @@ func (j *job) cluster() *saved.Cluster {
 // its state.
 func (j *job) describe(h *history, found *Group) *saved.Group {
 	g := &saved.Group{
-		Position: saved.Position{Index: h.index, Term: h.term, Committed: found.Committed},
-		From:     h.lastDir,
-		Damaged:  found.Damaged,
+		Index:     h.index,
+		Term:      h.term,
+		Committed: found.Committed,
+		From:      h.lastDir,
+		Damaged:   found.Damaged,
 	}
 	if slices.Contains(j.unnamed, h.group) {
 		g.NewName = found.Keyspace

@@ -7,15 +7,15 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 func TestIdleClientsAreEvictedAndBusyOnesAreNamed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, b := defaultLimits(), newBackend(1)
 		l.conns = 2
 		var hang atomic.Bool

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -47,7 +48,7 @@ type pathCluster struct {
 func onSimulatedPaths(t *testing.T, test func(*testing.T, *pathCluster)) {
 	testenv.EmptyPools()
 	defer testenv.EmptyPools()
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &pathCluster{
 			realCluster: newRealCluster(t),
 			sim:         quictest.NewNetwork(time.Millisecond),

@@ -6,15 +6,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/certlife"
 	"flotilla/quictransport/pki"
 )
 
 func TestHTTPMovesAClientAndWarnsIfItComesBackWithTheSameCertificate(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := Over(&fakeHost{}, Config{})
 		defer s.Close(t.Context())
 		ca := must[*pki.Authority](t)(pki.CreateCA("test"))

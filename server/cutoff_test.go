@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -27,7 +28,7 @@ import (
 func TestANodeThatIsCutOffExportsOnlyForAnAdministrator(t *testing.T) {
 	testenv.EmptyPools()
 	t.Cleanup(testenv.EmptyPools)
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = 5 * time.Second
 		ctx := testenv.Context(t, 10*time.Minute)
 		ca := must[*pki.Authority](t)(pki.CreateCA("test"))

@@ -14,12 +14,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -407,7 +407,7 @@ func TestSave(t *testing.T) {
 
 // Many groups are saved over few connections. One takes several chunks, and one breaks off once.
 // The time is simulated, because slow exports make the client open more connections.
-func TestSaveOfManyGroups(t *testing.T) { testenv.Bubble(t, saveManyGroups) }
+func TestSaveOfManyGroups(t *testing.T) { synctest.Test(t, saveManyGroups) }
 
 func saveManyGroups(t *testing.T) {
 	const groups, large, broken = 300, 100, 280
@@ -451,7 +451,7 @@ func saveManyGroups(t *testing.T) {
 
 // Exports wait for their barriers together, but only two at a time make and send their snapshots.
 func TestExportsWaitForTheirQuorumsTogether(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const exports, roundTrip = 12, 200 * time.Millisecond
 		c := newSimulatedCluster(t, newBackend(1), 1, defaultLimits())
 		file, state := snapshotOf(t, 1, 10)
@@ -505,7 +505,7 @@ func TestExportMakesNoSnapshotWithoutATurn(t *testing.T) {
 }
 
 func TestExportGivesUpBehindExportsThatHang(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newSimulatedCluster(t, newBackend(1), 1, defaultLimits())
 		file, _ := snapshotOf(t, 1, 10)
 		var hang sync.Once

@@ -4,10 +4,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -17,7 +17,7 @@ import (
 func TestSilentLeaderIsLeft(t *testing.T) {
 	for name, silent := range map[string]bool{"silent": true, "hanging": false} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				if took := failOver(t, silent); took > 1200*time.Millisecond {
 					t.Errorf("writes took %v of fake time, with a new leader after 400 ms", took)
 				}

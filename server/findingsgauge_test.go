@@ -16,7 +16,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -78,7 +77,7 @@ func loneHost() Host { return keyspaceHost{Host: &fakeHost{id: 1, b: newBackend(
 var lowRedundancy = protocol.Finding{Code: findings.LowRedundancy.Code, Level: protocol.LevelWarning}
 
 func TestFrequentScrapesCountFindingsRarely(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int64
 		wantSeries := gaugeOver(t, loneHost(), func() []protocol.Finding {
 			if calls.Add(1) > 1 {
@@ -100,7 +99,7 @@ func TestFrequentScrapesCountFindingsRarely(t *testing.T) {
 }
 
 func TestUnknownFindingsAddNoSeries(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		found := []protocol.Finding{{Code: "own", Level: protocol.LevelFault}}
 		for i := range 50 {
 			word := fmt.Sprint("\xff", i)
@@ -117,7 +116,7 @@ func TestGaugeSaysWhenItCannotCount(t *testing.T) {
 		"it panics": func() { panic("planted") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var failing atomic.Bool
 				wantSeries := gaugeOver(t, loneHost(), func() []protocol.Finding {
 					if failing.Load() {
@@ -138,7 +137,7 @@ func TestGaugeSaysWhenItCannotCount(t *testing.T) {
 }
 
 func TestOnlyThreeNodesSurveyForTheGauge(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fourth := peersHost{Host: loneHost(), self: 4}
 		wantSeries := gaugeOver(t, fourth, func() []protocol.Finding { return []protocol.Finding{lowRedundancy} })
 		wantSeries(map[string]int{"low_redundancy warning": 1})
@@ -146,8 +145,7 @@ func TestOnlyThreeNodesSurveyForTheGauge(t *testing.T) {
 		fourth.down = 1
 		wantSeries = gaugeOver(t, fourth, nil)
 		wantSeries(map[string]int{"not_counted warning": 1})
-		time.Sleep(reportTimeout)
-		synctest.Wait()
+		synctest.Sleep(reportTimeout)
 		wantSeries(map[string]int{"node_down fault": 1, "node_silent fault": 3})
 	})
 }

@@ -31,7 +31,7 @@ func (b *slowBody) Read(p []byte) (int, error) {
 // TestSlowUpload: the time that a value takes to arrive does not count towards the timeout of the
 // write, so a slow link can still write a value.
 func TestSlowUpload(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 		w := httptest.NewRecorder()
 		body := &slowBody{
@@ -58,7 +58,7 @@ func (slowReader) Write(p []byte) (int, error) {
 // wait their turn.
 func TestLargeBodiesShareOneBound(t *testing.T) {
 	for _, method := range []string{http.MethodPut, http.MethodGet} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			h := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits()).Handler()
 			send := func(method, key string, size, want int) {
 				t.Helper()

@@ -3,13 +3,13 @@ package server
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
 func TestStatusNamesALimitThatIsNear(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startAuditedNode(t)
 		admin := n.dial(pki.AllRights())
 		_, err := admin.CreateKeyspace(t.Context(), "a")

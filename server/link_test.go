@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
@@ -43,7 +44,7 @@ func (slowLinks) BeforeDelete(context.Context, ops.Seen, string) error {
 func (slowLinks) WithLinks(list []protocol.KeyspaceStatus) []protocol.KeyspaceStatus { return list }
 
 func TestCommandsOfALink(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, links := startAuditedNode(t), slowLinks{ended: make(chan error, 1000)}
 		n.Server.Add(part.Part{Links: links, Handlers: []part.Handler{
 			part.Handle(ops.Compare, part.Plain(links.Compare)),

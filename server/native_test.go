@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
@@ -251,7 +252,7 @@ func TestOutcomes(t *testing.T) {
 		"fault of the server": {faultInternal, client.ErrOutcomeUnknown, 7},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				err := putDuringFault(t, test.fault)
 				var e *client.Error
 				if !errors.Is(err, test.want) || !errors.As(err, &e) || e.ExitCode() != test.exit ||

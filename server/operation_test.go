@@ -7,6 +7,7 @@ import (
 	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -88,7 +89,7 @@ func TestEveryOperationHasAHandler(t *testing.T) {
 }
 
 func TestACommandIsServedAsItsRowSays(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startAuditedNode(t)
 		admin, reader := n.dial(pki.AllRights()), n.dial(readOnly)
 		for _, c := range []struct {

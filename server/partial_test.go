@@ -7,16 +7,16 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/status/selection"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 func TestConcurrentPartialSurveysShareOneThatCoversEach(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var shared partialSurveys
 		run := func(all selection.Set) *protocol.Status {
 			time.Sleep(time.Second) // as if a peer were slow
@@ -77,7 +77,7 @@ func TestPartialStatusOverHTTPDoesNotJudgeTheCluster(t *testing.T) {
 }
 
 func TestPartialSurveysRepeatOnlyOnceForWhatPersists(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var shared surveys
 		for i, step := range []struct {
 			group      wire.GroupID

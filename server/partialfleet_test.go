@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -29,7 +30,7 @@ import (
 const rest = time.Minute
 
 func TestPartialSurveySaysWhatTheWholeOneSays(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		ctx := testenv.Context(t, rest)
 		native, err := client.Dial(ctx, c.NativeConfig(1, pki.AllRights()))
@@ -125,7 +126,7 @@ func (countingConn) SetReadBuffer(int) error  { return nil }
 func (countingConn) SetWriteBuffer(int) error { return nil }
 
 func TestRequestsForOneKeyspaceDoNotGrowWithTheFleet(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var sent atomic.Int64
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			cfg.Conn = countingConn{cfg.Conn, &sent}

@@ -3,6 +3,7 @@ package server
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -13,7 +14,7 @@ import (
 )
 
 func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startAuditedNode(t)
 		admin := n.dial(pki.AllRights())
 
@@ -37,7 +38,7 @@ func TestANodeWithoutAPartRefusesAndAuditsItsCommands(t *testing.T) {
 }
 
 func TestANodeWhosePartsHaveYetToStartSaysSo(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := startAuditedNode(t)
 		n.Server.parts.Store(&parts{starting: true})
 		admin := n.dial(pki.AllRights())

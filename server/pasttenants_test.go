@@ -7,18 +7,18 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
 // The names are long, so that they take several replies.
 func TestMorePastTenantsThanOneReplyHolds(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, ctx, now := startAuditedNode(t), t.Context(), uint64(time.Now().Unix())
 		source := certauth.Mirror{Source: 7, Self: 9, Copies: func(string) bool { return true }}
 		for i := range 12_000 {

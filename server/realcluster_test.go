@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -90,7 +91,7 @@ func (f *realCluster) overdueCredentials(id wire.NodeID) *pki.Credentials {
 	ends := time.Now().AddDate(0, 0, 12)
 	var bundle *pki.Bundle
 	// The clock of a bubble begins in the year 2000.
-	testenv.Bubble(f.t, func(t *testing.T) {
+	synctest.Test(f.t, func(t *testing.T) {
 		var err error
 		bundle, err = f.ca.IssueNode("harbour", id, nil, time.Until(ends))
 		orFatal(t, err)
@@ -239,7 +240,7 @@ func (h *electingHost) report() *protocol.Status {
 
 func TestRoutineChangesAreNoFault(t *testing.T) {
 	for name, host := range map[string]*electingHost{"a hand-over": {term: 1}, "a new group": {}} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := Over(host, Config{})
 			if st := s.survey(); st.Verdict != protocol.Healthy {
 				t.Errorf("%s: %s: %v", name, st.Verdict, st.Findings)
@@ -286,7 +287,7 @@ func TestOnlyWhatAStartExplainsGetsAMomentToPass(t *testing.T) {
 		"a replica gets its vote": {"replica_lagging", []wire.NodeID{1}, time.Second, false},
 		"a disk is full":          {"disk", []wire.NodeID{1}, time.Second, true},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := Over(&troubledHost{code: c.code, voters: c.voters, until: time.Now().Add(c.lasts)}, Config{})
 			// what has lasted delays no second survey
 			for _, limit := range []time.Duration{settleTime, 0} {

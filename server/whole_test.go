@@ -6,11 +6,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -119,7 +119,7 @@ func TestThePauseAfterASurveyFollowsItsWorkAndNotItsWaiting(t *testing.T) {
 		"a slow round":              {400 * time.Millisecond, false, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var began []time.Time
 				s := newReportingServer(t, &fakeHost{id: 1, b: newBackend(1)}, func() *protocol.Status {
 					began = append(began, time.Now())

@@ -32,8 +32,10 @@ type Writer struct {
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{
-		draft: draft{s: s, header: h, path: s.paths.file(&h, tmpSuffix)},
-		g:     s.group(state.Group),
+		s:      s,
+		header: h,
+		path:   s.paths.file(&h, tmpSuffix),
+		g:      s.group(state.Group),
 	}
 	err := h.Validate()
 	if err == nil {

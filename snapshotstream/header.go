@@ -248,13 +248,11 @@ func ParseHeader(b []byte) (Header, error) {
 // lists the offsets.
 func parseFields(b []byte, membershipEnd int) (Header, error) {
 	h := Header{
-		ID: ID(b[12:28]),
-		State: State{
-			Group: wire.GroupID(binary.BigEndian.Uint64(b[28:])),
-			Index: wire.Index(binary.BigEndian.Uint64(b[36:])),
-			Term:  wire.Term(binary.BigEndian.Uint64(b[44:])),
-			Epoch: epoch.Epoch(binary.BigEndian.Uint64(b[52:])),
-		},
+		ID:         ID(b[12:28]),
+		Group:      wire.GroupID(binary.BigEndian.Uint64(b[28:])),
+		Index:      wire.Index(binary.BigEndian.Uint64(b[36:])),
+		Term:       wire.Term(binary.BigEndian.Uint64(b[44:])),
+		Epoch:      epoch.Epoch(binary.BigEndian.Uint64(b[52:])),
 		BodyLength: binary.BigEndian.Uint64(b[60:]), ChunkSize: binary.BigEndian.Uint32(b[68:]),
 	}
 	if machine := b[membershipEnd : len(b)-crc32.Size]; len(machine) == machineSize {

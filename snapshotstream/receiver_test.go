@@ -191,8 +191,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 	damaged, refused := 0, 0
 	for range 200 {
 		r, err := s.Accept(x.Header())
-		var out *snapshotstream.QuarantinedError
-		if errors.As(err, &out) {
+		if _, ok := errors.AsType[*snapshotstream.QuarantinedError](err); ok {
 			refused++
 			continue
 		}

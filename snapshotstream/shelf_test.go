@@ -8,9 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -109,7 +109,7 @@ func TestNoSpace(t *testing.T) {
 func TestSlowsDown(t *testing.T) {
 	took := map[bool]time.Duration{}
 	for _, busy := range []bool{false, true} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s, _ := openShelf(t, 1<<40)
 			s = NewShelf(s.store, ShelfConfig{Rate: 1 << 20, Busy: func() bool { return busy }})
 			began := time.Now()

@@ -394,8 +394,7 @@ func (s *Store) prune(g *group, keep int) {
 // removeFiles removes the files of g that are not open, except for the newest keep of those at
 // minIndex or later. The caller holds the group's lock.
 func (s *Store) removeFiles(g *group, keep int, minIndex wire.Index) {
-	for i := len(g.stored) - 1; i >= 0; i-- {
-		stored := g.stored[i]
+	for i, stored := range slices.Backward(g.stored) {
 		outdated := i >= keep || stored.header.Index < minIndex
 		if !outdated || stored.readers != 0 {
 			continue

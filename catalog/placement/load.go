@@ -82,7 +82,7 @@ type GroupReading struct {
 // NewReading builds a node's load report from its free space, and the work and sizes of its
 // replicas. It leaves out sizes that do not matter.
 func NewReading(freeBytes int64, work, sizes map[wire.GroupID]int64) Reading {
-	r := Reading{Disk: Disk{Room: freeBytes}}
+	r := Reading{Room: freeBytes}
 	for _, size := range sizes {
 		r.Held += size
 	}

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/declared"
 	"flotilla/internal/admin/tenant/certauth"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -25,7 +25,7 @@ type cluster struct {
 }
 
 func simulate(t *testing.T, nodes int, test func(*testing.T, cluster)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes})
 		native, err := client.Dial(t.Context(), c.NativeConfig(1, pki.AllRights()))
 		check(t, err)

@@ -184,7 +184,7 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 	}
 
 	p := &planner{
-		checker:         checker{file: f},
+		file:            f,
 		plan:            Plan{State: state},
 		described:       d,
 		plannedSettings: maps.Clone(state.Settings),

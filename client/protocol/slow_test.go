@@ -3,10 +3,10 @@ package protocol
 import (
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/format/kvwire"
-	"flotilla/internal/testutil/testenv"
 )
 
 // slowStream is a Stream whose reader takes so many bytes a second.
@@ -42,7 +42,7 @@ func (s *slowStream) Write(p []byte) (int, error) {
 // backlog, however large. One that has nearly stopped reading does not.
 func TestSlowReaderIsServed(t *testing.T) {
 	for rate, want := range map[int]error{1 << 20: nil, 1 << 10: nil, 100: os.ErrDeadlineExceeded, 0: os.ErrDeadlineExceeded} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := NewWriter(16<<20, 10*time.Second)
 			total := 0
 			for w.Request(&Request{Kind: KindPut, Key: []byte("k"), Value: make([]byte, kvwire.MaxValueBytes)}) == nil {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -87,7 +88,7 @@ func oldProgramsFile(t *testing.T, n uint64) string {
 
 func TestOldDataAndEveryCommandSurviveKills(t *testing.T) {
 	const before, rounds, clients, each = 1000, 3, 8, 10
-	testenv.Bubble(t, func(t *testing.T) { // in your module, this is synctest.Test
+	synctest.Test(t, func(t *testing.T) { // in your module, this is synctest.Test
 		oldFiles := map[flotilla.NodeID]string{1: oldProgramsFile(t, before)}
 		stores := map[flotilla.NodeID]*Store{1: storeOf(t, nil), 2: storeOf(t, nil), 3: storeOf(t, nil)}
 		c := clustertest.StartEach(t, 3, func(id flotilla.NodeID) flotilla.Config {

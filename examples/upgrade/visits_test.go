@@ -7,11 +7,11 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"flotilla"
 	"flotilla/examples/upgrade"
 	"flotilla/integration/clustertest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/multiraft/machinetest"
 )
@@ -70,7 +70,7 @@ func TestBothVersionsAgreeUntilTheFirstReset(t *testing.T) {
 }
 
 func TestRollingUpgradeToVersion2(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		program := flotilla.Config{
 			NewMachine:     func(flotilla.GroupID) flotilla.StateMachine { return &oldMachine{} },

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime/pprof"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -49,7 +50,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestPastTenantsCostOnlyTheirNames(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		perWave := max(*tenants/waves, 1)
 		var quarters [4]quarter

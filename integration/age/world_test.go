@@ -31,7 +31,6 @@ import (
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -252,8 +251,8 @@ func (w *world) wantNoTraces() {
 // gone, with its terms.
 func (w *world) wantRestorable() {
 	r, err := backup.Open(w.t.Context(), backup.Source{
-		Location: bucket.Location{URL: w.bucket},
-		TempDir:  w.t.TempDir(),
+		URL:     w.bucket,
+		TempDir: w.t.TempDir(),
 	})
 	must(w.t, err)
 	defer r.Close()

@@ -26,7 +26,6 @@ import (
 	"flotilla/internal/inside"
 	"flotilla/internal/testutil/etcdcaller"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 )
 
 const (
@@ -402,7 +401,7 @@ func (c *content) compareHead(h state.Head) error {
 func (w *crossing) backupRuns() bool { return !w.backup.IsZero() && !w.bucketAway }
 
 func (w *crossing) backupSource() backup.Source {
-	s := backup.Source{Location: bucket.Location{URL: w.bucket}, Life: w.life}
+	s := backup.Source{URL: w.bucket, Life: w.life}
 	if w.identity != "" {
 		s.IdentityFiles = []string{w.identity}
 	}

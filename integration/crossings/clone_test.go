@@ -5,15 +5,14 @@ package crossings
 import (
 	"fmt"
 	"testing"
-
-	"flotilla/internal/testutil/testenv"
+	"testing/synctest"
 )
 
 // The seeds of TestCrossings have this ending only now and then.
 func TestCloneThatReachesTheBackup(t *testing.T) {
 	for _, draw := range "AB" {
 		t.Run(fmt.Sprintf("draw %c", draw), func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newCrossing(t, oneSite.seed, oneSite.sites, false)
 				w.takeIfApplies("backup configure")
 				if !w.isSaved() {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/testenv"
@@ -108,7 +109,7 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for seed := *firstCrossingSeed; seed < *firstCrossingSeed+seeds; seed++ {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testenv.Bubble(t, func(t *testing.T) { run(t, seed) }) })
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { run(t, seed) }) })
 	}
 	return seeds
 }

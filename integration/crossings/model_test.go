@@ -317,15 +317,15 @@ func newRun(t *testing.T, seed uint64) *crossingRun {
 	// a bubble begins in 2000, and the clock gives revisions from 2025 on
 	time.Sleep(27 * 365 * 24 * time.Hour)
 	return &crossingRun{
-		t:            t,
-		seed:         seed,
-		random:       rand.New(rand.NewPCG(seed, 0)),
-		credentials:  t.TempDir(),
-		tally:        newAdviceTally(),
-		ownership:    newOwnership(),
-		ledger:       newLedger(),
-		disturbances: disturbances{atSeals: sealTally{}},
-		scratch:      t.TempDir(),
+		t:           t,
+		seed:        seed,
+		random:      rand.New(rand.NewPCG(seed, 0)),
+		credentials: t.TempDir(),
+		tally:       newAdviceTally(),
+		ownership:   newOwnership(),
+		ledger:      newLedger(),
+		atSeals:     sealTally{},
+		scratch:     t.TempDir(),
 	}
 }
 

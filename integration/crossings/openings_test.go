@@ -4,11 +4,11 @@ package crossings
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/operator/disaster"
-	"flotilla/internal/testutil/testenv"
 )
 
 // opening is a sequence that leaves some keys with one copy, and then gives the product a reason to
@@ -42,7 +42,7 @@ var openings = []opening{
 func TestLastCopies(t *testing.T) {
 	for _, o := range openings {
 		t.Run(o.name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				run := newRun(t, *firstCrossingSeed)
 				run.beginAccidents(o, map[string]int{}).clearUp()
 				run.judged.report(t, o.leadsTo)

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 )
 
 // beginning is a seed with which newCrossing starts in a known state.
@@ -89,7 +89,7 @@ func TestSecondRecoveryKeepsWhatTheFirstHasLetGoOn(t *testing.T) {
 func tell(t *testing.T, stories []story, extra ...crossingStep) {
 	known := slices.Concat(crossingSteps(), extra)
 	for _, s := range stories {
-		t.Run(s.name, func(t *testing.T) { testenv.Bubble(t, func(t *testing.T) { s.tell(t, known) }) })
+		t.Run(s.name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { s.tell(t, known) }) })
 	}
 }
 

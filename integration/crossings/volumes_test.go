@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -28,7 +28,7 @@ var volumeAccidents = []accident{
 func TestWrongVolumes(t *testing.T) {
 	for _, step := range volumeAccidents {
 		t.Run(step.name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				a := newRun(t, *firstCrossingSeed).beginAccidents(opening{nodes: 3}, map[string]int{})
 				a.suffer(step.name, func() { step.do(a) })
 				if !allServe(a) {

@@ -2,6 +2,7 @@ package hostsim
 
 import (
 	"errors"
+	"slices"
 
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
@@ -116,15 +117,15 @@ func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term
 	}
 	// Look for the entry in the earlier updates of the same group, the latest first, and only then
 	// on the disk.
-	for i := len(earlier) - 1; i >= 0; i-- {
-		e := earlier[i].Entries
+	for _, update := range slices.Backward(earlier) {
+		e := update.Entries
 		switch {
-		case earlier[i].Group != u.Group:
+		case update.Group != u.Group:
 			// Skip the update of another group.
 		case len(e) > 0 && e[0].Index <= at && at <= e[len(e)-1].Index:
 			return e[at-e[0].Index].Term
-		case earlier[i].ResetTo != 0 && earlier[i].ResetTo == at:
-			return earlier[i].ResetTerm
+		case update.ResetTo != 0 && update.ResetTo == at:
+			return update.ResetTerm
 		}
 	}
 	term, _ := d.Term(u.Group, at) // 0 before the first entry

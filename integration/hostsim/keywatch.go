@@ -104,10 +104,10 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, position watch.Position) {
 	// The size of the stream's queue is random. The simulation polls, and needs no wake-up.
 	w.stream = h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
 	req := watch.Request{
-		Key:     []byte(w.Key),
-		End:     []byte(w.End),
-		Start:   w.Next,
-		Options: watch.Options{ProgressNotify: true},
+		Key:            []byte(w.Key),
+		End:            []byte(w.End),
+		Start:          w.Next,
+		ProgressNotify: true,
 	}
 	w.stream.Create(req, position)
 }

@@ -9,11 +9,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/integration/clustertest"
-	"flotilla/internal/testutil/testenv"
 )
 
 // A failed Apply takes its group out of service, so each proposal goes to a group of its own.
@@ -26,7 +26,7 @@ func TestFailedApplyIsTheCauseOfAnUnknownOutcome(t *testing.T) {
 		},
 	}
 	places := []string{"leader", "follower", "no replica"}
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 4, flotilla.Config{NewMachine: newSavedCounter, Groups: len(ways) * len(places)})
 		time.Sleep(time.Minute) // leaderships settle
 		var group flotilla.GroupID

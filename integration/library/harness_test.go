@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -83,7 +84,7 @@ func newCluster(t *testing.T, n int) *testCluster {
 // simulated runs f in a bubble of fake time, with n nodes on a simulated network.
 func simulated(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)
 		c.sim = quictest.NewNetwork(time.Millisecond)
 		t.Cleanup(c.sim.Close) // after the clusters that another makes

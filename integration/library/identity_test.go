@@ -221,8 +221,7 @@ func TestLostFiles(t *testing.T) {
 			cfg := c.config(1)
 			check(t, os.RemoveAll(filepath.Join(cfg.Dir, lost)))
 			_, err := flotilla.Open(t.Context(), cfg)
-			var unsafe *flotilla.UnsafeError
-			if !errors.As(err, &unsafe) {
+			if _, ok := errors.AsType[*flotilla.UnsafeError](err); !ok {
 				t.Fatalf("open without %s: %v, want *UnsafeError", lost, err)
 			}
 		})

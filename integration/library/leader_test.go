@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -15,7 +16,7 @@ import (
 
 // threeCounters runs f on fake time with three nodes and one data group.
 func threeCounters(t *testing.T, f func(t *testing.T, c *clustertest.Cluster)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f(t, clustertest.Start(t, 3, flotilla.Config{
 			Groups:     1,
 			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return &counter{} },

@@ -12,7 +12,6 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
-	"flotilla/internal/testutil/testenv"
 )
 
 var errNoSuchKey = errors.New("no such key")
@@ -40,7 +39,7 @@ func (*keylessMachine) Query(key []byte) ([]byte, error) {
 
 // withOneReplica runs f on fake time with two nodes, of which only home has a replica of group 1.
 func withOneReplica(t *testing.T, f func(t *testing.T, home, away *flotilla.Group)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 2, flotilla.Config{
 			Groups:      1,
 			Replication: 1,

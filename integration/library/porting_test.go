@@ -67,7 +67,7 @@ func wantFault(t *testing.T, h *flotilla.Host, group flotilla.GroupID, want erro
 func TestForeignStateIsNeverErased(t *testing.T) {
 	for _, index := range []flotilla.Index{0, 500} {
 		simulated(t, 3, func(t *testing.T, c *testCluster) {
-			old := reportingCounter{&persistentCounter{counter: counter{sum: 999}, applied: index}}
+			old := reportingCounter{&persistentCounter{sum: 999, applied: index}}
 			c.change = withMachine(1, 1, old)
 			for range 2 {
 				_, err := flotilla.Open(t.Context(), c.config(1))

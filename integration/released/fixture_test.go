@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -66,7 +67,7 @@ func simulate(t *testing.T, name string, e released.Expected, f func(*world)) {
 	t.Run(name, func(t *testing.T) {
 		testenv.EmptyPools()
 		defer testenv.EmptyPools()
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Until(e.Ended.Add(time.Minute)))
 			w := &world{T: t, Expected: e, udp: quictest.NewNetwork(time.Millisecond)}
 			w.tcp = simtcp.NewNetwork(100 * time.Microsecond)

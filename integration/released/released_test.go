@@ -23,7 +23,6 @@ import (
 	"flotilla/internal/operator/clusterrestore"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 )
 
 // uploadTime is how long nodes take at most to bring their backup up to date after a crash.
@@ -118,7 +117,7 @@ func (w *world) restoreBackup(want released.State) {
 
 	place, err := filepath.Abs(released.BackupDir)
 	must(w.T, err)
-	r, err := backup.Open(w.ctx(), backup.Source{Location: bucket.Location{URL: place}, TempDir: w.TempDir()})
+	r, err := backup.Open(w.ctx(), backup.Source{URL: place, TempDir: w.TempDir()})
 	must(w.T, err)
 	defer r.Close()
 	for _, f := range want.Former {

@@ -84,8 +84,7 @@ func TestNoSleepOutsideProcessTests(t *testing.T) {
 	files := sources(t)
 	bubbles := map[string]bool{}
 	for _, f := range files {
-		bubbles[f.pkg()] = bubbles[f.pkg()] ||
-			f.isTest() && (uses(f, "testenv", "Bubble") || uses(f, "synctest", "Test"))
+		bubbles[f.pkg()] = bubbles[f.pkg()] || f.isTest() && uses(f, "synctest", "Test")
 	}
 	for _, f := range files {
 		if f.isTest() && bubbles[f.pkg()] || f.pkg() == "integration" {
@@ -93,16 +92,6 @@ func TestNoSleepOutsideProcessTests(t *testing.T) {
 		}
 		if uses(f, "time", "Sleep") {
 			t.Errorf("%s: time.Sleep outside a bubble of fake time", f.path)
-		}
-	}
-}
-
-// The examples show what users write, who cannot import testenv. CI gives them one processor under
-// the race detector.
-func TestBubblesAreSafeForTheRaceDetector(t *testing.T) {
-	for _, f := range sources(t) {
-		if uses(f, "synctest", "Test") && f.pkg() != "internal/testutil/testenv" && f.pkg() != "examples/counter" {
-			t.Errorf("%s: call testenv.Bubble in place of synctest.Test", f.path)
 		}
 	}
 }

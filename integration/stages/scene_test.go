@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -69,7 +70,7 @@ type scene struct {
 
 // play sets a scene on simulated time, and runs act in it.
 func play(t *testing.T, wanted setting, act func(*scene)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &scene{setting: wanted, t: t, ctx: t.Context(), name: tenant}
 		s.start()
 		s.reachStage()

@@ -24,7 +24,7 @@ type DiskCounter struct {
 // OpenDiskCounter returns the machine whose file is at path. It fails if that has the state of a
 // later version than knows.
 func OpenDiskCounter(path string, knows uint32) (*DiskCounter, error) {
-	m := &DiskCounter{Counter: Counter{Knows: knows}, path: path}
+	m := &DiskCounter{Knows: knows, path: path}
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, nil

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -35,7 +36,7 @@ type site struct {
 // halfUpgraded runs test with a cluster at machine version 1, whose nodes all know version 2.
 // Without counters, its data group is one of kv.
 func halfUpgraded(t *testing.T, counters bool, test func(*testing.T, *site)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, ctx: testenv.Context(t, 10*time.Minute), knows: 1}
 		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			knows := s.knows

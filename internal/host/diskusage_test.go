@@ -9,7 +9,7 @@ import (
 )
 
 func TestCloseEndsMeasuringTheDisk(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h, closed := &Host{cancel: func(error) {}}, make(chan error, 1)
 		h.disk.running = make(chan struct{})
 		go func() { closed <- h.Close(t.Context()) }()

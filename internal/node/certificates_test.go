@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -17,7 +18,7 @@ import (
 var check = testenv.Must
 
 func TestReloadThatReplacesEveryCAWarns(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const addr = "127.0.0.1:1"
 		ca := filepath.Join(t.TempDir(), "ca")
 		udp := quictest.NewNetwork(time.Millisecond)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -27,7 +28,7 @@ func TestKeyspacesWithoutAnEtcdPortAreNotAvailable(t *testing.T) {
 	testenv.EmptyPools()
 	defer testenv.EmptyPools()
 
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		udp := quictest.NewNetwork(time.Millisecond)
 		defer udp.Close()

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -133,7 +134,7 @@ func takeTable(all map[string]family, prefix string) string {
 
 // The page comes from a running node, so that it cannot miss a collector.
 func TestMetricsReference(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const peerAddr, httpAddr, etcdAddr = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
 		dir := t.TempDir()
 		udp := quictest.NewNetwork(time.Millisecond)

@@ -5,6 +5,7 @@ import (
 	"net"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -19,7 +20,7 @@ var check = testenv.Must
 // Each start needs the ports and the files that the one before has held, and the bubble fails if a
 // goroutine is left.
 func TestEveryEndOfANodeFreesWhatItHeld(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		udp := quictest.NewNetwork(time.Millisecond)
 		tcp := simtcp.NewNetwork(time.Millisecond)

@@ -54,9 +54,10 @@ type Stream struct {
 // revision to it. The hub calls wake when Take may have something new. wake must not call the hub.
 func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	return &Stream{
-		hub:     h,
-		watches: map[int64]*watch{},
-		queue:   queue{maxBytes: maxBytes, wake: wake},
+		hub:      h,
+		watches:  map[int64]*watch{},
+		maxBytes: maxBytes,
+		wake:     wake,
 	}
 }
 

@@ -76,7 +76,7 @@ func TestAWatchThatWouldRepeatAnEarlierEventIsToldOfProgress(t *testing.T) {
 		{Key: key},
 		{Key: []byte("a"), End: []byte{0}},
 		{Key: []byte("a"), End: key},
-		{Key: key, Options: Options{NoPut: true}},
+		{Key: key, NoPut: true},
 		{Key: key, Start: 6},
 	} {
 		s.Create(r, now)
@@ -131,7 +131,7 @@ func TestIDsAndRefusals(t *testing.T) {
 
 func TestCompactionKeepsALiveWatch(t *testing.T) {
 	s := NewHub(1).Open(1<<20, func() {})
-	s.Create(Request{Key: key, Options: Options{PrevKV: true}}, Position{})
+	s.Create(Request{Key: key, PrevKV: true}, Position{})
 	b := put(2, 1)
 	b.Compacted = 3
 	s.hub.Publish(b)
@@ -141,7 +141,7 @@ func TestCompactionKeepsALiveWatch(t *testing.T) {
 // A node without a replica may have read the batch just before the compaction.
 func TestWatchAtTheCompactRevisionGetsNoPrevFromAnOlderBatch(t *testing.T) {
 	s := NewHub(2).Open(1<<20, func() {})
-	s.Create(Request{Key: key, Start: 2, Options: Options{PrevKV: true}}, Position{Revision: 2, Compacted: 2})
+	s.Create(Request{Key: key, Start: 2, PrevKV: true}, Position{Revision: 2, Compacted: 2})
 	s.CatchUp(put(2, 1))
 	expect(t, s, "0@2 created", "0@2 2()")
 }
@@ -149,13 +149,13 @@ func TestWatchAtTheCompactRevisionGetsNoPrevFromAnOlderBatch(t *testing.T) {
 func TestProgressWaitsAtALaggingNode(t *testing.T) {
 	s := NewHub(1).Open(1<<20, func() {})
 	s.RequestProgress(Position{})
-	s.Create(Request{Key: key, Options: Options{ProgressNotify: true}}, Position{})
+	s.Create(Request{Key: key, ProgressNotify: true}, Position{})
 	s.RequestProgress(Position{Revision: 2})
 	expect(t, s, "0@1 created")
 	s.hub.Publish(put(2, 1))
 	s.Tick()
 	expect(t, s, "0@2 2()", "-1@2")
-	s.Create(Request{Key: key, Start: 3, Options: Options{ProgressNotify: true}}, Position{})
+	s.Create(Request{Key: key, Start: 3, ProgressNotify: true}, Position{})
 	s.RequestProgress(Position{})
 	s.Tick()
 	expect(t, s, "1@2 created", "0@2")
@@ -214,7 +214,7 @@ func BenchmarkOneEventAmongWatches(b *testing.B) {
 
 func TestCompactionKeepsAWatchThatABurstPutBehind(t *testing.T) {
 	s := NewHub(1).Open(1<<10, func() {})
-	s.Create(Request{Key: key, Options: Options{PrevKV: true}}, Position{})
+	s.Create(Request{Key: key, PrevKV: true}, Position{})
 	s.hub.Publish(put(2, 2<<10))
 	s.hub.Publish(put(3, 1))
 	expect(t, s, "0@1 created", "0@2 2(k)")
@@ -226,7 +226,7 @@ func TestCompactionKeepsAWatchThatABurstPutBehind(t *testing.T) {
 
 func TestSieveLeavesOtherWatchesLive(t *testing.T) {
 	s := NewHub(1).Open(1<<20, func() {})
-	for _, r := range []Request{{Key: key}, {Key: []byte("other")}, {Key: key, Options: Options{NoPut: true}}} {
+	for _, r := range []Request{{Key: key}, {Key: []byte("other")}, {Key: key, NoPut: true}} {
 		s.Create(r, Position{})
 	}
 	x := s.hub.Sieve()

@@ -6,10 +6,10 @@ import (
 	"crypto/rand"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/peerrpctest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
 	"flotilla/raft/wire"
 )
@@ -31,7 +31,7 @@ func TestLargeRepliesOverLongPaths(t *testing.T) {
 		"one, a mere trickle": {50_000, 1, 350 * time.Second, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				path := &peerrpctest.Path{RoundTrip: 200 * time.Millisecond, Rate: c.rate}
 				caller, server := path.Connect()
 				want := data[:total/c.callers-1]

@@ -7,9 +7,7 @@ import (
 	"io"
 	"testing"
 	"testing/synctest"
-	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -37,7 +35,7 @@ func pair(t testing.TB) (caller, server *Exchange) {
 }
 
 func TestRepliesOfAnySize(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		caller, server := pair(t)
 		data := make([]byte, MaxRequest)
 		rand.Read(data)
@@ -70,11 +68,10 @@ func TestErrorsHaveCodes(t *testing.T) {
 }
 
 func TestParkedReplyExpires(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		caller, server := pair(t)
 		ticket, _ := server.Park(1, []byte("late"))
-		time.Sleep(parkedTTL)
-		synctest.Wait()
+		synctest.Sleep(parkedTTL)
 		_, err := caller.Fetch(t.Context(), 2, ticket)
 		if wire.CodeOf(err) != wire.CodeUnknownOutcome || server.parked.bytes != 0 {
 			t.Errorf("%d bytes stay parked: %v", server.parked.bytes, err)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -48,7 +49,7 @@ func TestMalformedBytesReachNeitherHandlerNorCaller(t *testing.T) {
 }
 
 func TestEachYieldsAnswersAsTheyArriveAndEndsTheRest(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		caller, running := adders()
 		began := time.Now()
 		var got []Answer[wire.GroupID]
@@ -67,7 +68,7 @@ func TestEachYieldsAnswersAsTheyArriveAndEndsTheRest(t *testing.T) {
 }
 
 func TestGatherLeavesOutLateNodesAndThoseWithoutTheService(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		caller, _ := adders()
 		ctx := testenv.Context(t, 2500*time.Millisecond)
 		got := addService.Gather(ctx, caller, []wire.NodeID{1, 2, 3, 9}, 10)

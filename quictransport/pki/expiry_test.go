@@ -6,9 +6,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {
@@ -29,7 +28,7 @@ func presented(s *Source) tls.ConnectionState {
 
 func TestEarlyCertificateIsNotCalledExpired(t *testing.T) {
 	node := source(t, newCA(t), NodeName("alpha", 7), time.Hour)
-	testenv.Bubble(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
+	synctest.Test(t, func(t *testing.T) { // the clock of a bubble is in the year 2000
 		_, err := node.Current().verify(presented(node), x509.ExtKeyUsageServerAuth)
 		if !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
 			t.Fatalf("got %v", err)

@@ -15,9 +15,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/pemfile"
 )
 
@@ -118,7 +118,7 @@ func TestForeignCAsSign(t *testing.T) {
 }
 
 func TestIntermediateCA(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		root := foreignCA("root", newCA(t).key, nil, time.Hour)
 		middle := foreignCA("middle", newCA(t).key, root, CAValidity)
 		dir, b := t.TempDir(), must(middle.IssueNode("alpha", 1, nil, NodeValidity))

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -200,7 +201,7 @@ func TestNotYetValid(t *testing.T) {
 	b, err := ca.IssueNode("alpha", 1, nil, NodeValidity)
 	check(t, err)
 	// The bubble's clock stands at the year 2000, long before the certificate was made.
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if _, err := b.Credentials(); !errors.Is(err, &Error{Fault: FaultNotYetValid}) {
 			t.Fatalf("got %v", err)
 		}

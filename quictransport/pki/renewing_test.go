@@ -5,9 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // rewrite replaces a file's content, and dates the file by the test's clock.
@@ -53,7 +52,7 @@ var loaders = map[string]func(dir string) error{
 func TestLoadWaitsForARenewal(t *testing.T) {
 	for name, load := range loaders {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ca := newCA(t)
 				dir, renewed := nodeDir(t, ca), nodeDir(t, ca)
 				cert, key := readIn(t, renewed, NodeFile), readIn(t, renewed, NodeKeyFile)
@@ -69,7 +68,7 @@ func TestLoadWaitsForARenewal(t *testing.T) {
 }
 
 func TestLoadGivesUpOnFilesThatStayWrong(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := nodeDir(t, newCA(t))
 		rewrite(t, filepath.Join(dir, NodeFile), nil)
 		// By the second try the file is old, and nobody waits for it.

@@ -102,7 +102,7 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 // TestSlowBbolt: while a transaction hangs, commits continue until the journal is full, and then
 // wait. Reads continue throughout.
 func TestSlowBbolt(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
 		s, _ := openHooked(t, func(tx *bolt.Tx) error {
 			<-resume

@@ -31,7 +31,7 @@ func startSlowCluster(t *testing.T) (*tagCluster, map[string]*node) {
 }
 
 func TestWaitingCommandsAreLetInByTheirOrder(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, seats := startSlowCluster(t)
 		e := seats["leader"].engine
 		var callers sync.WaitGroup
@@ -63,7 +63,7 @@ func TestWaitingCommandsAreLetInByTheirOrder(t *testing.T) {
 // Twelve commands are more than fit the way to the leader, and its group takes one at a time.
 func TestWaitingCommandIsSentOnce(t *testing.T) {
 	for _, seat := range []string{"follower", "outsider"} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			_, seats := startSlowCluster(t)
 			origin, command := seats[seat], make([]byte, largeCommand)
 			before := origin.transport.mu.forwards
@@ -91,7 +91,7 @@ func TestWaitingCommandIsSentOnce(t *testing.T) {
 
 func TestRefusedCommandIsNotCopied(t *testing.T) {
 	for _, seat := range []string{"leader", "follower", "outsider"} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			_, seats := startSlowCluster(t)
 			command := make([]byte, largeCommand)
 			var waits []func() (Result, error)
@@ -122,7 +122,7 @@ func TestRefusedCommandIsNotCopied(t *testing.T) {
 func TestWaiterThatLeavesHoldsNothing(t *testing.T) {
 	for _, want := range []wire.Code{wire.CodeOverloaded, wire.CodeStopped} {
 		t.Run(fmt.Sprint(want), func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, seats := startSlowCluster(t)
 				leader, command := seats["leader"], make([]byte, largeCommand)
 				c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgAppend })
@@ -176,7 +176,7 @@ func TestNodesRoomGoesToTheOldestWaiter(t *testing.T) {
 }
 
 func TestWaitersLeaveRoomForTheLeadersOwnCommands(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, seats := startSlowCluster(t)
 		leader, command := seats["leader"].engine, make([]byte, maxPassingBytes-commandOverhead)
 		var callers sync.WaitGroup
@@ -198,7 +198,7 @@ func TestWaitersLeaveRoomForTheLeadersOwnCommands(t *testing.T) {
 }
 
 func TestFullNodeStillAsksForAnOutcome(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, seats := startSlowCluster(t)
 		e := seats["outsider"].engine
 		c.intercept(func(request []byte, pass func() ([]byte, error)) ([]byte, error) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -30,7 +31,7 @@ func fullMachines(full *atomic.Bool, tries *atomic.Int64, nodes ...*node) {
 // quarantined, lost or applied twice, and each caller gets its result. Meanwhile new commands are
 // refused with a typed error, and reads of the applied state continue.
 func TestMachineWithoutSpaceRecovers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		var full atomic.Bool
 		var tries atomic.Int64
@@ -75,7 +76,7 @@ func TestMachineWithoutSpaceRecovers(t *testing.T) {
 // Commands that commit while a follower's machine has no space are applied there once it has, in
 // order and each once.
 func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		follower := c.other(leader)
@@ -112,7 +113,7 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 // A caller that waits for a machine without space is answered when the node stops, and the engine
 // can stop.
 func TestStopAnswersCallersThatWaitForSpace(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		var full atomic.Bool

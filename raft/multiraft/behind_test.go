@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -23,7 +24,7 @@ func (c *cluster) loseAppendsTo(n *node) {
 // One entry is enough to be behind, once it is old. Both sides know it, and the leadership is not
 // handed to that replica.
 func TestBehindByTime(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		lagging := c.other(leader)
@@ -47,7 +48,7 @@ func TestBehindByTime(t *testing.T) {
 }
 
 func TestBehindByBytes(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4*behindBytes)
 		c.startAll()
 		leader := c.leader(1)
@@ -66,7 +67,7 @@ func TestBehindByBytes(t *testing.T) {
 
 // A follower that has the log is behind while its machine is.
 func TestBehindInApplying(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		lagging := c.other(leader)
@@ -92,7 +93,7 @@ func TestBehindInApplying(t *testing.T) {
 // A follower that awaits a snapshot is behind. Its transfer yields to clients until the log grows
 // so fast that it becomes urgent, on both nodes.
 func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, lagging := newLagging(t)
 		leader.courier.failWith(errors.New("the link is narrow"))
 		c.net.isolate(lagging.id, false)
@@ -125,7 +126,7 @@ func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 
 // A commit is late relative to the usual commit time of its disk.
 func TestBusyFollowsTheDisk(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		busyAtEndOf := func(commit time.Duration) (busy bool) {
@@ -155,7 +156,7 @@ func TestBusyFollowsTheDisk(t *testing.T) {
 // A learner with syncs of 20 ms keeps up with a busy group, but never comes within a few entries of
 // its leader.
 func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2, 1)
 		for _, n := range c.nodes {
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1}}
@@ -183,7 +184,7 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 // compacted, the next transfer follows at once.
 func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 	for _, transfers := range []int{1, 2} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c, leader, lagging := newLagging(t)
 			time.Sleep(5 * time.Second)
 			leader.snaps.reportsZeroSize.Store(true)
@@ -213,7 +214,7 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 // A follower that returns learns from the first heartbeat that it needs a snapshot, before its
 // leader has heard from it.
 func TestBehindByCompaction(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4<<10)
 		c.startAll()
 		leader := c.leader(1)

@@ -81,7 +81,7 @@ func (s *claims) newID() uint64 { return s.firstID + s.issued.Add(1) - 1 }
 // add opens a claim for a command that is about to be sent to the leader of g in term.
 func (s *claims) add(g *group, term wire.Term, memory *budget.Reservation) *claim {
 	id := s.newID()
-	c := &claim{tag: tag{id: id, term: term}, g: g, memory: memory}
+	c := &claim{id: id, term: term, g: g, memory: memory}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[id] = c

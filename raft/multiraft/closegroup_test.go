@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -10,7 +11,7 @@ import (
 // Peers warn of a replica that is quarantined. One that has closed a moment before them must not
 // pass for that.
 func TestClosedReplicaRefusesAsUnknown(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		late := c.other(leader)

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -10,7 +11,7 @@ import (
 
 // With a full tail each, a thousand slowly written groups would keep 16 GiB of log.
 func TestManyGroupsKeepShortTails(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var ids []wire.GroupID
 		for id := range wire.GroupID(1000) {
 			ids = append(ids, id+1)
@@ -27,7 +28,7 @@ func TestManyGroupsKeepShortTails(t *testing.T) {
 }
 
 func TestDropTail(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), defaultSnapshotBytes)
 		c.startAll()
 		n := c.leader(1)
@@ -59,7 +60,7 @@ func TestLargeStateIsWrittenSeldom(t *testing.T) {
 // The log of a light tenant follows its small state, although it is far from SnapshotBytes and from
 // TailBytes.
 func TestSlowLogLevelsOff(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), defaultSnapshotBytes)
 		c.startAll()
 		n := c.leader(1)

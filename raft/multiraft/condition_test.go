@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -40,7 +41,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 		},
 	} {
 		t.Run(want.String(), func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, 1)
 				impaired, healed := c.leader(1), make(chan struct{})
 				defer close(healed)
@@ -80,7 +81,7 @@ func TestUnfitLeaderHandsOver(t *testing.T) {
 // hand them over, for ever.
 func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 	for _, takes := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 3, wire.MetadataGroup, 1)
 			leader := c.leader(1)
 			impaired := c.other(leader)
@@ -112,7 +113,7 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 // Every node proposes and reads while the leadership moves. A read must also show each command that
 // was acknowledged before it began.
 func TestHandOverFailsNoCaller(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = time.Millisecond
 		c.startAll()
@@ -158,7 +159,7 @@ func TestHandOverFailsNoCaller(t *testing.T) {
 
 // The stored commit index lags, so a replica that starts alone cannot apply all that it had shown.
 func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		mustPropose(t, c.leader(1).engine, 1, "old")
 		mustPropose(t, c.leader(1).engine, 1, "new")
@@ -180,7 +181,7 @@ func TestRestartedReplicaHasNoStateUntilItHasReplayed(t *testing.T) {
 // A replica that has slept knows that its last command is committed, so it needs no leader to show
 // it again.
 func TestReplicaThatHasSleptServesAloneAfterACrash(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		mustPropose(t, c.leader(1).engine, 1, "old")
 		mustPropose(t, c.leader(1).engine, 1, "new")
@@ -209,7 +210,7 @@ func (m *fakeFileMachine) Attach(beginRead func() func()) { m.beginRead = beginR
 
 // The group sleeps, and no call of the engine waits for the read.
 func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		machines := map[wire.NodeID]*fakeFileMachine{1: {}, 2: {}, 3: {}}
 		c.machines = func(n wire.NodeID, _ wire.GroupID) StateMachine { return machines[n] }
@@ -242,7 +243,7 @@ func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 // The proposal waits for the applier, which the query holds. The leader hands over, but the cause
 // is the machine.
 func TestProposalFromInsideAQueryNamesTheStuckMachine(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()
 		leader := c.leader(1)
@@ -281,7 +282,7 @@ func (m *slowMachine) QueryConcurrent([]byte) ([]byte, error) {
 }
 
 func TestLongWorkIsNotStuck(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &slowMachine{} }
 		e := c.startSingle()
@@ -302,7 +303,7 @@ func TestLongWorkIsNotStuck(t *testing.T) {
 // would be lost. The followers begin it a moment after the leader, and so call themselves fit for a
 // moment longer.
 func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 10 * time.Millisecond
 		c.startAll()
@@ -324,7 +325,7 @@ func TestCommandThatIsSlowEverywhereGetsItsResult(t *testing.T) {
 // A former leader may have a long tail that was never committed. If a snapshot replaces it, nothing
 // is left to replay.
 func TestSnapshotEndsTheReplayOfALostTail(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -16,7 +17,7 @@ import (
 // A leader whose disk hangs stops heartbeating and loses its groups; the others continue; when the
 // disk comes back it follows, catches up, and can lead again.
 func TestHungDisk(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
@@ -74,7 +75,7 @@ func TestHungDisk(t *testing.T) {
 // A commit error halts the log: the node says so, is silent from then on, and callers get typed
 // errors. No restart of the node happens, no election is won by it.
 func TestFailedCommitHaltsTheNode(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 0, 1, 2)
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
@@ -123,7 +124,7 @@ func TestFailedCommitHaltsTheNode(t *testing.T) {
 // A leader whose log has halted sends a last MsgTimeoutNow, so nobody waits for an election
 // timeout.
 func TestHaltedLeaderHandsOver(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		mustPropose(t, old.engine, 1, "before")
@@ -146,7 +147,7 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 // Without space, writes are refused with a typed error and stale reads continue. When space
 // returns, the node recovers without a restart.
 func TestNoSpaceRecovers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		mustPropose(t, n.engine, 1, "before")
@@ -180,7 +181,7 @@ func TestNoSpaceRecovers(t *testing.T) {
 
 // A group whose records are corrupt is quarantined at the start; the node starts with the others.
 func TestCorruptGroupAtStart(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.nodes[1].log.mu.groups[1].state.Err = errors.New("bad crc")
 		c.start(1)
@@ -193,7 +194,7 @@ func TestCorruptGroupAtStart(t *testing.T) {
 
 // A halted node answers a transfer at once, and does not call its core for it.
 func TestTransferOnAHaltedNode(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		n := c.leader(1)
 		c.net.isolate(n.id, true)
@@ -211,7 +212,7 @@ func TestTransferOnAHaltedNode(t *testing.T) {
 
 // Without space the log writer tries again with each tick, however much waits.
 func TestNoSpaceTriesOncePerTick(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var groups []wire.GroupID
 		for g := range wire.GroupID(8) {
 			groups = append(groups, g+1)
@@ -246,7 +247,7 @@ func TestNoSpaceTriesOncePerTick(t *testing.T) {
 
 // A follower whose disk hangs keeps only a bounded amount of what leaders send it in memory.
 func TestHungDiskBoundsWhatWaits(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var groups []wire.GroupID
 		for g := range wire.GroupID(8) {
 			groups = append(groups, g+1)
@@ -297,7 +298,7 @@ func TestHungDiskBoundsWhatWaits(t *testing.T) {
 // election. A vote that went ahead of the waiting entries must not be written again later, when it
 // would lower the term.
 func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()

@@ -14,7 +14,7 @@ import (
 
 // Propose at each of three nodes, with the result.
 func TestProposeAtEachNode(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 0, 1)
 		c.leader(1)
 		for id, n := range c.nodes {
@@ -49,7 +49,7 @@ func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 		for g := range wire.GroupID(groups) {
 			ids = append(ids, g)
 		}
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, ids...)
 			before := leak.Running()
 			c.start(1)
@@ -66,7 +66,7 @@ func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 // Ready once group 0 has applied an entry of the current leader's term here, for early and late
 // observers alike.
 func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
 		c.start(1)
 		time.Sleep(5 * time.Second)

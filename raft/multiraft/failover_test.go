@@ -134,7 +134,7 @@ func TestProposalSurvivesItsLeader(t *testing.T) {
 	for name, fault := range leaderFaults {
 		for _, nodes := range []int{3, 5} {
 			t.Run(fmt.Sprint(name, " among ", nodes), func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					c, leader, origin := startTagCluster(t, nodes)
 					c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
 						return nil, fault(c, leader, pass)
@@ -165,7 +165,7 @@ func holdBack(held *[]byte, meanwhile func()) forwardFunc {
 
 // The origin has proposed the command in a later term, and then the first leader leads again.
 func TestLateRequestOfAnEarlierTermIsRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		var held []byte
 		c.intercept(holdBack(&held, func() {
@@ -181,7 +181,7 @@ func TestLateRequestOfAnEarlierTermIsRefused(t *testing.T) {
 }
 
 func TestLateRequestIsRefusedAfterItsWithdrawal(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		var held []byte
 		c.intercept(holdBack(&held, func() {}))
@@ -198,7 +198,7 @@ func TestLateRequestIsRefusedAfterItsWithdrawal(t *testing.T) {
 }
 
 func TestRequestThatArrivesJustBeforeItsWithdrawalCounts(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		var held []byte
 		c.intercept(holdBack(&held, func() {}), func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
@@ -217,7 +217,7 @@ func TestRequestThatArrivesJustBeforeItsWithdrawalCounts(t *testing.T) {
 }
 
 func TestOutcomeStaysUnknownWithoutAWithdrawal(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		var held, ignored []byte
 		lose := holdBack(&ignored, func() {})
@@ -232,7 +232,7 @@ func TestOutcomeStaysUnknownWithoutAWithdrawal(t *testing.T) {
 }
 
 func TestOutcomeStaysUnknownAfterASnapshot(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(withSnapshots(newCluster(t, 3, 1), 4000))
 		c.startAll()
 		leader := c.leader(1)
@@ -279,7 +279,7 @@ func TestProposalDoesNotWaitForAnElectionThatCannotSucceed(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, leader, origin := startTagCluster(t, 3)
 				var held []byte
 				c.intercept(holdBack(&held, func() {
@@ -321,7 +321,7 @@ func TestProposalOutlastsASlowWriteAtItsOriginButNoHungDisk(t *testing.T) {
 		"hung": {stall: 20 * time.Second, want: wire.CodeUnknownOutcome},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				cluster, leader, origin := startTagCluster(t, 3)
 				began := time.Now()
 				recovery := began.Add(c.stall)
@@ -352,7 +352,7 @@ func TestProposalOutlastsASlowWriteAtItsOriginButNoHungDisk(t *testing.T) {
 
 func TestDeadlineDuringAnElectionTellsWhatIsKnown(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeUnknownOutcome, wire.CodeUnreachable} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c, leader, origin := startTagCluster(t, 3)
 			c.intercept(func([]byte, func() ([]byte, error)) ([]byte, error) {
 				c.kill(leader.id)
@@ -371,7 +371,7 @@ func TestDeadlineDuringAnElectionTellsWhatIsKnown(t *testing.T) {
 // The replica has never had a leader, so the proposal cannot wait for one, and follows the
 // refusals.
 func TestRequestThatCannotWaitStaysAnAttempt(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		e := c.prepare(1).engine
 		r := &request{e: e, group: 1, g: e.lookup(1), op: opPropose, forwardTo: 2}
@@ -383,7 +383,7 @@ func TestRequestThatCannotWaitStaysAnAttempt(t *testing.T) {
 
 // The leader is deposed with a command in its log, and the next leader's entries are slow to come.
 func TestOwnProposalOfADeposedLeaderOutlastsASlowSuccessor(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, _ := startTagCluster(t, 3)
 		began := time.Now()
 		c.net.dropIf(func(from, to wire.NodeID, m *wire.Message) bool {
@@ -398,7 +398,7 @@ func TestOwnProposalOfADeposedLeaderOutlastsASlowSuccessor(t *testing.T) {
 }
 
 func TestCommandsThatWaitForAnElectionAreBounded(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		c.kill(leader.id)
 		var refused atomic.Int64
@@ -422,7 +422,7 @@ func TestCommandsThatWaitForAnElectionAreBounded(t *testing.T) {
 }
 
 func TestResultFromTheOwnLogIsChargedToTheCaller(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _, origin := startTagCluster(t, 3)
 		c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
 			_, _ = pass()

@@ -22,7 +22,7 @@ func onlyReserve(batch []wire.LogUpdate) error {
 
 // When data groups have filled every disk, group 0 commits, and a group can be closed and removed.
 func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
@@ -70,7 +70,7 @@ func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 
 // A command that waits for space costs its group the leader, and a deletion needs one for a read.
 func TestGroupThatExpectsClosingAnswersReadsOnFullDisks(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
 		c.startAll()
 		leader := c.leader(1)
@@ -93,7 +93,7 @@ func TestGroupThatExpectsClosingAnswersReadsOnFullDisks(t *testing.T) {
 
 // Group 0 resumes at a follower, however many entries of other groups wait there for space.
 func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2, 3, 4, 5, 6, 7, 8)
 		c.config = func(cfg *Config) { cfg.NodeBytes = 20 << 20 }
 		c.startAll()
@@ -132,7 +132,7 @@ func TestGroupZeroOvertakesUpdatesThatWaitForSpace(t *testing.T) {
 
 // A leader that sleeps on a node whose log runs full hands over before a request needs it.
 func TestFullDiskMovesSleepingLeaders(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 2 }
 		c.startAll()
@@ -153,7 +153,7 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 // Updates that bypass the queue into the reserve leave nothing behind in the log writer's queue,
 // and yet the worker is notified of all its batches in the end.
 func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0, 1)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
@@ -174,8 +174,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		}
 
 		n.log.onCommit(nil)
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		if left := n.engine.workers[0].outstanding; left != 0 {
 			t.Errorf("the worker still waits for %d turns", left)
 		}
@@ -185,7 +184,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 // When one group's entry finds every log full, another group can still elect a leader and
 // answer reads.
 func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
 		c.startAll()
@@ -205,7 +204,7 @@ func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 }
 
 func TestAReadOfGroupZeroDoesNotWaitForAFullDisk(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 0)
 		leader := c.leader(0)
 		time.Sleep(time.Second)

@@ -142,8 +142,7 @@ func (p *transport) Forward(ctx context.Context, to wire.NodeID, request []byte)
 	}
 
 	reply, err := serveForward(ctx, e, p.self, request)
-	var w *wire.Error
-	if errors.As(err, &w) { // as the wire would carry it
+	if w, ok := errors.AsType[*wire.Error](err); ok { // as the wire would carry it
 		w = wire.ReadError(wire.NewReader(wire.AppendError(nil, w)))
 		return nil, w
 	}
@@ -420,12 +419,6 @@ func (c *cluster) agreed(g wire.GroupID, leader GroupStatus) bool {
 // other returns some node that is not n.
 func (c *cluster) other(n *node) *node {
 	return c.nodes[n.id%wire.NodeID(len(c.nodes))+1]
-}
-
-// inBubble runs f in fake time.
-func inBubble(t *testing.T, f func(t *testing.T)) {
-	t.Helper()
-	testenv.Bubble(t, f)
 }
 
 // timeoutCtx returns a context of d from now.

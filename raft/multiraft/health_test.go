@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -14,7 +15,7 @@ import (
 func withBadDisk(t *testing.T, f func(t *testing.T, leader, impaired *node, hung bool)) {
 	for name, hung := range map[string]bool{"hung": true, "full": false} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3, 1)
 				defer c.killAll()
 				leader := c.leader(1)
@@ -86,7 +87,7 @@ func TestBadDiskIsReported(t *testing.T) {
 }
 
 func TestBlockedWorkerIsNotAlive(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		e, gate := c.leader(1).engine, make(chan struct{})
 		defer close(gate)

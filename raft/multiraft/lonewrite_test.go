@@ -26,7 +26,7 @@ func lightLoad(t *testing.T) (*cluster, *Engine) {
 // A turn is a wake-up of a worker. The leader needs one for the proposal, its sync and each
 // acknowledgement. A follower needs one for the append, its sync and the commit notice.
 func TestCostOfALoneWrite(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader := lightLoad(t)
 		count := func() (frames, syncs, turns uint64) {
 			for _, n := range c.nodes {
@@ -52,7 +52,7 @@ func TestCostOfALoneWrite(t *testing.T) {
 
 // An unanswered notice does not repeat a lost acknowledgement, so the heartbeats must.
 func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader := lightLoad(t)
 		var replies atomic.Int64
 		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
@@ -66,7 +66,7 @@ func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
 
 // A read at a follower takes a request and a reply, even if the notice of the last commit was lost.
 func TestCostOfALoneRead(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader := lightLoad(t)
 		c.net.dropIf(func(_, _ wire.NodeID, m *wire.Message) bool {
 			return m.Type == wire.MsgAppend && m.IsCommitNotice()

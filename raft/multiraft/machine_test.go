@@ -18,7 +18,7 @@ import (
 // A panic or an error of one group's machine on every node takes that group out of service; 99
 // others continue.
 func TestPanickingMachineAmongHundredGroups(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var groups []wire.GroupID
 		for g := range wire.GroupID(100) {
 			groups = append(groups, g)
@@ -70,7 +70,7 @@ func TestPanickingMachineAmongHundredGroups(t *testing.T) {
 // If a replica is quarantined on one node only, its peers get a refusal that says so. The group and
 // the node's other groups go on.
 func TestQuarantineOnOneNode(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
 		leader := c.leader(1)
 		c.leader(2)
@@ -96,7 +96,7 @@ func TestQuarantineOnOneNode(t *testing.T) {
 // A broken invariant in one group's core, provoked here by an illegal call, takes only that replica
 // out of service.
 func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
 		c.leader(1)
 		c.leader(2)
@@ -119,7 +119,7 @@ func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
 
 // A group that is missing on one node is refused for that group alone.
 func TestGroupMissingOnOneNode(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		delete(c.nodes[3].log.mu.groups, 2)
 		c.startAll()
@@ -147,7 +147,7 @@ func TestGroupMissingOnOneNode(t *testing.T) {
 // Under load, leader changes and restarts, each machine gets only commands, in log order, and each
 // exactly once per process. All machines agree, and every acknowledged command is there once.
 func TestMachinesUnderLoadAndLeaderChanges(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1)
 		c.config = func(cfg *Config) {
 			cfg.EpochBump = func(term wire.Term) []byte { return fmt.Appendf(nil, "bump %d", term) }
@@ -261,7 +261,7 @@ func checkMachines(t *testing.T, c *cluster, acked map[string]Result) {
 
 // Restarted fifty times, a machine that only appends holds each command once.
 func TestRestartsRepeatNoCommand(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		for i := range 50 {
 			c.start(1)
@@ -324,7 +324,7 @@ func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 // The applied index rises only after the machine has returned. A wait ends when its index is
 // reached, its context ends or the group is gone.
 func TestWatcher(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		gate := make(chan struct{})
@@ -363,7 +363,7 @@ func TestWatcher(t *testing.T) {
 
 // A slow machine delays no other group, and holds no more than its share of memory.
 func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2, 3, 4)
 		leader := c.leader(1)
 		slow := c.other(leader)
@@ -410,7 +410,7 @@ func TestSlowMachineDelaysNoOtherGroup(t *testing.T) {
 // thousand groups would flood the logs of all others. If the peer has served the group in between,
 // the next refusal is reported again.
 func TestRefusalIsReportedOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		l := c.leader(1)
 		bad := c.other(l)

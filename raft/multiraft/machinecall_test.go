@@ -109,7 +109,7 @@ func TestCallbackThatDoesNotReturn(t *testing.T) {
 			"Apply": true, "Freeze": true, "WriteTo": true, "Frozen.Close": true, "Restore": true,
 		} {
 			t.Run(how+"/"+method, func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					hook := func(g wire.GroupID, called string) {
 						if g == 1 && called == method {
 							abort()
@@ -198,7 +198,7 @@ func TestCallbackAtTheStartThatDoesNotReturn(t *testing.T) {
 		for _, method := range []string{"Progress", "Attach"} {
 			for replica, start := range starts {
 				t.Run(how+"/"+method+"/"+replica, func(t *testing.T) {
-					inBubble(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						e := startWithOneWorker(t)
 						machine := &startingMachine{hookedMachine{hook: func(called string) {
 							if called == method {
@@ -219,7 +219,7 @@ func TestCallbackAtTheStartThatDoesNotReturn(t *testing.T) {
 }
 
 func TestBlockedProgressDelaysOnlyItsOwnReplica(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := startWithOneWorker(t)
 		gate := make(chan struct{})
 		var calls atomic.Int32
@@ -254,7 +254,7 @@ type confusedScanner struct{ cancellingMachine }
 func (*confusedScanner) IsScan([]byte) bool { panic("boom") }
 
 func TestPanicInIsScanFailsOnlyItsQuery(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &confusedScanner{} }
 		e := c.startSingle()
@@ -267,7 +267,7 @@ func TestPanicInIsScanFailsOnlyItsQuery(t *testing.T) {
 func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
 	for _, method := range []string{"Apply", "Query", "Freeze", "WriteTo", "Frozen.Close"} {
 		t.Run(method, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				const blocked = 10
 				gate := make(chan struct{})
 				e := hookedNode(t, blocked+1, func(g wire.GroupID, called string) {
@@ -295,7 +295,7 @@ func TestBlockedMachinesDelayOnlyThemselves(t *testing.T) {
 }
 
 func TestSlicesOfAnswersAreCopies(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		e := hookedNode(t, 1, func(wire.GroupID, string) {}).startSingle()
 		clear(mustPropose(t, e, 1, "state").Value)
 		for range 2 {
@@ -309,7 +309,7 @@ func TestSlicesOfAnswersAreCopies(t *testing.T) {
 }
 
 func TestSlicesOfCallersAreCopied(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		buffer := []byte("mine")
 		c.validate = func([]byte) error {
@@ -338,15 +338,14 @@ func TestSlicesOfCallersAreCopied(t *testing.T) {
 
 // One node needs its own snapshot to start, the other one needs the leader's to catch up.
 func TestMachineWithoutRestoreIsNoDamage(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return struct{ StateMachine }{&recordingMachine{}} }
 		for _, n := range []*node{behind, leader} {
 			c.kill(n.id)
 			c.start(n.id)
 			c.net.isolate(n.id, false)
-			time.Sleep(10 * time.Second)
-			synctest.Wait()
+			synctest.Sleep(10 * time.Second)
 			s, _ := n.engine.GroupStatus(1)
 			if s.Err == nil || errors.Is(s.Err, raft.ErrInconsistent) || !strings.Contains(s.Err.Error(), "Restore") {
 				t.Errorf("node %d: %v", n.id, s.Err)
@@ -357,7 +356,7 @@ func TestMachineWithoutRestoreIsNoDamage(t *testing.T) {
 
 func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 	for _, method := range []string{"Apply", methodWriteTo} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			gate := make(chan struct{})
 			c := hookedNode(t, 5, func(g wire.GroupID, called string) {
 				if g != 0 && strings.HasSuffix(method, called) {
@@ -388,7 +387,7 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 }
 
 func TestStuckGroupLeavesCapacityForOthers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.config = func(cfg *Config) { cfg.NodeBytes = maxStuckBytes + commandOverhead }
 		e := c.startSingle()
@@ -415,7 +414,7 @@ func (m *concurrentMachine) QueryConcurrent(request []byte) ([]byte, error) {
 }
 
 func TestQueriesBesideApply(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gates := map[string]chan struct{}{"slow": make(chan struct{}), "Apply": make(chan struct{})}
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
@@ -455,7 +454,7 @@ func TestQueriesBesideApply(t *testing.T) {
 }
 
 func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
 			return &concurrentMachine{hookedMachine{hook: func(called string) {
@@ -475,7 +474,7 @@ func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
 // A Goexit ends the only applier in the middle of its jobs. Another one takes over, and each
 // request gets its own answer.
 func TestGoexitLosesNoQueuedRequest(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.config = func(cfg *Config) { cfg.ApplyWorkers, cfg.MaxApplyWorkers = 1, 1 }
 		e := c.startSingle()

@@ -34,7 +34,7 @@ func TestMachineErrorIsTheSameAtEveryNode(t *testing.T) {
 		notFound, fs.ErrNotExist, syscall.ENOENT,
 		fs.ErrExist, textError("not found"), errors.New("found"), &wire.Error{Code: wire.CodeInternal},
 	}
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 2, 1))
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &refusingMachine{err: original} }
 		c.startAll()
@@ -74,7 +74,7 @@ func TestErrorThatPanicsFailsOnlyItsQuery(t *testing.T) {
 		"picky":       pickyError{},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withTags(newCluster(t, 2, 1))
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &refusingMachine{err: failure} }
 				c.startAll()
@@ -88,7 +88,7 @@ func TestErrorThatPanicsFailsOnlyItsQuery(t *testing.T) {
 }
 
 func TestErrorThatPanicsFailsOnlyItsReplica(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		e := c.startSingle()
 		c.nodes[1].machines[1].onApply = func([]Command) error {
@@ -121,7 +121,7 @@ type unnoticedContext struct{ context.Context }
 func (unnoticedContext) Done() <-chan struct{} { return nil }
 
 func TestEndOfTheContextIsNoMachineError(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		c := newCluster(t, 1, 1)

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -10,7 +11,7 @@ import (
 
 // A learner that has caught up is promoted by the loop, by one change, without anybody asking.
 func TestLearnersArePromoted(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
 		for _, n := range c.nodes { // nodes 4 and 5 are outside at first
 			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
@@ -60,7 +61,7 @@ func TestLearnersArePromoted(t *testing.T) {
 // configuration by itself. The same request again is refused, with its error code intact across the
 // network, because the membership has changed.
 func TestVotersAreExchanged(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 5, 1)
 		leader := c.leader(1)
 		var others []*node
@@ -97,7 +98,7 @@ func TestVotersAreExchanged(t *testing.T) {
 // A node that was removed while it was away gets a refusal that says so when it comes back and asks
 // for votes.
 func TestRemovedNodeIsNotified(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 4, 1)
 		leader := c.leader(1)
 		removed := c.other(leader)

@@ -14,7 +14,7 @@ import (
 // In a busy group a write costs one append per follower. The last commit still reaches them: at
 // once for a read, else by the timer.
 func TestEmptyAppendsLinger(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 0
 		c.startAll()
@@ -40,8 +40,7 @@ func TestEmptyAppendsLinger(t *testing.T) {
 			t.Errorf("%d appends for 50 writes, want 100", appends.Load())
 		}
 
-		time.Sleep(lingerTime)
-		synctest.Wait()
+		synctest.Sleep(lingerTime)
 		if s, _ := follower.GroupStatus(1); s.Applied != last.Index {
 			t.Errorf("the follower has applied %d of %d", s.Applied, last.Index)
 		}
@@ -56,7 +55,7 @@ func TestEmptyAppendsLinger(t *testing.T) {
 // Under many reads, a round asks only the quicker follower. If that one stops responding, the other
 // takes its place.
 func TestRedundantHeartbeatsLinger(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = 0
 		c.startAll()
@@ -120,7 +119,7 @@ func TestHeldProposalsFollowTheCommit(t *testing.T) {
 // Writes that come at one moment to many quiet groups share their syncs.
 func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var groups []wire.GroupID
 		for g := range wire.GroupID(100) {
 			groups = append(groups, g+1)

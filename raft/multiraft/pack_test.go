@@ -66,8 +66,7 @@ func TestUnpackRefusesMalformedEntries(t *testing.T) {
 		"a count of 2^32-1": {0xdd, 0xff, 0xff, 0xff, 0xff, packVersion},
 	} {
 		_, err := AppendCommands(nil, &wire.Entry{Index: 1, Kind: wire.EntryData, Data: data})
-		var decode *wire.DecodeError
-		if !errors.As(err, &decode) {
+		if _, ok := errors.AsType[*wire.DecodeError](err); !ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -204,7 +204,7 @@ func (p *proposal) validate() (err error) {
 func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *proposal {
 	p, ok := e.proposals.Get().(*proposal)
 	if !ok {
-		p = &proposal{caller: caller{done: make(chan outcome, 1)}}
+		p = &proposal{done: make(chan outcome, 1)}
 	}
 	p.g = g
 	p.change = set

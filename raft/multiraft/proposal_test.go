@@ -14,7 +14,7 @@ import (
 // The new leader's first commit shows that a command in a deposed leader's log is lost. The command
 // then goes to the new leader.
 func TestLostEntryIsProposedAgain(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
@@ -41,7 +41,7 @@ func TestLostEntryIsProposedAgain(t *testing.T) {
 // The outcome is unknown if the caller cancels while the command is in progress, or if no leader
 // ever reveals what became of it.
 func TestOutcomeUnknown(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
@@ -158,7 +158,7 @@ func TestBusyPendingQueueStaysSmall(t *testing.T) {
 
 // Without a known leader Propose says so at once.
 func TestNoLeaderAtOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.start(1)
 		began := time.Now()
@@ -173,7 +173,7 @@ func TestNoLeaderAtOnce(t *testing.T) {
 // A forwarded request is never forwarded again, also where two nodes take each other for
 // the leader.
 func TestForwardOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		a, b := c.other(leader), c.other(c.other(leader))
@@ -201,7 +201,7 @@ func TestForwardOnce(t *testing.T) {
 
 // A forwarded request is refused if it is malformed, and any request if it is too large.
 func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		for name, tc := range map[string]struct {
@@ -231,7 +231,7 @@ func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 // The bytes of waiting requests are bounded per group and per node. Beyond that a request gets
 // CodeOverloaded, until capacity is free again.
 func TestWaitingRequestsAreBounded(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
 		c.config = func(cfg *Config) { cfg.GroupBytes, cfg.NodeBytes = 10<<10, 25<<10 }
 		c.startAll()
@@ -287,7 +287,7 @@ func TestInboxIsBounded(t *testing.T) {
 }
 
 func TestSubmitHereIsNotForwarded(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		_, err := c.other(c.leader(1)).engine.SubmitHere(timeoutCtx(time.Minute), 1, []byte("x"))()
 		wantCode(t, err, wire.CodeNotLeader)
@@ -296,7 +296,7 @@ func TestSubmitHereIsNotForwarded(t *testing.T) {
 
 // A caller that has cancelled may reuse its slice while the change is still queued.
 func TestChangeSetIsCopied(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		mine := []wire.Change{{Kind: wire.ChangeAddLearner, Node: 2}}
 		r := &request{group: 1, op: opChange, change: &wire.ChangeSet{Changes: mine}}

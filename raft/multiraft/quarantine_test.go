@@ -42,8 +42,7 @@ var waysToPropose = map[string]proposeFunc{
 
 // failEverywhere makes apply decide about the next batch of group 1 at each member.
 func (c *tagCluster) failEverywhere(apply func([]Command) error) {
-	time.Sleep(time.Second) // the followers apply what is committed
-	synctest.Wait()
+	synctest.Sleep(time.Second) // the followers apply what is committed
 	for _, id := range c.members {
 		c.nodes[id].machines[1].onApply = apply
 	}
@@ -78,7 +77,7 @@ func TestProposerLearnsWhyApplyFailed(t *testing.T) {
 		for way, propose := range waysToPropose {
 			for _, place := range []string{"leader", "follower", "no replica"} {
 				t.Run(failure+"/"+way+"/"+place, func(t *testing.T) {
-					inBubble(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						c := withTags(newCluster(t, 3, 1))
 						leader, outsider := startWithOutsider(c)
 						follower, _ := c.followers(leader)
@@ -100,7 +99,7 @@ func TestProposerLearnsWhyApplyFailed(t *testing.T) {
 
 func TestProposerLearnsWhyApplyFailedThoughTheReplyIsLost(t *testing.T) {
 	for _, hasReplica := range []bool{true, false} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := withTags(newCluster(t, 3, 1))
 			leader, outsider := startWithOutsider(c)
 			c.failEverywhere(applyFailures["error"])
@@ -119,7 +118,7 @@ func TestProposerLearnsWhyApplyFailedThoughTheReplyIsLost(t *testing.T) {
 
 // A node without a replica has only the leader's reply to report.
 func TestLeaderSaysWhyApplyFailed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		_, outsider := startWithOutsider(c)
 		c.failEverywhere(applyFailures["panic"])
@@ -133,7 +132,7 @@ func TestLeaderSaysWhyApplyFailed(t *testing.T) {
 
 // A member that is out of service still hands out the results that it had before.
 func TestQuarantinedMemberAnswersFromItsKeptResults(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		_, outsider := startWithOutsider(c)
 		c.intercept(func(request []byte, pass func() ([]byte, error)) ([]byte, error) {

@@ -15,7 +15,7 @@ import (
 // Reads at every node see what was acknowledged before them; many of one turn share one read
 // index round.
 func TestReadsAreLinearizableAndBatched(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = time.Millisecond
 		c.startAll()
@@ -54,7 +54,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 // If the request for a read index or its answer is lost, or the leader goes away, the read is
 // retried until it is answered or its context ends. It holds up no other read.
 func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.delay = time.Millisecond
 		c.startAll()
@@ -104,7 +104,7 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 
 // An old leader that was cut off never answers a linearizable read from what it holds.
 func TestNoReadFromADeposedLeader(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		old := c.leader(1)
 		c.net.isolate(old.id, true)
@@ -117,7 +117,7 @@ func TestNoReadFromADeposedLeader(t *testing.T) {
 // An error of the machine's Query reaches only the caller of that query, and each read ends with
 // its own context.
 func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		if _, err := e.Query(timeoutCtx(time.Second), 1, []byte("fail")); err == nil || wire.CodeOf(err) != 0 {
@@ -137,7 +137,7 @@ func TestQueryErrorFailsOnlyItsCaller(t *testing.T) {
 
 // Waiters who gave up do not pile up.
 func TestCancelledParkedReadsArePruned(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
@@ -158,7 +158,7 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	h := newManualCluster(c)
 	g := c.nodes[1].engine.lookup(1)
 	h.lead(c.nodes[1])
-	r := &read{caller: caller{done: make(chan outcome, 1)}, g: g}
+	r := &read{done: make(chan outcome, 1), g: g}
 	g.reads.waiting = append(g.reads.waiting, r)
 	g.reads.startRound(g.core, g.w.turnBegan)
 	first := g.reads.rounds[0].context
@@ -223,7 +223,7 @@ func (m *scanningMachine) QueryContext(_ context.Context, request []byte) ([]byt
 func (m *scanningMachine) IsScan(request []byte) bool { return string(request) != "0s" }
 
 func TestShortQueryDoesNotWaitForScans(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int64
 		c := newCluster(t, 3, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
@@ -277,7 +277,7 @@ func TestLongQueryRunsOnce(t *testing.T) {
 	}
 	for name, query := range ways {
 		for _, concurrent := range []bool{false, true} {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var runs atomic.Int64
 				c := newCluster(t, 3, 1)
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
@@ -319,7 +319,7 @@ func (m *patientMachine) QueryContext(ctx context.Context, _ []byte) ([]byte, er
 }
 
 func TestContextOfAForwardedQueryEndsAfter30Seconds(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		waited := make(chan time.Duration, 1)
 		c := newCluster(t, 3, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &patientMachine{waited: waited} }
@@ -336,7 +336,7 @@ func TestContextOfAForwardedQueryEndsAfter30Seconds(t *testing.T) {
 
 // A query that only waits behind a long one still goes to the leader.
 func TestQueryBehindALongOneFallsBack(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int64
 		c := newCluster(t, 3, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &sleepingMachine{runs: &runs} }

@@ -109,7 +109,7 @@ func (r remoteRequest) forwardRequest() (req forwardRequest, ready bool) {
 	}
 	var floor wire.Index
 	floor, r.until = r.e.remotes.beginAttempt(r.remote, r.leader)
-	r.claim = &claim{tag: tag{id: r.e.claims.newID() | remoteBit, term: r.term}, floor: floor}
+	r.claim = &claim{id: r.e.claims.newID() | remoteBit, term: r.term, floor: floor}
 	return r.commandWith(r.claim.tag), true
 }
 

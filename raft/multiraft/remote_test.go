@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/util/pipeline"
@@ -49,7 +50,7 @@ func wantNothingHeld(t *testing.T, n *node) {
 func TestRemoteProposalSurvivesItsLeader(t *testing.T) {
 	for name, fault := range leaderFaults {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withTags(newCluster(t, 3, 1))
 				leader, origin := startWithOutsider(c)
 				c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
@@ -70,7 +71,7 @@ func TestRemoteProposalSurvivesItsLeader(t *testing.T) {
 }
 
 func TestRemoteProposalNeedsNoFollower(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, origin := startWithOutsider(withTags(newCluster(t, 3, 1)))
 		before := origin.transport.mu.forwards
 		for range 20 {
@@ -90,7 +91,7 @@ func loseReply(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
 
 // A leader whose machine hangs hands over, and never answers what it has accepted.
 func TestRemoteProposalOutlastsAHungLeader(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		leader, origin := startWithOutsider(c)
 		release := make(chan struct{})
@@ -111,7 +112,7 @@ func TestRemoteProposalOutlastsAHungLeader(t *testing.T) {
 
 // On a thin path a command may take long to arrive. To withdraw it would begin that again.
 func TestRemoteProposalWaitsForALeaderThatLeads(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		_, origin := startWithOutsider(c)
 		c.intercept(func(_ []byte, pass func() ([]byte, error)) ([]byte, error) {
@@ -127,7 +128,7 @@ func TestRemoteProposalWaitsForALeaderThatLeads(t *testing.T) {
 // The followers are asked first, and the leader only if none can tell.
 func TestLateRemoteRequestIsRefusedAfterItsWithdrawal(t *testing.T) {
 	for _, members := range []string{"all", "the leader"} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := withTags(newCluster(t, 3, 1))
 			leader, origin := startWithOutsider(c)
 			if members == "the leader" {
@@ -168,7 +169,7 @@ func TestOutcomeStaysUnknownIfTheResultsAreIncomplete(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withTags(withSnapshots(newCluster(t, 3, 1), 4000))
 				leader, origin := startWithOutsider(c)
 				asked, _ := c.followers(leader)
@@ -214,7 +215,7 @@ func TestKeptResultsAreBoundedAndSpareAQuietGroup(t *testing.T) {
 	e.claims.init(0)
 	kept, busy, quiet := &e.claims.kept, &group{id: 1, e: e}, &group{id: 2, e: e}
 	find := func(g *group, index wire.Index) verdict {
-		v, _ := kept.find(&claim{tag: tag{id: remoteBit | uint64(index), term: 1}, g: g, floor: index - 1})
+		v, _ := kept.find(&claim{id: remoteBit | uint64(index), term: 1, g: g, floor: index - 1})
 		return v
 	}
 	add := func(g *group, index wire.Index, value []byte) {
@@ -237,7 +238,7 @@ func TestKeptResultsAreBoundedAndSpareAQuietGroup(t *testing.T) {
 }
 
 func TestRemoteProposalFailsSoonWithoutAMajority(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		leader, origin := startWithOutsider(c)
 		survivor, other := c.followers(leader)
@@ -259,7 +260,7 @@ func TestRemoteProposalFailsSoonWithoutAMajority(t *testing.T) {
 }
 
 func TestProposalGoesOnWithoutItsReplica(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 3)
 		_, other := c.followers(leader)
 		c.members = []wire.NodeID{leader.id, other.id}
@@ -304,7 +305,7 @@ func TestPipelineKeepsItsOrderWhenTheLeaderChanges(t *testing.T) {
 				continue
 			}
 			t.Run(seat+" at a "+change, func(t *testing.T) {
-				inBubble(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					c := withTags(newCluster(t, 3, 1))
 					c.net.delay = 3 * time.Millisecond
 					leader, outsider := startWithOutsider(c)
@@ -343,7 +344,7 @@ func TestUnknownOutcomeNamesTheSnapshot(t *testing.T) {
 }
 
 func TestProposalGoesOnIfItsReplicaFailsDuringAnElection(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, origin := startTagCluster(t, 5)
 		c.members = []wire.NodeID{1, 2, 3, 4, 5}
 		c.kill(leader.id)
@@ -353,7 +354,7 @@ func TestProposalGoesOnIfItsReplicaFailsDuringAnElection(t *testing.T) {
 }
 
 func TestMuteMemberIsPassedOver(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		leader, origin := startWithOutsider(c)
 		mute, _ := c.followers(leader)
@@ -371,7 +372,7 @@ func TestMuteMemberIsPassedOver(t *testing.T) {
 
 // The second command may be applied, so the first must not follow it.
 func TestCommandIsNotSentAgainBehindAnUnknownOutcome(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		leader, origin := startWithOutsider(c)
 		successor, _ := c.followers(leader)
@@ -399,7 +400,7 @@ func TestCommandIsNotSentAgainBehindAnUnknownOutcome(t *testing.T) {
 // A leader that stops has two election timeouts to hand over, and needs more than one if its first
 // try is lost. It refuses commands meanwhile.
 func TestRemoteProposalOutlastsASlowHandOver(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		leader, origin := startWithOutsider(c)
 		began := time.Now()
@@ -428,7 +429,7 @@ func addLearner(t *testing.T, leader, n *node) (create func()) {
 func TestPipelineGoesOnWhenItsNodeGainsAReplica(t *testing.T) {
 	for _, delay := range []time.Duration{0, 3 * time.Millisecond} {
 		t.Run(delay.String(), func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withTags(newCluster(t, 3, 1))
 				c.net.delay = delay
 				leader, origin := startWithOutsider(c)
@@ -448,7 +449,7 @@ func TestAddedReplicaWaitsOnlyBrieflyForItsFirstLeader(t *testing.T) {
 		"its peers are disconnected": {[]wire.NodeID{1, 2}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withTags(newCluster(t, 3, 1))
 				leader, origin := startWithOutsider(c)
 				create := addLearner(t, leader, origin)
@@ -473,7 +474,7 @@ func TestAddedReplicaWaitsOnlyBrieflyForItsFirstLeader(t *testing.T) {
 }
 
 func TestAddedReplicaWaitsForItsLeaderAfterMostFoundersHaveLeft(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withTags(newCluster(t, 3, 1))
 		leader, origin := startWithOutsider(c)
 		a, b := c.followers(leader)
@@ -501,7 +502,7 @@ func TestAddedReplicaWithoutALeaderRefusesAnotherNodeAtOnce(t *testing.T) {
 		"outcome": {group: 1, op: opOutcome, data: appendFloor(nil, 100), tag: tag{id: remoteBit | 1, term: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withTags(newCluster(t, 3, 1))
 				leader, added := startWithOutsider(c)
 				create := addLearner(t, leader, added)

@@ -7,6 +7,7 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -32,7 +33,7 @@ func (m *closable) Close() error {
 // log is dropped. Its peers go on, and learn that the group is unknown here. The same group can be
 // created again at once, repeatedly.
 func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
 		origin := wire.Membership{Voters: []wire.NodeID{1, 2, 3}}
 		machines := map[wire.NodeID]*closable{}
@@ -142,7 +143,7 @@ func (c *cluster) others(id wire.NodeID) (ids []wire.NodeID) {
 // A crash in the middle of a removal can leave the snapshots behind. Another RemoveGroup
 // drops them.
 func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		c.startAll()
 		n := c.leader(1)
@@ -157,7 +158,7 @@ func TestRemoveGroupDropsSnapshotsWithoutALog(t *testing.T) {
 
 // RemoveGroup also drops a log from LayGroup whose replica was never started.
 func TestRemoveGroupDropsALogWithoutReplica(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		at := wire.Snapshot{Index: 7, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{n.id}}}
@@ -177,7 +178,7 @@ func TestRemoveGroupDropsALogWithoutReplica(t *testing.T) {
 
 // A replica that is out of service can be removed too, and is then no longer counted.
 func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		n.engine.lookup(1).quarantine(errors.New("found out"))
@@ -190,7 +191,7 @@ func TestQuarantinedReplicaCanBeRemoved(t *testing.T) {
 
 // If a machine panics in Close, its replica is still removed, and the other groups continue.
 func TestMachinePanicsInClose(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		c.machines = func(_ wire.NodeID, g wire.GroupID) StateMachine {
 			return map[wire.GroupID]StateMachine{1: &closable{panics: true}}[g]
@@ -210,7 +211,7 @@ func TestMachinePanicsInClose(t *testing.T) {
 // On a full disk, a removal finishes once there is space. Its caller may cancel, and the group
 // cannot be created again before that.
 func TestRemovalOnAFullDiskWaitsForSpace(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
@@ -250,7 +251,7 @@ func mustProposeSoon(t *testing.T, e *Engine, g wire.GroupID) Result {
 // The empty entry of a barrier is committed like any other and reaches no machine. Only the leader
 // accepts a barrier.
 func TestBarrier(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		before := mustPropose(t, leader.engine, 1, "a").Index
@@ -271,7 +272,7 @@ func TestBarrier(t *testing.T) {
 // While a replica is being created, no call reports that there is none, even if the caller of
 // CreateGroup has left.
 func TestCreationGoesOnAfterItsCallerHasLeft(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		n.log.onCommit(func([]wire.LogUpdate) error { return wire.ErrNoSpace })

@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft"
@@ -11,7 +12,7 @@ import (
 // The log grows after the call has returned, and before the worker gets to the rescue.
 func TestRescueIsJudgedInTheStateInWhichItActs(t *testing.T) {
 	for _, grows := range []bool{false, true} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, 3, 1)
 			n := c.leader(1)
 			e := n.engine

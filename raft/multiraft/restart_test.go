@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -29,7 +30,7 @@ func (n *node) reopen(t *testing.T, pace func(int) error) {
 }
 
 func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.net.delay = 2 * time.Millisecond
 		c.startAll()
@@ -89,7 +90,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 // Damage that is found while the new replica is being restored is reported to the earlier one,
 // which is out of service already. It must still keep the new one from serving.
 func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
 		n, damage := c.leader(1), errors.New("a bad record")
 		proposeMany(t, n.engine, 1, 60)
@@ -108,7 +109,7 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 }
 
 func TestFailedReadOfTheLogIsTransient(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		behind := c.other(leader).id
@@ -150,7 +151,7 @@ func TestWaitFailsAtAReplicaThatHasNotStarted(t *testing.T) {
 		"the machine is ahead of the log": func(*GroupConfig) {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<30)
 				e := c.startSingle()
 				last := mustPropose(t, e, 1, "x").Index

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft"
@@ -96,7 +97,7 @@ func (n *node) awaitAllInstalled(t *testing.T) {
 
 // A core repeats its need only once per election timeout. No slot may lie idle until then.
 func TestSmallSnapshotsFollowEachOther(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := startManyLagging(t)
 		c.net.isolate(behind.id, false)
 		waitFor(t, "the first transfer", func() bool { return leader.courier.count() > 0 })
@@ -115,7 +116,7 @@ func TestSmallSnapshotsFollowEachOther(t *testing.T) {
 }
 
 func TestRefusedSnapshotsDoNotFollowEachOther(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := startManyLagging(t)
 		leader.courier.failWith(errors.New("no space"))
 		c.net.isolate(behind.id, false)
@@ -133,7 +134,7 @@ func TestRefusedSnapshotsDoNotFollowEachOther(t *testing.T) {
 
 // A transfer to a dead node would hold its slot until a timeout, once for each group.
 func TestSilentFollowerGetsNoSendSlot(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := startManyLagging(t)
 		slots := leader.engine.sendSlots
 		slots.withhold(defaultSnapshotSends)

@@ -86,10 +86,11 @@ func (e *Engine) decodeForwarded(from wire.NodeID, encoded []byte) (request, err
 		tag:      req.tag,
 		place:    req.place,
 		applied:  wire.Index(g.applied.Load()),
+
+		// The origin has admitted the command, and bounds how many of its commands wait here.
+		// After a refusal it could only send the command again.
+		waitsForRoom: req.op == opPropose && g.view.Load().leader == e.cfg.Self,
 	}
-	// The origin has admitted the command, and bounds how many of its commands wait here. After a
-	// refusal it could only send the command again.
-	r.waitsForRoom = req.op == opPropose && g.view.Load().leader == e.cfg.Self
 	err = r.readData(req.data)
 	return r, err
 }

@@ -19,7 +19,7 @@ import (
 func TestCloseMissesNobody(t *testing.T) {
 	for _, how := range []string{"close", "kill"} {
 		t.Run(how, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, 1, 2)
 				c.net.delay = time.Millisecond
 				c.startAll()
@@ -102,7 +102,7 @@ func wantNilOrCode(t *testing.T, err error, codes ...wire.Code) {
 // Close hands the leaderships over and lets requests finish. Under a steady load nobody sees an
 // unknown outcome, and the other nodes have a leader at once.
 func TestCloseHandsOver(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
 		c.net.delay = time.Millisecond
 		heartbeat := 300 * time.Millisecond
@@ -144,7 +144,7 @@ func TestCloseHandsOver(t *testing.T) {
 // A caller that found the engine open, and reaches a queue only after Close has closed it, is
 // refused and not left waiting.
 func TestRequestThatRacesWithCloseIsRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		e := c.leader(1).engine
 		w, err := e.Watch(1)
@@ -167,7 +167,7 @@ func TestRequestThatRacesWithCloseIsRefused(t *testing.T) {
 
 // Close returns when it is called before Start, without a quorum, or with a context that has ended.
 func TestCloseInOddStates(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		n := c.prepare(1)
 		if err := n.engine.Close(context.Background()); err != nil {
@@ -202,7 +202,7 @@ func TestCloseInOddStates(t *testing.T) {
 
 // A hung disk does not keep Close for ever, and it says what is stuck.
 func TestCloseWithHungDisk(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 1, 1)
 		n := c.leader(1)
 		gate := make(chan struct{})
@@ -263,7 +263,7 @@ func (c *cluster) leaderOf(g wire.GroupID, among ...wire.NodeID) *node {
 // After a node says goodbye, the groups that it led hold elections without waiting for their
 // timeouts. Other groups keep their leaders.
 func TestGoodbyeOfALeaderStartsElectionsAtOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
 		c.net.delay = time.Millisecond
 		c.startAll()

@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -17,9 +18,9 @@ import (
 // slot for one meanwhile.
 func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
 	for name, usedSlots := range map[string]int{"places free": 0, "all places taken": defaultSnapshotSends} {
-		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, true) }) })
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { installSlowly(t, usedSlots, true) }) })
 		t.Run(name+", and the transfer fails at its end", func(t *testing.T) {
-			inBubble(t, func(t *testing.T) { installSlowly(t, usedSlots, false) })
+			synctest.Test(t, func(t *testing.T) { installSlowly(t, usedSlots, false) })
 		})
 	}
 }
@@ -68,7 +69,7 @@ func installSlowly(t *testing.T, usedSlots int, asyncInstall bool) {
 // A caller of MakeSnapshot is answered with a snapshot that came from a peer, if that is
 // recent enough.
 func TestMakeSnapshotAcceptsAReceivedSnapshot(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
 		leader, behind := c.leaveBehind(t, 300)
 		behind.snaps.failWith(errors.New("no disk"))
@@ -129,7 +130,7 @@ func TestFrozenThatPanics(t *testing.T) {
 		"none": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 				custom := &customMachine{frozen: frozen}
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return custom }
@@ -161,7 +162,7 @@ func (w slowWriter) Write(p []byte) (int, error) {
 
 // A machine that writes a large state in one call does not delay Kill.
 func TestKillWhileALargeStateIsWritten(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		config := c.config
 		c.config = func(cfg *Config) {
@@ -195,7 +196,7 @@ func TestStopOrRemoveWhileALargeStateIsRestored(t *testing.T) {
 		"replica": func(n *node) error { return n.engine.RemoveGroup(timeoutCtx(time.Minute), 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 3, 1), 4000)
 				slow := &slowReader{began: make(chan struct{})}
 				c.machines = func(id wire.NodeID, _ wire.GroupID) StateMachine {
@@ -273,7 +274,7 @@ func TestFailedStartOfATransferFreesItsSlot(t *testing.T) {
 // A snapshot that was set aside as damaged no longer allows a compaction, because only the log has
 // those entries now.
 func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 8000)
 		config := c.config
 		c.config = func(cfg *Config) {
@@ -323,8 +324,7 @@ func TestPanicOnADamagedSnapshotQuarantines(t *testing.T) {
 	snaps.receive(1, memSnap{s: wire.Snapshot{Index: 9, Term: 1}, state: make([]byte, 100), bad: true})
 	e := &Engine{cfg: Config{Snapshots: snaps}, ctx: t.Context()}
 	err := e.load(panicky{}, 1, &wire.Snapshot{Index: 9}, func(int) error { return nil })
-	var broken *restoreError
-	if !errors.As(err, &broken) {
+	if _, ok := errors.AsType[*restoreError](err); !ok {
 		t.Errorf("it was taken for what it had been: %v", err)
 	}
 }
@@ -340,7 +340,7 @@ func (panicky) Restore(_ wire.Index, r io.Reader) error {
 
 // The end of a cancelled transfer says nothing about the transfer that has replaced it.
 func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		for _, n := range c.nodes {
 			n.courier.time = time.Hour
@@ -360,7 +360,7 @@ func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
 
 // Callers who wait for a snapshot are bounded, also those who have cancelled.
 func TestMakeSnapshotIsBounded(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		release := make(chan struct{})
 		custom := &customMachine{
@@ -404,7 +404,7 @@ func TestLateAppliedNoticeDoesNotUndoAnInstall(t *testing.T) {
 // Replicas are created and removed while a large state of another group is written, and no snapshot
 // of a removed one reappears.
 func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1, 2), 1<<20)
 		config := c.config
 		c.config = func(cfg *Config) {

@@ -14,7 +14,7 @@ import (
 // All replicas make their snapshots at the same indexes, and drop the log up to there except for
 // its tail.
 func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
 		last := proposeMany(t, c.leader(1).engine, 1, 200)
 		for _, n := range c.nodes {
@@ -49,7 +49,7 @@ func TestSnapshotsAreMadeAndLogsCompacted(t *testing.T) {
 // Under load, a follower that is behind the start of the leader's log is sent one snapshot. Its
 // applied index jumps once the data is restored, and it continues from the log.
 func TestSnapshotToALaggingFollower(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		last := proposeMany(t, leader.engine, 1, 100)
 		w, _ := behind.engine.Watch(1)
@@ -88,7 +88,7 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 
 // A learner that was added after the log was compacted gets a snapshot and is promoted.
 func TestSnapshotToANewLearner(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
 		victim := c.other(c.leader(1))
 		mustChange(t, c.leader(1), wire.OneChange(wire.ChangeRemove, victim.id))
@@ -115,7 +115,7 @@ func TestSnapshotToANewLearner(t *testing.T) {
 // A receiver that dies between the arrival of a snapshot and its install has the new state after
 // its start, whole.
 func TestInstallIsFinishedAtTheStart(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
 		c.killOnArrival(behind)
 		had := behind.snaps
@@ -157,7 +157,7 @@ func (c *cluster) killOnArrival(behind *node) {
 // If a start has no space to finish an install, the replica starts from its earlier state, and the
 // snapshot is offered again.
 func TestStartWithoutSpaceForASnapshot(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _, behind := newLagging(t)
 		c.killOnArrival(behind)
 		tries := 0
@@ -182,7 +182,7 @@ func TestStartWithoutSpaceForASnapshot(t *testing.T) {
 // If the newest snapshot is damaged, the one before it serves as long as the log reaches back to
 // it. Without a usable one, the replica is out of service and does not start from a wrong state.
 func TestDamagedSnapshotAtTheStart(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		config := c.config
 		c.config = func(cfg *Config) {
@@ -226,7 +226,7 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 // command before a snapshot. Otherwise each start would have to restore a state that the machine
 // has already, and would fail on a disk without space for that.
 func TestLogStaysFromTheLastCommand(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		c.startAll()
 		n := c.leader(1)
@@ -258,7 +258,7 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 // If the store cannot set a damaged snapshot aside, it returns the same one again and again. The
 // start must not try it for ever.
 func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startSnapshotCluster(t)
 		proposeMany(t, c.leader(1).engine, 1, 200)
 		waitFor(t, "a compacted log", func() bool { return c.nodes[2].firstIndex(1) > 50 })
@@ -278,7 +278,7 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 func TestMachineThatDoesNotRestore(t *testing.T) {
 	for name, broken := range map[string]error{"broken": errors.New("cannot"), "no space": wire.ErrNoSpace} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, _, behind := newLagging(t)
 				tries := 0
 				behind.machines[1].onRestore = func(wire.Index) error {
@@ -310,7 +310,7 @@ func TestMachineThatDoesNotRestore(t *testing.T) {
 // A snapshot that is damaged here, or has come damaged twice, is not sent again: another one
 // is made.
 func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		before := len(leader.snaps.saved())
 		for _, n := range c.nodes {
@@ -329,7 +329,7 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 // A new snapshot of an idle group needs an empty entry. While the group cannot commit without the
 // follower that refuses the snapshots, the retries must not make its log grow.
 func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		for _, n := range c.nodes {
 			n.courier.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
@@ -347,7 +347,7 @@ func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 // Snapshot transfers are cancelled when the leadership is lost, the group is removed or the engine
 // stops, and leave nothing behind.
 func TestSnapshotTransfersAreCancelled(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		for _, n := range c.nodes {
 			n.courier.time = time.Hour
@@ -375,7 +375,7 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 // MakeSnapshot returns a snapshot with all that was applied before the call. If nothing is new, it
 // makes no second one.
 func TestMakeSnapshot(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		c.startAll()
 		last := proposeMany(t, c.leader(1).engine, 1, 3)
@@ -419,7 +419,7 @@ func TestLogMarks(t *testing.T) {
 
 // A snapshot that could not be written is tried again, whether or not the group continues.
 func TestSnapshotIsTriedAgain(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		n := c.nodes[1]
 		n.snaps.failWith(errors.New("no disk"))
@@ -434,7 +434,7 @@ func TestSnapshotIsTriedAgain(t *testing.T) {
 // Snapshots that came due while a slow one was being made are made up for once the group is quiet,
 // so that its log is compacted after all.
 func TestMissedSnapshotIsMadeUpFor(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 4000)
 		n := c.nodes[1]
 		n.snaps.slow = time.Second

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -86,7 +87,7 @@ func newSized(t testing.TB, size int64, groups ...wire.GroupID) (_ *cluster, clo
 }
 
 func TestCopyThatDoesNotFitLeavesCompactionGoing(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _ := startSized(t, largeState, 1)
 		leader, behind := c.leaveBehind(t, 200)
 		leader.snaps.failWith(wire.ErrNoSpace)
@@ -105,7 +106,7 @@ func TestCopyThatDoesNotFitLeavesCompactionGoing(t *testing.T) {
 }
 
 func TestNoReferenceIsMadeIfTheViewFailsToClose(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, closeFails := startSized(t, largeState, 1)
 		closeFails.Store(true)
 		leader := c.leader(1)
@@ -118,7 +119,7 @@ func TestNoReferenceIsMadeIfTheViewFailsToClose(t *testing.T) {
 }
 
 func TestUnderestimatedStateIsCopiedOnce(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _ := startSized(t, 1, 1)
 		leader := c.leader(1)
 		for range 3 {
@@ -135,7 +136,7 @@ func TestUnderestimatedStateIsCopiedOnce(t *testing.T) {
 }
 
 func TestOnlyTheNextTransfersHaveCopies(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		groups := []wire.GroupID{1, 2, 3, 4, 5}
 		c, _ := startSized(t, largeState, groups...)
 		leader := c.leader(1)
@@ -203,7 +204,7 @@ func (v gatedView) Close() error {
 }
 
 func TestBlockedCloseOfAViewDelaysOnlyItsOwnReference(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const blocked, removed, healthy = 1, 2, 3
 		c, _ := newSized(t, largeState, blocked, removed, healthy)
 		gate := make(chan struct{})
@@ -242,7 +243,7 @@ func TestBlockedCloseOfAViewDelaysOnlyItsOwnReference(t *testing.T) {
 }
 
 func TestBlockedCloseOfAViewAddsNoSaver(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		configure := c.config
 		c.config = func(cfg *Config) {

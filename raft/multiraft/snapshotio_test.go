@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft"
@@ -98,7 +99,7 @@ func TestSnapshotOfACarelessMachineIsRefused(t *testing.T) {
 		"the rest is unflushed": {unflushed(5000), "must flush"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
 					return &carelessMachine{writeTo: tc.writeTo}

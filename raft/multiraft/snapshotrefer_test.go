@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -30,7 +31,7 @@ func TestWouldRefer(t *testing.T) {
 		"an unknown group": {3, 2, 1001, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, tc.voters, 1)
 				c.mayRefer = true
 				c.config = func(cfg *Config) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -31,7 +32,7 @@ func (m *slowFreezer) FreezeBeside(resume func(*atomic.Uint64)) (Frozen, error) 
 // hangInFlush returns a node whose group 1 waits for the disk in FreezeBeside.
 func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
 	c := withSnapshots(newCluster(t, 1, 1), 4000)
-	m := &slowFreezer{hookedMachine: hookedMachine{hook: func(string) {}}, disk: make(chan error)}
+	m := &slowFreezer{hook: func(string) {}, disk: make(chan error)}
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
 	e := c.startSingle()
 	t.Cleanup(func() {
@@ -43,7 +44,7 @@ func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
 }
 
 func TestCommandsDoNotHideAHungFlush(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, e, m := hangInFlush(t)
 		stuckDespite := func(counter *atomic.Uint64) bool {
 			for range 100 {
@@ -63,7 +64,7 @@ func TestCommandsDoNotHideAHungFlush(t *testing.T) {
 }
 
 func TestARestartWaitsForTheFlushOfTheEarlierMachine(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, e, m := hangInFlush(t)
 		e.lookup(1).quarantine(ErrReopen)
 		restart := Restart{
@@ -82,7 +83,7 @@ func TestARestartWaitsForTheFlushOfTheEarlierMachine(t *testing.T) {
 
 func TestAGroupGoesOnBesideAFreezeButItsSnapshotWaits(t *testing.T) {
 	for _, outcome := range []error{nil, wire.ErrNoSpace, ErrReopen} {
-		inBubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c, e, m := hangInFlush(t)
 			time.Sleep(time.Minute)
 			n := c.nodes[1]

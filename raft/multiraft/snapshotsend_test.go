@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft"
@@ -10,7 +11,7 @@ import (
 // References end with the process, so after a restart a leader has a shortened log and no snapshot
 // at all.
 func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		c.mayRefer = true
 		c.startAll()
@@ -40,7 +41,7 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, leader, behind := newLagging(t)
 				e, g := leader.engine, leader.engine.lookup(1)
 				leader.courier.time = time.Second

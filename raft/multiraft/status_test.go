@@ -3,6 +3,7 @@ package multiraft
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -12,7 +13,7 @@ import (
 // A leader whose followers answer but accept no entries reports its group as stuck, until they do.
 // Idle groups, and groups led by other nodes, are not reported.
 func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1, 2)
 		leader := c.leader(1)
 		mustPropose(t, leader.engine, 1, "before")
@@ -65,7 +66,7 @@ func TestStatusShowsGroupsWithoutProgress(t *testing.T) {
 // A linearizable read waits for an election to end. If no leader appears, it fails with
 // CodeNoLeader long before its deadline, and at once if there has been none for a while.
 func TestReadsWithoutALeader(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, 1)
 		leader := c.leader(1)
 		n := c.other(leader)

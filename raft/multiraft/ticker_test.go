@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -10,7 +11,7 @@ import (
 func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
 	for _, scenario := range []string{"silence while asleep", "silence while awake", "goodbye"} {
 		t.Run(scenario, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, 1)
 				c.config = func(cfg *Config) { cfg.NoSleep = scenario == "silence while awake" }
 				for id := range wire.NodeID(3) {

@@ -53,7 +53,7 @@ func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.G
 // the request then waits for the worker's answer.
 func (r replicaRequest) beginTransfer() error {
 	g := r.g
-	t := &transferWait{caller: caller{done: make(chan outcome, 1), callback: r.callback}, to: r.target}
+	t := &transferWait{done: make(chan outcome, 1), callback: r.callback, to: r.target}
 	if !g.w.inbox.enqueueTask(func(w *worker) { w.beginTransfer(g, t) }) {
 		return g.stoppedError()
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft"
@@ -335,7 +336,7 @@ func TestProposalsMakeTheNextCommitOfASlowDisk(t *testing.T) {
 // A peer that takes messages and never answers delays no turn, and what is queued for it is
 // bounded.
 func TestBlackHolePeer(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.net.dropIf(func(from, to wire.NodeID, _ *wire.Message) bool { return from == 3 || to == 3 })
 		c.start(1, 2, 3)
@@ -355,7 +356,7 @@ func TestBlackHolePeer(t *testing.T) {
 
 // A command waits only for the disk and the network, never for a tick.
 func TestLatencyIsNoTick(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.config = func(cfg *Config) { cfg.Heartbeat, cfg.ElectionTimeout = 10*time.Second, 100*time.Second }
 		c.net.delay = time.Millisecond

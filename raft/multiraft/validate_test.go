@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/raft/wire"
@@ -12,7 +13,7 @@ import (
 // is proposed, from here and from a peer alike: in the log it would take the group out of service
 // on every node.
 func TestUnreadableCommandIsRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.validate = func(command []byte) error {
 			if string(command) == "poison" {

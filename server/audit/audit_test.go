@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -63,7 +64,7 @@ func (d *disk) setFault(err error) {
 }
 
 func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d, flood := newDisk(), 20_000
 		l := start(d.store, d.store, d.store)
 		for range flood {
@@ -88,7 +89,7 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 }
 
 func TestRefusedHandshakesTakeLittleSpace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newDisk()
 		l := start(d.store, d.store, d.store)
 		refused := &tls.CertificateVerificationError{
@@ -109,7 +110,7 @@ func TestRefusedHandshakesTakeLittleSpace(t *testing.T) {
 
 func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 	for _, fault := range []error{errHung, syscall.ENOSPC} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			d, repaired, events := newDisk(), make(chan struct{}), 3*queueBytes/maxText
 			store := d.store
 			d.setFault(fault)
@@ -158,7 +159,7 @@ func TestRotationKeepsTheNewestLines(t *testing.T) {
 
 func TestFailingDiskDoesNotStopAStart(t *testing.T) {
 	for _, fault := range []error{errHung, syscall.EIO, syscall.ENOSPC, syscall.EROFS} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			repaired, repair := context.WithCancel(t.Context())
 			defer repair()
 			var stored atomic.Int64

@@ -301,7 +301,7 @@ func (history *keyspaceHistory) compareWith(at position, t *target) auditResult 
 	// the shipped index is appended, so that changes which are lost at the very end leave a
 	// hole too.
 	end, newest := bases[0].Extent, bases[len(bases)-1].To
-	for _, p := range append(history.ofKind(records.KindChanges), piece{Extent: records.Extent{From: at.Index}}) {
+	for _, p := range append(history.ofKind(records.KindChanges), piece{From: at.Index}) {
 		if to := min(p.From, at.Index); to > end.To {
 			h := hole{
 				From:   end.To,

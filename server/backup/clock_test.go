@@ -102,9 +102,9 @@ func TestRetentionGoesByNoBaseThatIsDatedTooEarly(t *testing.T) {
 		"the change is in a while": {now + 50*dayMillis, now - 8*dayMillis, 2},
 	} {
 		l := keyspaceHistory{[]piece{
-			{Extent: records.Extent{Kind: records.KindBase, To: 1, Last: now - 60*dayMillis}},
-			{Extent: records.Extent{Kind: records.KindChanges, From: 1, To: 2, Last: tc.change}},
-			{Extent: records.Extent{Kind: records.KindBase, To: 2, Last: tc.base}},
+			{Kind: records.KindBase, To: 1, Last: now - 60*dayMillis},
+			{Kind: records.KindChanges, From: 1, To: 2, Last: tc.change},
+			{Kind: records.KindBase, To: 2, Last: tc.base},
 		}}
 		if expired, _ := l.expired(false, now, keep); len(expired) != tc.expired {
 			t.Errorf("%s: %d pieces expire, want %d", name, len(expired), tc.expired)

@@ -51,10 +51,10 @@ func TestRekeyingLeavesNoGap(t *testing.T) {
 // A replica that is cut off can ship a base long after the keyspace has left that state.
 func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
 	l := &keyspaceHistory{[]piece{
-		{Extent: records.Extent{Kind: records.KindBase, To: 1, First: 100, Last: 100}},
-		{Extent: records.Extent{Kind: records.KindChanges, From: 1, To: 5, First: 200, Last: 200}},
-		{Extent: records.Extent{Kind: records.KindBase, To: 5, First: 800, Last: 800}},
-		{Extent: records.Extent{Kind: records.KindBase, To: 9, First: 900, Last: 900}},
+		{Kind: records.KindBase, To: 1, First: 100, Last: 100},
+		{Kind: records.KindChanges, From: 1, To: 5, First: 200, Last: 200},
+		{Kind: records.KindBase, To: 5, First: 800, Last: 800},
+		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
 	}}
 	for _, at := range []int64{500, 850} {
 		c, err := chooseChain([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)})
@@ -119,9 +119,9 @@ func TestGapIsLoggedOnce(t *testing.T) {
 // older than the base.
 func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
 	l := &keyspaceHistory{[]piece{
-		{Extent: records.Extent{Kind: records.KindBase, To: 1, First: 100, Last: 100}},
-		{Extent: records.Extent{Kind: records.KindBase, To: 9, First: 900, Last: 900}},
-		{Extent: records.Extent{Kind: records.KindChanges, From: 9, To: 12, First: 899, Last: 950}},
+		{Kind: records.KindBase, To: 1, First: 100, Last: 100},
+		{Kind: records.KindBase, To: 9, First: 900, Last: 900},
+		{Kind: records.KindChanges, From: 9, To: 12, First: 899, Last: 950},
 	}}
 	if beyond := l.chains()[0].afterGap; beyond.Kind != records.KindBase {
 		t.Errorf("verify would report lost objects before %+v", beyond.Extent)
@@ -180,12 +180,12 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 
 func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 	replaced := &keyspaceHistory{[]piece{
-		{Extent: records.Extent{Kind: records.KindBase, Group: 2, To: 1, First: 100, Last: 100}},
-		{Extent: records.Extent{Kind: records.KindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510}},
+		{Kind: records.KindBase, Group: 2, To: 1, First: 100, Last: 100},
+		{Kind: records.KindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510},
 	}}
 	histories := []*keyspaceHistory{
 		replaced,
-		{[]piece{{Extent: records.Extent{Kind: records.KindBase, Group: 3, To: 1, First: 500, Last: 900}}}},
+		{[]piece{{Kind: records.KindBase, Group: 3, To: 1, First: 500, Last: 900}}},
 	}
 	c, err := chooseChain(histories, Moment{Time: replaced.spans()[0].To})
 	if err != nil || c.base.Group != 2 {

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -20,7 +21,6 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -76,7 +76,7 @@ func newCluster(t *testing.T, nodes int) *cluster {
 		kills: map[flotilla.NodeID]func() error{},
 	}
 	t.Cleanup(c.net.Close)
-	c.source = Source{Location: bucket.Location{URL: filepath.Join(c.dir, "bucket")}, TempDir: c.dir}
+	c.source = Source{URL: filepath.Join(c.dir, "bucket"), TempDir: c.dir}
 	for id := flotilla.NodeID(nodes); id > 0; id-- {
 		c.addrs[id] = fmt.Sprintf("127.0.10.%d:7400", id)
 	}
@@ -85,7 +85,7 @@ func newCluster(t *testing.T, nodes int) *cluster {
 
 // simulate runs f with a new cluster on a simulated clock.
 func simulate(t *testing.T, nodes int, f func(*testing.T, *cluster)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, nodes)
 		defer c.killAll()
 		f(t, c)

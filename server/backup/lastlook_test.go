@@ -3,13 +3,12 @@ package backup
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestLooksShareOnlyAListingThatBeganAfterThem(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		packs := newSharedPacks()
 		var looks sync.WaitGroup
 		look := func(want uint64) {

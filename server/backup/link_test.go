@@ -73,8 +73,8 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 func (c *cluster) importFollower(name string, revision int64) flotilla.GroupID {
 	c.t.Helper()
 	l := linkwire.Link{
-		State:  linkwire.Following,
-		Source: linkwire.Source{Endpoints: []string{"http://source.invalid"}, Credentials: c.dir + "/absent"},
+		State:     linkwire.Following,
+		Endpoints: []string{"http://source.invalid"}, Credentials: c.dir + "/absent",
 	}
 	var saved bytes.Buffer
 	check(
@@ -112,16 +112,16 @@ func TestNamesOfOneHistoryAndOfTwo(t *testing.T) {
 	const now = 1_800_000_000_000
 	const clock, micros = 6e12, now * 1000
 	base := func(to flotilla.Index, revision int64) piece {
-		return piece{Extent: records.Extent{Kind: records.KindBase, To: to, Revision: revision, Last: now}}
+		return piece{Kind: records.KindBase, To: to, Revision: revision, Last: now}
 	}
 	changes := func(from, to flotilla.Index, revision int64) piece {
-		return piece{Extent: records.Extent{
+		return piece{
 			Kind:     records.KindChanges,
 			From:     from,
 			To:       to,
 			Revision: revision,
 			Last:     now,
-		}}
+		}
 	}
 	for name, x := range map[string]struct {
 		pieces []piece

@@ -69,7 +69,7 @@ func (x *verification) lostPolicies(ctx context.Context, a *account) (results []
 		if !isPieceError(err) {
 			return err
 		}
-		results = append(results, Verdict{Span: Span{To: timeAt(p.Last), Bytes: p.size()}, Err: err})
+		results = append(results, Verdict{To: timeAt(p.Last), Bytes: p.size(), Err: err})
 		return nil
 	}
 	if a.catalogFault() != nil {

@@ -15,7 +15,7 @@ import (
 func TestSortingKeepsCoveredChangesOfAnotherTime(t *testing.T) {
 	changes := func(from, to flotilla.Index, first, last int64) records.LocatedSection {
 		e := records.Extent{Kind: records.KindChanges, Name: "a", From: from, To: to, First: first, Last: last}
-		return records.LocatedSection{Section: records.Section{Extent: e}}
+		return records.LocatedSection{Extent: e}
 	}
 	before, covering, after := changes(0, 10, 100, 200), changes(10, 20, 300, 400), changes(20, 30, 700, 800)
 	for name, c := range map[string]struct {

@@ -6,10 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -30,7 +30,7 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 // A cluster that is bootstrapped again with another CA has another id. Its marker's name shows that
 // it is the successor.
 func TestLatestLifeIsFoundAcrossClusterIDs(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		source := Source{Location: newCluster(t, 1).source.Location, Life: LatestLife}
 		for _, value := range []string{"old", "new"} {
 			func() {

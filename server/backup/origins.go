@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"slices"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/level"
@@ -78,11 +79,11 @@ func (r *Reader) FindPurged(ctx context.Context, name string, group wire.GroupID
 // searchTenant returns the newest saved row of a tenant, or the zero row.
 func (a *account) searchTenant(ctx context.Context, tenant uint64) (savedRow, error) {
 	catalogs := a.usableCatalogs()
-	for i := len(catalogs) - 1; i >= 0; i-- {
+	for i, stored := range slices.Backward(catalogs) {
 		if !mayPrecedeDeletion(catalogs, i) {
 			continue
 		}
-		c, err := a.readOlderCatalog(ctx, catalogs[i])
+		c, err := a.readOlderCatalog(ctx, stored)
 		if isPieceError(err) {
 			continue
 		} else if err != nil {

@@ -63,7 +63,7 @@ func (n namesakes) add(e records.Extent) {
 	w, known := n[e.Group]
 	w.Group = e.Group
 	if !known || e.First < w.holder.began {
-		w.holder = holder{HistoryID: records.HistoryID{Name: e.Name, Group: e.Group}, began: e.First}
+		w.holder = holder{Name: e.Name, Group: e.Group, began: e.First}
 	}
 	w.Revision = max(w.Revision, e.Revision)
 	w.ended = w.ended || e.Kind == records.KindEnded

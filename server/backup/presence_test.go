@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -106,7 +106,7 @@ func busyHistory(days int, commandsPerObject wire.Index) (*pagedBucket, chain) {
 }
 
 func TestLookingForObjectsTakesSecondsAtAnyAge(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// On the 21st day, the indexes of the first two rates get another digit.
 		for _, commandsPerObject := range []wire.Index{1, 1000, 5400} {
 			for _, days := range []int{1, 21, 365} {

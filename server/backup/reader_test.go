@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/testutil/agetest"
 	"flotilla/raft/wire"
@@ -149,8 +148,8 @@ var sampleExtent = records.Extent{
 func sampleObject(t testing.TB) []byte {
 	var stored bytes.Buffer
 	w := records.ObjectWriter{Out: &stored, Index: records.Index{Cluster: wire.ClusterID{1}}}
-	first := records.Change{Command: flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, Time: 1000}
-	second := records.Change{Command: flotilla.Command{Index: 5, Term: 2, Data: []byte("two")}, Time: 1200}
+	first := records.Change{Index: 4, Term: 2, Data: []byte("one"), Time: 1000}
+	second := records.Change{Index: 5, Term: 2, Data: []byte("two"), Time: 1200}
 	content := records.AppendChange(records.AppendChange(nil, first, records.Change{}), second, first)
 	check(t, w.AddSmall(sampleExtent, records.Ties{}, content))
 	check(t, w.Close())

@@ -22,7 +22,7 @@ func TestCatalogsOfDeletionsFollowTheRetention(t *testing.T) {
 		step := kept.Milliseconds() / (catalogs / 2)
 		for i := range int64(catalogs) {
 			l.pieces = append(l.pieces, piece{
-				Extent: records.Extent{Kind: records.KindSnapshot, To: wire.Index(i), Revision: i, Last: i * step},
+				Kind: records.KindSnapshot, To: wire.Index(i), Revision: i, Last: i * step,
 			})
 		}
 		// The half that is younger stays, and so does the last catalog before it.

@@ -123,7 +123,8 @@ func (p *plan) catalogOnly(ctx context.Context) *saved.Cluster {
 // saved returns s in the form of package saved.
 func (s *State) saved() saved.State {
 	return saved.State{
-		Position:   saved.Position{Index: s.index, Term: s.term},
+		Index:      s.index,
+		Term:       s.term,
 		Notes:      s.Avoided,
 		Write:      s.machine.WriteState,
 		Repeatable: true,

@@ -167,7 +167,7 @@ func (x *verification) verifyGroups(ctx context.Context, a *account) (results []
 		// The restore of a single keyspace takes its trust and settings from the catalog.
 		if err := a.catalogFault(); err != nil {
 			p := lastPiece(a.catalogs)
-			results = append(results, Verdict{Span: Span{To: timeAt(p.Last), Bytes: p.size()}, Err: err})
+			results = append(results, Verdict{To: timeAt(p.Last), Bytes: p.size(), Err: err})
 		}
 		return results, nil
 	}
@@ -198,7 +198,7 @@ func (x *verification) verifyGroups(ctx context.Context, a *account) (results []
 	for _, id := range slices.Sorted(maps.Keys(exists)) {
 		snapshots := a.snapshotsOf(ctx, id)
 		p := lastPiece(snapshots)
-		v := Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}}
+		v := Verdict{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}
 		switch {
 		case id == wire.MetadataGroup:
 			v.Err = a.catalogFault()

@@ -22,7 +22,7 @@ func (r *Reader) verifyHistory(
 	// If there is no chain, err is the error that a restore would report.
 	_, err := chooseChain([]*keyspaceHistory{history}, Moment{})
 	if len(chains) == 0 && len(history.ofKind(records.KindChanges)) > 0 {
-		return []Verdict{{Span: Span{Name: history.pieces[0].Name, Group: history.pieces[0].Group}, Err: err}}
+		return []Verdict{{Name: history.pieces[0].Name, Group: history.pieces[0].Group, Err: err}}
 	}
 	for i, c := range chains {
 		v := Verdict{Span: spans[i], End: c.end.To}

@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -24,7 +24,7 @@ func newAgedFolder(days int, step func() wire.Index) *agedFolder {
 	const halfHour = dayMillis / 48
 	f := &agedFolder{pagedBucket: new(pagedBucket)}
 	add := func(k records.Kind, from, to wire.Index, first, last int64) {
-		p := piece{Extent: records.Extent{
+		p := piece{
 			Kind:     k,
 			Group:    7,
 			Name:     "a",
@@ -33,7 +33,7 @@ func newAgedFolder(days int, step func() wire.Index) *agedFolder {
 			Revision: int64(to),
 			First:    first,
 			Last:     last,
-		}}
+		}
 		p.object.Key = p.Key(wire.ClusterID{})
 		f.history.pieces = append(f.history.pieces, p)
 		f.keys = append(f.keys, p.object.Key)
@@ -83,7 +83,7 @@ func (f *agedFolder) expectAsListed(t *testing.T, m Moment) int64 {
 }
 
 func TestEarlierMomentTakesFewPagesAtAnyAge(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, days := range []int{30, 365} {
 			f := newAgedFolder(days, func() wire.Index { return 540 })
 			last := f.history.pieces[len(f.history.pieces)-1]
@@ -98,7 +98,7 @@ func TestEarlierMomentTakesFewPagesAtAnyAge(t *testing.T) {
 }
 
 func TestWindowHasWhatAListingHas(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
 		// A burst around every third base makes changes that begin long before that base, so the
 		// first prefixes miss them.

@@ -4,14 +4,14 @@ package bundle
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestLargeFilesAreBoundedAndExpire(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l largeFiles
 		var cached, refused, late ops.BundleFile
 		compressed := make([]byte, MaxCachedBytes/2+1)

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
 	"flotilla/quictransport/pki"
 )
@@ -70,7 +70,7 @@ func TestConnectionOfAPastTenantTakesNothingFromOperators(t *testing.T) {
 }
 
 func TestManyAnonymousClientsHaveTimeToLogIn(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const poolSize = 10
 		clients := netip.MustParsePrefix("127.0.0.1/32")
 		other := netip.MustParsePrefix("127.0.0.2/32")

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,7 +20,6 @@ import (
 
 	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd"
@@ -63,7 +63,7 @@ func namesBoth(text string) bool {
 }
 
 func TestACertificateIsRefusedAtTheHostOfAnotherKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ca := startTwoTenants(t, ""), etcdtest.NewAuthority(t, "theirs")
 		c.Trust("prod", ca)
 		for name, conf := range map[string]*tls.Config{
@@ -92,7 +92,7 @@ func TestACertificateIsRefusedAtTheHostOfAnotherKeyspace(t *testing.T) {
 
 // A client or a proxy may send the requests for several hosts over one connection.
 func TestTheHostHeaderMustAgreeWithTheConnection(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca, dir := etcdtest.NewAuthority(t, "shared"), t.TempDir()
 		ca.WriteDir(dir, "staging", ca.Issue("server", func(x *x509.Certificate) { x.DNSNames = []string{"old.example"} }))
 		c := startTwoTenants(t, dir)
@@ -129,7 +129,7 @@ func TestTheHostHeaderMustAgreeWithTheConnection(t *testing.T) {
 }
 
 func TestOnlyTheLogNamesTheKeyspacesOfACallerWithoutACertificate(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startTwoTenants(t, "")
 		c.SetOpen("prod", true)
 		_, missing := c.send(c.AnonymousTLS(), "missing.etcd.test", putAt("missing.etcd.test"))
@@ -150,7 +150,7 @@ func TestOnlyTheLogNamesTheKeyspacesOfACallerWithoutACertificate(t *testing.T) {
 }
 
 func TestALoginForAnotherKeyspaceIsToldBothNames(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), startTwoTenants(t, "")
 		tenant := c.ClientTLS(tenantOf("prod"))
 		conn := etcdcaller.At(c.Cluster, c.Node(1).Addr, tenant).Dial(t, "")
@@ -181,7 +181,7 @@ func TestALoginForAnotherKeyspaceIsToldBothNames(t *testing.T) {
 }
 
 func TestAnOpenConnectionLearnsOfTheKeyspaceOfItsHost(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), startNamed(t, "prod")
 		conn := c.Dial(1, "staging", etcdtest.WithTLS(c.ClientTLS(tenantOf("prod"))))
 		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
@@ -194,7 +194,7 @@ func TestAnOpenConnectionLearnsOfTheKeyspaceOfItsHost(t *testing.T) {
 }
 
 func TestANodeThatLagsKnowsTheKeyspaceOfAHost(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true, RoundTrip: 20 * time.Millisecond})
 		c.Create("prod")
@@ -218,7 +218,7 @@ func TestANodeThatLagsKnowsTheKeyspaceOfAHost(t *testing.T) {
 }
 
 func TestTheHostOfADeletedKeyspaceStillDisagrees(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startTwoTenants(t, "")
 		etcdcaller.AddHostNames(t, c.Cluster, 1, "staging.test")
 		ofProd := c.ClientTLS(tenantOf("prod"))

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,7 +17,6 @@ import (
 	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -62,7 +62,7 @@ func (c namedKeyspaces) wantKeyspace(conf *tls.Config, host, login, keyspace str
 }
 
 func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := startNamed(t, "prod", "staging")
 		ca := etcdtest.NewAuthority(t, "theirs")
@@ -102,7 +102,7 @@ func TestTheHostOfADeletedKeyspaceIsRefusedUntilItIsForgotten(t *testing.T) {
 }
 
 func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startNamed(t, "a", "b")
 		inherit := func(names ...string) (*etcdtest.Authority, *tls.Config) {
 			ca := etcdtest.NewAuthority(t, "theirs")
@@ -133,7 +133,7 @@ func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
 }
 
 func TestARootAndItsIntermediateTakeNoClientsFromEachOther(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("n", 62)
 		first, second := long+"1", long+"2"
 		c := startNamed(t, first, second)
@@ -153,7 +153,7 @@ func TestARootAndItsIntermediateTakeNoClientsFromEachOther(t *testing.T) {
 }
 
 func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var link lossySocket
 		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true, Host: func(cfg *flotilla.Config) {
@@ -175,7 +175,7 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 }
 
 func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ca := startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
 		client := c.ForeignTLS(ca, "app")
 		c.Trust("staging", ca)
@@ -192,7 +192,7 @@ func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
 // Without a leader of group 0, a node cannot tell whether a keyspace was created beyond a
 // partition.
 func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 5,
 			TLS:   true,
@@ -220,7 +220,7 @@ func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 }
 
 func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true})
 		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)

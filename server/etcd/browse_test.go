@@ -11,13 +11,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"
@@ -25,7 +25,7 @@ import (
 )
 
 func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		c.Create("locked")
 		for _, keyspace := range []string{"default", "locked"} {
@@ -110,7 +110,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 }
 
 func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, conn, s := t.Context(), c.Dial(1, "default"), c.Node(1).Server
 		for i := range 12 { // revisions 2 to 13
@@ -148,7 +148,7 @@ func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
 }
 
 func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
 		log := mustValue(audit.Open(dir, audit.Options{}))
 		c := etcdtest.Simulate(t, etcdtest.Options{

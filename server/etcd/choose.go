@@ -162,8 +162,9 @@ type loginTarget struct {
 // password, which does not reveal whether the keyspace exists.
 func (c *call) chooseForLogin(name string) (target loginTarget, err error) {
 	var named string
-	if at := strings.LastIndexByte(name, '@'); at > 0 && catalog.CheckKeyspaceName(name[at+1:]) == nil {
-		target.shortName, named = name[:at], name[at+1:]
+	user, keyspace, found := strings.CutLast(name, "@")
+	if found && user != "" && catalog.CheckKeyspaceName(keyspace) == nil {
+		target.shortName, named = user, keyspace
 	}
 
 	target.keyspace, err = c.keyspaceFor(named)

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,7 +15,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -29,7 +29,7 @@ func dialAs(c *etcdtest.Cluster, config *tls.Config, host string) *grpc.ClientCo
 }
 
 func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		all := pki.AllRights()
@@ -91,7 +91,7 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 }
 
 func TestReadOnlyCertificateChangesNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		reader := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default", ReadOnly: true}
 		wantError(
@@ -135,7 +135,7 @@ func TestReadOnlyCertificateChangesNothing(t *testing.T) {
 }
 
 func TestConnectionEndsWithItsCertificate(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		var stream pb.Lease_LeaseKeepAliveClient
 		eventuallyEquals(t, nil, func() (err error) {

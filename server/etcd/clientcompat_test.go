@@ -8,6 +8,7 @@ import (
 	"net/http/httptrace"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,7 +33,7 @@ func simulateWithPasswords(t *testing.T) *etcdtest.Cluster {
 }
 
 func TestAReaderMayNestTransactionsThatOnlyRead(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		wantError(t, tryPut(ctx, c.Dial(1, "default"), "k", "v"), nil)
 		reader := pb.NewKVClient(c.Dial(1, "default", etcdtest.WithTLS(c.ClientTLS(pki.Rights{
@@ -61,7 +62,7 @@ func TestAReaderMayNestTransactionsThatOnlyRead(t *testing.T) {
 }
 
 func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), simulateWithPasswords(t)
 		enableAuth(t, c, "default")
 		conn := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
@@ -100,7 +101,7 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 
 // jetcd opens a stream for each watch, and all of them come back at once with the same ended token.
 func TestRefusedWatchesLeaveCapacityForTheLogin(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), simulateWithPasswords(t)
 		enableAuth(t, c, "default")
 		conn := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
@@ -119,7 +120,7 @@ func TestRefusedWatchesLeaveCapacityForTheLogin(t *testing.T) {
 }
 
 func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)
 		ctx := testenv.Context(t, time.Hour)
 		both := c.ClientTLS(pki.AllRights())

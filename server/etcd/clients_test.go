@@ -17,7 +17,6 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -31,7 +30,7 @@ func reportOn(t *testing.T, c *etcdtest.Cluster, nodes ...flotilla.NodeID) diagn
 }
 
 func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 },
 			Server: func(c *etcd.Config) { c.Passwords, c.SlowRequest = true, time.Nanosecond },
@@ -91,7 +90,7 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 }
 
 func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: oneWriteAtATime})
 		client := func(name string) *grpc.ClientConn {
@@ -139,7 +138,7 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 }
 
 func TestAClientsExpiringCertificateIsReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +24,6 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -240,7 +240,7 @@ func (n naming) clients(t *testing.T, c *etcdtest.Cluster, company *etcdtest.Aut
 
 func TestASyncedClientOutlivesTheNodeThatItAsked(t *testing.T) {
 	for name, n := range namings {
-		t.Run(name, func(t *testing.T) { testenv.Bubble(t, n.syncAndStop) })
+		t.Run(name, func(t *testing.T) { synctest.Test(t, n.syncAndStop) })
 	}
 }
 
@@ -313,7 +313,7 @@ func TestMemberListWarnsOnlyOfTheHostOfOneNode(t *testing.T) {
 				t.Errorf("the findings for %v are %s", list.Members, found)
 			}
 		}
-		t.Run(x.dial, func(t *testing.T) { testenv.Bubble(t, check) })
+		t.Run(x.dial, func(t *testing.T) { synctest.Test(t, check) })
 	}
 }
 
@@ -322,7 +322,7 @@ func TestTheAdviceForALackingHostNamesTheShownCertificate(t *testing.T) {
 		"--etcd-cert":        {company: "lb.test 10.0.0.99"},
 		"flotilla cert node": {company: "lb.test", advertise: "10.0.1.#"},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := n.start(t, etcdtest.NewAuthority(t, "company"))
 			found := c.Node(1).Server.Findings()
 			advises := slices.ContainsFunc(found, func(f protocol.Finding) bool {
@@ -337,7 +337,7 @@ func TestTheAdviceForALackingHostNamesTheShownCertificate(t *testing.T) {
 
 // A command with --etcd-ca does not ask, because its --tls-dir may be that of another cluster.
 func TestOurOwnClientIsShownTheNodesCertificateOnlyIfItAsks(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		company := etcdtest.NewAuthority(t, "company")
 		c := naming{company: "lb.test 10.0.0.%"}.start(t, company)
 		for offered, ca := range map[string]*x509.Certificate{
@@ -356,7 +356,7 @@ func TestOurOwnClientIsShownTheNodesCertificateOnlyIfItAsks(t *testing.T) {
 }
 
 func TestMemberListAvoidsTheHostOfAnotherKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		company := etcdtest.NewAuthority(t, "company")
 		n := naming{advertise: "etcd-#.test", keyspace: "etcd-1.test", other: "etcd-2.test etcd-3.test", companysCA: true}
 		c := n.start(t, company)
@@ -368,7 +368,7 @@ func TestMemberListAvoidsTheHostOfAnotherKeyspace(t *testing.T) {
 }
 
 func TestOnlyAPossibleHostNameGetsIntoAFinding(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := naming{}.start(t, etcdtest.NewAuthority(t, "company"))
 		for _, length := range []int{10_000, 10} {
 			conf := c.AnonymousTLS()
@@ -384,7 +384,7 @@ func TestOnlyAPossibleHostNameGetsIntoAFinding(t *testing.T) {
 }
 
 func TestAMissingKeyspaceBlamesTheHostThatChoseIt(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		err := tryPut(t.Context(), c.Dial(1, "", grpc.WithAuthority("etcd_backend")), "k", "v")
 		wantCode(t, err, codes.NotFound, "a proxy or its upstream")

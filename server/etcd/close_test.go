@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -27,7 +26,7 @@ func inBackground(f func() error) <-chan error {
 
 // etcd's clients repeat no write, so a node that stops must not give one up that could succeed.
 func TestCloseLetsAWriteWaitForItsLeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		node := c.Node(1)
 		elected := time.Now().Add(time.Minute)
@@ -48,7 +47,7 @@ func TestCloseLetsAWriteWaitForItsLeader(t *testing.T) {
 }
 
 func TestCloseGivesALockAMomentButEndsStreamsAtOnce(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		stopping, staying := c.Dial(1, "default"), c.Dial(2, "default")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, stopping, "k", "v") })

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"
 )
@@ -35,7 +35,7 @@ func wantCompacted(t *testing.T, c *etcdtest.Cluster, name string, want int64) {
 }
 
 func TestCompactionFollowsKeyspaceThenClusterThenFlags(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		n, own := c.Node(1), c.Create("own")
 		c.Create("off")
@@ -62,7 +62,7 @@ func TestCompactionFollowsKeyspaceThenClusterThenFlags(t *testing.T) {
 }
 
 func TestCompactionSurvivesCrashes(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		wantError(t, c.Node(1).Host.Admin().Set(t.Context(), "compaction", "20s"), nil)
 		makeHistory(t, c, "default")
@@ -81,7 +81,7 @@ func TestCompactionSurvivesCrashes(t *testing.T) {
 }
 
 func TestNodesCompareFlagsAndHandOnTheAgesOfRevisions(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		warns := func() bool {
 			return slices.ContainsFunc(c.Node(2).Keyspaces.Findings(), func(f protocol.Finding) bool {

@@ -13,13 +13,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -54,7 +54,7 @@ func TestTLS12NeedsStrongCiphers(t *testing.T) {
 }
 
 func TestRejectedClientLearnsWhy(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ca := etcdtest.NewAuthority(t, "etcd-ca")
 		c.Trust("default", ca)
@@ -116,7 +116,7 @@ func TestRejectedClientLearnsWhy(t *testing.T) {
 }
 
 func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ca := etcdtest.NewAuthority(t, "etcd-ca")
@@ -156,7 +156,7 @@ func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
 }
 
 func TestRevokingAccessClosesItsConnections(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "shared")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		stream := func(keyspace string, conf *tls.Config) pb.Lease_LeaseKeepAliveClient {
@@ -205,7 +205,7 @@ func TestRevokingAccessClosesItsConnections(t *testing.T) {
 }
 
 func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, ca, dir := t.Context(), etcdtest.NewAuthority(t, "public"), t.TempDir()
 		issue := func(hosts ...string) {
 			ca.WriteDir(dir, "server", ca.Intermediate("between").Issue("server", func(x *x509.Certificate) {

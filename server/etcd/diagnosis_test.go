@@ -3,17 +3,17 @@ package etcd_test
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/admin/status/diagnose"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		id := c.Create("default")
 		for range 2 {

@@ -2,19 +2,19 @@ package etcd_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link/source"
 )
 
 func TestOnlyALinkReadsThePresentOfAFencedKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster, ctx := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), t.Context()
 		first := newLeaseClient(t, cluster, 1)
 		ttls := []int64{30, 3600} // one is renewed in the leader's memory, and one in the log

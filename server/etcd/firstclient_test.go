@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,14 +17,13 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := mustValue(os.Create(filepath.Join(t.TempDir(), "log")))
 		defer log.Close()
 		ctx := t.Context()
@@ -68,7 +68,7 @@ func TestAServiceNameLeadsToDefaultAndOtherNamesAreRefusedWithAReason(t *testing
 }
 
 func TestInstructionsFollowTheKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.UnsafePlain = true }})
 		operator := c.Client()
 		want := func(text string, present bool) {
@@ -88,7 +88,7 @@ func TestInstructionsFollowTheKeyspace(t *testing.T) {
 }
 
 func TestAnAdministratorChecksAClusterWithoutDefault(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true}).Beside(etcdtest.Options{TLS: true})
 		admin := dialAs(c, c.ClientTLS(pki.AllRights()), c.Node(1).Addr)

@@ -5,13 +5,13 @@ package etcd_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -56,7 +56,7 @@ func TestALeakKeepsNoSmallNeighbourOutAndNobodyIsClosed(t *testing.T) {
 		"memory":      {32 << 20, etcd.Limits{}, 5},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := etcdtest.Simulate(t, etcdtest.Options{
 					TLS:    true,
 					Memory: full.memory,

@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -31,7 +31,7 @@ func wantHTTP(t *testing.T, c *etcdtest.Cluster, r *http.Request, code int, text
 }
 
 func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.RequestBytes = 1 << 10 }})
 		for _, x := range []struct {
 			route, body string

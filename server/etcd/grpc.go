@@ -96,9 +96,10 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 
 	from, _ := peer.FromContext(ctx)
 	t := &grpcTransport{
-		stream:       stream,
-		conn:         from.LocalAddr.(connAddr).conn,
-		grpcReceiver: grpcReceiver{ctx: ctx, method: m},
+		stream: stream,
+		conn:   from.LocalAddr.(connAddr).conn,
+		ctx:    ctx,
+		method: m,
 	}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,7 +16,7 @@ import (
 )
 
 func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx := testenv.Context(t, 30*time.Second)
 		stream := mustValue(c.Dial(1, "default").NewStream(
@@ -27,7 +28,7 @@ func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
 }
 
 func TestCompressedRequestsCountByTheirWholeSize(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		conn := c.Dial(1, "default", grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip")))
 		value := strings.Repeat("v", 1<<20)

@@ -64,9 +64,10 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	// The argument true makes the reply flush after each message. t.window reserves memory for the
 	// bytes of the request that HTTP/2 may buffer before they are read.
 	t := &grpcOverHTTP{
-		httpReply:    newHTTPReply(w, true),
-		grpcReceiver: grpcReceiver{ctx: c.ctx, method: m},
-		body:         grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
+		httpReply: newHTTPReply(w, true),
+		ctx:       c.ctx,
+		method:    m,
+		body:      grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
 	}
 	defer t.window.close()
 

@@ -4,18 +4,18 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestEveryHeaderHasTheRealTerm(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(c *flotilla.Config) { c.Replication = 2 }})
 		group, key := c.Create("default"), []byte("k")
@@ -57,7 +57,7 @@ func TestEveryHeaderHasTheRealTerm(t *testing.T) {
 }
 
 func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		conn := c.Dial(c.Leader("default")%3+1, "default")
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
@@ -84,7 +84,7 @@ func TestAClientSeesItsOwnWriteAtTheSameNode(t *testing.T) {
 }
 
 func TestEveryMemberHasAClientURL(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.EtcdAddr = "" }})
 		wantHTTP(
 			t,
@@ -97,7 +97,7 @@ func TestEveryMemberHasAClientURL(t *testing.T) {
 }
 
 func TestANodeThatLagsNeverHidesAWriteFromItsWriter(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes:  3,

@@ -8,13 +8,13 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -29,7 +29,7 @@ func TestHealthWithoutAKeyspaceNeedsAMajority(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) { checkHealthNeedsAMajority(t, certificate) })
+			synctest.Test(t, func(t *testing.T) { checkHealthNeedsAMajority(t, certificate) })
 		})
 	}
 }
@@ -65,7 +65,7 @@ func checkHealthNeedsAMajority(t *testing.T, certificate func(*etcdtest.Cluster)
 
 // HAProxy checks with OPTIONS, unless it is told a method.
 func TestAHealthCheckByOptionsGetsTheTrueStatus(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2})
 		wantChecks := func(code int) {
 			for _, path := range []string{"/health", "/readyz", "/readyz/linearizable_read"} {
@@ -87,7 +87,7 @@ func TestAHealthCheckByOptionsGetsTheTrueStatus(t *testing.T) {
 
 // Any member answers a read for a node without a replica, but only the leader takes its writes.
 func TestHealthChecksFailOnlyAtANodeThatCannotWrite(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		time.Sleep(time.Minute) // for the leader to settle
 		view := c.Node(1).Host.View()

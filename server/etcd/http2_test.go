@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,7 +16,7 @@ import (
 )
 
 func TestStreamsThatFillAConnectionDoNotBlockItsClient(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)
 		ctx := testenv.Context(t, time.Minute)
 		both := c.ClientTLS(pki.AllRights())
@@ -40,7 +41,7 @@ func withWindow(web *http.Client, bytes int) *http.Client {
 }
 
 func TestALargeAnswerReachesASlowReaderOverHTTP2(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)
 		wantError(t, tryPut(t.Context(), c.Dial(1, "default"), "k", strings.Repeat("v", 1<<20)), nil)
 		web := withWindow(c.HTTPClient(c.ClientTLS(pki.AllRights())), 64<<10)
@@ -58,7 +59,7 @@ func TestALargeAnswerReachesASlowReaderOverHTTP2(t *testing.T) {
 }
 
 func TestUnreadRefusalsOverHTTP2AreLimited(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)
 		web, waiting := withWindow(c.HTTPClient(c.AnonymousTLS()), 1), 0
 		for range 100 {

@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/ticks"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -82,7 +81,7 @@ func (w wakeUps) total() (sum int64) {
 func TestIdleNodesWakeOnlyOnSharedTicks(t *testing.T) {
 	const nodes, sharedTicks = 3, 20
 	defer runtime.SetBlockProfileRate(0)
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// a plain timer that starts with the node falls between the shared ticks
 		time.Sleep(ticks.Interval / 2)
 		var sent atomic.Int64

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -42,7 +42,7 @@ func watchUntilRefused(ctx context.Context, conn *grpc.ClientConn) string {
 }
 
 func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		ctx, leave := context.WithCancel(t.Context())
 		defer leave()
@@ -87,7 +87,7 @@ func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
 }
 
 func TestLeasesBeyondTheirMemoryAreKeptAndExpire(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const leases, ttl = 2100, 30 // the node has memory for about 1,600 of one keyspace
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Memory: 8 << 20})
 		c := newLeaseClient(t, cluster, 1)

@@ -7,17 +7,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestAKeyspacesOwnServerCertificateLeadsOnlyToIt(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca, dir := etcdtest.NewAuthority(t, "theirs"), t.TempDir()
 		issue := func(keyspace string, hosts ...string) {
 			ca.WriteDir(dir, keyspace, ca.Issue("server", func(x *x509.Certificate) { x.DNSNames = hosts }))

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -88,7 +89,7 @@ func (c leaseClient) awaitKeys(n int64) {
 }
 
 func TestLeaseBoundsAndRevoke(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		ctx := t.Context()
 		const longest = 9_000_000_000
@@ -121,7 +122,7 @@ func TestLeaseBoundsAndRevoke(t *testing.T) {
 }
 
 func TestKeepAlivesAreAnsweredInOrder(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		few := func(cfg *etcd.Config) { cfg.Limits.KeyspaceRequests = 50 }
 		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{Server: few}), 1)
 		const n = 1000
@@ -150,7 +151,7 @@ func TestKeepAlivesAreAnsweredInOrder(t *testing.T) {
 }
 
 func TestManyLeasesExpireAfterARestart(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		c := newLeaseClient(t, cluster, 1)
 		c.grant(1, 3600)
@@ -177,7 +178,7 @@ func TestManyLeasesExpireAfterARestart(t *testing.T) {
 }
 
 func TestLeasesGoOnUnderANewLeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		old := cluster.Leader(etcd.DefaultKeyspace)
 		survivors := []leaseClient{newLeaseClient(t, cluster, old%3+1), newLeaseClient(t, cluster, (old+1)%3+1)}
@@ -200,7 +201,7 @@ func TestLeasesGoOnUnderANewLeader(t *testing.T) {
 }
 
 func TestImportedLeasesTakeTheirKeysAlong(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n = 300
 		var stream bytes.Buffer
 		w := state.NewWriter(&stream, state.Head{Revision: n + 1, Compacted: -1, Stamp: 1})
@@ -247,7 +248,7 @@ func BenchmarkKeepAlivesOnOneStream(b *testing.B) {
 
 // Nobody can renew a lease while its keyspace awaits voters, so its time must not run.
 func TestImportedLeasesWaitForVoters(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var stream bytes.Buffer
 		w := state.NewWriter(&stream, state.Head{Revision: 2, Compacted: -1, Stamp: 1})
 		kv := mvccwire.KeyValue{
@@ -310,7 +311,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 
 // A leader that was deposed leaves its proposals unanswered.
 func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{
 			Server: func(c *etcd.Config) { c.ElectionTimeout = 200 * time.Millisecond },
 		})
@@ -336,7 +337,7 @@ func TestKeepAliveDoesNotWaitForASilentLeader(t *testing.T) {
 }
 
 func TestRefusedExpiryIsTriedAgain(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{
 			Server: func(c *etcd.Config) { c.ElectionTimeout = 500 * time.Millisecond },
 		})
@@ -388,7 +389,7 @@ func (c leaseClient) keepAlive(ctx context.Context, id int64) (int64, error) {
 }
 
 func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		g, c := cluster.Create(etcd.DefaultKeyspace), newLeaseClient(t, cluster, 1)
 		c.grant(1, 60)
@@ -426,7 +427,7 @@ func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
 // The others may have a new leader, which counts the lease's time from its election and not from
 // this keep-alive.
 func TestLeaderWithoutAMajorityRenewsNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		newLeaseClient(t, cluster, 1).grant(1, 60)
 		leader := cluster.Leader(etcd.DefaultKeyspace)

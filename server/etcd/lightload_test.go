@@ -5,12 +5,12 @@ import (
 	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -20,7 +20,7 @@ import (
 func TestCostOfLonePuts(t *testing.T) {
 	const keyspaces, puts, maxWakeUps = 5, 100, 24
 	defer runtime.SetBlockProfileRate(0)
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var datagrams atomic.Int64
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 3,

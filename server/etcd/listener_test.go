@@ -8,9 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // pipeServer serves gRPC without a host, and returns a function that connects to it.
@@ -33,7 +32,7 @@ func pipeServer(t *testing.T) (dial func() net.Conn) {
 }
 
 func TestSilentConnectionsAreEvicted(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dial, began := pipeServer(t), time.Now()
 		var conns []net.Conn
 		for range maxHandshakes + 1 {
@@ -54,7 +53,7 @@ func TestPingsKeepAConnectionAndSilenceEndsIt(t *testing.T) {
 		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 		ping     = "\x00\x00\x08\x06\x00\x00\x00\x00\x00" + "anything"
 	)
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conn, ended := pipeServer(t)(), make(chan time.Time, 1)
 		go func() {
 			_, _ = io.Copy(io.Discard, conn)
@@ -73,7 +72,7 @@ func TestPingsKeepAConnectionAndSilenceEndsIt(t *testing.T) {
 }
 
 func TestPlainHTTPIsToldToUseTLS(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var cfg Config
 		must(t, cfg.complete())
 		l := newListener(t.Context(), newConnQueue(&net.TCPAddr{}), &cfg, nil)

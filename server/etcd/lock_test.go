@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/watch"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -78,7 +78,7 @@ func (c leaseClient) lock(ctx context.Context, lease, revision int64) <-chan loc
 }
 
 func TestLockPassesInOrder(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		ctx := t.Context()
 		c.expect("etcdserver: requested lease not found", c.postAsync(ctx, "lock/lock", `{"name": "YQ==", "lease": 1}`))
@@ -114,7 +114,7 @@ func TestLockPassesInOrder(t *testing.T) {
 }
 
 func TestElectionIsObserved(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		ctx := t.Context()
 		observed := c.postAsync(ctx, "election/observe", `{"name": "YQ=="}`)

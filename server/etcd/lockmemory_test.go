@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -10,14 +11,13 @@ import (
 	"flotilla"
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // At a node that does not lead, the response to the write of the lock key is fetched with memory
 // from the budget.
 func TestALargeCampaignReleasesItsMemory(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		id := c.Create("default")
 		for node := flotilla.NodeID(1); node <= 2; node++ {

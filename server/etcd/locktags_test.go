@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -11,14 +12,13 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // With the tag of a lock request (mvccwire.ClaimMark), a user could have the replicas treat another
 // user's lock as abandoned.
 func TestAClientCannotTagALockRequest(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		c.Node(1).Server.SetProposer(
 			func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {

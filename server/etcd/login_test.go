@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -22,7 +23,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -54,7 +54,7 @@ func valueAt(ctx context.Context, conn *grpc.ClientConn, key string) (string, er
 }
 
 func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		for _, name := range []string{"a", "default"} {
@@ -98,7 +98,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 }
 
 func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		owner := c.Dial(1, "default")
@@ -141,7 +141,7 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 }
 
 func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var link lossySocket
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
@@ -171,7 +171,7 @@ func TestAReplicaThatIsOlderThanAuthServesNoAnonymousCaller(t *testing.T) {
 }
 
 func TestALoginChoosesItsKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		ca, addr := etcdtest.NewAuthority(t, "theirs"), c.Node(1).Addr
@@ -233,7 +233,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 }
 
 func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		for _, name := range []string{"default", "a"} {
 			c.Create(name)
@@ -259,7 +259,7 @@ func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 }
 
 func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		c.Node(1).Server.SetProposer(
 			func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {

@@ -7,11 +7,11 @@ import (
 	"io"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
 	"flotilla/internal/operator/keyspacerestore"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
@@ -43,7 +43,7 @@ func (c namedKeyspaces) restoreFrom(path string, names ...string) {
 func TestARestoreMovesNoClientOfALongChain(t *testing.T) {
 	for name, homeEnd := range map[string]int{"home trusts the root": 0, "home trusts the lowest": 1} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				root := etcdtest.NewAuthority(t, "root")
 				lowest := root.Intermediate("between").Intermediate("lowest")
 				ends := []*etcdtest.Authority{root, lowest}

@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,8 +13,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 const roundTrip = 100 * time.Millisecond
@@ -101,7 +100,7 @@ func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (to
 }
 
 func TestLargeAnswersAreNoSlowerOverALongLink(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		sizes := [][]int64{{100, 20 << 10, 20 << 10}, {1000 << 10}}
 		plain := roundTrips(t, func(c net.Conn) net.Conn { return c }, sizes)
 		held := roundTrips(t, func(c net.Conn) net.Conn { return &windowPings{Conn: c} }, sizes)

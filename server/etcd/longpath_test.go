@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -37,7 +37,7 @@ func timeOfLists(t *testing.T, kv pb.KVClient, clients int) time.Duration {
 }
 
 func TestManyListsWaitNoLongerThanOne(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 80 * time.Millisecond
 		// One of the four nodes leads, two follow, and one has no replica.
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4, RoundTrip: roundTrip})

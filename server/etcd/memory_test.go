@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,7 +19,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -40,7 +40,7 @@ func wantOverBudget(t *testing.T, err error) {
 }
 
 func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes:  2,
@@ -64,7 +64,7 @@ func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
 }
 
 func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		conn := c.Dial(1, "default")
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
@@ -89,7 +89,7 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 
 // The lists go straight to the replica, as those of other nodes do, and wait there for memory.
 func TestAGetDoesNotWaitForABurstOfLists(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		conn := c.Dial(1, "default")
 		id := c.Create("default")
@@ -118,7 +118,7 @@ func TestAGetDoesNotWaitForABurstOfLists(t *testing.T) {
 }
 
 func TestWatchesCountInTheBudget(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		ctx, cancel := context.WithCancel(t.Context())
@@ -148,7 +148,7 @@ func TestWatchesCountInTheBudget(t *testing.T) {
 }
 
 func TestARequestIsCountedBeforeItIsRead(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		ctx, cancel := context.WithCancel(t.Context())

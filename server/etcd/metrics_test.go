@@ -9,13 +9,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -57,7 +57,7 @@ func awaitMetrics(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keysp
 }
 
 func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("quiet")
 		c.Create("busy")
@@ -111,7 +111,7 @@ func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
 
 // The alert for a missing leader needs a scrape that succeeds without one.
 func TestMetricsShowALostLeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		leader := c.Leader("default")
 		follower, other := leader%3+1, (leader+1)%3+1
@@ -133,7 +133,7 @@ func TestMetricsShowALostLeader(t *testing.T) {
 }
 
 func TestAnAnonymousCallerScrapesWithAPassword(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("locked")
 		owner := c.Dial(1, "locked")

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,7 +21,7 @@ import (
 )
 
 func TestAClientWithRenewedFilesRaisesNoWarningAndLosesNoRequest(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ca := etcdtest.NewAuthority(t, "theirs")
 		c.Trust("default", ca)
@@ -87,7 +88,7 @@ func TestABusyClientMovesBeforeItsCertificateEnds(t *testing.T) {
 	for _, protocol := range []string{"gRPC", "HTTP1", "HTTP2"} {
 		for _, renewAfter := range []time.Duration{26 * time.Second, 36 * time.Second} {
 			t.Run(fmt.Sprint(protocol, " renewed after ", renewAfter), func(t *testing.T) {
-				testenv.Bubble(t, func(t *testing.T) { testBusyClient(t, protocol, renewAfter) })
+				synctest.Test(t, func(t *testing.T) { testBusyClient(t, protocol, renewAfter) })
 			})
 		}
 	}
@@ -130,7 +131,7 @@ func testBusyClient(t *testing.T, protocol string, renewAfter time.Duration) {
 }
 
 func TestAQuietWatchCanResumeAfterItsMove(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		conn := c.Dial(1, "default", etcdtest.WithTLS(renewedOnce(t, c, time.Now().Add(time.Second))))
 		stream := mustValue(pb.NewWatchClient(conn).Watch(t.Context()))
@@ -154,7 +155,7 @@ func TestAQuietWatchCanResumeAfterItsMove(t *testing.T) {
 }
 
 func TestACallThatCannotMoveIsWarnedOf(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		web := c.HTTPClient(renewedOnce(t, c, time.Now().Add(time.Hour)))
 		var observer sync.WaitGroup
@@ -174,7 +175,7 @@ func TestACallThatCannotMoveIsWarnedOf(t *testing.T) {
 }
 
 func TestATenantsCAIsWarnedOfAlthoughItsCertificatesEndBeforeIt(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		root := etcdtest.NewAuthority(t, "root")
 		c.Trust("default", root)
@@ -204,7 +205,7 @@ func TestATenantsCAIsWarnedOfAlthoughItsCertificatesEndBeforeIt(t *testing.T) {
 }
 
 func TestARootThatWasIssuedAgainIsNotWarnedOf(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		pair := etcdtest.NewAuthority(t, "any").Issue("root")
 		root := &x509.Certificate{
@@ -235,7 +236,7 @@ func TestARootThatWasIssuedAgainIsNotWarnedOf(t *testing.T) {
 }
 
 func TestAWatchEndsEarlySoThatItsClientShowsItsCertificate(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		began := time.Now()
 		conf := renewedOnce(t, c, began)

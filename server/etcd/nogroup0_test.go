@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,7 +26,7 @@ import (
 // Three of six nodes start again, and group 0 has no majority among them. Two have a replica of the
 // keyspace. One of those, and the node that only forwards, have missed an epoch and a revocation.
 func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Hour)
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 6, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true },
@@ -126,7 +127,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 }
 
 func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, 10*time.Minute)
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes:  5,

@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -32,7 +32,7 @@ func wantNotice(t *testing.T, c *etcdtest.Cluster, want string) {
 }
 
 func TestLockedOutPasswordsAreReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := mustValue(os.Create(filepath.Join(t.TempDir(), "log")))
 		defer log.Close()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) {
@@ -59,7 +59,7 @@ func TestLockedOutPasswordsAreReported(t *testing.T) {
 }
 
 func TestAProxyWithAnOldCertificateIsReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _ := passwordCluster(t)
 		enableAuth(t, c, "default")
 		logInOver := func(config *tls.Config) {

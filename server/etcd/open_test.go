@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -27,7 +27,7 @@ func passwordCluster(t *testing.T) (*etcdtest.Cluster, func() *grpc.ClientConn) 
 }
 
 func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, dial := passwordCluster(t)
 		ctx, owner := t.Context(), c.Dial(1, "default")
 		addWatch := func(w pb.Watch_WatchClient) bool {
@@ -83,7 +83,7 @@ func TestCloseDisconnectsOnlyThoseWhoNeededTheKeyspaceOpen(t *testing.T) {
 }
 
 func TestAuthDisableDoesNotLockItsCallerOut(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, dial := passwordCluster(t)
 		enableAuth(t, c, "default")
 		conn := dial()
@@ -100,7 +100,7 @@ func TestAuthDisableDoesNotLockItsCallerOut(t *testing.T) {
 }
 
 func TestAProxyHasOnlyTheRightsOfALogin(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, _ := passwordCluster(t)
 		rights := pki.Rights{Scope: pki.ScopeProxy, Keyspace: "default"}
 		ctx := t.Context()

@@ -5,20 +5,20 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestTheNativePortWarnsOnlyOfACertificateThatIsNotRenewed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Complete: true})
 		admin := c.Client()
 		cluster := c.Node(1).Host.TLS().Current().Name.Cluster

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,7 +16,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -33,7 +33,7 @@ func wantRetried(t *testing.T, err error) {
 }
 
 func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const users = 12
 		var link lossySocket
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
@@ -76,7 +76,7 @@ func TestNodesShareTheHashesOfConcurrentLogins(t *testing.T) {
 }
 
 func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			// fewer beacons to simulate
 			cfg.Heartbeat, cfg.ElectionTimeout = 500*time.Millisecond, 2500*time.Millisecond
@@ -121,7 +121,7 @@ func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 }
 
 func TestALoginWithoutALeaderEndsNoWatch(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		enableAuth(t, c, "default")
 		c.Kill(2)
@@ -131,7 +131,7 @@ func TestALoginWithoutALeaderEndsNoWatch(t *testing.T) {
 }
 
 func TestAnOverloadedNodeCancelsNoWatch(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.Calls = 2 }})
 		stream := mustValue(pb.NewWatchClient(c.Dial(1, "default")).Watch(t.Context()))
 		for {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,7 +19,6 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/host/replica/repair"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
@@ -37,7 +37,7 @@ func wantKeyspaceFinding(t *testing.T, n *etcdtest.Node, code, text string) {
 }
 
 func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Panics: true})
 		n, id := c.Node(1), c.Create("default")
 		n.Server.SetProposer(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
@@ -89,7 +89,7 @@ func TestAPanicFailsOnlyItsRequestOrFeed(t *testing.T) {
 }
 
 func TestAKeyspaceIsLeftClosed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var closed []string
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Host: func(c *flotilla.Config) { c.LeaveClosed = closed }})

@@ -6,11 +6,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/testutil/peerrpctest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/peerrpc"
 )
@@ -36,7 +36,7 @@ func (c *countedChecks) try(group flotilla.GroupID, hash, password string, timeo
 }
 
 func TestAPasswordIsHashedOnce(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := countedChecks{passwordChecks: newPasswordChecks(t.Context())}
 		var logins sync.WaitGroup
 		// the login that begins the check leaves early
@@ -65,7 +65,7 @@ func TestAPasswordIsHashedOnce(t *testing.T) {
 }
 
 func TestRememberedPasswordsMakeGuessingNoCheaper(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := countedChecks{passwordChecks: newPasswordChecks(t.Context())}
 		c.try(1, "right", "right", time.Hour)
 		for range 10 {
@@ -84,7 +84,7 @@ func TestRememberedPasswordsMakeGuessingNoCheaper(t *testing.T) {
 }
 
 func TestRememberedPasswordsAreBounded(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := countedChecks{passwordChecks: newPasswordChecks(t.Context())}
 		wantUsers := func(want int) {
 			c.mu.Lock()

@@ -8,13 +8,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestAFloodOfRefusalsIsBoundedAndHidesNoOtherMachine(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log refusalLog
 		machine := func(i int) netip.Prefix {
 			return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 32)
@@ -51,7 +50,7 @@ func TestAFloodOfRefusalsIsBoundedAndHidesNoOtherMachine(t *testing.T) {
 
 // HAProxy ends its checks with a reset, and its clients come from the same machine.
 func TestResetsOfOneMachineAreOneReason(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		l := listener{ctx: t.Context(), cfg: &Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}
 		from := func(port int) net.Addr { return &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: port} }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -12,13 +13,12 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
 			c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceWatches: 1, RequestBytes: 16 << 10}
 		}})

@@ -5,18 +5,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
 	"flotilla/internal/admin/revisions"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		node, id, conn := c.Node(1), c.Create("a"), c.Dial(1, "a")
 		admin, kv := admintest.Of(node.Host), pb.NewKVClient(conn)
@@ -80,7 +80,7 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 }
 
 func TestARevisionFallsOnlyOnRequestAndWithANote(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		node := c.Node(1)
 		restore := func(name string, saved []byte, o flotilla.RestoreOptions) flotilla.Imported {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -17,7 +18,6 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/tenant/settings"
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -51,7 +51,7 @@ func TestSettingsAllowWhatTheLogTakes(t *testing.T) {
 }
 
 func TestRequestLimitsOfAKeyspaceChangeOnOpenConnections(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
 			// A connection gets half of KeyspaceBytes, which is less than the raised limit.
 			c.Limits = etcd.Limits{RequestBytes: 16 << 10, TxnOps: 4, KeyspaceBytes: 1 << 20}
@@ -105,7 +105,7 @@ func TestRequestLimitsOfAKeyspaceChangeOnOpenConnections(t *testing.T) {
 
 // Only the native protocol has a command that changes a setting.
 func TestTenantsCertificateCannotChangeItsLimits(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ofTenant := c.NativeConfig(1, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default"})
 		tenant, err := client.Dial(t.Context(), ofTenant)
@@ -120,7 +120,7 @@ func TestTenantsCertificateCannotChangeItsLimits(t *testing.T) {
 }
 
 func TestFragmentsOfAWatchFollowTheKeyspacesLimit(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		conn := c.Dial(1, "default")
 		for _, key := range []string{"a", "b"} {
@@ -146,7 +146,7 @@ func TestFragmentsOfAWatchFollowTheKeyspacesLimit(t *testing.T) {
 }
 
 func TestReplicaReplaysWhatExceedsThePresentLimits(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		setLimit(t, c, "max-txn-ops", "1000")
 		c.Kill(3)

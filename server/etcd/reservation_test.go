@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -21,10 +22,8 @@ import (
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/etcdcaller"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -41,7 +40,7 @@ func (p probed) Context() context.Context { return probe.With(p.TB.Context(), p.
 func beforeAndAfterFinalizing(t *testing.T, test func(*testing.T, namedKeyspaces)) {
 	for _, at := range []level.Level{level.Version09, level.Version10} {
 		t.Run(fmt.Sprint("level ", at), func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				node := &probe.Node{TopLevel: at}
 				c := asNamed(t, etcdtest.Simulate(probed{t, node}, etcdtest.Options{TLS: true, Complete: true}))
 				wantError(t, equal(c.Node(1).Host.View().Level(), at), nil)
@@ -112,7 +111,7 @@ func TestATenantGetsItsNameBackWithoutAStep(t *testing.T) {
 		must(t, native.ConfigureBackup(ctx, catalog.Backup{To: place}))
 		restore := func(at backup.Moment) error {
 			time.Sleep(time.Minute) // The backup gets the last changes.
-			reader := mustValue(backup.Open(ctx, backup.Source{Location: bucket.Location{URL: place}}))
+			reader := mustValue(backup.Open(ctx, backup.Source{URL: place}))
 			defer reader.Close()
 			state := mustValue(reader.Restore(ctx, "shop", at))
 			defer state.Close()
@@ -218,7 +217,7 @@ func TestANewTenantDoesNotTakeTheClientsOfAHost(t *testing.T) {
 }
 
 func TestTheHostsOfAllNodesAndTheirClientsAreProtected(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir, ca := t.TempDir(), etcdtest.NewAuthority(t, "company")
 		ca.WriteDir(dir, "server", ca.Issue("server", func(x *x509.Certificate) { x.DNSNames = []string{"public.example"} }))
 		public := mustValue(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))

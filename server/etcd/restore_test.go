@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -50,7 +51,7 @@ func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Wa
 }
 
 func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Minute)
 		name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
@@ -96,7 +97,7 @@ func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
 // What was replaced is also suspended. A watcher that is told so gives up, so it must be told of
 // the restore, whichever the node notices first.
 func TestWatchersNeverSeeTheSuspensionOfWhatWasReplaced(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		node, conn := c.Node(1), c.Dial(1, "a")
 		id := c.Create("a")
@@ -131,7 +132,7 @@ func TestAWaitingWriteIsNotAcknowledgedByAReplacedKeyspace(t *testing.T) {
 // at a node with a replica and at one without. The quorum returns once the restore has ended. No
 // request may then succeed at the old keyspace. request returns nil if it fails.
 func requestAcrossARestore(t *testing.T, request func(context.Context, pb.KVClient) *pb.ResponseHeader) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// With this, a request waits for long enough to outlast the restore and an election.
 		patient := func(c *etcd.Config) { c.ElectionTimeout = 5 * time.Second }
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: patient})
@@ -191,7 +192,7 @@ func awaitAdministration(ctx context.Context, t *testing.T, admin admintest.Admi
 }
 
 func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		node := c.Node(1)
@@ -220,7 +221,7 @@ func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 
 // A login names its keyspace, so one connection can meet the same group under two names.
 func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
 		enableAuth(t, c, "a")
@@ -239,7 +240,7 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 }
 
 func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		ctx := testenv.Context(t, time.Minute)
 		id, conn := c.Create("a"), c.Dial(1, "a")
@@ -269,7 +270,7 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 }
 
 func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		admin, conn := admintest.Of(c.Node(1).Host), c.Dial(1, "default")
 		lease := mustValue(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -53,7 +54,7 @@ func quotaOf(t *testing.T, c *etcdtest.Cluster, name string) int64 {
 }
 
 func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("a")
 		node := c.Node(1)
@@ -95,7 +96,7 @@ func TestARestoreKeepsWhatWasSetWhileItRan(t *testing.T) {
 // A keyspace may get a link or a fence while the restore runs, and only its replicas could say so.
 func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 	for _, existsAtStart := range []bool{true, false} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 			admin := admintest.Of(c.Node(1).Host)
 			c.Create("original")
@@ -138,7 +139,7 @@ func TestARestoreWarnsOfAKeyspaceThatFellSilent(t *testing.T) {
 // The quota rises without a pause, so that some change falls between any two steps of the
 // restore.
 func TestNoQuotaIsLostAroundTheSwap(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, RoundTrip: 20 * time.Millisecond})
 		c.Create("a")
 		admin := admintest.Of(c.Node(1).Host)
@@ -202,7 +203,7 @@ func saveBeside(t *testing.T, c *etcdtest.Cluster, do func()) map[string]flotill
 }
 
 func TestASaveBesideADeletionSucceeds(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true})
 		admin := admintest.Of(c.Node(1).Host)
 		c.Create("gone")
@@ -230,7 +231,7 @@ func TestASaveBesideADeletionSucceeds(t *testing.T) {
 }
 
 func TestACommandActsOnlyOnTheTenantThatWasSeen(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		host, operator := c.Node(1).Host, c.Client()
 		first := c.Create("a")

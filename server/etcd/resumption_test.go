@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -9,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -34,7 +34,7 @@ func awaitResumption(t *testing.T, stream pb.Watch_WatchClient) (heard []int64) 
 func TestAResumedWatchGetsNoEventFromBeforeItBegan(t *testing.T) {
 	for _, reason := range []string{"move", "stop"} {
 		t.Run(reason, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 				conn := c.Dial(1, "default", etcdtest.WithTLS(renewedOnce(t, c, time.Now().Add(time.Second))))
 				put := func(key string) int64 {
@@ -60,7 +60,7 @@ func TestAResumedWatchGetsNoEventFromBeforeItBegan(t *testing.T) {
 }
 
 func TestAWatchMovesAlthoughACallHoldsItsConnection(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		began := time.Now()
 		conn := c.Dial(1, "default", etcdtest.WithTLS(renewedOnce(t, c, began.Add(time.Second))))

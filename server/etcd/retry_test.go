@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -24,7 +25,7 @@ func TestOnlyDefiniteFailuresAreRepeated(t *testing.T) {
 		flotilla.CodeUnreachable:    {true, rpctypes.ErrGRPCNoLeader},
 		flotilla.CodeOverloaded:     {true, rpctypes.ErrGRPCRequestTooManyRequests},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx := testenv.Context(t, time.Second)
 			calls := 0
 			_, err := retry(

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -47,7 +48,7 @@ func stallAfterSeal(ctx context.Context, t *testing.T, c *etcdtest.Cluster) (suc
 }
 
 func TestAKeyspaceServesAgainIfNoSwapFollowsItsSeal(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Minute)
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		old, conn := c.Create("a"), c.Dial(1, "a")
@@ -77,7 +78,7 @@ func TestAKeyspaceServesAgainIfNoSwapFollowsItsSeal(t *testing.T) {
 }
 
 func TestASealThatCannotBeLiftedIsAFinding(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Minute)
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		c.Create("a")
@@ -99,7 +100,7 @@ func TestASealThatCannotBeLiftedIsAFinding(t *testing.T) {
 }
 
 func TestADeletionGoesOnWithTheSuccessorThatHasWonTheSeal(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Minute)
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		old, host := c.Create("a"), c.Node(1).Host
@@ -117,7 +118,7 @@ func TestADeletionGoesOnWithTheSuccessorThatHasWonTheSeal(t *testing.T) {
 }
 
 func TestARestoreActsOnlyOnTheTenantThatWasConfirmed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Minute)
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		first, admin := c.Create("a"), c.Node(1).Host.Admin()
@@ -149,7 +150,7 @@ func TestARestoreActsOnlyOnTheTenantThatWasConfirmed(t *testing.T) {
 }
 
 func TestAClientCannotMarkAWriteToPassASeal(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		conn := c.Dial(1, "default")
 		wantValue(t, conn, "k", "")

@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,7 +22,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testutil/leak"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"
@@ -89,7 +89,7 @@ func idleStream(ctx context.Context, conn *grpc.ClientConn) (pb.Lease_LeaseKeepA
 }
 
 func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		conn := etcdtest.Simulate(t, etcdtest.Options{
 			Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 },
@@ -135,7 +135,7 @@ func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
 }
 
 func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		fillMiB(t, c.Dial(1, "default"), 3)
@@ -165,7 +165,7 @@ func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
 }
 
 func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes:  3,
 			Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond },
@@ -211,7 +211,7 @@ func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
 }
 
 func TestHistoryIsCompactedAutomatically(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		c.Node(1).Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Millisecond})
 		conn := c.Dial(1, "default")
@@ -225,7 +225,7 @@ func TestHistoryIsCompactedAutomatically(t *testing.T) {
 }
 
 func TestDeletionEndsStreamsAndFreesTheName(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		conn := c.Dial(1, "default")
 		wantError(t, tryPut(ctx, conn, "k", "v"), nil)

@@ -3,9 +3,9 @@ package etcd
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
 	"flotilla/server/keyspaces"
 )
@@ -33,7 +33,7 @@ func TestSlowReaderIsDisconnectedOnlyIfItStarvesOthers(t *testing.T) {
 		{name: "another waits much later", otherWaits: 10*time.Minute + time.Millisecond, disconnectAt: 10*time.Minute + time.Second},
 		{name: "the client has read", read: true, otherWaits: time.Second, disconnectAt: time.Hour},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			all, began, client := budget.New(4*size), time.Now(), new(unreadTransport)
 			ctx, disconnect := context.WithTimeout(t.Context(), time.Hour)
 			defer disconnect()

@@ -6,12 +6,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
@@ -24,7 +24,7 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 	}{
 		{2, 0.5, 1, hash}, {2, 1, 5, 6 * hash}, {1, 0.5, 5, 12 * hash}, {16, 4, 1, 0}, {16, 8, 5, 2 * hash},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newSlowWork(0.5, x.processors, 100)
 			ctx, stop := context.WithTimeout(t.Context(), period)
 			defer stop()
@@ -64,7 +64,7 @@ func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {
 }
 
 func TestSlowWorkLeavesAProcessorFree(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w, began := newSlowWork(0.5, 2, 1), time.Now()
 		var both sync.WaitGroup
 		for id := range flotilla.GroupID(2) {

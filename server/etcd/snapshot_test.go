@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -47,7 +47,7 @@ func fetchSnapshot(ctx context.Context, from pb.MaintenanceClient) (file []byte,
 
 // One of the four nodes has no replica.
 func TestEveryNodeExportsTheLastWrite(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		kv := pb.NewKVClient(c.Dial(1, "default"))
 		for id := flotilla.NodeID(1); id <= 4; id++ {
@@ -70,7 +70,7 @@ func TestEveryNodeExportsTheLastWrite(t *testing.T) {
 }
 
 func TestAFailedImportLeavesNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, admin := t.Context(), c.Node(1).Host.Admin()
 		var file bytes.Buffer

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,7 +22,7 @@ import (
 // Three of seven nodes start again: a keyspace's only voter, its read replica, and a node that only
 // forwards. They cannot know whether the others have replaced the voter's directory.
 func TestOnlyVoterServesNoClientUntilGroup0AcceptsIt(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, time.Hour)
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 7, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		id, admin := c.Create("a"), inside.Admin(c.Node(1).Host)

@@ -11,14 +11,13 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/fair"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestTimeOfPutsSteersTheirWindow(t *testing.T) {
 	const clients, narrowest, putTime = 20, 6, 23 * time.Millisecond
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		node, group := c.Node(1), c.Create("default")
 		synctest.Wait()
@@ -51,8 +50,7 @@ func TestTimeOfPutsSteersTheirWindow(t *testing.T) {
 		for _, target := range []time.Duration{putTime / 2, putTime * 2} {
 			scheduler.SetWriteTime(target)
 			quiet.Touch()
-			time.Sleep(400 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(400 * time.Millisecond)
 			if got := underWay.Load(); (got > narrowest) != (target > putTime) {
 				t.Errorf("with a target of %v, %d puts of %v are under way", target, got, putTime)
 			}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,13 +14,12 @@ import (
 
 	"flotilla"
 	"flotilla/epoch"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
 		conn, n := c.Dial(1, "default"), c.Node(1)
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
@@ -63,7 +63,7 @@ func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
 // The node has no replica, and no other node answers it. That is all that a stranded node sees of
 // the fence.
 func TestNodeThatStaysBehindFailsItsCalls(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 },

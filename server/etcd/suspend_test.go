@@ -22,7 +22,6 @@ import (
 	"flotilla"
 	"flotilla/internal/host/steward"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"
@@ -55,7 +54,7 @@ func awaitExpiry(t *testing.T, conn *grpc.ClientConn, lease int64) {
 }
 
 func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		ca := etcdtest.NewAuthority(t, "theirs")
 		tenant := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
@@ -93,7 +92,7 @@ func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
 }
 
 func TestARemovedNodeLosesItsConnections(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true})
 		dialAsNode := func(id flotilla.NodeID) (pb.Lease_LeaseKeepAliveClient, error) {
@@ -117,7 +116,7 @@ func TestARemovedNodeLosesItsConnections(t *testing.T) {
 
 // The first attempt has been interrupted after the deletion.
 func TestRepeatedDeletionRevokes(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		admin := admintest.Of(c.Node(1).Host)
@@ -135,7 +134,7 @@ func TestRepeatedDeletionRevokes(t *testing.T) {
 }
 
 func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		node := c.Node(1)
@@ -180,7 +179,7 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 }
 
 func TestANodeThatIsCutOffStopsServing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes:  2,
@@ -211,7 +210,7 @@ func TestAStandbysStreamOutlastsSuspensionsButNotTheCutOff(t *testing.T) {
 		"suspended again": {true, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				const limit = 4 * time.Second
 				ctx, cancel := context.WithTimeout(t.Context(), 15*limit)
 				defer cancel()
@@ -240,8 +239,7 @@ func TestAStandbysStreamOutlastsSuspensionsButNotTheCutOff(t *testing.T) {
 				}
 
 				c.Kill(2)
-				time.Sleep(limit)
-				synctest.Wait()
+				synctest.Sleep(limit)
 				wantCode(t, addWatch(), codes.Unavailable, "no contact with the cluster")
 			})
 		})
@@ -249,7 +247,7 @@ func TestAStandbysStreamOutlastsSuspensionsButNotTheCutOff(t *testing.T) {
 }
 
 func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, dir := t.Context(), t.TempDir()
 		log := mustValue(audit.Open(dir, audit.Options{}))
 		c := etcdtest.Simulate(t, etcdtest.Options{

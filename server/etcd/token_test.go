@@ -9,12 +9,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
 	"flotilla/catalog"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -92,7 +92,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 }
 
 func TestATokenLastsWhileItIsUsed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		u := tokensInUse{verifiedQuota: gauge{limit: maxTokensInUse}, learnedQuota: gauge{limit: 1}}
 		used, idle := digestOf("used"), digestOf("idle")
 		u.add(used, time.Now())
@@ -138,7 +138,7 @@ func TestTheDecoyTakesAsLongAsAPassword(t *testing.T) {
 }
 
 func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		u := tokensInUse{verifiedQuota: gauge{limit: 2}, learnedQuota: gauge{limit: 2}}
 		for i := range byte(9) {
 			d := tokenDigest{i}
@@ -168,7 +168,7 @@ func TestLearnedTokensLeaveCapacityForLocalOnes(t *testing.T) {
 }
 
 func TestASecondTimeoutRefusesNoToken(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var q tokenLookup
 		for i, step := range []struct {
 			node              wire.NodeID

@@ -4,10 +4,10 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -15,7 +15,7 @@ import (
 // A node that starts must know all tokens before a rolling restart reaches its peers.
 func TestTokensOfManyKeyspacesAreFetchedInFewRoundTrips(t *testing.T) {
 	const keyspaces, roundTrip = 100, 200 * time.Millisecond
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2})
 		id := c.Create("a")
 		c.Kill(2)

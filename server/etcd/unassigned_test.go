@@ -19,7 +19,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -82,7 +81,7 @@ func checkServing(ctx context.Context, conn *grpc.ClientConn) error {
 
 func TestLoginsThatNeverArriveKeepNoOtherTenantOut(t *testing.T) {
 	for _, name := range []string{"a", "missing"} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx := t.Context()
 			c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Memory: 32 << 20})
 			c.Create("a")
@@ -109,7 +108,7 @@ func TestLoginsThatNeverArriveKeepNoOtherTenantOut(t *testing.T) {
 }
 
 func TestPastTenantsLeaveNoPlaceholders(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		for i := range 3 {
@@ -128,7 +127,7 @@ func TestPastTenantsLeaveNoPlaceholders(t *testing.T) {
 
 // Without a majority, a lookup of a name that is not in the catalog waits until it times out.
 func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = 4
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		port := anotherPort(t, c, c.Node(1), etcd.Config{
@@ -152,7 +151,7 @@ func TestLookupsOfMissingKeyspacesLeaveCapacityForLogins(t *testing.T) {
 }
 
 func TestMemberListHidesKeyspacesFromAnonymousCallers(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("real")
 		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})

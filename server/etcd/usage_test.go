@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,14 +16,13 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) {
 			c.Limits = etcd.Limits{KeyspaceStreams: 1, KeyspaceRequests: 1, KeyspaceConnections: 1}
@@ -55,7 +55,7 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 }
 
 func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
 			c.Limits.KeyspaceBytes, c.ElectionTimeout = 2<<20, 100*time.Millisecond
 		}})
@@ -111,7 +111,7 @@ func unreadList(ctx context.Context, conn *grpc.ClientConn) grpc.ClientStream {
 }
 
 func TestAHangingClientLeavesCapacityInItsKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const requests = 32
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
@@ -132,7 +132,7 @@ func TestAHangingClientLeavesCapacityInItsKeyspace(t *testing.T) {
 }
 
 func TestAFullNodeServesLightlyUsedKeyspaces(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Server: func(c *etcd.Config) { c.Limits = etcd.Limits{Calls: 4, KeyspaceStreams: 64} },
 		})
@@ -177,7 +177,7 @@ func blockMachine(n *etcdtest.Node, id flotilla.GroupID) (blocked chan struct{},
 }
 
 func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: oneWriteAtATime})
 		id := c.Create("busy")
@@ -234,7 +234,7 @@ func TestWritesOfAKeyspaceWaitForASlot(t *testing.T) {
 }
 
 func TestWriteHoldsNoSlotWhileItWaitsForALeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) {
 			oneWriteAtATime(c)
 			c.ElectionTimeout = 200 * time.Millisecond

@@ -308,17 +308,15 @@ func (w *watchCall) mayWatch(r watch.Request) error {
 
 func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 	return watch.Request{
-		ID:    r.WatchId,
-		Key:   r.Key,
-		End:   r.RangeEnd,
-		Start: r.StartRevision,
-		Options: watch.Options{
-			NoPut:          slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT),
-			NoDelete:       slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
-			PrevKV:         r.PrevKv,
-			Fragment:       r.Fragment,
-			ProgressNotify: r.ProgressNotify,
-		},
+		ID:             r.WatchId,
+		Key:            r.Key,
+		End:            r.RangeEnd,
+		Start:          r.StartRevision,
+		NoPut:          slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT),
+		NoDelete:       slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
+		PrevKV:         r.PrevKv,
+		Fragment:       r.Fragment,
+		ProgressNotify: r.ProgressNotify,
 	}
 }
 

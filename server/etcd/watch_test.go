@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -160,7 +160,7 @@ func (w *watchClient) awaitWatches(n *etcdtest.Node, want int) {
 }
 
 func TestWatchResponses(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		key := []byte("k")
 		w.put("k", "a")
@@ -207,7 +207,7 @@ func TestWatchResponses(t *testing.T) {
 }
 
 func TestWatchSplitsARevisionOnlyIntoFragments(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		value := strings.Repeat("v", 800<<10)
 		for i := range 5 {
@@ -233,7 +233,7 @@ func TestWatchSplitsARevisionOnlyIntoFragments(t *testing.T) {
 }
 
 func TestWatchLimitAndPeriodicProgress(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
 			cfg.Limits.KeyspaceWatches, cfg.ProgressInterval = 1, 10*time.Millisecond
 		}})
@@ -253,7 +253,7 @@ func TestWatchLimitAndPeriodicProgress(t *testing.T) {
 }
 
 func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		slow, slower := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
 		seen, last := slow.put("k", ""), int64(0)
@@ -280,7 +280,7 @@ func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
 }
 
 func TestUnreadWatchStreamsAreEnded(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
 			// enough for one
 			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond

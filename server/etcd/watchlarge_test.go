@@ -4,17 +4,17 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // One of the two nodes has no replica, so its slices come from the other.
 func TestLargeRevisionReachesEachWatchOnce(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(cfg *flotilla.Config) { cfg.Replication = 1 }})
 		for node := range flotilla.NodeID(2) {
 			w, value := newWatchClient(t, c, node+1), strings.Repeat("v", 400<<10)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,7 +16,6 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -43,7 +43,7 @@ func (w *watchClient) moveReplicas(c *etcdtest.Cluster, voters ...flotilla.NodeI
 }
 
 func TestWatchOutlivesItsReplica(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		w, writer := newWatchClient(t, c, 3), newWatchClient(t, c, 1)
 		w.moveReplicas(c, 1, 2, 3)
@@ -66,7 +66,7 @@ func TestWatchOutlivesItsReplica(t *testing.T) {
 }
 
 func TestWatchWithoutAReplicaOutlivesEachMember(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		g := c.Create(etcd.DefaultKeyspace)
 		entry, _ := c.Node(c.Leader(etcd.DefaultKeyspace)).Host.View().FindGroup(g)
@@ -86,7 +86,7 @@ func TestWatchWithoutAReplicaOutlivesEachMember(t *testing.T) {
 }
 
 func TestCompactionRightBehindAWriteKeepsWatches(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Replication = 1 }})
 		var all []*watchClient
 		for id := range flotilla.NodeID(3) {
@@ -133,7 +133,7 @@ func (s *lossySocket) ReadFrom(p []byte) (int, net.Addr, error) {
 }
 
 func TestWatchAtANodeThatIsCutOff(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var link lossySocket
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
 			cfg.SnapshotThreshold = 64 << 10
@@ -185,7 +185,7 @@ func TestWatchAtANodeThatIsCutOff(t *testing.T) {
 }
 
 func TestIdleWatchesLetTheirGroupSleep(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Nodes:  4,
 			Server: func(cfg *etcd.Config) { cfg.ProgressInterval = 100 * time.Millisecond },

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,12 +15,11 @@ import (
 
 	"flotilla/internal/format/etcdfield"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const idle, window, value = 80 << 10, 64 << 10, 900 << 10
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
@@ -60,7 +60,7 @@ func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
 // If the server did not read on, gRPC would buffer what follows the request for as long as the
 // call lasts.
 func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -77,7 +77,7 @@ func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
 }
 
 func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const burst = 200
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		id := c.Create("default")
@@ -107,7 +107,7 @@ func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
 }
 
 func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const value = 500 << 10
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
@@ -134,7 +134,7 @@ func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
 
 // Committed commands of other keyspaces can take the node beyond its budget for a moment.
 func TestStreamSurvivesWhileANeighbourExceedsTheBudget(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		c.Create("default")
 		overdraft := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Reservation()

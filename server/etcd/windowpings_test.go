@@ -6,11 +6,10 @@ import (
 	"net"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // recordingConn keeps what is written to it.
@@ -65,7 +64,7 @@ func writeInChunks(t *testing.T, c net.Conn, rng *rand.Rand, unit []byte) {
 }
 
 func TestOnlyAnAcknowledgementChangesItsPlace(t *testing.T) {
-	testenv.Bubble(t, onlyAnAcknowledgementChangesItsPlace)
+	synctest.Test(t, onlyAnAcknowledgementChangesItsPlace)
 }
 
 func onlyAnAcknowledgementChangesItsPlace(t *testing.T) {

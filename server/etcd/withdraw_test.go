@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -75,7 +75,7 @@ func (c *lossyLocks) recover() {
 }
 
 func TestLockKeyOfUnknownOutcomeIsWithdrawn(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLossyLocks(t)
 		first, second := c.failedLock(), c.failedLock()
 		mustValue(c.group.Propose(t.Context(), second))
@@ -93,7 +93,7 @@ func TestLockKeyOfUnknownOutcomeIsWithdrawn(t *testing.T) {
 }
 
 func TestLockWriteThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startLossyLocks(t)
 		late := c.failedLock()
 		c.recover()
@@ -106,7 +106,7 @@ func TestLockWriteThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
 func TestWithdrawalKeepsTheNextTry(t *testing.T) {
 	for _, order := range []string{"lost", "before", "after"} {
 		t.Run(order, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startLossyLocks(t)
 				write := c.failedLock()
 				if order == "before" {
@@ -127,7 +127,7 @@ func TestWithdrawalKeepsTheNextTry(t *testing.T) {
 }
 
 func TestWithdrawalSurvivesALostLeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
 		var failures atomic.Int32

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,7 +21,6 @@ import (
 
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -36,7 +36,7 @@ type paced struct {
 }
 
 func withRate(t *testing.T, o etcdtest.Options, rate string, test func(*testing.T, *paced)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &paced{Cluster: etcdtest.Simulate(t, o), t: t}
 		c.setRate(rate)
 		ctx, cancel := context.WithCancel(t.Context())

@@ -5,16 +5,16 @@ package keyspaces_test
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestTheCommandsOfAKeyspaceAreReadInChunksAndWithinBounds(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		n := c.Node(1)
 		id := c.Create("default")

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -16,7 +17,7 @@ import (
 )
 
 func TestDeletionNeedsTheKeyspacesMajority(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5})
 		ctx := t.Context()
 		id, err := c.Node(1).Host.Admin().CreateKeyspace(ctx, "a")
@@ -43,7 +44,7 @@ func TestDeletionNeedsTheKeyspacesMajority(t *testing.T) {
 
 // The group closes while group 0 has no majority, so the deletion cannot finish.
 func TestRepeatedDeletionSaysThatTheKeyspaceIsClosed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5})
 		ctx := t.Context()
 		id, err := c.Node(1).Host.Admin().CreateKeyspace(ctx, "a")

@@ -7,17 +7,17 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)
 		c := etcdtest.Simulate(t, etcdtest.Options{FreeSpace: func(string) (int64, error) { return free.Load(), nil }})

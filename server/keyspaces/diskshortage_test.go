@@ -9,13 +9,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -28,7 +28,7 @@ func (l *shortageLog) Write(line []byte) (int, error) {
 }
 
 func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var logged shortageLog
 		c := etcdtest.Simulate(t, etcdtest.Options{
 			Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) },
@@ -80,7 +80,7 @@ func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 // A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not
 // mistake its own shortage for theirs.
 func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 		c.Create("a")
 		var asked atomic.Int32

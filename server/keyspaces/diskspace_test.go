@@ -124,7 +124,7 @@ func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 	volumes, err := volumesOf(n.tempFiles.dir, n.freeSpace)
 	must(t, err)
 	admit := func(size int64) error {
-		needs := diskReservation{Footprint: mvcc.Footprint{Size: size, File: size}}
+		needs := diskReservation{Size: size, File: size}
 		return new(incomingSnapshots).admit(n.tempFiles.dir, volumes, newKeyspace, needs)
 	}
 	if err := admit(free / 4 * 3); !fileutil.IsDiskFull(err) {

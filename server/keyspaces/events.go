@@ -39,11 +39,11 @@ type event struct {
 }
 
 func newEvent(code, format string, args ...any) event {
-	return event{KeyspaceEvent: protocol.KeyspaceEvent{
+	return event{
 		UnixMS: time.Now().UnixMilli(),
 		Code:   code,
 		Text:   fmt.Sprintf(format, args...),
-	}}
+	}
 }
 
 // withFinalTexts returns the events in list with their final texts. If an event's replaced keyspace

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -14,7 +15,7 @@ import (
 )
 
 func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTempFiles(t.TempDir())
 		defer f.close()
 		fill := func(id flotilla.GroupID) (tickets []uint64) {
@@ -73,7 +74,7 @@ func TestPausedExportKeepsItsFileUntilAnotherNeedsThePlace(t *testing.T) {
 		"a long pause under demand":  {2 * exportIdleTimeout, 3, 2, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTempFiles(t.TempDir())
 				defer f.close()
 				var empty bytes.Buffer

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -32,7 +33,7 @@ func TestExportOverALongPath(t *testing.T) {
 		"no memory": {12_500_000, 512 << 10, 21 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				path := &peerrpctest.Path{RoundTrip: 200 * time.Millisecond, Rate: c.rate}
 				caller, holder := path.Connect()
 				var held atomic.Int64 // bytes that were read and are not sent yet

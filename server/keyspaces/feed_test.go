@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -112,7 +113,7 @@ func (w watchCluster) advanceTicks() {
 }
 
 func TestWatchBeyondTheLimitOfWaitingCalls(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		outside := 3 - w.Leader(etcd.DefaultKeyspace)
 		w.Node(outside).Keyspaces.UseUpPolls()
@@ -123,7 +124,7 @@ func TestWatchBeyondTheLimitOfWaitingCalls(t *testing.T) {
 }
 
 func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{Nodes: 3})
 		revision, store := w.put(), w.Node(1).Keyspaces.Store()
 		path := w.flush(revision)
@@ -144,7 +145,7 @@ func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
 
 func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 	testenv.Require(t, runtime.GOOS == "linux", "/proc")
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{
 			Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond },
 		})

@@ -4,18 +4,18 @@ package keyspaces_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/client/protocol"
 	"flotilla/internal/inside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestFiguresFollowAKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		id, conn := c.Create("a"), c.Dial(1, "a")
 		await := func(what string, condition func(protocol.KeyspaceStatus) bool) {

@@ -83,9 +83,10 @@ func (n *Node) staleMachine(g flotilla.GroupID) *mvcc.Machine {
 func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyRequest) (history, error) {
 	summary := m.Summary()
 	result := history{
-		skip:     q.skip,
-		Batch:    watch.Batch{From: q.from, Compacted: summary.Compacted},
-		revision: summary.Revision,
+		skip:      q.skip,
+		From:      q.from,
+		Compacted: summary.Compacted,
+		revision:  summary.Revision,
 	}
 	if summary.Revision < q.from {
 		return result, nil

@@ -201,12 +201,10 @@ func decodeHistory(from int64, b []byte) (history, error) {
 	}
 
 	h := history{
-		Batch: watch.Batch{
-			From:      from,
-			Through:   ints[historyThrough],
-			Compacted: ints[historyCompacted],
-		},
-		revision: ints[historyRevision],
+		From:      from,
+		Through:   ints[historyThrough],
+		Compacted: ints[historyCompacted],
+		revision:  ints[historyRevision],
 	}
 	h.skip = ints[historySkip]
 	h.nextSkip = ints[historyNextSkip]

@@ -13,10 +13,10 @@ const storedHistory = "\x08\x05\x10\x02\x18\x09" + "\x22\x05\x0a\x01k\x18\x04" +
 
 func TestStoredHistoryMessagesAreRead(t *testing.T) {
 	put, key := []byte("\x0a\x01k\x18\x04"), []byte("k")
-	want := history{revision: 9, Batch: watch.Batch{From: 4, Through: 5, Compacted: 2, Events: []watch.Event{
+	want := history{revision: 9, From: 4, Through: 5, Compacted: 2, Events: []watch.Event{
 		{Key: key, Revision: 4, KV: put},
 		{Key: key, Revision: 5, Deleted: true, KV: []byte("\x0a\x01k\x18\x05"), Prev: put},
-	}}}
+	}}
 	got, err := decodeHistory(4, []byte(storedHistory))
 	if err != nil || !reflect.DeepEqual(got, want) || string(got.encode()) != storedHistory {
 		t.Errorf("got %+v, %v", got, err)

@@ -6,15 +6,15 @@ import (
 	"bytes"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"flotilla/internal/format/state"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestAnImportKeepsAuth(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var stream bytes.Buffer
 		w := state.NewWriter(&stream, state.Head{Revision: 1, Auth: state.Auth{Revision: 3, Enabled: true}})
 		must(t, errors.Join(w.User(state.User{Name: state.Root, Roles: []string{state.Root}}), w.Close()))

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -26,7 +26,7 @@ func startWithOneReplica(t *testing.T) (w watchCluster, replica flotilla.NodeID,
 }
 
 func TestResumingWatchesReadLittle(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const keys, streams = 300, 6
 		w, replica, read := startWithOneReplica(t)
 		kv := pb.NewKVClient(w.Dial(replica, etcd.DefaultKeyspace))
@@ -60,7 +60,7 @@ func TestResumingWatchesReadLittle(t *testing.T) {
 }
 
 func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// no revision fits in the answer to a failed search
 		const revisions, keysEach, streams = 80, 20, 6
 		w, replica, _ := startWithOneReplica(t)
@@ -93,7 +93,7 @@ func TestStreamsDoNotRepeatASearchThatHasFailed(t *testing.T) {
 func TestLargeRevisionIsReadAtMostOnceForWatchesOfOtherKeys(t *testing.T) {
 	const keys, streams = 3500, 10 // two slices
 	for _, c := range []struct{ wanted, leaps, maxEvents int }{{1, 3, 3 * keys}, {200, 2, 3*keys + 400}} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w, replica, _ := startWithOneReplica(t)
 			var leaps, events atomic.Int64
 			w.Node(replica).Keyspaces.AfterSlices(func(s mvcc.Slice) {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -51,7 +52,7 @@ func (c oneNode) wantValue(keyspace, value string) {
 }
 
 func TestFileThatNoCatalogNamesOutlivesANewKeyspaceWithItsID(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ctx := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}, t.Context()
 		var id flotilla.GroupID
 		c.revertAllBut(func() {
@@ -79,7 +80,7 @@ func TestFileThatNoCatalogNamesOutlivesANewKeyspaceWithItsID(t *testing.T) {
 }
 
 func TestKeyspaceServesOnceAnOldCatalogHasAppliedItsLog(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
 		c.revertAllBut(func() {
 			c.Create("shop")
@@ -119,7 +120,7 @@ func (c oneNode) runClone(dir string, use func()) (exchangeVolumes func()) {
 
 // The clone's file is behind the node's log, so that nothing else shows it to be foreign.
 func TestKeyspaceFileOfACloneIsSetAside(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
 		shop, idle, dir := c.Create("shop"), c.Create("idle"), c.Node(1).Dir
 		c.putAndStop("idle", idle, "from before the clone")
@@ -139,7 +140,7 @@ func TestKeyspaceFileOfACloneIsSetAside(t *testing.T) {
 
 // At the first wrong mount the clone's file is ahead of the log, and stays.
 func TestVolumeOfACloneStaysForeignAfterAStart(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
 		shop, dir := c.Create("shop"), c.Node(1).Dir
 		c.putAndStop("shop", shop, "first")
@@ -162,7 +163,7 @@ func TestVolumeOfACloneStaysForeignAfterAStart(t *testing.T) {
 
 // The volume is another cluster's, whose keyspace has the id of one that this cluster has deleted.
 func TestForeignFileIsNotTakenForThatOfADeletedKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}
 		other := oneNode{c.Beside(etcdtest.Options{}), t}
 		other.Create("first") // c has the keyspace "default" under that id
@@ -189,7 +190,7 @@ func TestForeignFileIsNotTakenForThatOfADeletedKeyspace(t *testing.T) {
 }
 
 func TestFileOfAKeyspaceThatHasMovedAwayWaitsForItsQuorum(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ctx := oneNode{etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}), t}, t.Context()
 		id := c.Create("shop")
 		c.put("shop", "old")

@@ -9,6 +9,7 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -29,7 +30,7 @@ func (f atEOF) Read([]byte) (int, error) {
 }
 
 func TestLifecycleOfALinkedKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)
 		node := etcdtest.Simulate(t, etcdtest.Options{
@@ -117,7 +118,7 @@ func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 }
 
 func TestANewCopyKeepsAQuotaThatWasSetWhileItWasMade(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const quota = 777 << 20
 		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
 		n, admin, ctx := node.Keyspaces, admintest.Of(node.Host), t.Context()

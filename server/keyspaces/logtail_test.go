@@ -6,19 +6,19 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // The survivor is killed before it can learn that the last write is committed.
 func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 			id := c.Create("a")
 			time.Sleep(5 * time.Second)
@@ -58,7 +58,7 @@ func TestStaleExportHasTheTailOfTheLog(t *testing.T) {
 }
 
 func TestExportWithoutAReplicaNamesTheCause(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
 		id := c.Create("a")
 		time.Sleep(5 * time.Second)

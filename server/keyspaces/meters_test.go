@@ -2,13 +2,12 @@ package keyspaces
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestMetersAverageTenSeconds(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ms := newWriteRates()
 		after := func(d time.Duration, want float64) {
 			t.Helper()

@@ -6,11 +6,11 @@ import (
 	"context"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -30,7 +30,7 @@ func TestAReplicaThatCannotBeReadIsSkipped(t *testing.T) {
 		},
 	} {
 		t.Run(service, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
 				c.Create("a")
 				time.Sleep(5 * time.Second) // all replicas start and catch up

@@ -9,12 +9,11 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/watch"
 )
 
 func TestStreamsShareALinearizableReadThatBeganAfterThem(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, reads := sharedPosition{reading: semaphore.NewWeighted(1)}, int64(0)
 		read := func(context.Context) (watch.Position, error) {
 			reads++

@@ -4,14 +4,14 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestFillingIsLoggedWithoutAFlood(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var f quotaLogger
 		wantLog := func(size int64, alarm bool, want string) {
 			t.Helper()

@@ -5,13 +5,13 @@ package keyspaces_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -59,7 +59,7 @@ func (c oneNode) wantKept(keyspace, value string) {
 }
 
 func TestKeyspaceThatIsSetAsideFreesItsNameAndKeepsItsKeys(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ctx := oneNode{etcdtest.Simulate(t, etcdtest.Options{}), t}, t.Context()
 		name := strings.Repeat("n", 63) // too long to be part of another name
 		old := c.Create(name)

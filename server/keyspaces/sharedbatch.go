@@ -154,7 +154,7 @@ func (f *Feed) readBatch(ctx context.Context, b *sharedBatch) (mayKeep bool) {
 func (cache *sharedBatches) tailFor(key batchKey) history {
 	cache.mu.Lock()
 	defer cache.mu.Unlock()
-	h := history{Batch: watch.Batch{From: key.from}}
+	h := history{From: key.from}
 	// skip is set if the request continues in the middle of a large revision. It cannot be served
 	// from another batch.
 	if key.skip > 0 {

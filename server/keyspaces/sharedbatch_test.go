@@ -9,12 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -88,7 +88,7 @@ func (w watchCluster) countSlices() *atomic.Int64 {
 }
 
 func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		// three slices without previous values, five with them
 		const keys, valueBytes, streams = 7000, 100, 40
 		w := startWatchCluster(t, etcdtest.Options{})
@@ -127,7 +127,7 @@ func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
 
 // A few previous values lie between events that need none. One node has no replica.
 func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const keys, valueBytes = 7000, 100
 		w := startWatchCluster(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		w.Leader(etcd.DefaultKeyspace)
@@ -148,7 +148,7 @@ func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
 }
 
 func TestFeedReservesBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{})
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
 		w.Node(1).Keyspaces.BeforeSlices(func(q mvcc.SliceQuery) {
@@ -164,7 +164,7 @@ func TestFeedReservesBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
 }
 
 func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{Memory: 512 << 20})
 		revision := w.fill(1, 900<<10)
 		stream := w.open(1, &pb.WatchCreateRequest{Key: []byte("other")})
@@ -183,7 +183,7 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 }
 
 func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{Nodes: 3})
 		var first sync.Once
 		hung := make(chan struct{})
@@ -207,7 +207,7 @@ func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
 // A walk counts the events of a slice to know its position, unless the slice reports a compaction
 // that may have removed some.
 func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := startWatchCluster(t, etcdtest.Options{})
 		revision, node := w.fill(10, 1), w.Node(1).Keyspaces
 		node.BeforeSlices(func(mvcc.SliceQuery) {

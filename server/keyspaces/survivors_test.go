@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -70,7 +70,7 @@ func TestStaleExportComesFromTheMostAdvancedSurvivor(t *testing.T) {
 		"the last replica is removed":   {replies{9, gone}, replies{gone}, unreachable, "flotilla status names the cause"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				nodes := scriptedNodes{{c.progress, c.exports}, {replies{c.other}, replies{c.other}}}
 				handle, err := exportFurthest(t.Context(), nodes, []flotilla.NodeID{1, 2}, 7)
 				got := fmt.Sprintf("%d from node %d, %v", handle.Revision, handle.Holder, err)

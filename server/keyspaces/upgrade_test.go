@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -18,7 +19,6 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/probe"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -71,7 +71,7 @@ func (k nearlyFull) size() int64 {
 }
 
 func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		k := startNearlyFull(t, level.Top)
 		nodes := []flotilla.NodeID{k.replica, k.noReplica}
 		var puts errgroup.Group
@@ -94,7 +94,7 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 }
 
 func TestMalformedCommandIsNoReasonToFinalize(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		k := startNearlyFull(t, level.Floor)
 		const unlisted = 200 // so it counts as one of the top level
 		n := k.cluster.Node(k.noReplica)

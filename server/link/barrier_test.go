@@ -6,13 +6,12 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestReadsShareOnlyARequestThatBeganAfterThem(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, asked := newSharedBarrier(), int64(0)
 		ask := func(context.Context) (int64, error) {
 			asked++

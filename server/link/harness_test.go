@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -42,7 +43,7 @@ type etcdClient struct {
 }
 
 func simulate(t *testing.T, nodes int, test func(*testing.T, *testCluster)) {
-	testenv.Bubble(t, func(t *testing.T) { test(t, newTestCluster(t, nodes)) })
+	synctest.Test(t, func(t *testing.T) { test(t, newTestCluster(t, nodes)) })
 }
 
 func newTestCluster(t *testing.T, nodes int) *testCluster {

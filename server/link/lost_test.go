@@ -65,7 +65,7 @@ func TestLossIsJudgedByAllVotersAndMembers(t *testing.T) {
 // A link that version 0.4 has made keeps such options until its runner learns more.
 func TestOptionsWithoutCoverageAreThoseOfVersion04(t *testing.T) {
 	const stored = "\x93\xa0\x00\xc3"
-	state := leaderStateOf(linkwire.Link{Source: linkwire.Source{Options: []byte(stored)}})
+	state := leaderStateOf(linkwire.Link{Options: []byte(stored)})
 	again := leaderStateCodec.Marshal(&state)
 	if state != (leaderState{Flotilla: true}) || string(again) != stored {
 		t.Errorf("read %+v, and wrote %q", state, again)

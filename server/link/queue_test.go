@@ -5,17 +5,17 @@ package link
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
 )
 
 // The queue must hold what a busy source writes in two round trips between the copy's voters.
 func TestQueueHoldsThousandsOfSmallRevisions(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		q := newEventQueue(budget.New(1 << 30).Account())
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,7 +19,6 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 )
@@ -37,7 +37,7 @@ func (w *testCluster) recoverInPlace() {
 // The source comes back again and again, and its clients overwrite the key before the standby
 // looks.
 func TestReplacedCopyStaysIfItMayHaveLostWrites(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(27 * 365 * 24 * time.Hour) // the clock gives revisions from 2025 on
 		ctx := t.Context()
 		a := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
@@ -173,7 +173,7 @@ func TestCopyThatAnOperatorReplacesIsKept(t *testing.T) {
 
 // The successor has copied every write of the old primary, and then loses one in a restore.
 func TestFencedKeyspaceStaysIfItsSuccessorHasLostItsWrites(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(27 * 365 * 24 * time.Hour) // the clock gives revisions from 2025 on
 		a := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
 		b := a.standbySite(1)

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"flotilla/internal/format/mvccwire"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 )
@@ -31,7 +31,7 @@ func largePuts(last, n int64) (events []*mvccpb.Event) {
 }
 
 func TestReplayedCommandsShareRoundTripsAndLeaveNoGap(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 200 * time.Millisecond
 		w := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, RoundTrip: roundTrip}), 3)
 		last := w.put("k", "v")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -22,7 +23,6 @@ import (
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/format/property"
 	"flotilla/internal/host/probe"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 )
@@ -64,7 +64,7 @@ func (w *testCluster) missing() (texts string) {
 
 func TestStandbyWithoutAQuorumIsNotReplaced(t *testing.T) {
 	for _, reportsHead := range []bool{true, false} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			// Of five nodes, group 0 keeps its quorum, without which no restore begins.
 			w := newTestClusterOf(t, etcdtest.Simulate(t, etcdtest.Options{Nodes: 5}), 5)
 			w.follow(link.Options{})

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -28,9 +29,7 @@ import (
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 	"flotilla/snapshotstream/archive"
@@ -319,7 +318,7 @@ func TestStrangerNeverReplacesAStandbyByItself(t *testing.T) {
 // The link and its source are made to be as version 0.4 has left them: the link has no tenant id,
 // and that of the source is its cluster id.
 func TestLinkFromBeforeTheUpgradeKnowsItsSourceAfterARestore(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newTestClusterOf(t, clusterAtLevel(t, level.Floor, 1), 1)
 		host := w.Node(1).Host
 		original, _ := host.View().Keyspace("default")
@@ -577,8 +576,8 @@ func TestEveryPhaseOfAFailoverAndOfTheWayBackIsRestoredExactly(t *testing.T) {
 		readers := map[*testCluster]*backup.Reader{}
 		for site, dir := range buckets {
 			readers[site], err = backup.Open(ctx, backup.Source{
-				Location: bucket.Location{URL: dir},
-				TempDir:  t.TempDir(),
+				URL:     dir,
+				TempDir: t.TempDir(),
 			})
 			site.ok(nil, err)
 			defer readers[site].Close()

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,7 +22,6 @@ import (
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/sys/crashpoint"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 )
@@ -55,7 +55,7 @@ func (f *nodeFirewall) admits(from flotilla.NodeID, c net.Conn) bool {
 // behindFirewall runs a test with three nodes, once their keyspace follows with three voters and
 // has its preferred leader.
 func behindFirewall(t *testing.T, o link.Options, test func(*testCluster, *nodeFirewall)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := &nodeFirewall{conns: map[flotilla.NodeID][]net.Conn{}}
 		var c *etcdtest.Cluster
 		c = etcdtest.Simulate(

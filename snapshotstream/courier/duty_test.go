@@ -2,9 +2,9 @@ package courier
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/throttle"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -27,7 +27,7 @@ func (f networkFile) Sync() error {
 
 // The 128 checkpoints of a narrow window would take 2.6 s.
 func TestSlowSyncsWidenTheWindow(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cfg := config(snapshottest.NewDisk())
 		cfg.Files = networkDisk{cfg.Files}
 		store, err := snapshotstream.Open(cfg)
@@ -43,7 +43,7 @@ func TestSlowSyncsWidenTheWindow(t *testing.T) {
 
 // The engine must not take a transfer for forgotten while the receiver reads a large snapshot back.
 func TestSenderReportsProgressDuringVerification(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		x := source(t, 4, 12, verifyBytesPerSecond)
 		a, b := newPipe()
 		reports := 0

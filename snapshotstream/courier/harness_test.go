@@ -58,7 +58,7 @@ type node struct {
 // bubble runs f in fake time, with two nodes; everything has ended when it returns.
 func bubble(t *testing.T, change func(*Config), f func(t *testing.T, w *testNetwork, a, b *node)) {
 	t.Helper()
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &testNetwork{t: t, nodes: map[wire.NodeID]*node{}}
 		f(t, w, w.node(1, change), w.node(2, change))
 		for _, n := range w.nodes {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/epoch"
@@ -431,7 +432,7 @@ func TestRefusedMidTransferOverQUIC(t *testing.T) {
 func TestTwoSnapshotsShareAThinPathOverQUIC(t *testing.T) {
 	const size = 2*snapshotstream.DefaultChunk + 1
 	for _, rate := range []int{40_000, 10_000} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			sim := quictest.NewNetwork(50 * time.Millisecond)
 			t.Cleanup(sim.Close)
 			c := newClusterOn(t, 2, func(id wire.NodeID) net.PacketConn {

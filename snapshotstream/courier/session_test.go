@@ -317,7 +317,7 @@ func TestFramesCarryEpochs(t *testing.T) {
 
 // A peer that stalls ends the session at the timeout, on either side. The received chunks are kept.
 func TestStalledSessions(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
 		s := open(t, snapshottest.NewDisk())
 		begin := time.Now()
@@ -365,7 +365,7 @@ func TestStalledSessions(t *testing.T) {
 
 // A context that ends ends both sides at once, whatever they wait for.
 func TestCancelledSessions(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
 		closing := errors.New("closing")
 		for side := range 2 {

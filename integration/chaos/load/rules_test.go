@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -15,7 +16,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
 	"flotilla/internal/testutil/history"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestOutcomeOf(t *testing.T) {
@@ -49,7 +49,7 @@ func TestOutcomeOf(t *testing.T) {
 }
 
 func TestFastClockCountsOnlyWhileItRuns(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l Load
 		before, end := time.Now(), l.FastClock(2)
 		time.Sleep(time.Second)
@@ -92,7 +92,7 @@ func (outageStore) get(context.Context, Node, string) (history.Item, error) {
 func TestSteadyMeasuresGaps(t *testing.T) {
 	for _, delay := range []time.Duration{time.Millisecond, 300 * time.Millisecond} {
 		for outage := time.Duration(0); outage < 2*time.Second; outage += 170 * time.Millisecond {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var seen samples
 				l := &Load{board: judge.NewBoard(t.TempDir())}
 				l.cfg = Config{Sample: seen.add, Nodes: func() []Node { return []Node{{ID: 1}, {ID: 2}, {ID: 3}} }}

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/integration/peers/system"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/latency"
 )
 
@@ -128,7 +128,7 @@ func (s *slowTable) Read(_ context.Context, _, _ int, key []byte) ([]byte, error
 }
 
 func TestLoadMeasuresAndVerifies(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		j := job{settings: settings{Time: time.Second}, cluster: &slowTable{}, warm: true}
 		s := shape{kindWrite, 1, 1, 4, 0}
 		if got, err := j.measure(s); err != nil || got[rateName] != 2000 || got[p50Name] != 2 {

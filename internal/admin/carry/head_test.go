@@ -13,7 +13,7 @@ import (
 
 func TestAPathThatStopsFollowingWarnsOfNewLeases(t *testing.T) {
 	head := func(s linkwire.State, stamp uint64) *state.Head {
-		link := linkwire.Link{State: s, Source: linkwire.Source{Endpoints: []string{"http://source.invalid"}}}
+		link := linkwire.Link{State: s, Endpoints: []string{"http://source.invalid"}}
 		return &state.Head{Revision: 2, Compacted: -1, Stamp: stamp, Link: string(link.Append(nil))}
 	}
 	for name, c := range map[string]struct {

@@ -120,7 +120,7 @@ func wantRules(t *testing.T, table property.Table, path property.Path, got, save
 }
 
 func linked(s linkwire.State, url string) string {
-	return string(linkwire.Link{State: s, Source: linkwire.Source{Endpoints: []string{url}}}.Append(nil))
+	return string(linkwire.Link{State: s, Endpoints: []string{url}}.Append(nil))
 }
 
 func TestHeadsFollowTheRules(t *testing.T) {
@@ -204,8 +204,8 @@ func TestCatalogFollowsTheRules(t *testing.T) {
 	old.Groups = append(old.Groups, catalog.Group{ID: 2, Kind: catalog.KeyspaceKind, Name: "next", Until: 1})
 	old.Names = append(old.Names, catalog.Keyspace{Name: "next", Group: 2})
 	plan := bootstrap.Refounding{
-		Plan: bootstrap.Plan{Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1"}},
-		Old:  old,
+		Authority: &x509.Certificate{}, Nodes: map[wire.NodeID]string{1: "a:1"},
+		Old: old,
 	}
 	_, restored := plan.Of(1)
 	swapped := after(t, old, catalog.Swap{ID: 2, Old: 1, Name: "a", OldName: "was", Until: 1})
@@ -236,7 +236,7 @@ func TestRestoredClusterMissesItsBackup(t *testing.T) {
 	old.Groups[0].Missing = nil
 	old.Groups[0].Backup = catalog.Backup{To: "/a b", Recipients: []string{"age1k"}, KeepSeconds: 60, EverySeconds: 10}
 	old.Groups[0].Standby = catalog.Standby{Of: []string{"https://a:2379"}, Except: []string{"x-*"}}
-	plan := bootstrap.Refounding{Plan: bootstrap.Plan{Authority: &x509.Certificate{}}, Old: old}
+	plan := bootstrap.Refounding{Authority: &x509.Certificate{}, Old: old}
 	_, v := plan.Of(1)
 	r := carry.Reports(&v)
 	if len(r) != 2 ||

@@ -2,14 +2,14 @@ package saved
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 )
 
 func TestListingIsAwaitedWhileItProgresses(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct {
 			name     string
 			listed   func(request uint64) uint64

@@ -47,11 +47,11 @@ func MarkMachine(version string, machine uint32) string {
 // MachineOf returns the number that MarkMachine has added to version, or 0. The catalog's own
 // suffixes may follow it.
 func MachineOf(version string) uint32 {
-	at := strings.LastIndex(version, machineSuffix)
-	if at < 0 {
+	_, suffix, found := strings.CutLast(version, machineSuffix)
+	if !found {
 		return 0
 	}
-	digits, _, _ := strings.Cut(version[at+len(machineSuffix):], "+")
+	digits, _, _ := strings.Cut(suffix, "+")
 	n, err := strconv.ParseUint(digits, 10, 32)
 	if err != nil {
 		return 0

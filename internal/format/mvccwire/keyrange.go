@@ -1,6 +1,9 @@
 package mvccwire
 
-import "bytes"
+import (
+	"bytes"
+	"slices"
+)
 
 // KeyRange is one key or, if End is set, the keys from Key up to but without End.
 type KeyRange struct{ Key, End []byte }
@@ -24,10 +27,10 @@ func PrefixRange(prefix []byte) KeyRange {
 	if len(prefix) == 0 {
 		return KeyRange{Key: []byte{0}, End: []byte{0}}
 	}
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
+	for i, b := range slices.Backward(prefix) {
+		if b < 0xff {
 			// End is the prefix up to its last byte that can be incremented, plus one.
-			return KeyRange{Key: prefix, End: append(bytes.Clone(prefix[:i]), prefix[i]+1)}
+			return KeyRange{Key: prefix, End: append(bytes.Clone(prefix[:i]), b+1)}
 		}
 	}
 	return KeyRange{Key: prefix, End: []byte{0}}

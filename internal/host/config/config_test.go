@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 
 	"github.com/quic-go/quic-go"
 
@@ -14,7 +15,7 @@ import (
 var must = testenv.Must
 
 func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cfg := Config{Logger: slog.New(struct{ slog.Handler }{})} // each method panics
 		must(t, cfg.Detach())
 		for method, call := range map[string]func(){

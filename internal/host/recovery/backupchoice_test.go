@@ -12,7 +12,7 @@ import (
 func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 	for shipped, want := range map[wire.Index]string{7: ops.FromBackup, 6: ops.FromNothing} {
 		p := groupPlan{
-			GroupRecovery:    ops.GroupRecovery{Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped}},
+			Keyspace: "a", Source: 1, Backup: ops.BackupCopy{Index: shipped},
 			err:              refusal("damaged"),
 			lastCommandIndex: 7,
 		}
@@ -27,7 +27,7 @@ func TestBackupStandsInForAReplicaThatCannotLead(t *testing.T) {
 func TestGroupWithoutNameOrRouteIsNotPlannedFromTheBackup(t *testing.T) {
 	for source, want := range map[wire.NodeID]string{1: ops.FromSurvivor, wire.NoNode: ops.FromNothing} {
 		ahead := ops.BackupCopy{Ahead: true, Group: 5}
-		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 5, Source: source, Backup: ahead}}
+		p := groupPlan{Group: 5, Source: source, Backup: ahead}
 		p.choose(&catalog.View{}, false)
 		if p.From != want {
 			t.Errorf("with the survivor %d it comes from %s, not from %s", source, p.From, want)
@@ -60,9 +60,7 @@ func TestASecondRecoveryKeepsTheWritesSinceTheFirst(t *testing.T) {
 	for revision, want := range map[int64]string{50: ops.FromBackup, 5e12: ops.FromSurvivor} {
 		earlier := ops.BackupCopy{Ahead: true, Earlier: true, Group: 1, Index: 100, Revision: 90}
 		p := groupPlan{
-			GroupRecovery: ops.GroupRecovery{
-				Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier,
-			},
+			Group: 1, Keyspace: "a", Source: 1, Revision: revision, Backup: earlier,
 			lastCommandIndex: 60,
 		}
 		p.choose(&catalog.View{}, false)
@@ -88,7 +86,7 @@ func TestALostSuccessorReplacesOnlyWhatTheBackupHas(t *testing.T) {
 	} {
 		successor := ops.BackupCopy{Ahead: true, Group: 2, Index: 100}
 		p := groupPlan{
-			GroupRecovery:    ops.GroupRecovery{Group: 1, Keyspace: "a", Source: c.source, Backup: successor},
+			Group: 1, Keyspace: "a", Source: c.source, Backup: successor,
 			lastCommandIndex: 7,
 			replacedUpTo:     c.replacedUpTo,
 		}
@@ -104,7 +102,7 @@ func TestKeptKeyspaceIsNotPlannedFromTheBackup(t *testing.T) {
 	v := &catalog.View{}
 	v.Groups = []catalog.Group{{ID: 2, Name: "a-replaced-2", Until: catalog.Forever}}
 	for source, want := range map[wire.NodeID]string{1: ops.FromSurvivor, wire.NoNode: ops.FromNothing} {
-		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: 2, Keyspace: "a-replaced-2", Source: source}}
+		p := groupPlan{Group: 2, Keyspace: "a-replaced-2", Source: source}
 		p.Backup = ops.BackupCopy{Ahead: true, Name: "a", Group: 2}
 		p.choose(v, false)
 		problem := p.result().Problem

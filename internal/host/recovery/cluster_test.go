@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -54,7 +55,7 @@ func eventually(t *testing.T, what string, condition func() bool) {
 // recovery was interrupted after its first step and the survivor has restarted, and when all
 // is over.
 func TestLostMajorityStaysOut(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ctx := start(t, 3, 1)
 		gone := nodes{1, 2}
 		c.Kill(3)
@@ -134,7 +135,7 @@ func (n neverLeads) Call(ctx context.Context, to wire.NodeID, service string, re
 // All five voters are lost, and both learners run the recovery at once. Later one of the two is
 // lost as well.
 func TestLearnersRecoverTwice(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, ctx := start(t, 7, 1)
 		meta, _ := c.Node(1).View().FindGroup(0)
 		gone, left := meta.Members.Voters, meta.Members.Learners
@@ -175,7 +176,7 @@ func TestLearnersRecoverTwice(t *testing.T) {
 // The survivor has the last acknowledged write in its log, but is killed before it can learn that
 // the write is committed.
 func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, 3*time.Minute)
 		c := clustertest.Start(t, 3, flotilla.Config{
 			Groups: 2, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,
@@ -236,7 +237,7 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 
 // Two of five replicas survive, and the node that directs the recovery has missed the last write.
 func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, 3*time.Minute)
 		c := clustertest.Start(t, 5, flotilla.Config{
 			Groups: 1, Replication: 5, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -38,7 +39,7 @@ func salvaged(t *testing.T, dir string, id flotilla.GroupID) *bytes.Buffer {
 
 // The only replica of a group is at a node that is down.
 func TestCopiedDirectoryOutlastsAForcedReplacement(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, 3*time.Minute)
 		c := clustertest.Start(t, 3, flotilla.Config{
 			Groups:      1,

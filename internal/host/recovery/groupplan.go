@@ -245,7 +245,7 @@ func planGroup(
 ) *groupPlan {
 	g, found := v.FindGroup(id)
 	if !found || g.Deleted || id == wire.MetadataGroup {
-		return &groupPlan{GroupRecovery: ops.GroupRecovery{Group: id, Done: true}}
+		return &groupPlan{Group: id, Done: true}
 	}
 
 	p := &groupPlan{answers: answers}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -194,7 +195,7 @@ func TestWhichGroupsANodeRecovers(t *testing.T) {
 			problem: "not at upgrade level",
 		},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			const shipped = 5e12 // ahead of the bubble's clock
 			n, newLives := newLastNode(3, c.edit), 0
 			d := Groups{At: n, FirstOfKV: []byte("kv")}
@@ -257,7 +258,7 @@ func TestAKeyspaceThatWasResumedBelowTheFloorStays(t *testing.T) {
 }
 
 func TestTheLastFilesOfAGroupAreNotGivenUp(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newLastNode(1, func(_ wire.GroupID, r *ReplicaReport) { r.Report.Fault = "damaged" })
 		n.view.Groups[1].Lost = ids{1}
 		n.keepReply = keepReply{Failed: []wire.GroupID{1}, Why: "the disk is full"}
@@ -285,7 +286,7 @@ func TestAForcedReplacementWaitsOnlyForWhatCanBeMended(t *testing.T) {
 		"own files":   {reply: keepReply{Failed: failed, OwnFiles: true}, unkept: ids{1, 2}},
 		"a full disk": {reply: keepReply{Failed: failed}, fails: true},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n := newLastNode(1, func(wire.GroupID, *ReplicaReport) {})
 			n.view.Topology.Nodes[1].State = catalog.NodeActive // node 2 is only down
 			n.keepReply = c.reply

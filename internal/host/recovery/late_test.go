@@ -6,6 +6,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -34,7 +35,7 @@ func (n keepsElections) Call(ctx context.Context, to wire.NodeID, service string
 // The only survivor gets two new peers, which commit a write while it is cut off. Then the orders
 // of its recovery arrive again.
 func TestLateOrderElectsNobody(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := testenv.Context(t, 5*time.Minute)
 		c := clustertest.Start(t, 3, flotilla.Config{
 			Groups: 1, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,

@@ -198,7 +198,7 @@ func notKeptError(n wire.NodeID, why string) error {
 // the groups for which that has failed, each with the reason as its Problem.
 func keepAhead(ctx context.Context, at CatalogNode, inPlace, replaced []wire.GroupID) (failed []ops.GroupRecovery) {
 	fail := func(id wire.GroupID, err error) {
-		p := groupPlan{GroupRecovery: ops.GroupRecovery{Group: id}, err: err}
+		p := groupPlan{Group: id, err: err}
 		failed = append(failed, p.result())
 	}
 	v := at.View()

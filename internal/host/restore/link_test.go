@@ -18,7 +18,7 @@ func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
 			const bump = 1
 			var saved, restored bytes.Buffer
 			l := linkwire.Link{
-				Source:   linkwire.Source{Forward: true},
+				Forward:  true,
 				State:    was,
 				Attempt:  1,
 				Unlifted: []uint64{2},

@@ -104,8 +104,10 @@ func run(cfg *Config, src saved.Stream) (Restored, error) {
 	}
 	b := &builder{cfg: cfg, src: src, highestEpoch: max(src.Manifest().Epoch, old.Epoch, src.Epoch())}
 	b.plan = bootstrap.Refounding{
-		Plan: bootstrap.Plan{Name: name, Nodes: cfg.Nodes, Authority: bootstrap.AuthorityOf(credentials)},
-		Old:  old,
+		Name:      name,
+		Nodes:     cfg.Nodes,
+		Authority: bootstrap.AuthorityOf(credentials),
+		Old:       old,
 	}
 	b.plan.OldID = src.Manifest().ClusterID
 	b.bumpTime, err = cfg.bumpTime(src.Manifest().Saved)

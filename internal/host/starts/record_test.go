@@ -9,9 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/synctest"
-	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -136,7 +134,7 @@ func FuzzDecode(f *testing.F) {
 // TestFileOutlivesAKill: recorded starts and the reverted flag reach the disk without a call of
 // Save, and damage is reported.
 func TestFileOutlivesAKill(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var problems error
 		cfg := Config{
 			Dir:        t.TempDir(),
@@ -158,8 +156,7 @@ func TestFileOutlivesAKill(t *testing.T) {
 		f.Revert("evidence")
 		synctest.Wait()
 		f.Note(2, at(1, 1, 8))
-		time.Sleep(saveInterval)
-		synctest.Wait()
+		synctest.Sleep(saveInterval)
 		if next := open(); next.Seen(2) != at(1, 1, 8) || next.Err() == nil || problems != nil {
 			t.Errorf("seen %+v, result %v, problem %v", next.Seen(2), next.Err(), problems)
 		}

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -94,7 +94,7 @@ func TestTurnoverLeavesRoomForEmergencies(t *testing.T) {
 	page := packed.ClusterAccess().RevokedNames
 	crowded := slices.Repeat(page, packed.Usage(time.Now()).RevokedNames.Limit/page.Bytes()+1)
 
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, m := newTestSteward(t)
 		s.cfg.Keyspaces = someKeyspaces{}
 		m.view.Upgraded, m.view.Finalized = true, level.Floor

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -95,7 +96,7 @@ func certifyNode(t *testing.T, s *Steward, text string, node wire.NodeID) error 
 // A caller without a token writes nothing to group 0's log. With a token it gets one certificate,
 // even if another member has just made the token, but does not become a member.
 func TestCallersWithoutATokenWriteNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, m := newTestSteward(t)
 		tok, err := pki.NewJoinToken(s.cfg.TLS.Current())
 		must(t, err)
@@ -238,7 +239,7 @@ func TestRefusalsOfMembers(t *testing.T) {
 		{"another one cannot yet", map[string][]error{"a": {no}, "b": {later, later, nil}}, nil, 3},
 		{"nobody is there at first", map[string][]error{"a": {away, no}, "b": {away, away, nil}}, no, 2},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			asked := map[string]int{}
 			j := Joiner{
 				Node:    7,

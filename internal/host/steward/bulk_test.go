@@ -3,6 +3,7 @@ package steward
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -54,7 +55,7 @@ func TestBulkPlanYields(t *testing.T) {
 		"to a drain":                        {catalog.SetNodeState{ID: 2, State: catalog.NodeDraining, IfVersion: 1}, false, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, m := fourNodeSteward(t)
 				l := &queuedLog{Meta: m, s: s, afterBarrier: func() {}}
 				s.cfg.Engine, s.cfg.Meta = l, l

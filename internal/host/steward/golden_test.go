@@ -17,11 +17,9 @@ func TestGoldenJoining(t *testing.T) {
 	withKeyspaces.Keyspaces = true
 	admitted := admitReply{
 		ClusterID: wire.ClusterID{1}, Cluster: "alpha", View: someView(t),
-		Base: Base{
-			Index:   70_000,
-			Term:    2,
-			Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}},
-		},
+		Index:   70_000,
+		Term:    2,
+		Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}},
 	}
 	for name, b := range map[string][]byte{
 		"admit":           plain.append(nil),

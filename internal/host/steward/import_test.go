@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -25,7 +26,7 @@ func (o fixedMeta) ProposeMeta(context.Context, []byte) ([]byte, error) { return
 // A step that becomes possible at once must not cost a whole pause, and one that takes long must
 // not be polled more often than that pause allows.
 func TestImportRepeatsAStepSoonAndThenSeldom(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		awaitLeader := func(election time.Duration) (took time.Duration, tries int) {
 			began := time.Now()
 			testenv.Must(t, new(Steward).retry(t.Context(), func() error {

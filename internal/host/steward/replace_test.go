@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -85,7 +85,7 @@ func TestVotersAreAskedBeforeADiskIsReplaced(t *testing.T) {
 		"two of five are damaged": {voters: 5, says: codes{1: out, 2: out}, lost: []wire.NodeID{1, 2}, onDisk: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				last := cmp.Or(c.groups, 1000) - 1
 				m := &fakeMeta{}
 				peers := map[wire.NodeID]wire.Generation{}

@@ -69,8 +69,8 @@ func TestJoinRequestsRoundTrip(t *testing.T) {
 	want := admitReply{
 		ClusterID: wire.ClusterID{1},
 		Cluster:   "alpha",
-		Base:      Base{Index: 9, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}}},
-		View:      someView(t),
+		Index:     9, Term: 2, Members: wire.Membership{Index: 4, Voters: []wire.NodeID{1, 2}},
+		View: someView(t),
 	}
 	// a joiner has its own
 	want.View.Format = 0
@@ -104,7 +104,7 @@ func FuzzReadRequest(f *testing.F) {
 
 // A member's reply is untrusted input too.
 func FuzzReadAdmitted(f *testing.F) {
-	a := admitReply{ClusterID: wire.ClusterID{1}, Cluster: "alpha", Base: Base{Index: 9, Term: 2}, View: someView(f)}
+	a := admitReply{ClusterID: wire.ClusterID{1}, Cluster: "alpha", Index: 9, Term: 2, View: someView(f)}
 	f.Add(a.append(nil))
 	f.Fuzz(func(t *testing.T, in []byte) {
 		a, err := readAdmitReply(in)
@@ -135,8 +135,8 @@ func TestStoredReplies(t *testing.T) {
 	a := admitReply{
 		ClusterID: wire.ClusterID([]byte("0123456789abcdef")),
 		Cluster:   "c",
-		Base:      Base{Index: 9, Term: 2},
-		Shared:    []byte("s"),
+		Index:     9, Term: 2,
+		Shared: []byte("s"),
 	}
 	if got := codec.Marshal(
 		&a, joinVersion,

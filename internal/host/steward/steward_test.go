@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/testenv"
@@ -16,7 +17,7 @@ var must = testenv.Must
 // A task that times out is reported like any failure. A task that is cancelled because the node
 // stops is not.
 func TestStuckStepsAreReported(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var reported []StepFailed
 		stuck := func(ctx context.Context) error {
 			<-ctx.Done()

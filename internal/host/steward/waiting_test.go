@@ -4,11 +4,11 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -114,7 +114,7 @@ func TestTwoAdmissionsDoNotPassOnOneCount(t *testing.T) {
 }
 
 func TestNoAdmissionIsProposedWithoutAQuorum(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newMemberOfFive(1, 2, 3)
 		m.meta.noQuorum = true
 		if m.admits(t, 1) || m.meta.count() > 0 {
@@ -128,7 +128,7 @@ func TestNoAdmissionIsProposedWithoutAQuorum(t *testing.T) {
 }
 
 func TestNodeIsListedOnlyWhileItWaits(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newMemberOfFive(1)
 		ask := func(from wire.NodeID) {
 			if m.HandleJoinWithoutQuorum(from, emptyDirectoryOf(1).append(nil)) == nil {
@@ -203,7 +203,7 @@ func TestOnlyAFragileGroupEndsTheWaitAfterReplaceAfter(t *testing.T) {
 		"maintenance":       {voters: ids{1}, edit: func(v *catalog.View) { v.Groups[0].Wishes.Maintenance = ids{1} }},
 		"level 8":           {voters: ids{1}, edit: func(v *catalog.View) { v.Finalized = level.Version08 }},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			m := newMemberWithFragileGroup(row.voters...)
 			if row.edit != nil {
 				row.edit(&m.meta.view)
@@ -219,7 +219,7 @@ func TestOnlyAFragileGroupEndsTheWaitAfterReplaceAfter(t *testing.T) {
 }
 
 func TestWaitForAFragileGroupBeginsAgainOnceTheVolumeWasBack(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newMemberWithFragileGroup(1)
 		m.admits(t, 1)
 		time.Sleep(20 * time.Second) // part of replace-after passes
@@ -233,7 +233,7 @@ func TestWaitForAFragileGroupBeginsAgainOnceTheVolumeWasBack(t *testing.T) {
 }
 
 func TestWaitForAFragileGroupGoesOnWhileTheMachineIsReplaced(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newMemberWithFragileGroup(1)
 		m.admits(t, 1)
 		time.Sleep(time.Minute) // the node has stopped asking
@@ -248,7 +248,7 @@ func TestWaitForAFragileGroupGoesOnWhileTheMachineIsReplaced(t *testing.T) {
 
 // Node 2 is admitted just before node 1's wait ends, and the two are a majority of group 2.
 func TestLateAdmissionCostsNoOtherGroupItsMajority(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := newMemberWithFragileGroup(1)
 		v := &m.meta.view
 		v.Groups = append(v.Groups, catalog.Group{ID: 2, Voters: []wire.NodeID{1, 2, 3}}.Founded())

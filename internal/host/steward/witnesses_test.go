@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -26,7 +26,7 @@ func (c fixedCatalog) View() *catalog.View { return c.view }
 // answers, so all depends on node 5.
 func TestOnlyANodeThatNobodyReachesIsReplaced(t *testing.T) {
 	type nodes = []wire.NodeID
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		v := fiveNodes()
 		v.Groups[0].Wishes.ReplaceAfter = 100
 		var fails, died atomic.Bool

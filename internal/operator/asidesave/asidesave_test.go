@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,7 +21,6 @@ import (
 	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/inside"
 	"flotilla/internal/operator/asidesave"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/snapshotstream/archive"
 )
@@ -99,7 +99,7 @@ func restore(t *testing.T, c *etcdtest.Cluster, native *client.Client, file stri
 func TestFindingLeadsToAKeyspaceWithTheKeys(t *testing.T) {
 	for name, lost := range map[string][]string{"whole": nil, "without a catalog": {"catalog.db"}} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := rejoined(t, lost...)
 				native := c.Client()
 				found := findingsOf(t, native)
@@ -137,7 +137,7 @@ func TestFindingLeadsToAKeyspaceWithTheKeys(t *testing.T) {
 }
 
 func TestFolderIsSavedAndDiscardedWithoutAQuorum(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := rejoined(t)
 		c.Kill(1)
 		c.Kill(2)

@@ -63,8 +63,11 @@ func openFile(ctx context.Context, path string) (*saved.Cluster, error) {
 		// Lacks tells the operator which writes may be missing. The archive's "own source" is
 		// whatever the archive was made from.
 		g := &saved.Group{
-			Position: saved.Position{Index: h.Index, Term: h.Term, Committed: h.Index}, From: path,
-			Lacks: "writes after " + manifest.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
+			Index:     h.Index,
+			Term:      h.Term,
+			Committed: h.Index,
+			From:      path,
+			Lacks:     "writes after " + manifest.Saved.Format(time.RFC3339) + ", and what its own source lacked then",
 		}
 		// An archive that was assembled from data directories has term 1 for a group whose real
 		// term is unknown. In a saved.Position an unknown term is 0.
@@ -120,7 +123,9 @@ func (a *archiveFile) open(ctx context.Context, want snapshotstream.Header) (_ s
 	}
 
 	return saved.State{
-		Position: saved.Position{Index: g.Index, Term: g.Term, Committed: g.Index},
+		Index:     g.Index,
+		Term:      g.Term,
+		Committed: g.Index,
 		Write: func(w io.Writer) error {
 			_, err := io.Copy(w, g)
 			return err

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -26,7 +27,6 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -46,7 +46,7 @@ type lostCluster struct {
 }
 
 func simulate(t *testing.T, test func(*testing.T, *lostCluster)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &lostCluster{
 			Cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}),
 			t:       t,
@@ -278,7 +278,7 @@ func TestEarlierMomentGoesOnAboveAllRevisions(t *testing.T) {
 		c.ship()
 		early := time.Now()
 		c.ship()
-		reader, err := backup.Open(t.Context(), backup.Source{Location: bucket.Location{URL: c.bucket}})
+		reader, err := backup.Open(t.Context(), backup.Source{URL: c.bucket})
 		must(t, err)
 		defer reader.Close()
 

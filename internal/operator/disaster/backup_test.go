@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -27,7 +28,6 @@ import (
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -47,7 +47,7 @@ type lagging struct {
 // simulateLagging calls test once node 1 is cut off. The keyspaces default and shop then have
 // one key.
 func simulateLagging(t *testing.T, settings catalog.Backup, before func(*lagging), test func(*testing.T, *lagging)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &lagging{
 			Cluster:   etcdtest.Simulate(t, etcdtest.Options{Nodes: 3}),
 			t:         t,
@@ -526,9 +526,9 @@ func TestGoingOnWithoutTheBackupLeavesItAsItIs(t *testing.T) {
 				c.wait(30)
 				life := c.Node(1).Host.View().Identity.ClusterID.String()
 				r, err := backup.Open(t.Context(), backup.Source{
-					Location: bucket.Location{URL: c.bucket},
-					Life:     life,
-					TempDir:  t.TempDir(),
+					URL:     c.bucket,
+					Life:    life,
+					TempDir: t.TempDir(),
 				})
 				testenv.Must(t, err)
 				defer r.Close()
@@ -638,8 +638,8 @@ func TestALifeThatBeganDuringAnOutageIsListedBeforeItHasObjects(t *testing.T) {
 		_, err = os.Stat(filepath.Join(c.bucket, life, "packs"))
 		testenv.Must(t, err)
 		r, err := backup.Open(t.Context(), backup.Source{
-			Location: bucket.Location{URL: c.bucket},
-			Life:     backup.LatestLife,
+			URL:  c.bucket,
+			Life: backup.LatestLife,
 		})
 		testenv.Must(t, err)
 		defer r.Close()

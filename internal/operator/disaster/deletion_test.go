@@ -20,7 +20,6 @@ import (
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 )
 
 // The survivor knows that the deletion of shop waits for the backup. The lost nodes have uploaded
@@ -157,7 +156,7 @@ func TestARestoreAfterARecoveryGivesNoKeyspaceThatHadALaterNamesake(t *testing.T
 
 		settings, err := s.Client().BackupSettings(s.ctx)
 		testenv.Must(t, err)
-		source := backup.Source{Location: bucket.Location{URL: settings.To}, Life: "latest"}
+		source := backup.Source{URL: settings.To, Life: "latest"}
 		reader, err := backup.Open(s.ctx, source)
 		testenv.Must(t, err)
 		defer reader.Close()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -63,7 +64,7 @@ func makeOldKeyspaces(ctx context.Context, at *probe.Node) {
 // belowFloor runs test on three nodes that play an older version, in a cluster at the given level.
 // The keyspace default has the key "kept".
 func belowFloor(t *testing.T, at level.Level, test func(*testing.T, *site)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute), top: lastBelow}
 		s.Cluster = etcdtest.Simulate(&oldFounders{siteTB: siteTB{t, s}}, etcdtest.Options{Nodes: 3})
 		s.until("the level", func(ctx context.Context) error {

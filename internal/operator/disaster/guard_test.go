@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -142,7 +143,7 @@ func TestAWipedNodeDoesNotStopARecovery(t *testing.T) {
 }
 
 func TestRecoveryRefusesWhileRemovedVotersAnswer(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}
 		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 5})
 		admin := s.clientAt(1)

@@ -23,7 +23,6 @@ import (
 	"flotilla/internal/testutil/admintest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/keyspaces"
 )
 
@@ -32,7 +31,7 @@ func TestASlowRestoreSparesAKeyspaceThatWasRecoveredMeanwhile(t *testing.T) {
 		ctx := t.Context()
 		c.put(2, "shop", "late")
 		c.loseOthers()
-		r, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: c.bucket}, TempDir: t.TempDir()})
+		r, err := backup.Open(ctx, backup.Source{URL: c.bucket, TempDir: t.TempDir()})
 		testenv.Must(t, err)
 		defer r.Close()
 
@@ -141,7 +140,7 @@ func (c *lagging) loseQuorumAgain() {
 
 // savedShop returns the state that the backup has of the keyspace shop.
 func (c *lagging) savedShop() []byte {
-	source := backup.Source{Location: bucket.Location{URL: c.bucket}, TempDir: c.t.TempDir()}
+	source := backup.Source{URL: c.bucket, TempDir: c.t.TempDir()}
 	r, err := backup.Open(c.t.Context(), source)
 	testenv.Must(c.t, err)
 	defer r.Close()

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +24,6 @@ import (
 	"flotilla/internal/operator/disaster"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
 )
@@ -52,7 +52,7 @@ func onSite(t *testing.T, nodes int, top level.Level, test func(*testing.T, *sit
 }
 
 func onSiteWith(t *testing.T, options etcdtest.Options, top level.Level, test func(*testing.T, *site)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute), top: top}
 		s.Cluster = etcdtest.Simulate(siteTB{t, s}, options)
 		test(t, s)
@@ -365,7 +365,7 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 		s.recover(s.lose(2, 3))
 		first, last := s.put(1, "default", "first"), s.put(1, "default", "last")
 		time.Sleep(time.Minute)
-		reader, err := backup.Open(s.ctx, backup.Source{Location: bucket.Location{URL: place}})
+		reader, err := backup.Open(s.ctx, backup.Source{URL: place})
 		testenv.Must(t, err)
 		defer reader.Close()
 
@@ -387,7 +387,7 @@ func TestEveryMomentRestoresAfterARecovery(t *testing.T) {
 }
 
 func TestAKeyspaceThatIsLeftClosedComesFromTheBackup(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var closed []string
 		s := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}
 		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{

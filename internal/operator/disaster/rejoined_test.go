@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -17,7 +18,7 @@ import (
 // In Kubernetes, pods come back on empty volumes by themselves, and ask to join. The first is
 // admitted. The second would take the keyspace's majority, so it waits until its disk is given up.
 func TestAKeyspaceIsRecoveredAfterItsNodesHaveRejoinedEmpty(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, join := &site{t: t, ctx: testenv.Context(t, 30*time.Minute)}, []string(nil)
 		s.Cluster = etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, Host: func(c *flotilla.Config) {
 			if join != nil {

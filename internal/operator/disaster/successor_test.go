@@ -20,7 +20,6 @@ import (
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
-	"flotilla/server/backup/bucket"
 )
 
 // exportShop starts the backup, writes the key "early" to the keyspace shop, and exports it.
@@ -88,7 +87,7 @@ func (s *site) restoreFromLife(name, life string) {
 	admin := s.Client()
 	settings, err := admin.BackupSettings(s.ctx)
 	testenv.Must(s.t, err)
-	reader, err := backup.Open(s.ctx, backup.Source{Location: bucket.Location{URL: settings.To}, Life: life})
+	reader, err := backup.Open(s.ctx, backup.Source{URL: settings.To, Life: life})
 	testenv.Must(s.t, err)
 	defer reader.Close()
 	state, err := reader.Restore(s.ctx, name, backup.Moment{})

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -180,7 +181,7 @@ func TestWhichKeyspacesSwitch(t *testing.T) {
 		"that with --partial":               {"a served1 served2", Options{Request: lost, Partial: true}, "a", "served1 served2", nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				cluster := newFakeCluster(strings.Fields(c.keyspaces)...)
 				site, err := cluster.failOver(t.Context(), c.options)
 				if !errors.Is(err, c.err) {
@@ -212,7 +213,7 @@ func TestASwitchThatMayHaveLeftAFenceCountsAsAChange(t *testing.T) {
 		"without a leader":          {[]error{noLeader, noLeader, noLeader}, false},
 		"forbidden":                 {[]error{&wire.Error{Code: wire.CodeForbidden}}, false},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			cluster := newFakeCluster("a")
 			cluster.switchErrs = c.errs
 			ctx, changes := ops.TrackChanges(t.Context())
@@ -242,7 +243,7 @@ func TestAnOldCopyIsNoPartOfTheSite(t *testing.T) {
 }
 
 func TestPromotionsWaitSideBySideAndNotForAHungKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster, began := newFakeCluster(append(numbered(1000), "hung")...), time.Now()
 		_, err := cluster.failOver(t.Context(), Options{Request: lost})
 		if err != nil || len(cluster.switched) != 1000 {
@@ -265,7 +266,7 @@ func TestAPromotionWithoutADryRunNamesTheGroupThatWasFound(t *testing.T) {
 		"no order may name a group": {ops.Link{}, nil, []wire.GroupID{0}},
 		"the link cannot be read":   {ops.Link{}, errors.New("no leader"), nil},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			cluster := newFakeCluster("unchecked")
 			cluster.group, cluster.link, cluster.linkErr = 7, c.link, c.linkErr
 			site, err := cluster.failOver(t.Context(), Options{Request: lost})
@@ -283,7 +284,7 @@ func TestAPromotionWithoutADryRunNamesTheGroupThatWasFound(t *testing.T) {
 }
 
 func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster(numbered(100)...)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -309,7 +310,7 @@ func TestInterruptedFailoverGoesOnWithTheRest(t *testing.T) {
 }
 
 func TestOnlyAQuietPeriodForbidsWritersAndOnlyTheDryRunCompares(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, quiet := range []uint32{0, 1000} {
 			cluster := newFakeCluster("a")
 			_, err := cluster.failOver(t.Context(), Options{Request: ops.SwitchRequest{QuietMS: quiet}})
@@ -343,7 +344,7 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 		"the source has no list of names": {ops.StandbyPlan{Declared: declared, Failure: "down"}, false, "", "", ErrUnreadable},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				cluster := newFakeCluster("a", "b", "etcd", "excepted", "twin")
 				cluster.plan = func(q ops.StandbyRequest) ops.StandbyPlan {
 					if q.Cached != c.lost {
@@ -369,7 +370,7 @@ func TestTheDeclarationChoosesTheKeyspaces(t *testing.T) {
 }
 
 func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster, copied := newFakeCluster("a"), time.Now().Add(4*time.Second)
 		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan {
 			p := ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
@@ -391,7 +392,7 @@ func TestPlannedFailoverWaitsForAKeyspaceThatWasJustCreated(t *testing.T) {
 }
 
 func TestPlannedFailoverNamesAKeyspaceThatWasCreatedMeanwhile(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := newFakeCluster("a")
 		plan := ops.StandbyPlan{Declared: catalog.Standby{Of: []string{siteA}}}
 		cluster.plan = func(ops.StandbyRequest) ops.StandbyPlan { return plan }

@@ -303,9 +303,9 @@ func (s *Site) addLatecomers(ctx context.Context) {
 // absentTenant returns a Tenant that has no copy to switch, for the reason why.
 func absentTenant(name, why string) *Tenant {
 	return &Tenant{
-		Name:       name,
-		absent:     true,
-		Switchover: ops.Switchover{Checks: []ops.Check{{Name: "copy", Verdict: "failed", Detail: why}}},
+		Name:   name,
+		absent: true,
+		Checks: []ops.Check{{Name: "copy", Verdict: "failed", Detail: why}},
 	}
 }
 

@@ -278,22 +278,20 @@ func TestWhatIsNotGivenBackStaysMissing(t *testing.T) {
 	}
 
 	policy := backup.Terms{
-		Policy: catalog.Policy{
-			Access: catalog.Access{
-				Open:        true,
-				Suspended:   true,
-				Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)},
-			},
-			Wishes: catalog.Wishes{
-				AuditWrites:      true,
-				Replication:      5,
-				ReadReplicas:     1,
-				LeaderZones:      []string{"z"},
-				HistoryRevisions: 9,
-				WriteRate:        catalog.Never,
-				MaxTxnOps:        1024,
-				MaxRequestBytes:  3 << 20,
-			},
+		Access: catalog.Access{
+			Open:        true,
+			Suspended:   true,
+			Authorities: []catalog.Authority{catalog.Authority(ca.Certificate.Raw)},
+		},
+		Wishes: catalog.Wishes{
+			AuditWrites:      true,
+			Replication:      5,
+			ReadReplicas:     1,
+			LeaderZones:      []string{"z"},
+			HistoryRevisions: 9,
+			WriteRate:        catalog.Never,
+			MaxTxnOps:        1024,
+			MaxRequestBytes:  3 << 20,
 		},
 	}
 	var all []string
@@ -357,7 +355,7 @@ func TestThePolicyComesWithTheName(t *testing.T) {
 	saved := catalog.Access{Suspended: true, Open: true, Authorities: trusted}
 	for refusal, want := range map[error]catalog.Access{nil: saved, errors.New("declined"): {Suspended: true}} {
 		f := &fake{}
-		f.policy = backup.Terms{Policy: catalog.Policy{Access: saved, Tenant: 7}, Shared: trusted}
+		f.policy = backup.Terms{Access: saved, Tenant: 7, Shared: trusted}
 		f.policy.Routes = map[catalog.Authority][]catalog.Revocation{trusted[0]: {{Kind: catalog.RevokedForeign, Name: "62"}}}
 		q := f.request()
 		q.ConfirmAccess = func(backup.Terms) error { return refusal }

@@ -29,7 +29,7 @@ func TestRestoreInPlaceTakesOnlyTheSameTenantsState(t *testing.T) {
 		"meant":              {func(_ *fake, q *Request) { q.OtherTenant = true }, false},
 	} {
 		f := &fake{live: 7, present: ops.DescribedKeyspace{Tenant: 2, Lineage: 2}}
-		f.policy = backup.Terms{Policy: catalog.Policy{Tenant: 1}, Provenance: catalog.Provenance{Tenant: 1, Lineage: 10}}
+		f.policy = backup.Terms{Tenant: 1, Provenance: catalog.Provenance{Tenant: 1, Lineage: 10}}
 		q := f.request()
 		q.Source = FromBackup(f, "a", &backup.State{Group: 3}, true)
 		c.arrange(f, &q)

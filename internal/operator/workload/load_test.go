@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,7 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/operator/workload"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -84,7 +84,7 @@ type testNode struct {
 }
 
 func simulate(t *testing.T, test func(*testNode)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		test(&testNode{T: t, cluster: etcdtest.Simulate(t, etcdtest.Options{Nodes: 1})})
 	})
 }

@@ -118,7 +118,7 @@ func (cache *Cache) edit(name string, change func(*record)) {
 				delete(cache.records, other)
 			}
 		}
-		cache.records[name] = &record{Entry: Entry{Name: name}}
+		cache.records[name] = &record{Name: name}
 	}
 	change(cache.records[name])
 }

@@ -6,9 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -70,7 +70,7 @@ func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 		"the named host refuses":             {otherHost, 0, Entry{Reached: silent}, "", errRefused},
 		"a damaged entry":                    {good, 0, Entry{Reached: "?"}, good, nil},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			cache := cacheWith(c.resolveName, c.delay, c.known)
 			defer cache.Close()
 			if got, err := dialName(t.Context(), cache); got != c.want || !errors.Is(err, c.err) {
@@ -81,7 +81,7 @@ func TestDialResolvesBesideTheLastAddress(t *testing.T) {
 }
 
 func TestLookUpOutlivesItsDial(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cache := cacheWith(good, 5*time.Second, Entry{})
 		defer cache.Close()
 		for began := time.Now(); time.Since(began) < 6*time.Second; {
@@ -105,7 +105,7 @@ func TestListenFallsBackOnItsLastAddress(t *testing.T) {
 		{alsoGood, 5 * time.Second, otherHost, alsoGood},
 		{"", 0, "", ""},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			cache := cacheWith(c.resolveName, c.delay, Entry{Reached: c.last})
 			defer cache.Close()
 			got, err := Listen(t.Context(), cache, "udp", name, func(_, addr string) (string, error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -46,7 +47,7 @@ func TestRace(t *testing.T) {
 		{"srs", -1, 0, refused},
 		{"ss", -1, 0, context.DeadlineExceeded},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var addrs []*net.UDPAddr
 			for i := range c.hosts {
 				addrs = append(addrs, &net.UDPAddr{Port: i})

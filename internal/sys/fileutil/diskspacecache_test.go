@@ -4,10 +4,10 @@ import (
 	"errors"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/sys/fileutil"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
@@ -26,7 +26,7 @@ func TestCachedReusesOnlyAFreshAnswerOfPlenty(t *testing.T) {
 		"another directory": {free: plenty, dir: "b", asks: 2},
 		"error":             {free: plenty, err: io.EOF, dir: "a", asks: 2},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			asks := 0
 			ask := fileutil.CachedFreeSpace(func(string) (int64, error) {
 				asks++

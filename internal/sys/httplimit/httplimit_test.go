@@ -8,8 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // pipes is a listener in memory.
@@ -55,7 +53,7 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 		"half a body":   slow[:len(slow)-1],
 		"busy":          slow,
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				if _, err := io.ReadAll(r.Body); err == nil && r.URL.Path == "/slow" {
 					time.Sleep(time.Minute)
@@ -84,7 +82,7 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 // A handler that waits before it has read the body must end with its connection. Otherwise the
 // limit would not bound handlers.
 func TestDisplacedRequestEnds(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		running := make(chan struct{}, 3)
 		s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			running <- struct{}{}

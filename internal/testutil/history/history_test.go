@@ -6,9 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func get(found string, revision int64) Op { return Op{Kind: Get, Found: found, Revision: revision} }
@@ -112,7 +111,7 @@ func TestUndecidedHistoryFails(t *testing.T) {
 }
 
 func TestWriteLogRejectsBadReads(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l WriteLog
 		l.Put("k", "unknown")(Unknown, 0)
 		l.Put("k", "old")(OK, 2)
@@ -139,7 +138,7 @@ func TestWriteLogRejectsBadReads(t *testing.T) {
 }
 
 func TestWriteLogAllowsOnlyTheAnnouncedLoss(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l WriteLog
 		l.Put("final", "v")(OK, 3)
 		l.Put("lost", "v")(OK, 4)
@@ -162,7 +161,7 @@ func TestWriteLogAllowsOnlyTheAnnouncedLoss(t *testing.T) {
 }
 
 func TestWriteLogForgetsOnlyWhatIsReplaced(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l WriteLog
 		l.Put("cold", "once")(OK, 1)
 		for i := range int64(7200) {

@@ -7,10 +7,10 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/simtcp"
-	"flotilla/internal/testutil/testenv"
 )
 
 const delay = time.Second
@@ -48,7 +48,7 @@ func dial(t *testing.T, network *simtcp.Network, l net.Listener) (client, server
 }
 
 func TestBytesArriveAfterTheDelayAndBeforeTheEnd(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := connect(t)
 		began, buffer := time.Now(), []byte("one")
 		wantError(t, errOf(client.Write(buffer)), nil)
@@ -63,7 +63,7 @@ func TestBytesArriveAfterTheDelayAndBeforeTheEnd(t *testing.T) {
 }
 
 func TestDeadlineAndCloseEndARead(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, _ := connect(t)
 		time.AfterFunc(delay, func() { _ = client.SetDeadline(time.Now().Add(delay)) })
 		wantError(t, errOf(io.ReadAll(client)), os.ErrDeadlineExceeded)
@@ -88,7 +88,7 @@ func TestAPortIsTakenUntilItIsClosed(t *testing.T) {
 }
 
 func TestALimitSpreadsTheBytesAndHoldsUpTheWriter(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const rate = 64 << 10
 		network, l := listen(t)
 		client, server := dial(t, network, l)
@@ -107,7 +107,7 @@ func TestALimitSpreadsTheBytesAndHoldsUpTheWriter(t *testing.T) {
 }
 
 func TestAStallSilencesOnlyThePresentConnections(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network, l := listen(t)
 		client, server := dial(t, network, l)
 		wantError(t, errOf(client.Write([]byte("under way"))), nil)

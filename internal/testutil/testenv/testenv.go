@@ -2,7 +2,6 @@
 //   - FastDir puts test data in memory.
 //   - Overlap runs more tests in parallel, for tests that mostly wait.
 //   - Quick and Rounds shorten long randomized tests.
-//   - Bubble runs a test in simulated time. All such tests use it.
 //   - PortBlock gives a test ports of its own.
 //   - Require declares that a test needs something besides Go.
 package testenv

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 const mib = 1 << 20
@@ -42,7 +40,7 @@ func TestEachAccountLeavesMemoryForTheNext(t *testing.T) {
 }
 
 func TestLargeReservationsWaitInOrder(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a := b.Account()
 		reservations, got := fill(a, 100*mib), make(chan int64, 2)
@@ -70,7 +68,7 @@ func TestLargeReservationsWaitInOrder(t *testing.T) {
 }
 
 func TestTakeFailsIfTooLargeCanceledOrClosed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := New(512 * mib)
 		a, other := b.Account(), b.Account()
 		e, _ := errors.AsType[*Error](a.Reservation().Take(t.Context(), a.MaxReservation()+1))

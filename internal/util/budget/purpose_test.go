@@ -3,9 +3,8 @@ package budget
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // fillFor takes all that a can get for p, and returns the refusal.
@@ -51,7 +50,7 @@ func TestIdleClientsLeaveMemoryForRequests(t *testing.T) {
 }
 
 func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := New(192 * mib)
 		first, second, quiet := b.Account(), b.Account(), b.Account()
 		err := fillFor(first, Waiting)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAResizedBudgetGrantsByItsNewSize(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := New(64 * mib)
 		a := b.Account()
 		fill(a, mib)

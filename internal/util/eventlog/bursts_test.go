@@ -5,14 +5,11 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
-	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestBurstsSumUpOnlyManyGroups(t *testing.T) {
 	type Moved struct{ Group uint64 }
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		var b Bursts
 		log := slog.New(slog.NewTextHandler(&out, nil))
@@ -30,8 +27,7 @@ func TestBurstsSumUpOnlyManyGroups(t *testing.T) {
 			out.Reset()
 		}
 		write(burstGroups + 1000)
-		time.Sleep(burstWindow)
-		synctest.Wait()
+		synctest.Sleep(burstWindow)
 		expect(burstGroups+2, `level=WARN msg="raft: moved in more groups" events=1000 within=10s`)
 		write(burstGroups)
 		write(burstGroups)

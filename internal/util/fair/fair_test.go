@@ -5,15 +5,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // underWay runs 100 clients whose requests take 10 ms, and returns how many were under way on
 // average in the third second. wait is the part of the 10 ms that the lane knows to be waiting.
 func underWay(t *testing.T, saturated, neighbour bool, wait time.Duration) (average int64) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := New(2, func() bool { return saturated })
 		busy, quiet := s.Share(), s.Share()
 		busy.Writes.Wait = func() time.Duration { return wait }
@@ -79,7 +78,7 @@ func TestWaitingIsNoWork(t *testing.T) {
 
 func TestLongWorkSleepsUnderContention(t *testing.T) {
 	for saturated, want := range map[bool]int64{false: 4000, true: 1000 / (1 + slotSleepFactor)} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := New(2, func() bool { return saturated })
 			busy, quiet := s.Share(), s.Share()
 			ctx, stop := context.WithCancel(t.Context())

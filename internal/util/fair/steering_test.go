@@ -5,10 +5,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/sys/runtimeutil"
-	"flotilla/internal/testutil/testenv"
 )
 
 // steeredLoad is the load of a node whose saturated processors take cost for each write that is
@@ -97,7 +97,7 @@ func TestWindowOfWritesFollowsTheirTime(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := New(2, func() bool { return true })
 				s.SetWriteTime(c.target)
 				var got int64
@@ -114,7 +114,7 @@ func TestWindowOfWritesFollowsTheirTime(t *testing.T) {
 
 // The writes are far quicker than the target, but fill the window only for a moment at each burst.
 func TestBurstsDoNotWidenTheWindow(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := New(2, func() bool { return true })
 		lane, quiet := &s.Share().Writes, s.Share()
 		write := func() {
@@ -145,7 +145,7 @@ func TestBurstsDoNotWidenTheWindow(t *testing.T) {
 
 func TestOnlyWritesThatAreHeldBackWantHeadroom(t *testing.T) {
 	for _, isSaturated := range []bool{false, true} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			runtimeutil.WasHeadroomWanted() // Forget the wishes of earlier tests.
 			load := steeredLoad{busyKeyspaces: 1, clientsEach: 20, cost: time.Millisecond}
 			load.underWay(t, New(2, func() bool { return isSaturated }))

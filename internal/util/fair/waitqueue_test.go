@@ -8,14 +8,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 	const work, timeout, period = 100 * time.Millisecond, 5 * time.Second, time.Minute
 	for _, between := range []time.Duration{83 * time.Millisecond, 47 * time.Millisecond, 23 * time.Millisecond} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			gate := NewGate(1)
 			var answered atomic.Int64
 			var callers sync.WaitGroup
@@ -46,7 +44,7 @@ func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 }
 
 func TestACallerWithAShortTimeoutDoesNotChangeTheOrder(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gate := NewGate(1)
 		gate.TryAcquire(1)
 		var order []int

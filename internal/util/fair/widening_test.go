@@ -4,9 +4,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 )
 
@@ -34,7 +34,7 @@ func mostAdmitted(t *testing.T, g *WideningGate, wait, work time.Duration) int64
 }
 
 func TestGateWidensOnlyForRequestsThatWait(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const far = 80 * time.Millisecond
 		g := NewWideningGate(16)
 		for _, c := range []struct {
@@ -55,7 +55,7 @@ func TestGateWidensOnlyForRequestsThatWait(t *testing.T) {
 }
 
 func TestGateWidensAgainWhenThePathBecomesLonger(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g := NewWideningGate(16)
 		mostAdmitted(t, g, 16*time.Millisecond, 0)
 		began := time.Now()

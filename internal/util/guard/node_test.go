@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/guard"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
@@ -33,7 +33,7 @@ func TestAPanicIsReportedOnceAndByName(t *testing.T) {
 }
 
 func TestWorkBacksOffAfterAPanic(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		g := &guard.Guard{
 			Log:         slog.New(slog.NewTextHandler(&log, nil)),

@@ -7,9 +7,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 var oldLeader, newLeader = Leader{Node: 1, Term: 4}, Leader{Node: 2, Term: 5}
@@ -136,7 +135,7 @@ func enter(s *Sequencer, place Place, queue func()) (err error) {
 
 func TestShuffledCommandsAreAdmittedInOrder(t *testing.T) {
 	for seed := range uint64(20) {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			const commands = 50
 			const lost = 20
 			random := rand.New(rand.NewPCG(seed, 0))

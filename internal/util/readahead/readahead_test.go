@@ -5,16 +5,16 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 )
 
 const roundTrip = 200 * time.Millisecond
 
 func TestResultsComeInOrderAndWithinTheLimit(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const n, limit = 100, 8
 		var held atomic.Int32
 		fetch := func(_ context.Context, i int) (int, error) {
@@ -41,7 +41,7 @@ func TestResultsComeInOrderAndWithinTheLimit(t *testing.T) {
 }
 
 func TestAnErrorEndsTheOtherRequests(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const failing = 10
 		var running atomic.Int32
 		fetch := func(ctx context.Context, i int) (int, error) {
@@ -81,7 +81,7 @@ func TestAPanicReachesTheCaller(t *testing.T) {
 }
 
 func TestSlowLoopKeepsAsking(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const step = 4 * time.Second
 		var asked [60]time.Time
 		fetch := func(_ context.Context, i int) (int, error) {

@@ -4,15 +4,14 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestWorkEndsOnlyAfterItHasStoppedMoving(t *testing.T) {
 	const limit = 8 * time.Second
 	for _, how := range []string{"reported", "polled"} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, watch := Begin(t.Context(), limit)
 			defer watch.End()
 			move := watch.Moved

@@ -2,9 +2,8 @@ package syncutil
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestGather(t *testing.T) {
@@ -19,7 +18,7 @@ func TestGather(t *testing.T) {
 		"the queue grows on":     {2, 1e6, maxWait / 4, 6},
 		"the clock stands still": {9, 3, 0, maxYields + 1},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var c Coalescer
 			c.Expect(tc.answered)
 			c.Gather(func() int { return 0 }) // an empty queue keeps the callers expected

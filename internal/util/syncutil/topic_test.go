@@ -5,8 +5,6 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestEveryListenerGetsEveryValueInOrder(t *testing.T) {
@@ -58,7 +56,7 @@ func TestSlowListenerLosesTheOldestAndLearnsIt(t *testing.T) {
 }
 
 func TestEndOfContextEndsListening(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var topic Topic[int]
 		ctx, cancel := context.WithCancel(t.Context())
 		never := topic.Listen(ctx, 1)
@@ -85,7 +83,7 @@ func TestEndOfContextEndsListening(t *testing.T) {
 }
 
 func TestCloseEndsListening(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var topic Topic[int]
 		waits := topic.Listen(t.Context(), 4)
 		late := topic.Listen(t.Context(), 4)

@@ -2,9 +2,8 @@ package throttle
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestDuty(t *testing.T) {
@@ -20,7 +19,7 @@ func TestDuty(t *testing.T) {
 		"sleeps end at the minimum rate":     {true, 30 * ms, 0, 50 * ms},
 		"work below that rate has no sleeps": {true, 80 * ms, 0, 80 * ms},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			d, began := NewDuty(func() bool { return c.yield }), time.Now()
 			for range 100 {
 				time.Sleep(c.peer)

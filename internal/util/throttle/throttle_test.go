@@ -4,9 +4,8 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // took returns the time that n pieces of size bytes wait.
@@ -24,7 +23,7 @@ func took(t *testing.T, p *Pacer, n, size int) time.Duration {
 // Bytes move at the rate, at a fraction of it while the node is busy, and then gradually at the
 // full rate again.
 func TestPacer(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := New(16<<20, nil)
 		if got := took(t, p, 64, 1<<20); got != 63*time.Second/16 {
 			t.Errorf("64 MiB at 16 MiB/s, the last one not waited for: %v", got)
@@ -60,7 +59,7 @@ func TestPacer(t *testing.T) {
 
 // On a node that is always busy, work continues at a sixteenth of the rate.
 func TestPacerUnderLoad(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := New(16<<20, func() bool { return true })
 		if got := took(t, p, 41, 256<<10); got < 8*time.Second || got > 11*time.Second {
 			t.Errorf("10 MiB at a sixteenth, or an eighth now and then: %v", got)
@@ -84,7 +83,7 @@ func TestPacerEndsWithItsContext(t *testing.T) {
 }
 
 func TestAdaptiveYieldsOnlyWhileBusy(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		p := NewAdaptive(32<<20, func() bool { return time.Since(began)%(200*time.Millisecond) < 20*time.Millisecond })
 		if got := took(t, p, 4096, 256<<10); got < 2100*time.Millisecond || got > 2400*time.Millisecond {

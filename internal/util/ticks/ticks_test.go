@@ -3,9 +3,8 @@ package ticks
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 const ms = time.Millisecond
@@ -17,7 +16,7 @@ func TestSleepsEndAlignedAndAreNeverLonger(t *testing.T) {
 		250 * ms:    {255 * ms, 500 * ms},
 		20 * ms:     {140 * ms, 160 * ms},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			time.Sleep(130 * ms)
 			for _, end := range want {
@@ -39,7 +38,7 @@ func ticks(t *testing.T, ticker *Ticker, began time.Time, n int) (at []int64) {
 }
 
 func TestTickerKeepsOneTickForASlowReceiver(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		time.Sleep(30 * ms)
 		ticker := NewTicker(Interval)
@@ -51,7 +50,7 @@ func TestTickerKeepsOneTickForASlowReceiver(t *testing.T) {
 }
 
 func TestJitterNeitherAddsNorDelaysATick(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began, ticker := time.Now(), NewTicker(Interval)
 		time.Sleep(80 * ms)
 		ticker.Jitter(2, 0.25)
@@ -68,7 +67,7 @@ func TestJitterNeitherAddsNorDelaysATick(t *testing.T) {
 // at once.
 func TestSleepJustBeforeAnAlignedInstantStillSleeps(t *testing.T) {
 	for _, period := range []time.Duration{Interval, 750 * ms} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(period - ms)
 			began := time.Now()
 			_ = Sleep(t.Context(), period)

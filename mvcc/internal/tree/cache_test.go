@@ -30,7 +30,7 @@ func fileWithKeys(t *testing.T, p *Pool, keys int) Version {
 }
 
 func readAll(v Version) error {
-	r := Reader{Map: Map{Stored: v}}
+	r := Reader{Stored: v}
 	r.Scan(nil, []byte{0xff}, func(_, _ []byte) bool { return true })
 	return r.Err
 }
@@ -76,7 +76,7 @@ func TestFilesThatShareACacheReadWhatWasWritten(t *testing.T) {
 	p := hotPool()
 	p.MaxCached, p.Sync = 64<<10, func(*os.File) error { return nil }
 	expect := func(v Version, key, want []byte) {
-		r := Reader{Map: Map{Stored: v}}
+		r := Reader{Stored: v}
 		if got := r.Get(key); !bytes.Equal(got, want) {
 			t.Errorf("key %s is %q, %v; want %q", key, got, r.Err, want)
 		}

@@ -38,7 +38,7 @@ func TestSinceHasExactlyTheLaterChanges(t *testing.T) {
 		if got := l.Since(earlier).Changes(); !reflect.DeepEqual(got, want.Changes()) {
 			t.Fatalf("round %d: got %v, want %v", round, got, want.Changes())
 		}
-		inSteps := Reader{Map: Map{Recent: l.AddSince(middle, middle.Since(earlier)), Sealed: earlier}}
+		inSteps := Reader{Recent: l.AddSince(middle, middle.Since(earlier)), Sealed: earlier}
 		for _, e := range l.Changes() {
 			if got := inSteps.Get(e.Key); !reflect.DeepEqual(got, e.Value) {
 				t.Fatalf("round %d: in two steps, key %v is %v, want %v", round, e.Key, got, e.Value)

@@ -48,7 +48,7 @@ func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, val
 	}
 	// Sample the file first, and then the entries that are only in memory.
 	s.descend(r.node(r.Stored.root, nil), 1)
-	layers := Reader{Map: Map{Recent: r.Recent, Sealed: r.Sealed}}
+	layers := Reader{Recent: r.Recent, Sealed: r.Sealed}
 	layers.Scan(s.from, s.to, func(key, value []byte) bool {
 		if weight := s.leaves.draw(float64(len(key)+len(value)) * s.perByte); weight > 0 {
 			yield(key, value, weight)

@@ -124,7 +124,7 @@ func TestAppendedEntriesFollowTheOthers(t *testing.T) {
 		})
 		must(t, err)
 		agree(t, Map{Stored: v}, want, "")
-		if live := liveBytes(&Reader{Map: Map{Stored: v}}, v.root); live != v.Live {
+		if live := liveBytes(&Reader{Stored: v}, v.root); live != v.Live {
 			t.Fatalf("%d live bytes, and %d are counted", live, v.Live)
 		}
 	}

@@ -8,12 +8,11 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/framing"
 )
 
 func TestLargeFrameMovesWithItsReceipts(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		done := make(chan struct{})
 		w := NewSender(Config{Done: done}).Writer(Appends)
 		var own bytes.Buffer

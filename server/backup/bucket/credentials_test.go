@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unicode/utf16"
 
@@ -136,7 +137,7 @@ func TestCredentialsFromAPipe(t *testing.T) {
 }
 
 func TestNewKeyNeedsNoRestart(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		file := save(t, filepath.Join(t.TempDir(), "key"), plain)
 		keys, err := credentialsOf(file)
 		must(t, err)

@@ -6,15 +6,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/s3age"
 	"flotilla/internal/testutil/s3test"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestLongListingGoesOnSideBySide(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const folders, days = 18, 20
 		s := s3test.Simulate(t)
 		b := open(t, s.Location)
@@ -41,7 +41,7 @@ func TestLongListingGoesOnSideBySide(t *testing.T) {
 }
 
 func TestServerThatListsOnlyFoldersFindsAKey(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := s3test.Simulate(t)
 		b := open(t, s.Location)
 		for _, key := range []string{"x/base-1", "x/changes-1", "x/changes-2"} {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/s3test"
@@ -17,7 +18,7 @@ import (
 )
 
 func TestThrottledCallsAreRepeatedSlowly(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := s3test.Simulate(t)
 		for _, fault := range []s3test.Fault{s3test.SlowDown, s3test.TooManyRequests} {
 			for _, name := range []string{"put", "get", "list", "delete"} {
@@ -39,7 +40,7 @@ func TestThrottledCallsAreRepeatedSlowly(t *testing.T) {
 }
 
 func TestConcurrentCallsAdaptToALimit(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const callers, each, perSecond = 16, 10, 10
 		s := s3test.Simulate(t)
 		b, began := open(t, s.Location), time.Now()
@@ -62,7 +63,7 @@ func TestConcurrentCallsAdaptToALimit(t *testing.T) {
 }
 
 func TestThrottledListingGoesOnWhereItWas(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := s3test.Simulate(t)
 		b := open(t, s.Location)
 		var want []string

@@ -5,6 +5,7 @@ package etcdtest_test
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +24,7 @@ func put(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID) error {
 }
 
 func TestJoinedNodesTakeOverAndCanBeCutOff(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Join()
 		c.Kill(c.Join())

@@ -3,14 +3,14 @@ package activity
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestLoadPassesThroughTheHistoryAndThenCostsNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		s := NewSampler()

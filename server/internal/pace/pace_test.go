@@ -7,9 +7,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/internal/pace"
 )
 
@@ -36,7 +36,7 @@ type keyspace struct {
 
 // simulate runs test with a keyspace of that rate, and then ends its writers.
 func simulate(t *testing.T, rate uint64, test func(*keyspace)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		k := &keyspace{t: t, ctx: ctx}
 		k.rate.Store(rate)

@@ -2,16 +2,16 @@ package source_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/link/source"
 )
 
 func TestTheFenceMustHoldAtEveryMemberThatAnswers(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		members, c := fakeSource(t, 3, source.Config{})
 		fenced := refuse(rpctypes.ErrGRPCCorrupt)
 		open := refuse(rpctypes.ErrGRPCLeaseNotFound)

@@ -3,6 +3,7 @@ package source_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,13 +12,12 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
 	"flotilla/server/link/source"
 )
 
 func simulated(t *testing.T, name string, test func(*testing.T)) {
-	t.Run(name, func(t *testing.T) { testenv.Bubble(t, test) })
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }
 
 func TestCallsSkipAFaultyMember(t *testing.T) {

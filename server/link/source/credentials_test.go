@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,7 +15,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/link/source"
 )
 
@@ -104,7 +104,7 @@ func (f *fake) requireLogin(password, token string) {
 }
 
 func TestTokensAndPasswordsAreRenewedWithoutAFailedWrite(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := writeFiles(
 			t,
 			t.TempDir(),

@@ -8,13 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"flotilla/internal/testutil/simtcp"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/link/source"
 )
 
@@ -62,7 +62,7 @@ func TestLinksShareTheDialsOfADeadAddress(t *testing.T) {
 }
 
 func TestProbeRemembersReadsButNotFilesOrConnections(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := simtcp.NewNetwork(0)
 		listener, err := network.Listen("127.0.0.1:3000")
 		check(t, err)

@@ -9,17 +9,17 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link/source"
 )
 
 func TestAKeyspaceAsASource(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		ca := etcdtest.NewAuthority(t, "clients")
 		dir := t.TempDir()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -13,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/testutil/simtcp"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/link/source"
 )
 
@@ -33,7 +33,7 @@ func TestLookCountsOnlyWhatMayTakeWrites(t *testing.T) {
 		"a balancer that fails":  {"Range", refuse(status.Error(codes.Unavailable, "no healthy upstream")), false, false},
 		"a balancer that stalls": {"Range", hang, false, false},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			network := simtcp.NewNetwork(40 * time.Millisecond)
 			listener, err := network.Listen("127.0.0.1:3000")
 			check(t, err)
@@ -52,7 +52,7 @@ func TestLookCountsOnlyWhatMayTakeWrites(t *testing.T) {
 }
 
 func TestSilentPortsCostLookOneSecond(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		acceptOnly := func(context.Context, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			t.Cleanup(func() { _ = far.Close() })

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/link/source"
 )
 
@@ -80,7 +80,7 @@ func TestAuthStatusIsSentOnlyWhereNoMemberCanDieOfIt(t *testing.T) {
 		{member: 6, cluster: 6}:                                  {6, true},
 		{member: 7, cluster: 7, downgrading: true}:               {6, true},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, c, _ := fakeEtcd(t, v)
 			if oldest, err := c.ClusterMinor(t.Context()); oldest != want.oldest {
 				t.Errorf("%+v: the oldest member is 3.%d, %v", v, oldest, err)
@@ -96,7 +96,7 @@ func TestAuthStatusIsSentOnlyWhereNoMemberCanDieOfIt(t *testing.T) {
 
 // A connection to a member that the link does not follow may be idle for weeks.
 func TestAuthStatusIsNotSentBecauseAuthWasOnLongAgo(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, c, index := fakeEtcd(t, etcdVersions{member: 5, cluster: 5, authOn: true})
 		check(t, errOf(c.Auth(t.Context())))
 		f.on("Range", answerAs(fakeClusterID)) // Auth is off, as before a rollback to 3.4
@@ -109,7 +109,7 @@ func TestAuthStatusIsNotSentBecauseAuthWasOnLongAgo(t *testing.T) {
 }
 
 func TestPollingTheUsersOfAnIdleEtcdWritesNothing(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, c, index := fakeEtcd(t, etcdVersions{member: 6, cluster: 6})
 		poll := func(when string, want uint64) {
 			t.Helper()
@@ -140,7 +140,7 @@ func TestPollingTheUsersOfAnIdleEtcdWritesNothing(t *testing.T) {
 }
 
 func TestAWatchIsOpenedOnceForEachCompaction(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fakes, c := fakeSource(t, 1, source.Config{})
 		for i, compacted := range []int64{10, 11} {
 			fakes[0].on("Watch", answer(&pb.WatchResponse{Created: true}, &pb.WatchResponse{

@@ -42,7 +42,7 @@ func compareThrough(url string, there *ops.Site) *comparison {
 	d := catalog.Standby{Of: []string{"https://a:2379"}}
 	l := linkwire.Link{
 		State:     linkwire.Following,
-		Source:    linkwire.Source{Endpoints: []string{url}},
+		Endpoints: []string{url},
 		ClusterID: catalog.EtcdClusterID(there.Cluster, 5),
 	}
 	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
@@ -136,7 +136,7 @@ func TestAnOriginalIsKnownByItsTenantAtOtherAddresses(t *testing.T) {
 func TestAKeyspaceThatNeitherSiteServesIsAFault(t *testing.T) {
 	follower := ops.Tenant{Known: true, Link: linkwire.Link{
 		State:     linkwire.Following,
-		Source:    linkwire.Source{Endpoints: []string{"https://a:2379/keyspace/prod"}},
+		Endpoints: []string{"https://a:2379/keyspace/prod"},
 		ClusterID: 7,
 	}.Append(nil)}
 	for name, c := range map[string]struct {
@@ -186,8 +186,10 @@ func TestASourceThatIsRebuiltAfterASwitchIsFenced(t *testing.T) {
 // The source's disks have come back from images that are older than the fence.
 func TestASourceThatReturnsElsewhereWithItsOldIDsIsFenced(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
-	l := linkwire.Link{State: linkwire.Switched, Fenced: true, ClusterID: tenant}
-	l.Endpoints = []string{"https://old:2379/keyspace/prod"}
+	l := linkwire.Link{
+		State: linkwire.Switched, Fenced: true, ClusterID: tenant,
+		Endpoints: []string{"https://old:2379/keyspace/prod"},
+	}
 	primary := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 	returned := siteWithProd(5, ops.Tenant{Known: true, ID: tenant})
 
@@ -202,8 +204,10 @@ func TestASourceThatReturnsElsewhereWithItsOldIDsIsFenced(t *testing.T) {
 // tenant, so the site's usual file would move that link there.
 func TestAPlanNamesAFenceAtOtherAddresses(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
-	l := linkwire.Link{State: linkwire.Switched, Fenced: true, ClusterID: tenant}
-	l.Endpoints = []string{"https://drill:2379/keyspace/prod"}
+	l := linkwire.Link{
+		State: linkwire.Switched, Fenced: true, ClusterID: tenant,
+		Endpoints: []string{"https://drill:2379/keyspace/prod"},
+	}
 	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 
 	for hosts, want := range map[string][]string{
@@ -219,8 +223,10 @@ func TestAPlanNamesAFenceAtOtherAddresses(t *testing.T) {
 
 // The loop adopts these links once it can, so the plan must ask for --not-a-drill now.
 func TestAPlanNamesLaterAdoptions(t *testing.T) {
-	copying := linkwire.Link{State: linkwire.Copying, Inherited: true}
-	copying.Endpoints = []string{"https://production:2379/keyspace/prod"}
+	copying := linkwire.Link{
+		State: linkwire.Copying, Inherited: true,
+		Endpoints: []string{"https://production:2379/keyspace/prod"},
+	}
 	founded, restored := &catalog.View{}, &catalog.View{Routing: catalog.Routing{Version: 2_000_000}}
 	for name, c := range map[string]struct {
 		tenant ops.Tenant
@@ -242,8 +248,10 @@ func TestAPlanNamesLaterAdoptions(t *testing.T) {
 // clone of production's disks.
 func TestADivergedLinkToAnUndeclaredAddressIsNotAdopted(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
-	l := linkwire.Link{State: linkwire.Diverged, Inherited: true, ClusterID: tenant}
-	l.Endpoints = []string{"https://production:2379/keyspace/prod"}
+	l := linkwire.Link{
+		State: linkwire.Diverged, Inherited: true, ClusterID: tenant,
+		Endpoints: []string{"https://production:2379/keyspace/prod"},
+	}
 	here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 	clone := siteWithProd(5, ops.Tenant{Known: true, ID: tenant})
 
@@ -258,8 +266,10 @@ func TestALinkIsAdoptedOnlyWithADeclaredAddress(t *testing.T) {
 	tenant := catalog.EtcdClusterID(ops.Site{}.Cluster, 5)
 	rebuilt := siteWithProd(6, ops.Tenant{Known: true, ID: tenant})
 	for host, want := range map[string][]string{"production": nil, "drill": {"prod"}} {
-		l := linkwire.Link{State: linkwire.Switched, Promoted: true, Inherited: true, ClusterID: tenant}
-		l.Endpoints = []string{"https://" + host + ":2379/keyspace/prod"}
+		l := linkwire.Link{
+			State: linkwire.Switched, Promoted: true, Inherited: true, ClusterID: tenant,
+			Endpoints: []string{"https://" + host + ":2379/keyspace/prod"},
+		}
 		here := siteWithProd(9, ops.Tenant{Known: true, Link: l.Append(nil)})
 		c := compare(catalog.Standby{Of: []string{"https://drill:2379"}}, here, rebuilt, nil)
 		if got := c.adoptableNow(); !slices.Equal(got, want) || len(c.plan(nil).Fences) != 1 {

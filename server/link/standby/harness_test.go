@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -49,7 +50,7 @@ type site struct {
 
 // twoSites runs a test with two clusters that have different CAs. Only a has the keyspace default.
 func twoSites(t *testing.T, nodesOfA, nodesOfB int, test func(t *testing.T, a, b *site)) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := newSite(t, nodesOfA, func(o etcdtest.Options) *etcdtest.Cluster { return etcdtest.Simulate(t, o) })
 		test(t, a, newSite(t, nodesOfB, a.OtherSite))
 	})

@@ -4,15 +4,15 @@ package standby_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"flotilla"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // A standby copies only keyspaces, whose machine is flotilla's own.
 func TestSitesHaveMachineVersionsOfTheirOwn(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		knowing := func(version uint32, o etcdtest.Options) etcdtest.Options {
 			o.Host = func(cfg *flotilla.Config) { cfg.MachineVersion = version }
 			return o

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -16,7 +17,6 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/testutil/admintest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link/source"
@@ -264,7 +264,7 @@ func TestAStandbyLearnsWhichKeyspacesAreCopies(t *testing.T) {
 }
 
 func TestAStandbyWithItsSourcesCAReservesTheSourcesNames(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster { return etcdtest.Simulate(t, o) })
 		b := newSite(t, 1, a.Beside)
 		a.fill("shop", "old")

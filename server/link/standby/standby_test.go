@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +24,6 @@ import (
 	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -145,7 +145,7 @@ func TestCertificatesKeepExactlyTheirRights(t *testing.T) {
 }
 
 func TestADeclarationWarnsOfLowerLimits(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := newSite(t, 1, func(o etcdtest.Options) *etcdtest.Cluster {
 			o.Server = func(c *etcd.Config) { c.Limits.RequestBytes, c.Limits.TxnOps = 3<<20, 500 }
 			return etcdtest.Simulate(t, o)

@@ -43,7 +43,7 @@ func TestClassify(t *testing.T) {
 		{&wire.Error{Code: wire.CodeUnknownOutcome}, exit.Unknown, "outcome_unknown"},
 		{&wire.Error{Code: wire.CodeStaleEpoch}, exit.Refused, "stale_epoch"},
 		{&wire.Error{Code: wire.CodeTooLarge}, exit.Usage, "too_large"},
-		{&client.Error{Problem: protocol.Problem{Code: "not_found", Class: protocol.ClassPrecondition}}, exit.Precondition, "not_found"},
+		{&client.Error{Code: "not_found", Class: protocol.ClassPrecondition}, exit.Precondition, "not_found"},
 		{fmt.Errorf("%w: EIO", wire.ErrFenced), exit.Unhealthy, "fenced_log"},
 		{&pki.Error{Fault: pki.FaultKeyMode, Path: "x"}, exit.Auth, "certificate"},
 		{&flotilla.UnsafeError{What: "x"}, exit.Refused, "unsafe"},

@@ -4,10 +4,10 @@ import (
 	"context"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -18,7 +18,7 @@ func TestSmallKeyspacesAreHashedTogether(t *testing.T) {
 		id, err := strconv.Atoi(name)
 		return protocol.StateHash{Group: wire.GroupID(id), Sum: make([]byte, 32)}, err
 	}
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for size, want := range map[int64]time.Duration{1 << 20: 32 * time.Second, 1 << 30: 1000 * time.Second} {
 			keyspaces := make([]protocol.KeyspaceStatus, 1000)
 			for i := range keyspaces {

@@ -3,9 +3,9 @@ package backup
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -24,7 +24,7 @@ func TestVerifyFailsForWritesThatTheKeyspaceNeverHad(t *testing.T) {
 		"it has lost its quorum": {[]wire.Index{12}, protocol.GroupLeaderless, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				surveys := 0
 				ahead := aheadCheck{survey: func() (protocol.Status, error) {
 					atLeader := c.applied[min(surveys, len(c.applied)-1)]
@@ -36,7 +36,7 @@ func TestVerifyFailsForWritesThatTheKeyspaceNeverHad(t *testing.T) {
 						Keyspaces: []protocol.KeyspaceStatus{shop},
 					}, nil
 				}}
-				v := backup.Verdict{Span: backup.Span{Name: "shop", Group: 3}, End: 20, Live: true}
+				v := backup.Verdict{Name: "shop", Group: 3, End: 20, Live: true}
 				v = ahead.judge(t.Context(), v, 10)
 				if errors.Is(v.Err, backup.ErrDiffers) != c.fails || v.Live == c.fails {
 					t.Errorf("the verdict is %+v", v)

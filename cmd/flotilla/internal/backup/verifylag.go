@@ -75,7 +75,7 @@ func (t *verifyTally) checkLags(name string) {
 			// A deletion waits only if the backup has failed to catch up, so any lag is too long.
 			err := fmt.Errorf("%w: it ends at revision %d, and the deletion waits for revision %d",
 				errOverdue, t.reached[id], k.Revision)
-			t.report(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: t.reached[id]}, Err: err})
+			t.report(backup.Verdict{Name: k.Name, Group: id, ToRevision: t.reached[id], Err: err})
 		} else if l := lagOf(k); l.Behind == nil {
 			unknown = append(unknown, k.Name)
 		} else if l.Overdue || t.isStuck(k) {
@@ -83,7 +83,7 @@ func (t *verifyTally) checkLags(name string) {
 			if k.Backup.Error != "" {
 				err = fmt.Errorf("%w; %s", err, k.Backup.Error)
 			}
-			t.report(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: t.reached[id]}, Err: err})
+			t.report(backup.Verdict{Name: k.Name, Group: id, ToRevision: t.reached[id], Err: err})
 		}
 	}
 	if len(unknown) > 0 {

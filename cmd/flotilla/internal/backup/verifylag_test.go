@@ -43,7 +43,7 @@ func TestVerifySaysHowFarTheBackupIsBehind(t *testing.T) {
 				3: {Name: "shop", Group: 3, Revision: 22, Backup: c.backup},
 			}
 		}
-		tally.report(backup.Verdict{Span: backup.Span{Name: "shop", Group: 3, ToRevision: 2, Bytes: 1}})
+		tally.report(backup.Verdict{Name: "shop", Group: 3, ToRevision: 2, Bytes: 1})
 		tally.checkLags("")
 		err := tally.result()
 		if !strings.Contains(out.String(), c.says) || (err != nil) != c.fails {
@@ -65,7 +65,7 @@ func TestVerifyFailsWhileADeletionWaits(t *testing.T) {
 				Group: 3, Revision: 22, State: protocol.GroupSuspended,
 			},
 		}
-		tally.report(backup.Verdict{Span: backup.Span{Name: "shop", Group: 3, ToRevision: 2, Bytes: 1}})
+		tally.report(backup.Verdict{Name: "shop", Group: 3, ToRevision: 2, Bytes: 1})
 		tally.checkLags(name)
 		if err := tally.result(); (err != nil) != fails {
 			t.Errorf("%q: it says %q, and ends with %v", name, out.String(), err)

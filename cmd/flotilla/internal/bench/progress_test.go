@@ -6,6 +6,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/escape"
@@ -23,7 +24,7 @@ func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
 		},
 	} {
 		var stderr strings.Builder
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx := testenv.Context(t, 1500*time.Millisecond)
 			show(ctx, &shell.Shell{Err: escape.Writer{To: &stderr}, Terminal: true, ErrTerminal: true})
 		})

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
@@ -36,7 +37,7 @@ func caOfAService(t *testing.T) catalog.Authority {
 
 // A keyspace that has failed over still has the issuers of the former site.
 func TestASerialMayBeRenewedByTheIssuerOfAnyKeyspace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := etcdtest.Simulate(t, etcdtest.Options{})
 		cluster.Create("shop")
 		ca, err := pki.CreateCA("here")

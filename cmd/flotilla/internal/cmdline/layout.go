@@ -70,7 +70,7 @@ func flagGroups(app *cli.App, path string, c *cli.Command) []filledGroup[cli.Fla
 // items form a last group. kind, which is "Commands" or "Flags", is used for its title.
 func fill[T any](groups []Group, kind string, items []T, nameOf func(T) string) (filled []filledGroup[T]) {
 	// rest has the items that no group has taken yet.
-	rest := filledGroup[T]{Group: Group{Title: kind}, items: slices.Clone(items)}
+	rest := filledGroup[T]{Title: kind, items: slices.Clone(items)}
 	for _, group := range groups {
 		g := filledGroup[T]{Group: group}
 		for name := range strings.FieldsSeq(group.Names) {

@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,7 +25,6 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/collect"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -129,7 +129,7 @@ func TestABundleHasNoKeysValuesOrSecrets(t *testing.T) {
 }
 
 func TestANodeAnswersForItsPeersAndWithoutGroup0(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2})
 		ask := func(node flotilla.NodeID) ops.BundleFile {
 			direct := must(client.Direct(c.NativeConfig(1, pki.AllRights())))

@@ -8,18 +8,18 @@ import (
 	"encoding/json"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/bundle"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestAFileLargerThanAReplyArrivesThroughAPeer(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2})
 		noise := make([]byte, 2*ops.MaxReplyBytes)
 		_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // it never fails
@@ -30,7 +30,7 @@ func TestAFileLargerThanAReplyArrivesThroughAPeer(t *testing.T) {
 		}
 		defer via.Close()
 
-		packed, err := collector{Options: Options{Timeout: time.Minute}}.download(
+		packed, err := collector{Timeout: time.Minute}.download(
 			t.Context(),
 			via,
 			ops.BundleRequest{Node: 2, File: "noise.json"},

@@ -6,6 +6,7 @@ import (
 	"crypto/x509/pkix"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/shell"
@@ -41,7 +42,7 @@ func TestRenewalsAreWarnedOfOnlyWhereAnotherCASigns(t *testing.T) {
 }
 
 func TestACommandWarnsOnceOfItsOverdueCertificate(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		credentials := newCredentials(t, 4*time.Hour)
 		var stderr strings.Builder
 		sh := &shell.Shell{Err: &stderr}

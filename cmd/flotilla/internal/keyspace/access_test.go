@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/shell"
@@ -15,7 +16,7 @@ import (
 )
 
 func TestABundleIsDistrustedWholeOrRefused(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		expired, err := pki.CreateCA("a")
 		testenv.Must(t, err)
 		time.Sleep(pki.CAValidity + time.Hour)

@@ -17,7 +17,7 @@ func TestExportAdvisesARecoveryOnlyWithoutALeader(t *testing.T) {
 		&wire.Error{Code: wire.CodeStorage, Group: 2}:    false,
 		errors.New("replies are not read"):               false,
 	} {
-		e := &client.Error{Problem: protocol.Problem{Class: protocol.ClassUnavailable}, Err: cause}
+		e := &client.Error{Class: protocol.ClassUnavailable, Err: cause}
 		_ = withRecoveryHint(e)
 		if strings.Contains(e.Hint, "cluster recover") != want {
 			t.Errorf("%v has the hint %q", cause, e.Hint)

@@ -10,20 +10,19 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/client"
-	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/shell"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestEachRefusalIsPrintedOnce(t *testing.T) {
 	var failures []error
 	for pair := range strings.FieldsSeq("a:down b:taken e:taken d:down c:taken f:full") {
 		name, message, _ := strings.Cut(pair, ":")
-		failures = append(failures, &client.Error{Op: "create", Key: name, Problem: protocol.Problem{Message: message}})
+		failures = append(failures, &client.Error{Op: "create", Key: name, Message: message})
 	}
 	const want = `create "a": down
 likewise: d
@@ -36,7 +35,7 @@ create "f": full`
 }
 
 func TestNoCallStartsAfterAFailure(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var names []string
 		for i := range connect.MaxParallel + 3 {
 			names = append(names, fmt.Sprint("k", i))

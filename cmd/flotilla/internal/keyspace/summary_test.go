@@ -18,14 +18,15 @@ func TestFailoverOfManyKeyspacesFitsAScreenAndNamesTheExceptions(t *testing.T) {
 	site := &failover.Site{Source: []string{"https://a:2379"}}
 	for i := range 200 {
 		name := fmt.Sprint("team-", i)
-		site.Tenants = append(site.Tenants, &failover.Tenant{Name: name, Switchover: ops.Switchover{
+		site.Tenants = append(site.Tenants, &failover.Tenant{
+			Name:     name,
 			Switched: true,
 			Checks: []ops.Check{
 				{Name: "state", Verdict: "ok"},
 				{Name: "replicas", Verdict: "warning", Detail: fmt.Sprintf("%d of 3 voters", 1+i%2)},
 			},
 			Notes: []string{fmt.Sprintf("writes after revision %d are missing", 7+i), "watchers list again"},
-		}})
+		})
 	}
 
 	site.Tenants[5].Switchover = ops.Switchover{

@@ -19,7 +19,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 	retaining := keyspaceFacts(
 		&shell.Shell{},
 		full,
-		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}},
+		shownSpace{Node: 1, Retention: ops.Retention{Value: "5"}},
 		ops.WriteRate{},
 		nil,
 		false,
@@ -28,7 +28,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 	unset := keyspaceFacts(
 		&shell.Shell{},
 		full,
-		shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}}},
+		shownSpace{Node: 1, Retention: ops.Retention{Value: "off", Source: "flags"}},
 		ops.WriteRate{},
 		nil,
 		false,
@@ -40,7 +40,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 		"7 (too many streams), 85 (quota or disk full)": refusalsByLimit(protocol.Refusals{Streams: 7, Space: 85}),
 		"compacts every 5m":                             facts,
 		"012345..cdef": clientSection(&diagnose.Report{
-			Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}},
+			Clients: []diagnose.Client{{Serial: "0123456789abcdef"}},
 		}),
 		"cluster recover": leaderAdvice(protocol.KeyspaceStatus{
 			Name:  "a",
@@ -112,7 +112,7 @@ func TestOnlyATerminalReadsUnderReplicated(t *testing.T) {
 func TestQuotaOfAStandbysCopyIsRaisedAtTheSource(t *testing.T) {
 	link := &protocol.KeyspaceLink{State: "following", Source: []string{"https://a1:2379/keyspace/a"}}
 	k := protocol.KeyspaceStatus{Name: "a", QuotaBytes: 100, Link: link}
-	full := shownSpace{Space: ops.Space{LiveBytes: 100}}
+	full := shownSpace{LiveBytes: 100}
 	for want, declared := range map[string]catalog.Standby{
 		"raise it with `flotilla keyspace quota`.":        {},
 		"`flotilla keyspace quota a SIZE` at the source.": {Of: []string{"https://a1:2379"}},

@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestLineIsWrittenBeforeWriteReturns(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		fmt.Fprint(New(&out, nil), "last words")
 		if out.String() != "last words" {
@@ -21,7 +20,7 @@ func TestLineIsWrittenBeforeWriteReturns(t *testing.T) {
 }
 
 func TestUnreadPipeBlocksNoWriter(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const lines, size = 3000, 1024
 		r, pipe := io.Pipe()
 		var w *Writer

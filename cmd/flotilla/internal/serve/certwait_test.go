@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
@@ -22,7 +22,7 @@ func TestAStartWaitsOnlyForWhatARenewalMends(t *testing.T) {
 		"wrong key":           {mismatch},
 		"a peer has expired":  {&pki.Error{Fault: pki.FaultExpired}},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var logged strings.Builder
 			log := slog.New(slog.NewTextHandler(&logged, nil))
 			n := servedNode{log: log, supervisor: &systemd{log: log}}

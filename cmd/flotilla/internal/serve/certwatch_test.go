@@ -5,15 +5,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // A kubelet writes the files to a new directory, and then swaps the link that their names lead
 // through.
 func TestSwappedCertificatesAreNoticedOnce(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		in := func(names ...string) string { return filepath.Join(dir, filepath.Join(names...)) }
 		publish := func(version string) {

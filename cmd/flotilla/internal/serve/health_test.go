@@ -3,9 +3,8 @@ package serve
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
@@ -17,7 +16,7 @@ func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
 		"never whole":       {time.Hour, time.Minute, true, false},
 		"this node is sick": {time.Hour, (maxStopFailures - 1) * healthPollInterval, false, false},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			q := healthQuery{whole: true, beforeStop: true, wait: time.Minute}
 			h, err := q.await(t.Context(), func(_ context.Context, q healthQuery) (nodeHealth, error) {

@@ -7,10 +7,10 @@ import (
 	"runtime/metrics"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/sys/runtimeutil"
-	"flotilla/internal/testutil/testenv"
 )
 
 func TestMemoryIsReturnedAfterWork(t *testing.T) {
@@ -157,7 +157,7 @@ func TestHeapGetsHeadroomAndGivesItBack(t *testing.T) {
 	for gogc, getsHeadroom := range map[string]bool{"": true, "100": false} {
 		t.Setenv("GOGC", gogc)
 		debug.SetGCPercent(usualGCPercent)
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			go nodeMemory{bytes: 1 << 30}.manageHeap(t.Context())
 			runtimeutil.WantHeadroom()
 			time.Sleep((headroomPolls - 1) * heapPollInterval)

@@ -4,6 +4,7 @@ package serve
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla"
@@ -60,7 +61,7 @@ func (c *sharedSettings) wantEmptied(id flotilla.NodeID, times int) {
 }
 
 func TestStartEmptyForOneNodeAtATime(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &sharedSettings{t: t}
 		c.Cluster = clustertest.StartEach(t, 3, c.config)
 		put := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte("k")})

@@ -4,9 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 const day = 24 * time.Hour
@@ -39,7 +38,7 @@ func wantListed(t *testing.T, c *Certificates, want string, open ...Use) {
 }
 
 func TestOnlyTheLastQuarterOfACertificateIsOverdue(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		wantListed(t, new(Certificates), "[late 1 true][daily 1 false][quarterly 2 true]",
 			connect("daily", day, day/3), connect("late", day, day/5), connect("yearly", 365*day, 40*day),
 			connect("quarterly", 90*day, 20*day), connect("quarterly", 90*day, 20*day))
@@ -47,7 +46,7 @@ func TestOnlyTheLastQuarterOfACertificateIsOverdue(t *testing.T) {
 }
 
 func TestAConnectionThatCannotMoveIsOverdueUnlessItsClientHasRenewed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := new(Certificates)
 		old := connect("old", 90*day, day)
 		old.Connected = old.Issued
@@ -59,7 +58,7 @@ func TestAConnectionThatCannotMoveIsOverdueUnlessItsClientHasRenewed(t *testing.
 }
 
 func TestACertificateOfShortConnectionsIsListedUntilItIsRenewed(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := new(Certificates)
 		c.Closed(connect("old", 90*day, day))
 		elsewhere := connect("new", 90*day, 90*day)
@@ -75,7 +74,7 @@ func TestACertificateOfShortConnectionsIsListedUntilItIsRenewed(t *testing.T) {
 }
 
 func TestACertificateThatWasLastShownInTimeRaisesNoWarning(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
 		use := Use{Serial: "old", Issued: now.Add(-time.Minute), Ends: now.Add(2 * time.Minute), Connected: now}
 		c := new(Certificates)
@@ -94,7 +93,7 @@ func TestACertificateThatWasLastShownInTimeRaisesNoWarning(t *testing.T) {
 }
 
 func TestAnExpiredCertificateIsListedWhileItsClientTries(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := new(Certificates)
 		c.Closed(connect("old", day, 0))
 		for range 3 {

@@ -165,11 +165,9 @@ func (f *PrefixFinder) candidatesOf(n prefixNode, parentLength int) []candidate 
 	// The node is a leaf. It is a single key, unless the key was cut at MaxLength.
 	if n.length > len(f.lastKey) {
 		return []candidate{{
-			PrefixRow: PrefixRow{
-				Prefix:    bytes.Clone(f.lastKey),
-				SingleKey: len(f.lastKey) < MaxLength,
-				Usage:     n.Usage,
-			},
+			Prefix:    bytes.Clone(f.lastKey),
+			SingleKey: len(f.lastKey) < MaxLength,
+			Usage:     n.Usage,
 		}}
 	}
 

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unsafe"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/budget"
 )
 
@@ -41,7 +41,7 @@ func (n *node) peers(count int) (all []*Peer) {
 }
 
 func put(p *Peer) *Request {
-	return &Request{Peer: p, Method: "Put", Key: []byte("k"), Counts: Counts{Writes: 1}, Ended: time.Now()}
+	return &Request{Peer: p, Method: "Put", Key: []byte("k"), Writes: 1, Ended: time.Now()}
 }
 
 func list(p *Peer, key, end string) *Request {
@@ -50,8 +50,8 @@ func list(p *Peer, key, end string) *Request {
 		Method: "Range",
 		Key:    []byte(key),
 		End:    []byte(end),
-		Counts: Counts{Lists: 1, Keys: 3},
-		Ended:  time.Now(),
+		Lists:  1, Keys: 3,
+		Ended: time.Now(),
 	}
 }
 
@@ -99,10 +99,10 @@ func TestPagesCountAsOneRangeWithThePortOfTheirReader(t *testing.T) {
 		table.Count(list(lister, []string{"/pods/m", "/pods/x", "/pods/"}[i%3], "/pods0"))
 		for j := range 20 {
 			table.Count(&Request{
-				Peer:   writer,
-				Key:    fmt.Append(nil, i, j),
-				Counts: Counts{Gets: 1, Keys: 1},
-				Ended:  time.Now(),
+				Peer: writer,
+				Key:  fmt.Append(nil, i, j),
+				Gets: 1, Keys: 1,
+				Ended: time.Now(),
 			})
 		}
 	}
@@ -118,7 +118,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 	if size := unsafe.Sizeof(client{}) + unsafe.Sizeof(Peer{}) + 4*maxNameBytes; size > clientMemory {
 		t.Errorf("a client takes %d bytes, and counts as %d", size, clientMemory)
 	}
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = 512 << 10
 		n := newNode(t.Context(), limit)
 		peers, first := n.peers(100), n.NewTable("first")
@@ -149,7 +149,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 }
 
 func TestCountsCoverTheLastMinutes(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t.Context(), 1<<20)
 		table, p := n.NewTable("a"), n.peers(1)[0]
 		for range 630 {
@@ -163,7 +163,7 @@ func TestCountsCoverTheLastMinutes(t *testing.T) {
 }
 
 func TestAFloodOfSlowRequestsHidesNeitherItsCauseNorOtherKeyspaces(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t.Context(), 1<<24)
 		table, peers := n.NewTable("a"), n.peers(40)
 		flood := func(table *Table) {

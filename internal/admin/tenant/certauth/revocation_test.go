@@ -114,7 +114,7 @@ func TestAPastTenantCostsAStandbyOneAllocation(t *testing.T) {
 }
 
 func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca, _ := pki.CreateCA("test")
 		issue := func(keyspace string) *x509.Certificate {
 			b, err := ca.IssueClientWithRights(
@@ -163,7 +163,7 @@ func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
 }
 
 func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var cut atomic.Bool
 		var losses atomic.Int32
 		c := &Contact{
@@ -179,8 +179,7 @@ func TestANodeWithoutUpdatesStopsWithinTheLimit(t *testing.T) {
 		go c.Run(t.Context())
 		after := func(d time.Duration, serves bool, lost int32) {
 			t.Helper()
-			time.Sleep(d)
-			synctest.Wait()
+			synctest.Sleep(d)
 			if (c.Err() == nil) != serves || losses.Load() != lost {
 				t.Fatalf("after %v: %v, and %d losses", d, c.Err(), losses.Load())
 			}

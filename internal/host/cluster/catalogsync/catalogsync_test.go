@@ -3,10 +3,10 @@ package catalogsync
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/peerrpctest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -57,7 +57,7 @@ func TestOnlyANodeInSyncWithAPeerServesWithoutALeader(t *testing.T) {
 		"behind and full":      {peer: report{Applied: 11, CanSend: true}, disk: wire.ErrNoSpace},
 		"the peer cannot send": {peer: report{Applied: 11}, tolerated: true},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r, ctx := newSyncer(engine{disk: c.disk}), BestEffort(context.Background())
 			if c.strict {
 				ctx = Strict(ctx)

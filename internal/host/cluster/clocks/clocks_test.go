@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/format/level"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
@@ -104,7 +104,7 @@ func TestADayLastsADayWhateverTheClocksDo(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(2 * year)
 				n := newNode(t, network{}, tc.off)
 				deadline := n.Now().Add(day)
@@ -117,7 +117,7 @@ func TestADayLastsADayWhateverTheClocksDo(t *testing.T) {
 }
 
 func TestTimePassesForANodeThatKeepsRestarting(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, network{}, 0)
 		deadline := n.Now().Add(day)
 		n.off = year
@@ -128,7 +128,7 @@ func TestTimePassesForANodeThatKeepsRestarting(t *testing.T) {
 }
 
 func TestAWrongClockIsForgottenAfterThePeriod(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, network{}, -year)
 		n.off = 0
 		time.Sleep(day + time.Second)
@@ -139,7 +139,7 @@ func TestAWrongClockIsForgottenAfterThePeriod(t *testing.T) {
 }
 
 func TestBelowTheLevelOfTheFileAStepIsHeededAndNothingIsStored(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		needed, _ := level.OfFormat(File, 1)
 		n := &node{id: 1, net: network{}, dir: t.TempDir(), level: needed - 1}
 		n.start()

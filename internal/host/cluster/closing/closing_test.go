@@ -3,11 +3,11 @@ package closing
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/testutil/peerrpctest"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
 )
@@ -51,7 +51,7 @@ func TestAnswersMakeARound(t *testing.T) {
 			[3]member{stateless, stateless, outOfService}, closeRound{stateless: true, neverWritable: true},
 		},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			m, began := members{all: row.all}, time.Now()
 			c := Closer{ElectionTimeout: time.Second, Engine: m, Peers: m, View: func() *catalog.View { return view }}
 			got := c.askToClose(t.Context(), 1)
@@ -77,7 +77,7 @@ func TestCheckRefusesOnlyWhatMayServeOutOfReach(t *testing.T) {
 		"one may serve":  {[3]member{stateless, stateless, silent}, true},
 		"none can serve": {[3]member{stateless, stateless, outOfService}, false},
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := Closer{
 				Heartbeat:       100 * time.Millisecond,
 				ElectionTimeout: time.Second,

@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/epoch"
 	"flotilla/internal/sys/dnscache"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/quictransport/peerrpc"
@@ -115,7 +115,7 @@ func (f *testCluster) kill(ids ...wire.NodeID) {
 }
 
 func TestNodesFindEachOtherWithoutTheirNames(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca, err := pki.CreateCA("test")
 		f := &testCluster{t: t, ca: ca, net: quictest.NewNetwork(time.Millisecond)}
 		f.check(err)

@@ -161,7 +161,7 @@ func (s *Sweeper) FilesOf(id wire.GroupID) (names []string) {
 }
 
 func (s *Sweeper) holdingOf(id wire.GroupID, files []string) holding {
-	h := holding{Replica: Replica{Group: id, Fate: Ends}, files: files}
+	h := holding{Group: id, Fate: Ends, files: files}
 	h.log, h.hasLog = s.Keeper.log.State(id)
 	return h
 }

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -28,7 +28,7 @@ func (n oneOfFive) DecidesWithout(_ wire.GroupID, others []wire.NodeID) bool {
 }
 
 func TestOutvotedReplicasDoNotCountOnEachOther(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &testCluster{nodes: map[wire.NodeID]*fakeNode{}, index: 7}
 		for i, state := range []string{"good", "good", "good", "evil", "evil"} {
 			n := &fakeNode{
@@ -94,7 +94,7 @@ func (n besideLaggard) Led() (led []wire.GroupID) {
 }
 
 func TestLaggardDelaysOneRoundOfAPass(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const groups, passes = 10, 10
 		w := newTestCluster(t, groups, func(wire.NodeID) string { return "good" })
 		barriers := new(atomic.Int64)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -178,7 +179,7 @@ func thirdDiffers(id wire.NodeID) string {
 }
 
 func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const groups = 6
 		state := strings.Repeat("x", bytesPerSecond/4)
 		w := newTestCluster(t, groups, func(wire.NodeID) string { return state })
@@ -200,7 +201,7 @@ func TestOneCheckAtATimeAndAtItsPace(t *testing.T) {
 // outvoted twice itself.
 func TestResultDoesNotHitALaterReplica(t *testing.T) {
 	for _, at := range []step{stepBegin, stepEnd} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w, rounds := newTestCluster(t, 1, thirdDiffers), 0
 			w.intercept = func(to *fakeNode, q request) bool {
 				if to.id != 3 || q.Step != at {
@@ -222,7 +223,7 @@ func TestResultDoesNotHitALaterReplica(t *testing.T) {
 }
 
 func TestMemberOutlivesASilentLeader(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 1, thirdDiffers)
 		healed := time.Now().Add(90 * time.Second)
 		w.intercept = func(_ *fakeNode, q request) bool { return q.Step <= stepBegin || time.Now().After(healed) }
@@ -234,7 +235,7 @@ func TestMemberOutlivesASilentLeader(t *testing.T) {
 }
 
 func TestEvidenceIsBounded(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const groups = maxStates + 3
 		w := newTestCluster(t, groups, thirdDiffers)
 		n := w.nodes[3]
@@ -269,7 +270,7 @@ func TestReplicaStaysInServiceUntilItCanSafelyGo(t *testing.T) {
 		},
 		"the group needs it": func(n *fakeNode, on bool) { n.needed = on },
 	} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newTestCluster(t, 1, thirdDiffers)
 			n := w.nodes[3]
 			block(n, true)
@@ -287,7 +288,7 @@ func TestReplicaStaysInServiceUntilItCanSafelyGo(t *testing.T) {
 }
 
 func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 1, thirdDiffers)
 		n := w.nodes[3]
 		w.run(t, 90*time.Second)
@@ -312,7 +313,7 @@ func TestSecondCaseIsOnlyReportedWhileTheFirstIsKept(t *testing.T) {
 
 // Node 1 goes out of service after its vote in the second round, before node 3 has given its own.
 func TestVoteEndsWithItsReplica(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 1, thirdDiffers)
 		w.intercept = func(to *fakeNode, q request) bool {
 			if _, suspected := to.suspicionOf(1); to.id == 3 && q.Step == stepPoll && suspected {
@@ -329,7 +330,7 @@ func TestVoteEndsWithItsReplica(t *testing.T) {
 
 func TestOnlyTheLeadersRequestsCount(t *testing.T) {
 	for from, want := range map[wire.NodeID]int{1: 0, 2: 1, 9: 0} {
-		testenv.Bubble(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newTestCluster(t, 1, func(wire.NodeID) string { return "good" })
 			n := w.nodes[3]
 			votes := []vote{{1, w.index, "text", "other"}, {2, w.index, "text", "other"}}
@@ -349,7 +350,7 @@ func TestOnlyTheLeadersRequestsCount(t *testing.T) {
 }
 
 func TestMarkerConcernsOneReplica(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 1, thirdDiffers)
 		w.run(t, 90*time.Second)
 		restarted, err := Open(w.nodes[3].cfg)

@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/replica/aside"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -163,7 +163,7 @@ func TestBrokenCopyLeavesNothing(t *testing.T) {
 }
 
 func TestDiscardWaitsForASave(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		k := newKeeper(t)
 		q := request(items(t, k)[0])
 		ticket, err := k.Open(t.Context(), q)

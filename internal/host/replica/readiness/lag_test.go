@@ -2,16 +2,16 @@ package readiness
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
 // A node that restarts is unready until it has caught up. One that is ready tolerates a short lag.
 func TestReplicaThatIsBehindBlocksReadiness(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := LagTracker{self: 3, electionTimeout: time.Second, behindSince: map[wire.GroupID]time.Time{}}
 		s := multiraft.GroupStatus{ID: 1, Members: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}
 		for i, step := range []struct {

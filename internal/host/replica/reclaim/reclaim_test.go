@@ -3,6 +3,7 @@ package reclaim
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/testenv"
@@ -21,7 +22,7 @@ func TestMain(m *testing.M) {
 // The entries of a deleted group go within minutes, although the disk has space and no further
 // write comes.
 func TestQuietLogIsShrunk(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const dead = 1 << 20
 		dir := t.TempDir()
 		log, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 8 * dead})

@@ -4,15 +4,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"flotilla/internal/testutil/testenv"
 )
 
 // A sender whose disk hangs seems to be sending its state at every attempt. That must not make the
 // receiver unready again and again.
 func TestWaitsThatBringNothingStopCounting(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l stateTransfers
 		attempt := func(progressed bool) (during, after bool) {
 			time.Sleep(time.Minute) // of fake time, until no earlier attempt counts as progress

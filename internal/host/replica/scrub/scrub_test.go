@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"flotilla/internal/testutil/disktest"
@@ -135,7 +136,7 @@ func TestPass(t *testing.T) {
 
 // Passes are an interval apart. Without an interval there are none.
 func TestInterval(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newFixture(t, t.TempDir())
 		ctx := testenv.Context(t, 3*time.Hour+30*time.Minute)
 		s.Run(ctx)

@@ -6,10 +6,12 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"go/version"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -49,8 +51,10 @@ func buildReleased(t *testing.T) string {
 	here := filepath.Join(source, "integration", "versions")
 	check(t, os.RemoveAll(here)) // the release has its own form of this folder
 	check(t, os.CopyFS(here, os.DirFS(".")))
+	// The release's go.mod may name an older Go than this folder is written in.
+	language := "-gcflags=flotilla/integration/versions/...=-lang=" + version.Lang(runtime.Version())
 	// With -trimpath, Go's build cache has the release from the last run.
-	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", "-o", bin, "./program")
+	run("go", "build", "-C", here, "-trimpath", "-buildvcs=false", language, "-o", bin, "./program")
 	return bin
 }
 

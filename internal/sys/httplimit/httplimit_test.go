@@ -83,19 +83,18 @@ func TestWhichConnectionIsDisplaced(t *testing.T) {
 // limit would not bound handlers.
 func TestDisplacedRequestEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		running := make(chan struct{}, 3)
+		running, done := make(chan struct{}, 3), make(chan struct{})
 		s := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			running <- struct{}{}
 			select {
 			case <-r.Context().Done():
-			case <-t.Context().Done():
+			case <-done:
 			}
 			<-running
 		})}
 		Apply(s, 1)
 		p := make(pipes)
 		go func() { _ = s.Serve(p) }()
-		defer s.Close()
 
 		for range cap(running) {
 			p.send("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\na")
@@ -104,5 +103,8 @@ func TestDisplacedRequestEnds(t *testing.T) {
 		if len(running) != 1 {
 			t.Errorf("%d handlers run for one connection", len(running))
 		}
+		close(done)
+		s.Close()
+		time.Sleep(time.Second) // net/http lingers on a connection whose request it has not read
 	})
 }

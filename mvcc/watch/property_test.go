@@ -95,12 +95,10 @@ func (w *world) connect(c *client) {
 func (w *world) create(c *client) {
 	r := Request{
 		ID: int64(len(c.watches) + 1), Key: w.key(),
-		Options: Options{
-			NoPut:          w.IntN(6) == 0,
-			NoDelete:       w.IntN(6) == 0,
-			PrevKV:         w.IntN(2) == 0,
-			ProgressNotify: w.IntN(2) == 0,
-		},
+		NoPut:          w.IntN(6) == 0,
+		NoDelete:       w.IntN(6) == 0,
+		PrevKV:         w.IntN(2) == 0,
+		ProgressNotify: w.IntN(2) == 0,
 	}
 	r.End = [][]byte{nil, {0}, {r.Key[0] + 1}, {r.Key[0] + 3}}[w.IntN(4)]
 	r.Start = w.Int64N(2) * max(1, w.Revision+4-w.Int64N(20))

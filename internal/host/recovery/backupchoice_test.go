@@ -102,8 +102,10 @@ func TestKeptKeyspaceIsNotPlannedFromTheBackup(t *testing.T) {
 	v := &catalog.View{}
 	v.Groups = []catalog.Group{{ID: 2, Name: "a-replaced-2", Until: catalog.Forever}}
 	for source, want := range map[wire.NodeID]string{1: ops.FromSurvivor, wire.NoNode: ops.FromNothing} {
-		p := groupPlan{Group: 2, Keyspace: "a-replaced-2", Source: source}
-		p.Backup = ops.BackupCopy{Ahead: true, Name: "a", Group: 2}
+		p := groupPlan{
+			Group: 2, Keyspace: "a-replaced-2", Source: source,
+			Backup: ops.BackupCopy{Ahead: true, Name: "a", Group: 2},
+		}
 		p.choose(v, false)
 		problem := p.result().Problem
 		namesCopies := strings.Contains(problem, p.Backup.CopyCommand()) && strings.Contains(problem, "aside list")

@@ -2,6 +2,9 @@ package pki
 
 import (
 	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/rsa"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -35,8 +38,12 @@ func parseKey(data []byte) (crypto.Signer, error) {
 			key, err = x509.ParsePKCS1PrivateKey(block.Bytes)
 		}
 
-		if signer, ok := key.(crypto.Signer); ok && err == nil {
-			return signer, nil
+		// Go also reads ML-DSA keys, with which a node cannot sign the tokens of etcd's users.
+		switch key.(type) {
+		case *rsa.PrivateKey, *ecdsa.PrivateKey, ed25519.PrivateKey:
+			if err == nil {
+				return key.(crypto.Signer), nil
+			}
 		}
 		if strings.HasSuffix(block.Type, keyBlock) {
 			return nil, fmt.Errorf("the %.40q is not an RSA, Ed25519 or NIST-curve key in PKCS #8, PKCS #1 or SEC 1",

@@ -4,6 +4,7 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
+	"crypto/mldsa"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/tls"
@@ -74,6 +75,7 @@ func TestPEMAsSaved(t *testing.T) {
 		}
 	}
 
+	postQuantum := must(x509.MarshalPKCS8PrivateKey(must(mldsa.GenerateKey(mldsa.MLDSA44()))))
 	for text, want := range map[string]string{
 		"":                         "empty",
 		cert:                       `holds "CERTIFICATE"`,
@@ -84,6 +86,7 @@ func TestPEMAsSaved(t *testing.T) {
 
 		armor("ENCRYPTED PRIVATE KEY", []byte{1}):      "passphrase",
 		armor("OPENSSH PRIVATE KEY", []byte{1}):        "OPENSSH",
+		armor(keyBlock, postQuantum):                   "not an RSA",
 		base64.StdEncoding.EncodeToString([]byte(key)): "base64 -d",
 	} {
 		if _, err := parseKey([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {

@@ -68,6 +68,8 @@ func Blocks(file []byte) (blocks []Block, _ error) {
 	switch {
 	case len(file) == 0:
 		return nil, ErrEmpty
+	case strings.Count(text, "-----BEGIN") > len(blocks): // it shares dashes with the END before it
+		return nil, errors.New("a PEM block is damaged or truncated")
 	case derStart.MatchString(text):
 		return nil, errors.New("the file has DER or PKCS #12 in place of PEM, convert it with openssl")
 	case strings.Contains(text, "LS0tLS1CRUdJ"): // "-----BEGI" in base64

@@ -87,6 +87,7 @@ func FuzzBlocks(f *testing.F) {
 	der, key := newPair(f)
 	f.Add([]byte(armor("CERTIFICATE", der) + key))
 	f.Add([]byte("-----BEGIN A----------END A----------BEGIN"))
+	f.Add([]byte("-----BEGIN A----------END A--------BEGIN B"))
 	f.Fuzz(func(t *testing.T, file []byte) {
 		blocks, err := Blocks(file)
 		begun := bytes.Count([]byte(normalize(file)), []byte("-----BEGIN "))

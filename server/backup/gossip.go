@@ -184,7 +184,7 @@ type positionsFileState struct {
 // state. was is the result of the previous call, and the caller sets last in its final call.
 //
 // A position that has only advanced waits for storeInterval, since an outdated one merely causes
-// commands to be shipped twice. A new one is written at once. If all nodes crashed without it, the
+// commands to be shipped twice. A new one does not wait. If all nodes crashed without it, the
 // keyspace would begin again with a base, and its last writes before the crash would lie in a gap.
 func (s *Shipper) storePositions(was positionsFileState, last bool) positionsFileState {
 	now := positionsFileState{series: s.series.Load(), version: s.tracker.version(), at: time.Now()}

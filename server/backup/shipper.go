@@ -363,8 +363,9 @@ func (s *Shipper) run() {
 
 		s.guard.Try(guard.NoGroup, panicLabel, func() {
 			began := time.Now()
-			// Repeat while there is more to ship, but stop in time to store the positions on disk.
+			// Repeat while there is more to ship, but let no request for a round wait for ever.
 			for s.round(s.ctx) {
+				file = s.storePositions(file, false)
 				if time.Since(began) >= storeInterval || syncutil.Sleep(s.ctx, time.Millisecond) != nil {
 					break
 				}

@@ -51,7 +51,7 @@ const (
 func TestOneCommandRecoversAllOnFakeTime(t *testing.T) {
 	// Each of these saves a part of the CPU time.
 	t.Setenv("TMPDIR", testenv.FastDir())
-	t.Setenv("GODEBUG", "tlsmlkem=0")
+	t.Setenv("GODEBUG", "tlsmlkem=0,tlsdemote256ecc=0")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 
 	t.Run("all survivors restart", func(t *testing.T) {

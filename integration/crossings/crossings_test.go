@@ -105,7 +105,7 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 		}
 	}
 	// Each of these takes a tenth or more off the CPU time of a seed.
-	t.Setenv("GODEBUG", "tlsmlkem=0")
+	t.Setenv("GODEBUG", "tlsmlkem=0,tlsdemote256ecc=0")
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for seed := *firstCrossingSeed; seed < *firstCrossingSeed+seeds; seed++ {

@@ -146,8 +146,8 @@ func (l *limiter) watch(next http.Handler) http.Handler {
 		var since time.Time
 		if r.ContentLength != 0 {
 			since = time.Now()
-			// Replace the body only in a copy of the request, because the server inspects the body
-			// of the original.
+			// Replace the body only in a copy of the request, because a handler must not change
+			// the original.
 			r = r.WithContext(r.Context())
 			r.Body = &body{r.Body, func() { l.setWaiting(c, time.Time{}) }}
 		}

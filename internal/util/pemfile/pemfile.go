@@ -31,7 +31,9 @@ var (
 	commentedOut = regexp.MustCompile(`(?m)^#[# ]*-----(BEGIN|END) .*$`)
 	// marker matches the BEGIN or END of a block anywhere in a line, because YAML may have folded
 	// the block. It also matches one whose dashes are damaged, so that its block is not overlooked.
-	marker = regexp.MustCompile(`-----(?:BEGIN|END)(?: [^-\n]+-----)?|(?:BEGIN|END) CERTIFICATE`)
+	// A BEGIN that shares its dashes with the marker before it becomes part of that marker, which
+	// is then damaged.
+	marker = regexp.MustCompile(`-----(?:BEGIN|END)(?: [^-\n]+-----(?:-{0,4}BEGIN)?)?|(?:BEGIN|END) CERTIFICATE`)
 	// derStart matches what certificates, keys and PKCS #12 files begin with in DER: a sequence
 	// (0x30) with its length, and then a small integer (0x02 0x01), the version.
 	derStart = regexp.MustCompile(`(?s)\x30.{1,9}\x02\x01`)
@@ -68,8 +70,6 @@ func Blocks(file []byte) (blocks []Block, _ error) {
 	switch {
 	case len(file) == 0:
 		return nil, ErrEmpty
-	case strings.Count(text, "-----BEGIN") > len(blocks): // it shares dashes with the END before it
-		return nil, errors.New("a PEM block is damaged or truncated")
 	case derStart.MatchString(text):
 		return nil, errors.New("the file has DER or PKCS #12 in place of PEM, convert it with openssl")
 	case strings.Contains(text, "LS0tLS1CRUdJ"): // "-----BEGI" in base64

@@ -83,6 +83,17 @@ func TestNoCertificateIsPassedOver(t *testing.T) {
 	}
 }
 
+// The END of the first block takes some or all of the dashes that the next BEGIN needs.
+func TestBlockThatSharesDashesIsNotPassedOver(t *testing.T) {
+	der, key := newPair(t)
+	for shared := 1; shared <= 5; shared++ {
+		file := "\n" + strings.TrimSpace(armor("CERTIFICATE", der)) + key[shared:40]
+		if _, err := Blocks([]byte(file)); err == nil || !strings.Contains(err.Error(), "at line 2 is damaged") {
+			t.Errorf("with %d dashes shared, the error is %v", shared, err)
+		}
+	}
+}
+
 func FuzzBlocks(f *testing.F) {
 	der, key := newPair(f)
 	f.Add([]byte(armor("CERTIFICATE", der) + key))

@@ -465,7 +465,8 @@ func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.fetchSlowly()
-		time.Sleep(4 * time.Second) // of fake time, half of what node 3 needs to read its state
+		// An election in group 0 can delay the request, so the time since the start says too little.
+		k.expectUnreadyBeforeTheTransfer()
 		k.stops[3]()
 		k.start(3)
 		// of fake time
@@ -509,7 +510,7 @@ func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 		k.hosts[2].Handle("flotilla.lend", refuseToServe)
 		k.restartWithoutFile(3)
 		k.hosts[3].Handle(
-			"flotilla.lend",
+			"flotilla.position",
 			func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
 				select {
 				case <-time.After(3 * time.Second):

@@ -54,7 +54,7 @@ func (r *Repairer) newestFullCopy(id wire.GroupID) (at wire.Index, continued boo
 // lost its state. The snapshot must be recent enough for the local log to continue from it. If no
 // peer sends one, attempt says how far the fetch came.
 //
-// It asks the other members in turn:
+// It asks the other members in turn, each only once it has said that it has such a state:
 //
 //  1. fetchStateFrom registers a stateTransfer, and sends the request.
 //  2. The peer does not put the snapshot into its reply, but sends it as a leader sends any
@@ -83,14 +83,14 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 			continue
 		}
 		// The log begins at first, so the snapshot must reach at least the entry before that.
-		peerHasState := r.hasApplied(ctx, peer, id, first-1)
-		// A peer without the state is asked too, because its refusal gives the reason.
-		if peerHasState {
-			// A peer is silent while it prepares its snapshot. So if it does not refuse soon, the
-			// state counts as expected.
-			r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
+		if err := r.checkApplied(ctx, peer, id, first-1); err != nil {
+			failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
+			continue
 		}
 
+		// A peer is silent while it prepares its snapshot. So if it does not refuse soon, the state
+		// counts as expected.
+		r.stateTransfers.recordRequest(id, r.cfg.ElectionTimeout)
 		err := r.fetchStateFrom(ctx, &stateTransfer{
 			group:    id,
 			peer:     peer,
@@ -104,7 +104,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		r.stateTransfers.recordRefusal(id)
 		// CodeConflict means that the peer withholds its state, because that state was found to
 		// differ from another replica's. Such a peer does not count as having the state.
-		attempt.peerHadState = attempt.peerHadState || (peerHasState && wire.CodeOf(err) != wire.CodeConflict)
+		attempt.peerHadState = attempt.peerHadState || wire.CodeOf(err) != wire.CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 
@@ -156,13 +156,16 @@ func (r *Repairer) fetchStateFrom(ctx context.Context, transfer *stateTransfer) 
 	}
 }
 
-// hasApplied reports whether the replica of group id at peer is in service and has applied the log
+// checkApplied returns nil if the replica of group id at peer is in service and has applied the log
 // at least up to minIndex.
-func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, minIndex wire.Index) bool {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
+func (r *Repairer) checkApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, minIndex wire.Index) error {
+	ctx, cancel := context.WithTimeout(ctx, transferElections*r.cfg.ElectionTimeout)
 	defer cancel()
 	applied, err := r.cfg.Peers.AppliedAt(ctx, peer, id)
-	return err == nil && applied >= minIndex
+	if err == nil && applied < minIndex {
+		return notApplied(id, applied, minIndex)
+	}
+	return err
 }
 
 // ledElsewhere reports whether another node leads group id, which shows that the group has a

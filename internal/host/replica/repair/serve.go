@@ -113,6 +113,15 @@ func (r *Repairer) makeSnapshot(ctx context.Context, id wire.GroupID, minIndex w
 	return r.cfg.Snapshots.MakeSnapshotReaching(ctx, id, minIndex)
 }
 
+// notApplied is the error for a replica whose state is too old for the log that is to continue it.
+func notApplied(id wire.GroupID, applied, needed wire.Index) error {
+	return &wire.Error{
+		Code:   wire.CodeNotApplied,
+		Group:  id,
+		Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", applied, needed),
+	}
+}
+
 // makeAndSend is one try of serveState, with a snapshot that reaches minIndex.
 func (r *Repairer) makeAndSend(ctx context.Context, transfer *stateTransfer, minIndex wire.Index) error {
 	snapshot, err := r.makeSnapshot(ctx, transfer.group, minIndex)
@@ -120,11 +129,7 @@ func (r *Repairer) makeAndSend(ctx context.Context, transfer *stateTransfer, min
 		return err
 	}
 	if snapshot.Index < transfer.minIndex {
-		return &wire.Error{
-			Code:   wire.CodeNotApplied,
-			Group:  transfer.group,
-			Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", snapshot.Index, transfer.minIndex),
-		}
+		return notApplied(transfer.group, snapshot.Index, transfer.minIndex)
 	}
 
 	ctx, watch := stall.Begin(ctx, r.stallLimit(transfer.group))

@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +20,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/testutil/agetest"
+	"flotilla/internal/testutil/s3test"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -147,6 +151,43 @@ func TestNewKeyspaceContinuesFromItsFirstBaseAfterACrashOfAllNodes(t *testing.T)
 		check(t, err)
 		if bases := histories[0].ofKind(records.KindBase); len(bases) != 1 {
 			t.Errorf("the keyspace has %d bases", len(bases))
+		}
+	})
+}
+
+// Another tenant's backlog can keep the node uploading for half a minute.
+func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		var mu sync.Mutex
+		var storedAtUpload []bool // for each pack, whether the keyspace "new" had its position on disk
+		c.startWithS3(s3test.Fault(s3test.Unavailable).If(func(r *http.Request) bool {
+			if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/packs/") {
+				_, stored, _ := readPositions(filepath.Join(c.dir, "1", positionsFile))
+				found := slices.ContainsFunc(stored.Positions, func(p position) bool { return p.Name == "new" })
+				mu.Lock()
+				defer mu.Unlock()
+				storedAtUpload = append(storedAtUpload, found)
+			}
+			return false
+		}))
+		busy := c.create("busy")
+		c.configureS3(time.Hour)
+		mu.Lock()
+		storedAtUpload = nil
+		mu.Unlock()
+
+		c.create("new")
+		s := c.leader(busy)
+		for range 6 {
+			_, err := s.node.Propose(t.Context(), s.host.Group(busy), put("k", strings.Repeat("v", maxShareBytes/4), 0))
+			check(t, err)
+		}
+		c.wait(shipInterval)
+
+		mu.Lock()
+		defer mu.Unlock()
+		if want := []bool{false, true}; !slices.Equal(storedAtUpload, want) {
+			t.Errorf("the new position was on disk at each upload: %v, want %v", storedAtUpload, want)
 		}
 	})
 }

@@ -55,6 +55,8 @@ func (d Difference) Writes() bool { return d.Action != Keep && d.Action != Skip 
 // Plan is the difference between the saved keys and the live ones. It lies in a temporary file, and
 // must be closed.
 type Plan struct {
+	// Compared is the number of selected keys that existed then or exist now.
+	Compared int
 	// Counts has the number of differences with each action.
 	Counts map[Action]int
 	// Growth is the most that the writes add to the keyspace's size, in bytes.
@@ -96,7 +98,7 @@ func (p *Plan) merge(ctx context.Context, live Keyspace, q Request) error {
 
 	saved, savedErr, hasSaved := nextSaved()
 	present, liveErr, hasLive := nextLive()
-	for compared := 1; hasSaved || hasLive; compared++ {
+	for hasSaved || hasLive {
 		if err := errors.Join(savedErr, liveErr, ctx.Err()); err != nil {
 			return err
 		}
@@ -115,8 +117,9 @@ func (p *Plan) merge(ctx context.Context, live Keyspace, q Request) error {
 		if err := p.add(d, q.DeleteNewer); err != nil {
 			return err
 		}
+		p.Compared++
 		if q.Progress != nil {
-			q.Progress(compared)
+			q.Progress(p.Compared)
 		}
 	}
 	return p.differences.Flush()

@@ -130,6 +130,11 @@ func (x *undoer) run() error {
 		return err
 	}
 	defer plan.Close()
+	if plan.Compared == 0 {
+		return exit.Named(exit.Precondition, "not_found",
+			fmt.Errorf("keyspace %s had no such key at revision %d, and has none now: nothing was changed", x.name, savedRevision),
+			"check the key and the moment; --prefix selects all keys that begin with it")
+	}
 	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan) }); errors.Is(err, syscall.EPIPE) {
 		return exit.New(exit.Precondition, errors.New("the output was closed before the end of the difference: nothing was changed"),
 			"let the reader take all of it, or write it to a file")
@@ -144,11 +149,13 @@ func (x *undoer) run() error {
 	}
 	x.sh.PrintNotes(result.leftAlone())
 	if plan.Writes() == 0 {
-		which := "the selected keys"
+		which := "no selected key"
 		if result.Keep+result.Skip > 0 {
-			which = "the other selected keys"
+			which = "no other selected key"
 		}
-		return x.sh.Show(x.Mode, fmt.Sprintf("nothing to undo: %s are as they were at revision %d", which, savedRevision), result)
+		return x.sh.Show(x.Mode, fmt.Sprintf(
+			"nothing to undo: %s differs from revision %d; to undo that revision itself, choose an earlier moment",
+			which, savedRevision), result)
 	}
 	if err := x.checkWritable(plan.Growth); err != nil {
 		return err
@@ -279,14 +286,21 @@ func (x *undoer) confirmAndApply(plan *undo.Plan, limits undo.Limits, result und
 }
 
 // explainFailure says how much of the undo is done, and how to go on. The exit code is exit.Unknown
-// unless nothing was written.
+// unless nothing was written, or a signal has ended the command.
 func (x *undoer) explainFailure(err error, done undo.Progress, total int, savedRevision int64) error {
 	e := *exit.Classify(err)
 	// A relative time would select another state at the next try.
-	repeat := fmt.Sprintf("repeat the command with --revision %d and without --at, which shows what still differs", savedRevision)
+	sameMoment := fmt.Sprintf("--revision %d and without --at", savedRevision)
+	repeat := "repeat the command with " + sameMoment + ", which compares the keys again"
 	switch {
 	case exit.HasCause[*undo.ConflictError](err):
-		e = exit.Error{Code: exit.Precondition, Name: "conflict", Err: err, Hint: "that change was kept; " + repeat}
+		e = exit.Error{
+			Code: exit.Precondition, Name: "conflict", Err: err,
+			Hint: "that change was kept, but a repeated undo would revert it; see what still differs with --dry-run " + sameMoment,
+		}
+	case x.BaseCtx.Err() != nil:
+		// err is only what the signal has made of the last transaction, which may have been applied.
+		return exit.New(exit.Interrupted, fmt.Errorf("interrupted after at least %d of %d keys", done.Keys, total), repeat)
 	case e.Name == "bad_request":
 		e.Hint = fmt.Sprintf("set max-txn-ops and max-request-bytes with 'flotilla keyspace set %s' to what the nodes allow, "+
 			"or higher for a large value; then %s", x.name, repeat)

@@ -1,0 +1,36 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/operator/undo"
+)
+
+// failedUndo returns what an undo of 120 keys reports if err stops it after 100.
+func failedUndo(ctx context.Context, err error) *exit.Error {
+	x := undoer{past: &past{Connection: connect.Connection{BaseCtx: ctx}}}
+	return exit.Classify(exit.OrInterrupted(ctx, x.explainFailure(err, undo.Progress{Keys: 100}, 120, 7)))
+}
+
+// A script's command has --yes, so repeating it would overwrite the tenant's write unseen.
+func TestConflictAdvisesADryRun(t *testing.T) {
+	e := failedUndo(t.Context(), &undo.ConflictError{Key: []byte("k")})
+	if !strings.Contains(e.Hint, "would revert it") || !strings.Contains(e.Hint, "--dry-run") {
+		t.Errorf("the hint is %q", e.Hint)
+	}
+}
+
+func TestInterruptedUndoBlamesNoNode(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	e := failedUndo(ctx, errors.New("no node could serve the keyspace"))
+	if e.Code != exit.Interrupted || e.Err.Error() != "interrupted after at least 100 of 120 keys" ||
+		!strings.Contains(e.Hint, "--revision 7") {
+		t.Errorf("the undo exits with %d: %v; %s", e.Code, e.Err, e.Hint)
+	}
+}

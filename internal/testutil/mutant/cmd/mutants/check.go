@@ -126,6 +126,8 @@ func searchCheck(p mutant.Proof) check {
 			args:       []string{"-seeds", "100"},
 			passed:     regexp.MustCompile(`100 of 100 seeds`),
 			randomized: true,
+			// The seeds take three minutes of CPU time, and the gate runs other steps beside them.
+			timeout: 30 * time.Minute,
 		}
 	}
 }

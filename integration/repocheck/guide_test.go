@@ -86,10 +86,13 @@ func TestGuideChoosesEveryValidity(t *testing.T) {
 // changelogPage has all that concerns older releases and upgrade levels.
 const changelogPage = "docs/reference/changelog.md"
 
-// mayNameOldVersions lists the pages on upgrades.
+// mayNameOldVersions lists the pages on upgrades, and those whose figures name the release that
+// they were measured on.
 var mayNameOldVersions = []string{
 	"docs/upgrading.md",
 	changelogPage,
+	performancePage,
+	"docs/reference/sizing.md",
 }
 
 // besideCode lists the names of the files on formats and designs, which may name old versions too.

@@ -59,8 +59,9 @@ func (y *year) startControlPlane() *controlPlane {
 	return p
 }
 
-// refusedHandshake matches what Go logs if either side has refused the other's certificate.
-var refusedHandshake = regexp.MustCompile(`.*(x509: |tls: .*certificate).*`)
+// refusedHandshake matches what Go logs if either side has refused the other's certificate. A
+// client may also fail to read its own, which step rewrites in place, and then dials again.
+var refusedHandshake = regexp.MustCompile(`.*(x509: |remote error: tls: .*certificate).*`)
 
 // judgeControlPlane looks for the objects at the API server, and in the keyspace too, because the
 // server answers from a cache. Only its log tells of the requests that it makes on its own.

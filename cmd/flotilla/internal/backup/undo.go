@@ -130,10 +130,11 @@ func (x *undoer) run() error {
 		return err
 	}
 	defer plan.Close()
-	if plan.Compared == 0 {
+	// With --delete-newer, an empty selection is what a finished undo may leave for its repetition.
+	if plan.Compared == 0 && !x.deleteNewer {
 		return exit.Named(exit.Precondition, "not_found",
 			fmt.Errorf("keyspace %s had no such key at revision %d, and has none now: nothing was changed", x.name, savedRevision),
-			"check the key and the moment; --prefix selects all keys that begin with it")
+			"check the key and the moment; without --prefix, only that exact key is selected")
 	}
 	if err := x.stream(func(out io.Writer) error { return x.printDifferences(out, plan) }); errors.Is(err, syscall.EPIPE) {
 		return exit.New(exit.Precondition, errors.New("the output was closed before the end of the difference: nothing was changed"),

@@ -54,7 +54,7 @@ func (r *Repairer) newestFullCopy(id wire.GroupID) (at wire.Index, continued boo
 // lost its state. The snapshot must be recent enough for the local log to continue from it. If no
 // peer sends one, attempt says how far the fetch came.
 //
-// It asks the other members in turn, each only once it has said that it has such a state:
+// It asks the other members in turn, and skips any that does not report such a state:
 //
 //  1. fetchStateFrom registers a stateTransfer, and sends the request.
 //  2. The peer does not put the snapshot into its reply, but sends it as a leader sends any
@@ -157,7 +157,7 @@ func (r *Repairer) fetchStateFrom(ctx context.Context, transfer *stateTransfer) 
 }
 
 // checkApplied returns nil if the replica of group id at peer is in service and has applied the log
-// at least up to minIndex.
+// at least up to minIndex. It waits long, because a slow peer may be the only one with the state.
 func (r *Repairer) checkApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, minIndex wire.Index) error {
 	ctx, cancel := context.WithTimeout(ctx, transferElections*r.cfg.ElectionTimeout)
 	defer cancel()

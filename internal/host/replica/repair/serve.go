@@ -17,7 +17,7 @@ import (
 const (
 	// transferElections is how many election timeouts the sender of a state (see stateService)
 	// waits for its transfer to make progress. The receiver waits equally long for the sender to
-	// resume a broken transfer.
+	// report its position, or to resume a broken transfer.
 	transferElections = 30
 	// The sender waits one more second for each slowestBytesPerSecond bytes of the state. For a
 	// state of 800 MiB, that is 100 seconds more.

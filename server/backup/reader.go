@@ -103,8 +103,8 @@ type Reader struct {
 	onRead io.Writer
 }
 
-// SetProgress makes the reader write a copy of the stored bytes that it decodes to w, which can
-// count them. It is exported for flotilla's own packages. The reader must not be in use.
+// SetProgress makes the reader copy the stored bytes that it decodes to w, which must be safe for
+// concurrent use. It is exported for flotilla's own packages. The reader must not be in use.
 func (r *Reader) SetProgress(w io.Writer) { r.onRead = w }
 
 // SetThorough makes the reader look for the objects that its plan needs. Otherwise it may rely on a

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -135,13 +136,17 @@ func (x *past) read(fn func(context.Context) error) error {
 	return classifyBackupError(err)
 }
 
-// readCounter shows how much of the backup has been read.
+// readCounter shows how much of the backup has been read. It is safe for concurrent use, because
+// the reader decodes several objects at a time.
 type readCounter struct {
+	mu    sync.Mutex
 	bar   *progress.Progress
 	bytes int64
 }
 
 func (c *readCounter) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	c.bytes += int64(len(p))
 	c.bar.Transferred("replaying the backup", c.bytes, 0)
 	return len(p), nil

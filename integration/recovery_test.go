@@ -412,8 +412,13 @@ func (l *loss) recoverOnce() {
 	})
 	must(l.t, <-served)
 	l.t.Logf("%6.1f s  from the start of the command until all tenants have taken a write", took.Seconds())
-	if took > recoveryBound {
-		missedTiming(l.t, "that is more than %v", recoveryBound)
+	bound := recoveryBound
+	// Without a quorum of group 0, the command first waits for the backup's heartbeat to end.
+	if len(l.survivors) <= len(l.gone) {
+		bound += heartbeatLapse
+	}
+	if took > bound {
+		missedTiming(l.t, "that is more than %v", bound)
 	}
 }
 

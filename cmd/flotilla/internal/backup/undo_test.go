@@ -6,14 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/internal/operator/undo"
 )
 
 // failedUndo returns what an undo of 120 keys reports if err stops it after 100.
 func failedUndo(ctx context.Context, err error) *exit.Error {
-	x := undoer{past: &past{Connection: connect.Connection{BaseCtx: ctx}}}
+	x := undoer{past: &past{BaseCtx: ctx}}
 	return exit.Classify(exit.OrInterrupted(ctx, x.explainFailure(err, undo.Progress{Keys: 100}, 120, 7)))
 }
 

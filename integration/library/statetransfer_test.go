@@ -465,7 +465,7 @@ func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.fetchSlowly()
-		// An election in group 0 can delay the request, so the time since the start says too little.
+		// Wait for the request itself, which an election in group 0 can delay.
 		k.expectUnreadyBeforeTheTransfer()
 		k.stops[3]()
 		k.start(3)

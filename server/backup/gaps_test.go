@@ -159,7 +159,7 @@ func TestNewKeyspaceContinuesFromItsFirstBaseAfterACrashOfAllNodes(t *testing.T)
 func TestFirstPositionIsStoredBeforeTheNextPackOfABacklog(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		var mu sync.Mutex
-		var storedAtUpload []bool // for each pack, whether the keyspace "new" had its position on disk
+		var storedAtUpload []bool // for each pack, whether "new" had its position on disk
 		c.startWithS3(s3test.Fault(s3test.Unavailable).If(func(r *http.Request) bool {
 			if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/packs/") {
 				_, stored, _ := readPositions(filepath.Join(c.dir, "1", positionsFile))

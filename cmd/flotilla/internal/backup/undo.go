@@ -300,7 +300,7 @@ func (x *undoer) explainFailure(err error, done undo.Progress, total int, savedR
 			Hint: "that change was kept, but a repeated undo would revert it; see what still differs with --dry-run " + sameMoment,
 		}
 	case x.BaseCtx.Err() != nil:
-		// err is only what the signal has made of the last transaction, which may have been applied.
+		// err only reflects the signal. The last transaction may have been applied.
 		return exit.New(exit.Interrupted, fmt.Errorf("interrupted after at least %d of %d keys", done.Keys, total), repeat)
 	case e.Name == "bad_request":
 		e.Hint = fmt.Sprintf("set max-txn-ops and max-request-bytes with 'flotilla keyspace set %s' to what the nodes allow, "+

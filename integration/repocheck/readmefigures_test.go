@@ -69,7 +69,7 @@ var sourcesOfComparison = map[string][]measurement{
 	"regions 80 ms apart: reads a second at a follower, 100 clients": {
 		{[]string{"reads a second"}, "80 ms", 1},
 	},
-	"five tenants (five etcds) put large values; 80 ms, 0.1 % loss": {
+	"five tenants (five etcds) begin to put large values; 80 ms, 0.1 % loss": {
 		{[]string{"five tenants put values of 100 KB", "80 ms, 0.1 % loss"}, "result", 1},
 	},
 }

@@ -111,10 +111,14 @@ func TestDetourCarriesLargeValuesOverPathsThatAreWideEnough(t *testing.T) {
 	}
 }
 
-// behindRouter is a socket whose datagrams pass a router with a slow link. Unlike with
+// behindRouter is a socket whose datagrams to one peer pass a router with a slow link. Unlike with
 // Network.Limit, they wait in the router's queue, which drops those that it has no room for.
+//
+// Other peers are not behind that link. A full queue could drop all beacons to them for a second,
+// and so end their connections.
 type behindRouter struct {
 	*quictest.Endpoint
+	peer           string
 	bytesPerSecond int
 	// queue is the longest time for which a datagram waits.
 	queue time.Duration
@@ -125,6 +129,9 @@ type behindRouter struct {
 }
 
 func (s *behindRouter) WriteTo(b []byte, to net.Addr) (int, error) {
+	if to.String() != s.peer {
+		return s.Endpoint.WriteTo(b, to)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	wait := max(time.Until(s.emptyAt), 0)
@@ -148,7 +155,7 @@ func requestTimeOnAFullPath(t *testing.T, queue time.Duration) time.Duration {
 		if c.Self != 1 {
 			return
 		}
-		c.Conn = &behindRouter{Endpoint: c.Conn.(*quictest.Endpoint), bytesPerSecond: 500_000, queue: queue}
+		c.Conn = &behindRouter{Endpoint: c.Conn.(*quictest.Endpoint), peer: simAddr(2), bytesPerSecond: 500_000, queue: queue}
 		c.Events = func(e Event) {
 			if e.Kind == EventCarriers {
 				hasOpened.Store(true)

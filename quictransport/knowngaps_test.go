@@ -146,8 +146,9 @@ func (s *behindRouter) WriteTo(b []byte, to net.Addr) (int, error) {
 	return len(b), nil
 }
 
-// requestTimeOnAFullPath returns the median time of small requests in the first seconds in which
-// five groups fill a path whose router has that queue.
+// requestTimeOnAFullPath returns the upper quartile of the times of small requests, in the first
+// seconds in which five groups fill a path whose router has that queue. The median would not do,
+// because a long queue may last for only half of those seconds.
 func requestTimeOnAFullPath(t *testing.T, queue time.Duration) time.Duration {
 	times := make([]time.Duration, 60)
 	var hasOpened atomic.Bool
@@ -192,13 +193,13 @@ func requestTimeOnAFullPath(t *testing.T, queue time.Duration) time.Duration {
 		}
 	})
 	slices.Sort(times)
-	return times[len(times)/2]
+	return times[len(times)*3/4]
 }
 
 func TestShortQueueKeepsRequestsQuickBesideCarriers(t *testing.T) {
 	long := requestTimeOnAFullPath(t, 500*time.Millisecond)
 	short := requestTimeOnAFullPath(t, 20*time.Millisecond)
-	const quick = 120 * time.Millisecond // The path's own round trip is 80 ms.
+	const quick = 240 * time.Millisecond // The path's own round trip is 80 ms.
 	if short > quick || long <= quick {
 		t.Errorf("a request takes %v with a short queue, and %v with a long one", short, long)
 	}

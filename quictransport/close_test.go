@@ -62,11 +62,11 @@ func TestStartStopLeavesNothing(t *testing.T) {
 	}
 	round(0) // warms up what is allocated only once
 	goroutines, files := leak.Running(), leak.Open(t)
+	t.Cleanup(func() { files.Check(t) }) // after the reservations of the ports have ended
 	for i := range rounds {
 		round(i)
 	}
 	goroutines.Check(t, 20*time.Second) // QUIC's own goroutines end a moment after its Close
-	files.Check(t)
 }
 
 // Close is idempotent, callers wait for the first, and work that begins after it is refused.

@@ -56,6 +56,7 @@ var rounds = flag.Int("rounds", 40, "how often TestReopen opens and closes a nod
 // goroutine nor a file lock.
 func TestReopen(t *testing.T) {
 	files := leak.Open(t)
+	t.Cleanup(func() { files.Check(t) }) // after the reservation of the port has ended
 	c := newCluster(t, 1)
 	c.openAll()
 	c.close(1)
@@ -79,7 +80,6 @@ func TestReopen(t *testing.T) {
 	if leaked := leakedGoroutines(); leaked != "" {
 		t.Fatalf("leaked goroutines:\n%s", leaked)
 	}
-	files.Check(t)
 }
 
 // leakedGoroutines asks the runtime for goroutines that can never run again.

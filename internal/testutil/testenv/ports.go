@@ -59,7 +59,7 @@ func checkFree(addr string) error {
 }
 
 // ListenBoth binds addr for UDP and for TCP, or for neither.
-func ListenBoth(addr string) (udp, tcp io.Closer, err error) {
+func ListenBoth(addr string) (udp net.PacketConn, tcp net.Listener, err error) {
 	udp, err = net.ListenPacket("udp", addr)
 	if err != nil {
 		return nil, nil, err

@@ -56,3 +56,15 @@ func TestJoinedNodesTakeOverAndCanBeCutOff(t *testing.T) {
 		}
 	})
 }
+
+func TestPortOfAKilledNodeStaysReserved(t *testing.T) {
+	c := etcdtest.Start(t, etcdtest.Options{})
+	addr := c.Node(1).Addr
+	c.Kill(1)
+	if udp, tcp, err := testenv.ListenBoth(addr); err == nil {
+		_, _ = udp.Close(), tcp.Close()
+		t.Errorf("another cluster could take %s", addr)
+	}
+	c.Restart(1)
+	testenv.Must(t, put(t, c, 1))
+}

@@ -21,7 +21,7 @@ import (
 	"flotilla/quictransport/quictest"
 )
 
-// anyPort asks for a new port on loopback.
+// anyPort asks the simulated network for a new port.
 const anyPort = "127.0.0.1:0"
 
 // network provides the sockets of a test cluster and its clients. Nodes talk to each other, and to
@@ -48,6 +48,21 @@ func (loopback) ListenUDP(t testing.TB, addr string) net.PacketConn {
 }
 
 func (loopback) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+
+// reserveTCP is quictest.Loopback for TCP. A UDP socket claims the port until t ends, so that it is
+// still free when its node restarts.
+func reserveTCP(t testing.TB) net.Listener {
+	t.Helper()
+	for range 100 {
+		claim, listener, err := testenv.ListenBoth(fmt.Sprint("127.0.0.1:", quictest.AnyPort()))
+		if err == nil {
+			t.Cleanup(func() { _ = claim.Close() })
+			return listener
+		}
+	}
+	t.Fatal("no free port")
+	return nil
+}
 
 func (loopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
@@ -99,6 +114,9 @@ func (c *Cluster) Listen() net.Listener {
 // listen opens addr, or a new port if addr is empty.
 func (c *Cluster) listen(addr string) net.Listener {
 	c.t.Helper()
+	if addr == "" && c.network == (loopback{}) {
+		return reserveTCP(c.t)
+	}
 	l, err := c.network.Listen(cmp.Or(addr, anyPort))
 	c.check(err)
 	return l

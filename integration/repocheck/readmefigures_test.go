@@ -70,7 +70,10 @@ var sourcesOfComparison = map[string][]measurement{
 		{[]string{"reads a second"}, "80 ms", 1},
 	},
 	"five tenants (five etcds) begin to put large values; 80 ms, 0.1 % loss": {
-		{[]string{"five tenants put values of 100 KB", "80 ms, 0.1 % loss"}, "result", 1},
+		{[]string{"five tenants put values of 100 KB, in their first minute", "80 ms, 0.1 % loss"}, "result", 1},
+	},
+	"the same on a slower machine": {
+		{[]string{"the same on a slower machine", "80 ms, 0.1 % loss"}, "result", 1},
 	},
 }
 

@@ -3,6 +3,8 @@ package quictest
 import (
 	"net"
 	"testing"
+
+	"flotilla/internal/sys/ports"
 )
 
 func TestPortOfAStoppedNodeIsNotGivenAway(t *testing.T) {
@@ -11,9 +13,9 @@ func TestPortOfAStoppedNodeIsNotGivenAway(t *testing.T) {
 	if err := socket.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if other, err := reserve(t, addr.Port); err == nil {
-		_ = other.Close()
-		t.Fatal("another node has got the port")
+	if udp, tcp, err := ports.ListenBoth(addr.String()); err == nil {
+		_, _ = udp.Close(), tcp.Close()
+		t.Fatal("another node could take the port")
 	}
 
 	restarted, err := net.ListenUDP("udp4", addr)

@@ -1,12 +1,10 @@
 package testbed
 
 import (
-	"fmt"
 	"io"
-	"math/rand/v2"
 	"sync"
 
-	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/sys/ports"
 	"flotilla/quictransport/quictest"
 )
 
@@ -15,26 +13,18 @@ const firstKernelPort = 32768
 
 // ReservePort returns a loopback address that is free for network, which is "udp" or "tcp".
 //
-// held keeps the address reserved, even while its node is down. It is a socket on the same port of
-// the other network: TCP for "udp", and UDP for "tcp". ReservePort only takes ports that are free
-// on both, so no other cluster takes the address until held is closed. Tests of other packages use
-// lower ports.
+// held keeps the address reserved, even while its node is down. It is the claim that package ports
+// describes. Tests of other packages use lower ports.
 func ReservePort(network string) (addr string, held io.Closer, err error) {
-	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
-		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
-		var free io.Closer
-		// ListenBoth returns the UDP socket first. The socket of the wanted network is
-		// closed again.
-		free, held, err = testenv.ListenBoth(addr)
-		if err != nil {
-			continue
-		}
-		if network == "tcp" {
-			free, held = held, free
-		}
-		return addr, held, free.Close()
+	udp, tcp, err := ports.ListenFree(quictest.LastPort, firstKernelPort)
+	if err != nil {
+		return "", nil, err
 	}
-	return "", nil, fmt.Errorf("find a free port: %w", err)
+	addr = tcp.Addr().String()
+	if network == "tcp" {
+		return addr, udp, tcp.Close()
+	}
+	return addr, tcp, udp.Close()
 }
 
 // ReservePort calls the function ReservePort, and holds the reservation until the cluster

@@ -4,6 +4,7 @@ import (
 	"runtime"
 	"testing"
 
+	"flotilla/internal/sys/ports"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -15,7 +16,7 @@ func TestKeptPortStaysReservedAfterClose(t *testing.T) {
 	testenv.Must(t, c.Close())
 	runtime.GC()
 
-	udp, tcp, err := testenv.ListenBoth(addr)
+	udp, tcp, err := ports.ListenBoth(addr)
 	if err == nil {
 		_, _ = udp.Close(), tcp.Close()
 		t.Errorf("another cluster could take %s", addr)

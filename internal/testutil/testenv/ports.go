@@ -7,6 +7,8 @@ import (
 	"net"
 	"strconv"
 	"testing"
+
+	"flotilla/internal/sys/ports"
 )
 
 // The blocks lie below quictest.FirstPort. From there up, tests of any package take single ports at
@@ -51,24 +53,11 @@ func claimBlock(base int) (io.Closer, error) {
 }
 
 func checkFree(addr string) error {
-	udp, tcp, err := ListenBoth(addr)
+	udp, tcp, err := ports.ListenBoth(addr)
 	if err != nil {
 		return err
 	}
 	return errors.Join(udp.Close(), tcp.Close())
-}
-
-// ListenBoth binds addr for UDP and for TCP, or for neither.
-func ListenBoth(addr string) (udp net.PacketConn, tcp net.Listener, err error) {
-	udp, err = net.ListenPacket("udp", addr)
-	if err != nil {
-		return nil, nil, err
-	}
-	tcp, err = net.Listen("tcp", addr)
-	if err != nil {
-		return nil, nil, errors.Join(err, udp.Close())
-	}
-	return udp, tcp, nil
 }
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/sys/ports"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -61,7 +62,7 @@ func TestPortOfAKilledNodeStaysReserved(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{})
 	addr := c.Node(1).Addr
 	c.Kill(1)
-	if udp, tcp, err := testenv.ListenBoth(addr); err == nil {
+	if udp, tcp, err := ports.ListenBoth(addr); err == nil {
 		_, _ = udp.Close(), tcp.Close()
 		t.Errorf("another cluster could take %s", addr)
 	}

@@ -14,15 +14,13 @@ import (
 
 	"flotilla"
 	"flotilla/client"
+	"flotilla/internal/sys/ports"
 	"flotilla/internal/testutil/simtcp"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 )
-
-// anyPort asks the simulated network for a new port.
-const anyPort = "127.0.0.1:0"
 
 // network provides the sockets of a test cluster and its clients. Nodes talk to each other, and to
 // clients of flotilla's native protocol, over UDP. Clients of etcd's API use TCP. There are two
@@ -32,8 +30,9 @@ type network interface {
 	// return nil for a given addr, and the node then opens that address itself. Any goroutine may
 	// call it.
 	ListenUDP(t testing.TB, addr string) net.PacketConn
-	// Listen and Dial open TCP sockets.
-	Listen(addr string) (net.Listener, error)
+	// ListenTCP opens addr, or a new port if addr is empty.
+	ListenTCP(t testing.TB, addr string) (net.Listener, error)
+	// Dial connects to a TCP port.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
@@ -47,21 +46,17 @@ func (loopback) ListenUDP(t testing.TB, addr string) net.PacketConn {
 	return quictest.Loopback(t)
 }
 
-func (loopback) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
-
-// reserveTCP is quictest.Loopback for TCP. A UDP socket claims the port until t ends, so that it is
-// still free when its node restarts.
-func reserveTCP(t testing.TB) net.Listener {
-	t.Helper()
-	for range 100 {
-		claim, listener, err := testenv.ListenBoth(fmt.Sprint("127.0.0.1:", quictest.AnyPort()))
-		if err == nil {
-			t.Cleanup(func() { _ = claim.Close() })
-			return listener
-		}
+// ListenTCP claims a new port until t ends, so that it is still free when its node restarts.
+func (loopback) ListenTCP(t testing.TB, addr string) (net.Listener, error) {
+	if addr != "" {
+		return net.Listen("tcp", addr)
 	}
-	t.Fatal("no free port")
-	return nil
+	claim, listener, err := ports.ListenFree(quictest.FirstPort, quictest.LastPort)
+	if err != nil {
+		return nil, err
+	}
+	t.Cleanup(func() { _ = claim.Close() })
+	return listener, nil
 }
 
 func (loopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -105,6 +100,10 @@ func (s *simulated) ListenUDP(t testing.TB, addr string) net.PacketConn {
 	return s.udp.Listen(t, cmp.Or(addr, fmt.Sprint("127.0.0.1:", quictest.FirstPort+s.sockets.Add(1))))
 }
 
+func (s *simulated) ListenTCP(_ testing.TB, addr string) (net.Listener, error) {
+	return s.Listen(cmp.Or(addr, "127.0.0.1:0"))
+}
+
 // Listen opens one more TCP port on the cluster's network. The caller closes it.
 func (c *Cluster) Listen() net.Listener {
 	c.t.Helper()
@@ -114,10 +113,7 @@ func (c *Cluster) Listen() net.Listener {
 // listen opens addr, or a new port if addr is empty.
 func (c *Cluster) listen(addr string) net.Listener {
 	c.t.Helper()
-	if addr == "" && c.network == (loopback{}) {
-		return reserveTCP(c.t)
-	}
-	l, err := c.network.Listen(cmp.Or(addr, anyPort))
+	l, err := c.network.ListenTCP(c.t, addr)
 	c.check(err)
 	return l
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"flotilla"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -108,7 +109,7 @@ func (a *accidentSite) takeImages() {
 	synctest.Wait() // no node writes until the clock goes on
 	for _, d := range a.disks {
 		d.image = a.newVolume()
-		a.must(os.CopyFS(d.image, os.DirFS(d.dir)))
+		a.must(os.CopyFS(d.image, sparse.DirFS(d.dir)))
 	}
 }
 

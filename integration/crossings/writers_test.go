@@ -19,6 +19,7 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/server/backup"
@@ -162,9 +163,9 @@ func (w *crossing) endWithClone(dice *rand.Rand) {
 	synctest.Wait() // no node writes until the clock goes on
 	for _, id := range ids {
 		from, to := w.cluster.Node(id).Dir, filepath.Join(disks, fmt.Sprint(id))
-		w.must(os.CopyFS(to, os.DirFS(from)))
+		w.must(os.CopyFS(to, sparse.DirFS(from)))
 		if _, err := os.Stat(diskFolder(from)); err == nil {
-			w.must(os.CopyFS(diskFolder(to), os.DirFS(diskFolder(from))))
+			w.must(os.CopyFS(diskFolder(to), sparse.DirFS(diskFolder(from))))
 		}
 	}
 	if dice.IntN(2) == 0 {

@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/testutil/sparse"
 )
 
 // exchange swaps two paths.
@@ -60,7 +61,7 @@ func TestFolderOfAnotherDirectoryIsRefused(t *testing.T) {
 		},
 		"a clone that has run": func(c *testCluster) string {
 			own, clone := c.dirOf(1), c.t.TempDir()
-			check(c.t, os.CopyFS(clone, os.DirFS(own)))
+			check(c.t, os.CopyFS(clone, sparse.DirFS(own)))
 			exchange(c.t, own, clone)
 			c.open(1)
 			c.closeAll()

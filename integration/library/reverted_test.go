@@ -15,6 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/host/starts"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft"
@@ -35,7 +36,7 @@ func withSmallLogs(t *testing.T, f func(t *testing.T, c *testCluster)) {
 func (c *testCluster) image(id flotilla.NodeID) string {
 	synctest.Wait()
 	dir := filepath.Join(c.t.TempDir(), "image")
-	check(c.t, os.CopyFS(dir, os.DirFS(c.dirOf(id))))
+	check(c.t, os.CopyFS(dir, sparse.DirFS(c.dirOf(id))))
 	return dir
 }
 

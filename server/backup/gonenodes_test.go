@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/host/recovery"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/internal/records"
 )
@@ -239,7 +240,7 @@ func TestCloneThatRunsBesideItsOriginalIsNotTheLatest(t *testing.T) {
 		clone := newCluster(t, 1)
 		defer clone.killAll()
 		clone.ca, clone.source = c.ca, c.source
-		check(t, os.CopyFS(filepath.Join(clone.dir, "1"), os.DirFS(filepath.Join(c.dir, "1"))))
+		check(t, os.CopyFS(filepath.Join(clone.dir, "1"), sparse.DirFS(filepath.Join(c.dir, "1"))))
 
 		c.startAll()
 		c.writeAndExpect(g, "before the clone starts")

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
 )
 
@@ -27,7 +28,7 @@ func (c *cluster) cloneDisks(ids ...flotilla.NodeID) *cluster {
 	clone.ca, clone.source = c.ca, c.source
 	synctest.Wait() // No node writes until the clock goes on.
 	for _, id := range ids {
-		check(c.t, os.CopyFS(filepath.Join(clone.dir, id.String()), os.DirFS(filepath.Join(c.dir, id.String()))))
+		check(c.t, os.CopyFS(filepath.Join(clone.dir, id.String()), sparse.DirFS(filepath.Join(c.dir, id.String()))))
 	}
 	return clone
 }

@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
 )
 
@@ -56,7 +57,7 @@ func (c *cluster) callLacking(q lackingCall) (list []ops.Lacking) {
 func (c *cluster) image() string {
 	c.killAll()
 	dir := c.t.TempDir()
-	check(c.t, os.CopyFS(dir, os.DirFS(c.dir)))
+	check(c.t, os.CopyFS(dir, sparse.DirFS(c.dir)))
 	c.startAll()
 	return dir
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/server/backup/internal/records"
 )
 
@@ -69,7 +70,7 @@ func TestRevertedCatalogBeginsANewLife(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.killAll()
 		image := t.TempDir()
-		check(t, os.CopyFS(image, os.DirFS(c.dir)))
+		check(t, os.CopyFS(image, sparse.DirFS(c.dir)))
 		c.startAll()
 		for i := range int64(10) {
 			c.configure(catalog.Backup{KeepSeconds: 3600 + i})

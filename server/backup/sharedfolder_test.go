@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/saved"
 	"flotilla/internal/inside"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/raft/wire"
 )
 
@@ -26,7 +27,7 @@ func (c *cluster) rehearseRecovery(g flotilla.GroupID, reachesBackup bool) {
 	clone := newCluster(c.t, len(c.addrs))
 	defer clone.killAll()
 	clone.ca = c.ca
-	check(c.t, os.CopyFS(filepath.Join(clone.dir, "1"), os.DirFS(filepath.Join(c.dir, "1"))))
+	check(c.t, os.CopyFS(filepath.Join(clone.dir, "1"), sparse.DirFS(filepath.Join(c.dir, "1"))))
 
 	c.setBucketUp(reachesBackup)
 	clone.start(1)

@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/host/replica/kept"
 	"flotilla/internal/host/replica/owner"
 	"flotilla/internal/operator/asidesave"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -27,7 +28,7 @@ import (
 func (c oneNode) revertAllBut(meanwhile func(), parts ...string) {
 	dir, image := c.Node(1).Dir, filepath.Join(c.t.TempDir(), "image")
 	c.Kill(1)
-	c.ok(nil, os.CopyFS(image, os.DirFS(dir)))
+	c.ok(nil, os.CopyFS(image, sparse.DirFS(dir)))
 	c.Restart(1)
 	meanwhile()
 	for _, id := range c.Node(1).Keyspaces.Store().Groups() {
@@ -109,7 +110,7 @@ func (c oneNode) putAndStop(keyspace string, id flotilla.GroupID, values ...stri
 func (c oneNode) runClone(dir string, use func()) (exchangeVolumes func()) {
 	image, other := filepath.Join(c.t.TempDir(), "image"), filepath.Join(c.t.TempDir(), "other")
 	volume := filepath.Join(dir, flotilla.KeyspaceDir)
-	testenv.Must(c.t, os.CopyFS(image, os.DirFS(dir)))
+	testenv.Must(c.t, os.CopyFS(image, sparse.DirFS(dir)))
 	c.Restart(1)
 	use()
 	testenv.Must(c.t, errors.Join(os.Rename(volume, other), os.RemoveAll(dir), os.Rename(image, dir)))

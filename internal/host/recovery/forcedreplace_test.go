@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/salvage"
@@ -55,7 +56,7 @@ func TestCopiedDirectoryOutlastsAForcedReplacement(t *testing.T) {
 		time.Sleep(5 * time.Second) // until the others know that it is down
 
 		copied := filepath.Join(t.TempDir(), "copy")
-		check(t, os.CopyFS(copied, os.DirFS(c.Dir(down))))
+		check(t, os.CopyFS(copied, sparse.DirFS(c.Dir(down))))
 		_, err = at.Admin().ForceReplaceGroup(ctx, 1)
 		check(t, err)
 

@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/survey"
 	"flotilla/internal/operator/disaster"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
@@ -58,7 +59,7 @@ func (s *site) mount(nodes ...flotilla.NodeID) {
 
 func (s *site) takeImage(id flotilla.NodeID) {
 	synctest.Wait()
-	testenv.Must(s.t, os.CopyFS(s.Node(id).Dir+".volume", os.DirFS(s.Node(id).Dir)))
+	testenv.Must(s.t, os.CopyFS(s.Node(id).Dir+".volume", sparse.DirFS(s.Node(id).Dir)))
 }
 
 // reopenSuperseded does what `flotilla serve` does for a node that has to start over.

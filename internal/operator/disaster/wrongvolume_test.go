@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/host/replica/owner"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup"
 	"flotilla/server/etcd/etcdtest"
@@ -47,7 +48,7 @@ func TestRestoreIntoAGapBetweenTwoBasesIsPartial(t *testing.T) {
 		s.swapDirectories(nodeIDs{1}, func(dir string) error {
 			// The node cannot tell snapshots that were copied into its own folder from its own.
 			own := filepath.Join(dir, "snap")
-			return errors.Join(owner.Unmark(foreign), os.CopyFS(own, os.DirFS(foreign)))
+			return errors.Join(owner.Unmark(foreign), os.CopyFS(own, sparse.DirFS(foreign)))
 		})
 		waitForShipping()
 		time.Sleep(25 * time.Second) // After a crash, the old heartbeat must lapse.

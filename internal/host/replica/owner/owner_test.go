@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
@@ -69,7 +70,7 @@ func TestOnlyTheStartsOfACloneAreForeign(t *testing.T) {
 	}
 	copyOf := func(dir string) string {
 		to := t.TempDir()
-		testenv.Must(t, os.CopyFS(to, os.DirFS(dir)))
+		testenv.Must(t, os.CopyFS(to, sparse.DirFS(dir)))
 		return to
 	}
 	original := t.TempDir()
@@ -81,7 +82,7 @@ func TestOnlyTheStartsOfACloneAreForeign(t *testing.T) {
 	for from, isForeign := range map[string]bool{original: false, image: false, clone: true} {
 		dir := copyOf(original)
 		log := filepath.Join(dir, "log")
-		testenv.Must(t, errors.Join(os.RemoveAll(log), os.CopyFS(log, os.DirFS(filepath.Join(from, "log")))))
+		testenv.Must(t, errors.Join(os.RemoveAll(log), os.CopyFS(log, sparse.DirFS(filepath.Join(from, "log")))))
 		if _, err := Check(log, self); (err != nil) != isForeign {
 			t.Errorf("a folder that is foreign (%t) gives %v", isForeign, err)
 		}

@@ -7,8 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -104,10 +102,6 @@ func eachSeed(t *testing.T, quick, long uint64, run func(*testing.T, uint64)) ui
 			seeds = 1
 		}
 	}
-	// Each of these takes a tenth or more off the CPU time of a seed.
-	t.Setenv("GODEBUG", "tlsmlkem=0,tlsdemote256ecc=0")
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for seed := *firstCrossingSeed; seed < *firstCrossingSeed+seeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { run(t, seed) }) })
 	}

@@ -13,6 +13,7 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
+	testenv.SaveCPU()
 	// A node without a logger writes its alerts to the default one.
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	m.Run()

@@ -35,6 +35,7 @@ type NodeStarter func(context.Context, flotilla.Config) (_ *Shipper, kill func()
 func RunTests(m *testing.M, start NodeStarter) {
 	startNode = start
 	testenv.UseFastDir()
+	testenv.SaveCPU()
 	// The channel of the shared encoder must not belong to one test's bubble.
 	_ = (&records.ObjectWriter{Out: io.Discard}).AddSmall(records.Extent{}, records.Ties{}, nil)
 	m.Run()

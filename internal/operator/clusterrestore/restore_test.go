@@ -32,6 +32,7 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
+	testenv.SaveCPU()
 	m.Run()
 }
 

@@ -1,6 +1,7 @@
 // Package testenv has helpers that keep `go test ./...` quick and reliable:
 //   - FastDir puts test data in memory.
 //   - Overlap runs more tests in parallel, for tests that mostly wait.
+//   - SaveCPU makes clusters on simulated time cheaper.
 //   - Quick and Rounds shorten long randomized tests.
 //   - PortBlock gives a test ports of its own.
 //   - Require declares that a test needs something besides Go.
@@ -77,6 +78,23 @@ func Overlap(n int) {
 	if err := flag.Set("test.parallel", strconv.Itoa(max(n, runtime.GOMAXPROCS(0)))); err != nil {
 		panic(err)
 	}
+}
+
+// SaveCPU is for packages whose tests run one cluster after another on simulated time. Call it from
+// TestMain. It does nothing under the race detector, so that those runs keep the usual settings.
+func SaveCPU() {
+	if Race() {
+		return
+	}
+	// Every start of a node dials its peers, and the default key exchange costs several times as
+	// much as X25519 alone.
+	if err := os.Setenv("GODEBUG", "tlsmlkem=0,tlsdemote256ecc=0,"+os.Getenv("GODEBUG")); err != nil {
+		panic(err)
+	}
+	// Simulated nodes mostly take turns, so a second processor spends its time on waking up.
+	runtime.GOMAXPROCS(1)
+	// The heap is small, and each node that starts makes much garbage.
+	debug.SetGCPercent(400)
 }
 
 // Race reports whether the program was built with the race detector.

@@ -33,6 +33,7 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
+	testenv.SaveCPU()
 	m.Run()
 }
 

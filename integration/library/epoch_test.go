@@ -90,6 +90,7 @@ func TestEpochCountsAcquisitions(t *testing.T) {
 // TestEpochSurvivesKill: the applied epoch is in the catalog with group 0's applied index, so a
 // killed node starts with it and never below.
 func TestEpochSurvivesKill(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	c.openAll()
 	for range 5 {

@@ -15,6 +15,7 @@ import (
 
 // A single node is bootstrapped, written to, closed and opened again.
 func TestSingleNode(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	c.openAll()
 	if got := add(t, c.hosts[1], 1, 5); got != 5 {
@@ -95,6 +96,7 @@ func leakedGoroutines() string {
 // TestCloseIsIdempotent: a second Close and a Kill after it change nothing; work after it is
 // refused as stopped, and what waited is answered.
 func TestCloseIsIdempotent(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 1)
 	c.openAll()
 	h := c.hosts[1]

@@ -1,3 +1,5 @@
+//go:build integration
+
 package released_test
 
 import (
@@ -9,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,7 +37,7 @@ var must = testenv.Must
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
-	debug.SetGCPercent(400) // The heap is small, and each node that starts makes much garbage.
+	testenv.SaveCPU()
 	m.Run()
 }
 

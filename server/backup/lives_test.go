@@ -1,3 +1,5 @@
+//go:build integration
+
 package backup
 
 import (
@@ -17,6 +19,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/admin/revisions"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/records"
@@ -28,7 +31,7 @@ func (c *cluster) replaceDisks(image string) {
 		dir := filepath.Join(c.dir, fmt.Sprint(id))
 		check(c.t, os.RemoveAll(dir))
 		if image != "" {
-			check(c.t, os.CopyFS(dir, os.DirFS(filepath.Join(image, fmt.Sprint(id)))))
+			check(c.t, os.CopyFS(dir, sparse.DirFS(filepath.Join(image, fmt.Sprint(id)))))
 		}
 	}
 }
@@ -95,7 +98,7 @@ func TestRevertedClusterBeginsANewLife(t *testing.T) {
 				return m
 			}
 			c.killAll()
-			check(t, os.CopyFS(image, os.DirFS(c.dir)))
+			check(t, os.CopyFS(image, sparse.DirFS(c.dir)))
 			c.startAll()
 			lost := write("lost", x.lost)
 			c.wait(2 * shipInterval)

@@ -1,3 +1,5 @@
+//go:build integration
+
 package etcd_test
 
 import (
@@ -31,26 +33,6 @@ import (
 func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byte) error {
 	r := &pb.AuthUserChangePasswordRequest{Name: user, HashedPassword: base64.StdEncoding.EncodeToString(hash)}
 	return errOf(pb.NewAuthClient(conn).UserChangePassword(ctx, r))
-}
-
-// enableAuth adds root and the users, who may read and write below their names, and switches
-// Auth on.
-func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
-	t.Helper()
-	etcdcaller.EnableAuth(t, c.Node(1), c.Create(keyspace), c.Dial(1, keyspace), users...)
-}
-
-func logIn(ctx context.Context, conn *grpc.ClientConn, name, password string) (string, error) {
-	response, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
-	return response.GetToken(), err
-}
-
-func valueAt(ctx context.Context, conn *grpc.ClientConn, key string) (string, error) {
-	response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
-	if err != nil || len(response.Kvs) == 0 {
-		return "", err
-	}
-	return string(response.Kvs[0].Value), nil
 }
 
 func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package etcd_test
 
 import (
@@ -21,9 +23,6 @@ import (
 	"flotilla/internal/format/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// smallNode lets one keyspace hold 21 MiB.
-const smallNode = 128 << 20
 
 func lists(n int) *pb.TxnRequest {
 	return &pb.TxnRequest{

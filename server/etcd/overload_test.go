@@ -1,3 +1,5 @@
+//go:build integration
+
 package etcd_test
 
 import (
@@ -19,9 +21,6 @@ import (
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// errBusy is how a limit refuses a login, a stream or a read.
-var errBusy = status.Error(codes.Unavailable, "flotilla: too many requests")
 
 // wantRetried fails unless etcd's Go client would try again after err. It loses the code of an
 // error whose text it knows.

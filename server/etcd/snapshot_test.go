@@ -1,3 +1,5 @@
+//go:build integration
+
 package etcd_test
 
 import (
@@ -11,26 +13,12 @@ import (
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// retryUntilOK repeats try until it succeeds, which waits out elections.
-func retryUntilOK(t *testing.T, try func() error) {
-	t.Helper()
-	again := time.Tick(20 * time.Millisecond)
-	for began := time.Now(); ; <-again {
-		if err := try(); err == nil {
-			return
-		} else if time.Since(began) > time.Minute {
-			t.Fatal(err)
-		}
-	}
-}
 
 func fetchSnapshot(ctx context.Context, from pb.MaintenanceClient) (file []byte, revision int64, err error) {
 	stream, err := from.Snapshot(ctx, &pb.SnapshotRequest{})

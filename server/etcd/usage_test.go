@@ -1,9 +1,10 @@
+//go:build integration
+
 package etcd_test
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -152,13 +153,6 @@ func TestAFullNodeServesLightlyUsedKeyspaces(t *testing.T) {
 }
 
 func oneWriteAtATime(c *etcd.Config) { c.Limits.KeyspaceWrites = 1 }
-
-func equal[T comparable](got, want T) error {
-	if got != want {
-		return fmt.Errorf("got %v, want %v", got, want)
-	}
-	return nil
-}
 
 // blockMachine stops a keyspace's machine at its next write. It closes blocked then, and continues
 // after resume.

@@ -1,0 +1,62 @@
+package etcd_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// enableAuth adds root and the users, who may read and write below their names, and switches
+// Auth on.
+func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
+	t.Helper()
+	etcdcaller.EnableAuth(t, c.Node(1), c.Create(keyspace), c.Dial(1, keyspace), users...)
+}
+
+func logIn(ctx context.Context, conn *grpc.ClientConn, name, password string) (string, error) {
+	response, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: name, Password: password})
+	return response.GetToken(), err
+}
+
+func valueAt(ctx context.Context, conn *grpc.ClientConn, key string) (string, error) {
+	response, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+	if err != nil || len(response.Kvs) == 0 {
+		return "", err
+	}
+	return string(response.Kvs[0].Value), nil
+}
+
+// smallNode lets one keyspace hold 21 MiB.
+const smallNode = 128 << 20
+
+// errBusy is how a limit refuses a login, a stream or a read.
+var errBusy = status.Error(codes.Unavailable, "flotilla: too many requests")
+
+// retryUntilOK repeats try until it succeeds, which waits out elections.
+func retryUntilOK(t *testing.T, try func() error) {
+	t.Helper()
+	again := time.Tick(20 * time.Millisecond)
+	for began := time.Now(); ; <-again {
+		if err := try(); err == nil {
+			return
+		} else if time.Since(began) > time.Minute {
+			t.Fatal(err)
+		}
+	}
+}
+
+func equal[T comparable](got, want T) error {
+	if got != want {
+		return fmt.Errorf("got %v, want %v", got, want)
+	}
+	return nil
+}

@@ -1,3 +1,5 @@
+//go:build integration
+
 package declared_test
 
 import (
@@ -99,11 +101,11 @@ func TestASecondRunProposesNothingAndWakesNothing(t *testing.T) {
 func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
 		old, next := etcdtest.NewAuthority(t, "old"), etcdtest.NewAuthority(t, "next")
-		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, open: true, trust: [pem: %q]}]`, pemOf(old)))
+		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, open: true, trust: [pem: %q]}]`, pemOf(old.Certificate)))
 		file := fmt.Sprintf(
 			`{cluster: {settings: {compaction: 1h}}, keyspaces: [{name: z, quota: 1Mi, trust: [pem: %q]},
 			{name: kept, open: false, settings: {compaction: off}, trust: [pem: %[1]q]}]}`,
-			pemOf(next),
+			pemOf(next.Certificate),
 		)
 		p := c.plan(file)
 		for _, want := range []string{
@@ -133,7 +135,7 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 		c.wantNoChange(file)
 		isHome := func(name string) bool { return certauth.IsHome(c.Node(1).Host.View(), name, next.Certificate) }
 		before, wasFirst := c.dump(), isHome("z")
-		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, quota: 1Gi, trust: [{pem: %q, home: true}]}]`, pemOf(next)))
+		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, quota: 1Gi, trust: [{pem: %q, home: true}]}]`, pemOf(next.Certificate)))
 		moved := isHome("kept")
 		c.apply(before)
 		if !wasFirst || !moved || c.dump() != before {
@@ -145,7 +147,7 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 
 func TestTheClusterChecksEverythingBeforehand(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
-		home := fmt.Sprintf("trust: [{home: true, pem: %q}]", pemOf(etcdtest.NewAuthority(t, "a")))
+		home := fmt.Sprintf("trust: [{home: true, pem: %q}]", pemOf(newCA(t, "a")))
 		for field, want := range map[string]string{
 			"quota: 8g":                   "the unit is unknown",
 			"settings: {replicaton: 1}":   "did you mean replication?",
@@ -153,9 +155,7 @@ func TestTheClusterChecksEverythingBeforehand(t *testing.T) {
 			"settings: {compaction: 1e3}": `compaction "1e3"`,
 			"settings: {compaction: 0}":   `compaction "0"`,
 			home:                          "keyspace a is already the home",
-			fmt.Sprintf("trust: [pem: %q]", pemOf(&etcdtest.Authority{
-				Certificate: c.CA.Certificate,
-			})): "the cluster's own",
+			fmt.Sprintf("trust: [pem: %q]", pemOf(c.CA.Certificate)): "the cluster's own",
 		} {
 			_, err := c.prepare("keyspaces:\n- {name: a, " + home + "}\n- name: b\n  " + field)
 			if !errors.Is(err, declared.ErrInvalid) ||
@@ -173,7 +173,7 @@ func TestLargeFilesAndFullListsOfCAs(t *testing.T) {
 		for range 2 { // the second list replaces the first, although there is no place for both
 			cas = ""
 			for range 9 {
-				cas += pemOf(etcdtest.NewAuthority(t, "a"))
+				cas += pemOf(newCA(t, "a"))
 			}
 			c.apply(fmt.Sprintf("keyspaces: [{name: default, trust: [pem: %q]}]", cas))
 		}

@@ -10,7 +10,6 @@ import (
 
 	"flotilla/client/declared"
 	"flotilla/client/protocol"
-	"flotilla/server/etcd/etcdtest"
 )
 
 func TestFilesAndDirectoriesAreOneDescription(t *testing.T) {
@@ -22,7 +21,7 @@ func TestFilesAndDirectoriesAreOneDescription(t *testing.T) {
 		"git/b.YML":         keyspace("b"),
 		"git/a.yaml":        "keyspaces: [{name: a, trust: [file: ca.crt]}]",
 		"git/c.json":        `{"keyspaces": [{"name": "c"}]}`,
-		"git/ca.crt":        pemOf(etcdtest.NewAuthority(t, "a")),
+		"git/ca.crt":        pemOf(newCA(t, "a")),
 		"git/README.md":     "{",
 		"git/a.yaml~":       "{",
 		"git/.hidden.yaml":  "{",

@@ -1,6 +1,7 @@
 package declared_test
 
 import (
+	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -13,13 +14,19 @@ import (
 
 	"flotilla/client/declared"
 	"flotilla/internal/testutil/testenv"
-	"flotilla/server/etcd/etcdtest"
+	"flotilla/quictransport/pki"
 )
 
 var check = testenv.Must
 
-func pemOf(ca *etcdtest.Authority) string {
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Certificate.Raw}))
+func newCA(t *testing.T, name string) *x509.Certificate {
+	ca, err := pki.CreateCA(name)
+	check(t, err)
+	return ca.Certificate
+}
+
+func pemOf(ca *x509.Certificate) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw}))
 }
 
 var sameFiles = []string{
@@ -80,10 +87,10 @@ func TestMistakesNameTheirLine(t *testing.T) {
 }
 
 func TestCAsAreReadBesideTheFile(t *testing.T) {
-	dir, ca := t.TempDir(), etcdtest.NewAuthority(t, "a")
+	dir, ca := t.TempDir(), newCA(t, "a")
 	text := pemOf(ca)
 	for name, content := range map[string]string{
-		"der": string(ca.Certificate.Raw), "windows": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"),
+		"der": string(ca.Raw), "windows": "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"),
 		"folded": strings.ReplaceAll(text, "\n", " "), "cut": text + text[:100],
 	} {
 		check(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))

@@ -1,3 +1,5 @@
+//go:build integration
+
 package declared_test
 
 import (
@@ -14,12 +16,10 @@ import (
 
 func TestAFileLeavesTheKeyspaceOfAResourceAlone(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c cluster) {
-		ca := &etcdtest.Authority{
-			Certificate: etcdtest.NewAuthority(t, "root").Issue("main", func(c *x509.Certificate) {
-				c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
-				c.Subject.Organization = []string{certauth.ControllerOrganization}
-			}).Leaf,
-		}
+		ca := etcdtest.NewAuthority(t, "root").Issue("main", func(c *x509.Certificate) {
+			c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
+			c.Subject.Organization = []string{certauth.ControllerOrganization}
+		}).Leaf
 		asController := func(k declared.Keyspace) {
 			p, err := declared.Prepare(t.Context(), c.client, declared.File{
 				FromResource: true,

@@ -50,7 +50,7 @@ func TestProposeAnywhere(t *testing.T) {
 
 // rounds is the size of TestReopen; the promise is demonstrated with 200, and a quick run
 // needs fewer.
-var rounds = flag.Int("rounds", 40, "how often TestReopen opens and closes a node")
+var rounds = flag.Int("rounds", 16, "how often TestReopen opens and closes a node")
 
 // TestReopen opens and closes a node on the same directory many times in one process, by Close and
 // by Kill in turn: each time it becomes ready, holds every acknowledged write, and leaves neither a

@@ -120,11 +120,20 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-func anchors(t *testing.T, page string) (list []string) {
+// knownAnchors has the results of anchors. Most pages are the target of many links.
+var knownAnchors = map[string][]string{}
+
+func anchors(t *testing.T, page string) []string {
+	list, known := knownAnchors[page]
+	if known {
+		return list
+	}
+
 	text, err := os.ReadFile(page)
 	check(t, err)
 	for _, m := range heading.FindAllStringSubmatch(string(text), -1) {
 		list = append(list, strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
 	}
+	knownAnchors[page] = list
 	return list
 }

@@ -42,7 +42,8 @@ func (f file) WriteTo(w io.Writer) (int64, error) {
 		} else if err != nil {
 			return 0, err
 		}
-		if end, err = f.Seek(start, unix.SEEK_HOLE); err != nil {
+		end, err = f.Seek(start, unix.SEEK_HOLE)
+		if err != nil {
 			return 0, err
 		}
 		if _, err := io.Copy(io.NewOffsetWriter(to, start), io.NewSectionReader(f, start, end-start)); err != nil {

@@ -1,7 +1,6 @@
 package quictest
 
 import (
-	"math/rand/v2"
 	"net"
 	"testing"
 
@@ -14,9 +13,6 @@ const (
 	FirstPort = 20000
 	LastPort  = 32000
 )
-
-// AnyPort returns a random port for a node. It may be in use.
-func AnyPort() int { return FirstPort + rand.IntN(LastPort-FirstPort) }
 
 // Loopback opens a real UDP socket on 127.0.0.1 with a free port. Until t ends, a TCP listener
 // keeps other calls from getting that port, even in another process. So a node can close the

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
 
+	"flotilla/internal/testutil/sparse"
 	"flotilla/server/link"
 )
 
@@ -82,14 +83,14 @@ func TestRestoredSourceWithALongBacklogLeavesTheCopyAlone(t *testing.T) {
 		s, backup := newTestCluster(t, 1), t.TempDir()
 		s.put("k", "1")
 		shared := s.put("k", "2")
-		s.whileStopped(func(dir string) error { return os.CopyFS(backup, os.DirFS(dir)) })
+		s.whileStopped(func(dir string) error { return os.CopyFS(backup, sparse.DirFS(dir)) })
 		last := s.put("k", heavyValue)
 		w.proxies[0].routeTo(s, 1)
 		w.follow(link.Options{})
 		w.ok(nil, w.links().TreatSourceAsEtcd(w.id()))
 		w.setProxies(refuse)
 		s.whileStopped(func(dir string) error {
-			return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup)))
+			return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, sparse.DirFS(backup)))
 		})
 		s.put("k", "other")
 		s.compactSource(shared)

@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/testutil/admintest"
+	"flotilla/internal/testutil/sparse"
 	"flotilla/mvcc"
 	"flotilla/server/keyspaces"
 	"flotilla/server/link"
@@ -223,7 +224,7 @@ func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 			simulate(t, 1, func(t *testing.T, w *testCluster) {
 				s, backup := newTestCluster(t, 1), t.TempDir()
 				s.put("k", "1")
-				s.whileStopped(func(dir string) error { return os.CopyFS(backup, os.DirFS(dir)) })
+				s.whileStopped(func(dir string) error { return os.CopyFS(backup, sparse.DirFS(dir)) })
 				s.put("k", "2")
 				last := s.put("k", "3")
 				w.proxies[0].routeTo(s, 1)
@@ -231,7 +232,7 @@ func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
 				id := w.id()
 				w.setProxies(refuse)
 				s.whileStopped(func(dir string) error {
-					return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup)))
+					return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, sparse.DirFS(backup)))
 				})
 				afterwards(s)
 				w.setProxies(pass)

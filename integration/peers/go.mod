@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	flotilla v0.0.0
 	flotilla/integration/etcd v0.0.0
-	github.com/hashicorp/raft v1.7.2
+	github.com/hashicorp/raft v1.7.2 // 1.8 needs a go-metrics without the package compat, which raft-boltdb imports
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
 	github.com/hashicorp/raft-wal v0.4.0
 	go.etcd.io/etcd/api/v3 v3.7.5

@@ -4,7 +4,7 @@ go 1.27.0
 
 replace flotilla => ../..
 
-// Each release of controller-runtime supports one minor version of the libraries in k8s.io, so upgrade them together.
+// controller-runtime 0.25 does not compile whole with 0.38 of the libraries in k8s.io, so upgrade them together.
 require (
 	flotilla v0.0.0
 	github.com/go-logr/logr v1.4.4

@@ -33,7 +33,7 @@ const (
 	startStepCA      = "Start step-ca"
 	addHolder        = "Add a holder"
 	firstCertificate = "Issue its first certificate"
-	changeKey        = "Change a key"
+	changeKey        = "Replace a private key"
 	shutOut          = "Shut a holder out"
 )
 

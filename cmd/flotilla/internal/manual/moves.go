@@ -51,6 +51,7 @@ var moves = moveTable{
 	"reference/library.md#who-owns-what":                                 "reference/library.md#module-and-packages",
 	"reference/library.md#one-machine-for-each-group":                    "reference/library.md#optional-methods",
 	"reference/interfaces.md#commands-that-give-something-up":            "reference/interfaces.md#commands-that-scripts-must-confirm",
+	"renewal.md#change-a-key":                                            "renewal.md#replace-a-private-key",
 	"standby.md#go-back":                                                 "standby.md#fail-back",
 	"reference/apply.md#a-keyspace-that-had-data":                        "reference/apply.md#creating-a-keyspace-whose-data-can-be-restored",
 	"reference/from-hashicorp-raft.md#what-takes-the-place-of-what":      "reference/from-hashicorp-raft.md#equivalent-calls",

@@ -92,14 +92,21 @@ var linkTarget = regexp.MustCompile(`\(docs/[^)\s]*\)`)
 
 // wordsOf splits text into words, and leaves out the fillers.
 func wordsOf(text string) (words []word) {
-	for form := range strings.FieldsFuncSeq(strings.ToLower(text), func(r rune) bool {
+	forms := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r)
-	}) {
-		if !slices.Contains(fillers, form) {
+	})
+	for i, form := range forms {
+		if !slices.Contains(fillers, form) || asksWhoActed(forms[i:]) {
 			words = append(words, word{form, stem(form)})
 		}
 	}
 	return words
+}
+
+// asksWhoActed reports whether forms begin like "who changed", and not like "who can". That "who"
+// is no filler: nothing else tells "Who changed the quota?" from "How do I change the quota?"
+func asksWhoActed(forms []string) bool {
+	return len(forms) > 1 && forms[0] == "who" && !slices.Contains(fillers, forms[1])
 }
 
 // stem cuts English endings off, so that "rotate", "rotating" and "rotations" are one word.

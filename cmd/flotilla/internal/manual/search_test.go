@@ -168,3 +168,35 @@ func TestKeywordsLeadToTheirSection(t *testing.T) {
 		}
 	}
 }
+
+// These queries differ only in words that look like fillers, or in what kind of key they mean.
+func TestSimilarQuestionsAreToldApart(t *testing.T) {
+	const (
+		audit   = "security.md#keep-an-audit-log"
+		history = "reference/history.md#history-and-undo"
+		undo    = "disasters.md#undo-some-keys"
+		rekey   = "renewal.md#replace-a-private-key"
+	)
+	m := Embedded()
+	for query, want := range map[string]string{
+		"who changed a key":               audit,
+		"Who changed this key?":           audit,
+		"who deleted my keys":             audit,
+		"who wrote a key":                 audit,
+		"When was a key changed?":         undo,
+		"history of a key":                history,
+		"undo a change of a key":          undo,
+		"Who changed the quota?":          audit,
+		"How do I change the quota?":      "tenants.md#change-the-quota",
+		"How do I replace a private key?": rekey,
+		"docs/renewal.md#change-a-key":    rekey,
+	} {
+		link := "nothing"
+		if best := m.Find(query).Best; len(best) > 0 {
+			link = strings.TrimPrefix(best[0].Link, root)
+		}
+		if link != want {
+			t.Errorf("%q leads to %s, want %s", query, link, want)
+		}
+	}
+}

@@ -58,7 +58,7 @@ controller:
   # auto sees no other release under Argo CD, or within one parent chart. There, set this and crd to false in all releases but one.
   defaultCluster: auto
   # How much history a resource keeps if neither it nor the cluster sets compaction: a duration, "10000 revisions", or off.
-  # Kamaji needs it, because it switches the API server's own compaction off.
+  # Kamaji needs it, because it switches the API server's own compaction off unless the DataStore is exclusive.
   compaction: 1h
   # How long the resources' certificates are valid, such as 30d. The default is certificates.validityDays.
   validity: ""

@@ -19,8 +19,8 @@ import (
 // A keyspace that the controller has created always gets the default. An adopted keyspace is one
 // that existed before its resource. Its clients may rely on its history, which cannot be brought
 // back. So it gets the default only if it is for Kamaji, whose API servers need little history and
-// never compact. Even then it gets it only at the moment of adoption, so that an upgrade of the
-// controller discards nothing.
+// compact only on an exclusive DataStore. Even then it gets it only at the moment of adoption, so
+// that an upgrade of the controller discards nothing.
 func (p *reconciliation) getsDefaultRetention(c *claim) bool {
 	forKamaji := slices.ContainsFunc(p.resource.Spec.Secrets, func(s v1alpha1.Secret) bool {
 		return s.Format == v1alpha1.FormatKamaji

@@ -13,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/mvccwire"
+	"flotilla/internal/util/clientping"
 	"flotilla/internal/util/textutil"
 )
 
@@ -270,13 +271,17 @@ func (r connectFacts) etcdctl(flags, note string) ops.Snippet {
 
 // goClient returns the Go statement that creates a client. fields is the source text of further
 // fields of its Config, beginning with a comma.
+//
+// Only this snippet sets a keep-alive. etcdctl has one by default, and kube-apiserver's is fixed.
 func (r connectFacts) goClient(fields string) string {
 	var quoted []string
 	for _, u := range r.endpoints {
 		quoted = append(quoted, strconv.Quote(u.String()))
 	}
+	keepAlive := fmt.Sprintf(", DialKeepAliveTime: %g * time.Second, DialKeepAliveTimeout: %g * time.Second",
+		clientping.Interval.Seconds(), clientping.Timeout.Seconds())
 	return "cli, err := clientv3.New(clientv3.Config{Endpoints: []string{" + strings.Join(quoted, ", ") +
-		"}" + fields + "})"
+		"}" + keepAlive + fields + "})"
 }
 
 // shellList returns URLs as one word for a shell.

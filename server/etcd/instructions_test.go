@@ -94,7 +94,8 @@ func TestSnippetsFitThePort(t *testing.T) {
 		for _, s := range c.route.snippets() {
 			all.WriteString(s.Title + "\n" + s.Text + "\n" + s.Note + "\n")
 		}
-		for _, want := range c.want {
+		const keepAlive = "}, DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 5 * time.Second"
+		for _, want := range append(c.want, keepAlive) {
 			if !strings.Contains(all.String(), want) {
 				t.Errorf("%s: %q is missing:\n%s", name, want, &all)
 			}

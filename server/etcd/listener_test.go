@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -10,6 +11,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+
+	"flotilla/internal/util/clientping"
 )
 
 // pipeServer serves gRPC without a host, and returns a function that connects to it.
@@ -67,6 +75,33 @@ func TestPingsKeepAConnectionAndSilenceEndsIt(t *testing.T) {
 		last := time.Now()
 		if silence := (<-ended).Sub(last); err != nil || silence != pingAfter+pingTimeout {
 			t.Errorf("the connection ended after %v of silence; pings: %v", silence, err)
+		}
+	})
+}
+
+// A client that pings more often than the server allows is disconnected. This one even pings while
+// it has no call, which etcd does not allow.
+func TestIdleClientMayUseThePrintedKeepAlive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := pipeServer(t)
+		conn, err := grpc.NewClient("passthrough:///node",
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return dial(), nil }),
+			grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithKeepaliveParams(keepalive.ClientParameters{
+				Time:                clientping.Interval,
+				Timeout:             clientping.Timeout,
+				PermitWithoutStream: true,
+			}),
+		)
+		must(t, err)
+		defer conn.Close()
+		conn.Connect()
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		if conn.WaitForStateChange(ctx, connectivity.Ready) {
+			t.Errorf("the connection is %v, want it ready", conn.GetState())
 		}
 	})
 }

@@ -18,18 +18,12 @@ import (
 	"flotilla/cmd/flotilla/internal/connect"
 	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/clientping"
 	"flotilla/server/etcd"
 )
 
 // StandardPort is the port to which etcdctl connects by default.
 const StandardPort = 2379
-
-// The client pings its node, so that a watch notices within pingInterval + pingTimeout that the
-// node has stopped responding. gRPC allows no shorter interval.
-const (
-	pingInterval = 10 * time.Second
-	pingTimeout  = 5 * time.Second
-)
 
 // StreamTimeoutHelp is the help of --timeout for the commands that run until they are stopped.
 const StreamTimeoutHelp = "how long to try to connect, a `DURATION`; after that, the command reconnects whenever it loses its node"
@@ -125,7 +119,7 @@ func WithName(
 	k.Name = cmp.Or(k.Name, nodes.OnlyKeyspace, etcd.DefaultKeyspace)
 	k.nodes = nodes.Endpoints(
 		k.Name,
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingInterval, Timeout: pingTimeout}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: clientping.Interval, Timeout: clientping.Timeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 	)
 	defer k.disconnect()

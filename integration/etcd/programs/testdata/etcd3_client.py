@@ -1,6 +1,7 @@
 """Uses python3-etcd3, which speaks gRPC. The argument is JSON: the settings of its client."""
 import io
 import json
+import os
 import queue
 import sys
 
@@ -48,4 +49,6 @@ else:
     snapshot = io.BytesIO()
     client.snapshot(snapshot)
     assert snapshot.tell() % 512 == 32, "a snapshot is whole pages and a checksum"
-print("all done")
+print("all done", flush=True)
+# Skip the shutdown of the interpreter, which can fail while the threads of gRPC still run.
+os._exit(0)

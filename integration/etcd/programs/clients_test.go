@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"flotilla/internal/util/clientping"
 )
 
 // TestClients runs the programs that need little time one after the other, on one store for each
@@ -21,7 +23,7 @@ func TestClients(t *testing.T) {
 		t.Run(authMethod.name, func(t *testing.T) {
 			t.Parallel()
 			isolated(t, func(w *sandbox) {
-				s := w.store(*subject, authMethod, ownIP)
+				s := w.store(*subject, authMethod, proxyHosts...)
 				s.tryEtcdctl()
 				if authMethod.tls { // Python's gRPC sends no token without TLS
 					s.tryEtcd3()
@@ -30,7 +32,9 @@ func TestClients(t *testing.T) {
 					s.tryEtcd3gw()
 					s.tryPrometheus()
 				}
-				s.tryHAProxy() // last, because it cuts a node off
+				if authMethod.tls && s.server == "flotilla" {
+					s.tryHAProxy() // last, because it stops nodes
+				}
 			})
 		})
 	}
@@ -81,7 +85,11 @@ func (s *store) tryEtcdctl() {
 }
 
 func (s *store) tryEtcd3() {
-	client := settings{"host": s.nodes[0].ip, "ca_cert": caFile}
+	client := settings{"host": s.nodes[0].ip, "ca_cert": caFile, "grpc_options": [][]any{
+		{"grpc.keepalive_time_ms", clientping.Interval.Milliseconds()},
+		{"grpc.keepalive_timeout_ms", clientping.Timeout.Milliseconds()},
+		{"grpc.http2.max_pings_without_data", 0},
+	}}
 	if s.certificate {
 		client["cert_cert"], client["cert_key"] = certFile, keyFile
 	} else {
@@ -146,42 +154,4 @@ func (s *store) tryPrometheus() {
 		})
 	}
 	s.w.must(server.Kill())
-}
-
-// tryHAProxy passes connections on to the first node whose /health passes. When that node is cut
-// off, clients must get to another.
-func (s *store) tryHAProxy() {
-	w, check := s.w, "check"
-	if s.tls {
-		check += " check-ssl ca-file " + caFile
-	}
-	if s.certificate {
-		check += " crt " + w.write("haproxy.pem", w.run("cat", certFile, keyFile))
-	}
-
-	servers := s.each(func(n *host) string { return "  server " + n.name + " " + n.ip + ":2379\n" })
-	w.start("haproxy", "haproxy", "-db", "-f", w.write("haproxy.cfg", `
-global
-  maxconn 100
-listen etcd
-  bind `+ownIP+`:2379
-  mode tcp
-  balance first
-  timeout connect 5s
-  timeout client 1h
-  timeout server 1h
-  option httpchk GET /health
-  default-server inter 2s fall 2 on-marked-down shutdown-sessions `+check+"\n"+strings.Join(servers, "")))
-	put := func(value string) {
-		w.until("a put through HAProxy: "+value, func() error {
-			_, err := w.try(s.etcdctl(ownIP, "put", "/service/proxied", value)...)
-			return err
-		})
-		w.start(value, s.etcdctl(ownIP, "watch", "/service/proxied", "--rev", "1")...)
-		w.until("a watch through HAProxy has it", func() error { return contains(w.log(value), value) })
-	}
-	put("before")
-	s.nodes[0].cutFrom(s.nodes[1:]...)
-	w.until("HAProxy gives up node1", func() error { return contains(w.log("haproxy"), "etcd/node1 is DOWN") })
-	put("after")
 }

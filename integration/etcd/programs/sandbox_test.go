@@ -5,6 +5,7 @@ package programs
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -301,6 +302,12 @@ func (h *host) refuse(others ...*host) {
 	}
 }
 
+// unplug loses all packets to and from the host.
+func (h *host) unplug() {
+	h.filter("input", "drop")
+	h.filter("output", "drop")
+}
+
 // heal removes the host's rules.
 func (h *host) heal() { h.w.run(h.on("nft", "flush ruleset")...) }
 
@@ -318,4 +325,15 @@ func (h *host) signal(sig syscall.Signal) {
 			h.w.must(err)
 		}
 	}
+}
+
+// stop sends SIGTERM to every process of the host, and waits until they have ended.
+func (h *host) stop() {
+	h.signal(syscall.SIGTERM)
+	h.w.until(h.name+" has stopped", func() error {
+		if pids := h.w.run("ip", "netns", "pids", h.name); pids != "" {
+			return errors.New("it still runs " + pids)
+		}
+		return nil
+	})
 }

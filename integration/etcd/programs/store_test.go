@@ -55,9 +55,9 @@ type store struct {
 	keyspace string
 }
 
-// store starts the nodes and waits until each serves the tenant. frontIPs are further addresses in
-// the nodes' certificates.
-func (w *sandbox) store(server string, authMethod authMethod, frontIPs ...string) *store {
+// store starts the nodes and waits until each serves the tenant. frontHosts are further names and
+// addresses in the nodes' certificates.
+func (w *sandbox) store(server string, authMethod authMethod, frontHosts ...string) *store {
 	s := &store{authMethod: authMethod, w: w, server: server, keyspace: "default"}
 	if authMethod.certificate {
 		s.keyspace = "team-a"
@@ -76,7 +76,7 @@ func (w *sandbox) store(server string, authMethod authMethod, frontIPs ...string
 	for i := 1; i <= 3; i++ {
 		n := w.host("node"+strconv.Itoa(i), i)
 		s.nodes = append(s.nodes, n)
-		hosts := strings.Join(append([]string{n.ip}, frontIPs...), ",")
+		hosts := strings.Join(append([]string{n.ip}, frontHosts...), ",")
 		w.run(
 			flotilla,
 			"cert",
@@ -134,40 +134,37 @@ func (s *store) startEtcd() {
 	}
 }
 
-func (s *store) startFlotilla() {
+// startNode starts the node of flotilla on n, for the first time or again.
+func (s *store) startNode(n *host) {
 	id := func(n *host) string { return strings.TrimPrefix(n.name, "node") }
 	initial := strings.Join(s.each(func(n *host) string { return id(n) + "=" + n.ip + ":7400" }), ",")
-	for _, n := range s.nodes {
-		args := n.on(
-			path(s.w.T, rig.Flotilla),
-			"serve",
-			"--node-id",
-			id(n),
-			"--data",
-			n.name,
-			"--tls-dir",
-			n.name+"-tls",
-			"--groups",
-			"1",
-			"--initial-cluster",
-			initial,
-			"--listen",
-			n.ip+":7400",
-			"--etcd-listen",
-			n.ip+":2379",
-		)
-		switch s.authMethod {
-		case byCertificate:
-			s.w.run("mkdir", "-p", serverCertificates)
-			args = append(args, "--etcd-cert-dir", serverCertificates)
-		case byPassword:
-			args = append(args, "--etcd-passwords")
-		case byPlainPassword:
-			args = append(args, "--etcd-unsafe-plaintext")
-		}
-		s.w.start(n.name, args...)
+	args := n.on(
+		path(s.w.T, rig.Flotilla), "serve",
+		"--node-id", id(n),
+		"--data", n.name,
+		"--tls-dir", n.name+"-tls",
+		"--groups", "1",
+		"--initial-cluster", initial,
+		"--listen", n.ip+":7400",
+		"--etcd-listen", n.ip+":2379",
+		"--http", n.ip+":7480", "--http-tls",
+	)
+	switch s.authMethod {
+	case byCertificate:
+		s.w.run("mkdir", "-p", serverCertificates)
+		args = append(args, "--etcd-cert-dir", serverCertificates)
+	case byPassword:
+		args = append(args, "--etcd-passwords")
+	case byPlainPassword:
+		args = append(args, "--etcd-unsafe-plaintext")
 	}
+	s.w.start(n.name, args...)
+}
 
+func (s *store) startFlotilla() {
+	for _, n := range s.nodes {
+		s.startNode(n)
+	}
 	for _, n := range s.nodes {
 		s.w.until(n.name+" is ready", func() error { return contains(s.w.log(n.name), "ready ") })
 	}

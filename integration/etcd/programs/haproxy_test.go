@@ -1,0 +1,168 @@
+//go:build programs && linux
+
+package programs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"syscall"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
+)
+
+const (
+	// leavesWithin is the manual's "about 5 s", from the fault to the first answer of another node.
+	leavesWithin = 5500 * time.Millisecond
+	// longElection is longer than HAProxy needs to give a node up.
+	longElection = 7 * time.Second
+	// downtime is how long a node that restarts is away. It lets several checks fail.
+	downtime = 3 * time.Second
+)
+
+// tryHAProxy tests what the manual says of its configuration of HAProxy. The trials mostly wait, so
+// the two stores with TLS share them.
+func (s *store) tryHAProxy() {
+	p := s.startProxy()
+	p.tryChoiceOfKeyspace()
+	if s.certificate {
+		p.tryHungNode("frozen",
+			func(n *host) { n.signal(syscall.SIGSTOP) },
+			func(n *host) { n.signal(syscall.SIGCONT) })
+		p.tryHungNode("unplugged", (*host).unplug, (*host).heal)
+		p.tryNodeWithoutPeers()
+	} else {
+		p.tryElection()
+		p.tryRollingRestart()
+	}
+}
+
+// tryChoiceOfKeyspace shows that a certificate or a login, and a host name, still reach the node.
+func (p *proxy) tryChoiceOfKeyspace() {
+	w, key := p.w, prefix+"proxied"
+	w.run(p.etcdctl(ownIP, "put", key, "by-credential")...)
+	byName := p.connect(proxyAddr)
+	defer byName.Close()
+	_, err := byName.put(key)
+	w.must(err)
+
+	w.must(contains(w.run(p.etcdctl(p.nodes[0].ip, "get", key)...), "by-credential"))
+	direct := p.connect(p.nodes[0].ip + ":2379")
+	defer direct.Close()
+	answer, err := direct.Get(w.Context(), key)
+	w.must(err)
+	if len(answer.Kvs) != 1 || answer.Kvs[0].Version != 1 {
+		w.Fatalf("the keyspace %s has %v, want only the put by its host name", proxiedKeyspace, answer.Kvs)
+	}
+}
+
+// tryHungNode strikes the keyspace's leader, so that the others also hold an election.
+func (p *proxy) tryHungNode(state string, strike, repair func(*host)) {
+	w, residents := p.w, p.settle()
+	status, err := residents[p.nodes[0]].status()
+	w.must(err)
+	victim := cmp.Or(p.members[status.Leader], p.nodes[0])
+
+	strike(victim)
+	began, lateness := time.Now(), measureLateness(w.Context())
+	// A serializable read needs no leader, so a slow election does not count against HAProxy.
+	w.must(rig.Eventually(w.Context(), func(ctx context.Context) error {
+		_, err := residents[victim].Get(ctx, idleKey, clientv3.WithSerializable())
+		return err
+	}))
+	took, late := time.Since(began), lateness()
+	w.logf("the client has left the %s %s after %v; timers were late by %v", state, victim.name, took, late)
+	if took > leavesWithin+late {
+		w.Fatalf("that is more than %v:\n%s", leavesWithin, w.log("haproxy"))
+	}
+	p.dismiss(residents, p.others(victim))
+	repair(victim)
+}
+
+// measureLateness sums up how much a short sleep overruns, again and again until stop is called.
+// That is the time which a busy machine withholds from a process that mostly waits.
+func measureLateness(ctx context.Context) (stop func() time.Duration) {
+	const nap = 100 * time.Millisecond
+	ctx, cancel := context.WithCancel(ctx)
+	sum := make(chan time.Duration)
+	go func() {
+		began, naps := time.Now(), time.Duration(0)
+		for testbed.Sleep(ctx, nap) {
+			naps += nap
+		}
+		sum <- time.Since(began) - naps
+	}()
+	return func() time.Duration {
+		cancel()
+		return <-sum
+	}
+}
+
+// tryElection leaves all groups without a leader for a long time.
+func (p *proxy) tryElection() {
+	residents, checkWatch := p.settle(), p.watchOverHTTP1()
+	p.nodes[0].cutFrom(p.nodes[1:]...)
+	p.nodes[1].cutFrom(p.nodes[2])
+	p.awaitNoLeader(residents[p.nodes[0]])
+	testbed.Sleep(p.w.Context(), longElection)
+	for _, n := range p.nodes {
+		n.heal()
+	}
+	p.dismiss(residents, p.nodes)
+	checkWatch()
+}
+
+func (p *proxy) awaitNoLeader(r *resident) {
+	p.w.until("a client's node has no leader", func() error {
+		status, err := r.status()
+		if err == nil && status.Leader != 0 {
+			return errors.New("it has one")
+		}
+		return err
+	})
+}
+
+// tryRollingRestart restarts each node as the manual says: the next one stops when the cluster is
+// whole again.
+func (p *proxy) tryRollingRestart() {
+	w := p.w
+	secure, err := rig.ClientTLS(home+"/admin", "")
+	w.must(err)
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: secure}, Timeout: rig.Timeout}
+	for _, n := range p.nodes {
+		residents := p.settle()
+		n.stop()
+		testbed.Sleep(w.Context(), downtime)
+		p.startNode(n)
+		w.until("the cluster is whole with "+n.name, func() error {
+			answer, err := web.Get("https://" + n.ip + ":7480/readyz?whole")
+			if err != nil {
+				return err
+			}
+			defer answer.Body.Close()
+			return contains(answer.Status, "200")
+		})
+		p.dismiss(residents, p.others(n))
+	}
+}
+
+// tryNodeWithoutPeers shows the limit that the manual names, and follows its advice.
+func (p *proxy) tryNodeWithoutPeers() {
+	w, residents, alone := p.w, p.settle(), p.nodes[0]
+	alone.cutFrom(p.others(alone)...)
+	p.awaitNoLeader(residents[alone])
+	ctx, cancel := context.WithTimeout(w.Context(), leavesWithin)
+	defer cancel()
+	_, err := residents[alone].Put(ctx, "alone", "")
+	<-ctx.Done()
+	if dials := residents[alone].dials.Load(); err == nil || dials != 1 {
+		w.Fatalf("the client of %s has connected %d times, and its put ended with %v", alone.name, dials, err)
+	}
+	alone.stop()
+	p.dismiss(residents, p.others(alone))
+}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -24,10 +22,8 @@ const (
 	cutLength, cutGrace = 20 * time.Second, 4 * time.Second
 	// cutMargin is how long the clients work before and after the cut.
 	cutMargin = 2 * time.Second
-	// Each tenant begins a put every cutPutInterval, whether or not its last one has ended. A
-	// client that waited would make few of the slow puts, and so hide them.
-	cutPutInterval, cutPutLimit = time.Second, 5 * time.Second
-	cutLeaseSeconds             = 5
+	// cutLeaseSeconds is the TTL of the holders' leases.
+	cutLeaseSeconds = 5
 	// cutCalm is how long no leader must have moved before a round begins.
 	cutCalm = 3 * time.Second
 )
@@ -49,17 +45,11 @@ func (r cutRound) String() string {
 		r.Failed, r.Puts, r.Slowest.Seconds(), r.LeadersMoved, r.LeasesLost)
 }
 
-// timedPut is a put that has ended.
-type timedPut struct {
-	begin, end time.Time
-	failed     bool
-}
-
 // summarizePuts returns the figures of the puts around a cut that began at cutAt.
 func summarizePuts(puts []timedPut, cutAt time.Time) (r cutRound) {
 	for _, put := range puts {
 		r.Slowest = max(r.Slowest, put.end.Sub(put.begin))
-		if at := put.begin.Sub(cutAt); at < cutGrace || at+cutPutLimit > cutLength {
+		if at := put.begin.Sub(cutAt); at < cutGrace || at+steadyPutLimit > cutLength {
 			continue
 		}
 		r.Puts++
@@ -126,11 +116,11 @@ func (t *cutTrial) round(ctx context.Context) (cutRound, error) {
 
 	holding, release := context.WithCancel(ctx)
 	defer release()
-	lost, err := t.holdLeases(holding)
+	lost, err := holdLeases(holding, t.holders, cutLeaseSeconds)
 	if err != nil {
 		return cutRound{}, err
 	}
-	stopPuts := t.startPuts(ctx)
+	stopPuts := startPuts(ctx, t.writers)
 	cutAt, err := t.cut(ctx, t.row.links(nodes))
 	round := summarizePuts(stopPuts(), cutAt)
 	round.LeasesLost = int(lost.Load())
@@ -167,70 +157,6 @@ func (t *cutTrial) cut(ctx context.Context, links []network.Link) (time.Time, er
 		err = errors.Join(err, errors.New("the fault met no packet"))
 	}
 	return cutAt, errors.Join(err, ctx.Err())
-}
-
-// startPuts makes the writers take turns. stop waits for the puts under way, and returns all.
-func (t *cutTrial) startPuts(ctx context.Context) (stop func() []timedPut) {
-	var mu sync.Mutex
-	var puts []timedPut
-	value := randomValue(*valueBytes)
-	put := func(tenant int) {
-		ctx, cancel := context.WithTimeout(ctx, cutPutLimit)
-		defer cancel()
-		begin := time.Now()
-		_, err := t.writers[tenant].Put(ctx, key(tenant), value)
-		ended := timedPut{begin: begin, end: time.Now(), failed: err != nil}
-
-		mu.Lock()
-		defer mu.Unlock()
-		puts = append(puts, ended)
-	}
-
-	var running sync.WaitGroup
-	stopped := make(chan struct{})
-	running.Go(func() {
-		turns := time.NewTicker(cutPutInterval / cutTenants)
-		defer turns.Stop()
-		for turn := 0; ; turn++ {
-			select {
-			case <-turns.C:
-				running.Go(func() { put(turn % cutTenants) })
-			case <-stopped:
-				return
-			}
-		}
-	})
-	return func() []timedPut {
-		close(stopped)
-		running.Wait()
-		return puts
-	}
-}
-
-// holdLeases has each holder keep a new lease alive until ctx ends. lost counts the leases that
-// etcd's client has given up, because they have expired or were not renewed within their time.
-func (t *cutTrial) holdLeases(ctx context.Context) (lost *atomic.Int64, _ error) {
-	lost = new(atomic.Int64)
-	return lost, inParallel(cutTenants, 10, func(i int) error {
-		var lease *clientv3.LeaseGrantResponse
-		err := rig.Eventually(ctx, func(ctx context.Context) (err error) {
-			lease, err = t.holders[i].Grant(ctx, cutLeaseSeconds)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		renewals, err := t.holders[i].KeepAlive(ctx, lease.ID)
-		if err != nil {
-			return err
-		}
-		go func() {
-			for range renewals {
-			}
-			lost.Add(1)
-		}()
-		return nil
-	})
 }
 
 // terms returns the term of each group. A leader that has moved and come back shows in it too.

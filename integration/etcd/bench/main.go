@@ -58,6 +58,7 @@ var scenarios = []scenario{
 	{"disk", disk},
 	{"loss", loss},
 	{"cuts", cuts},
+	{hungName, hung},
 	{regionsName, regions},
 	{"large", large},
 	{"growth", growth},
@@ -67,10 +68,10 @@ var scenarios = []scenario{
 }
 
 // onlyByName lists the scenarios that run only if the command line names them. They need root, much
-// time or disk space, or the results of other runs.
+// time or disk space, another program, or the results of other runs.
 var onlyByName = []string{
-	disksName, widthName, "fleets", "sizing", besideName, "loss", "cuts", regionsName, "large", "growth", "replace",
-	"print", "chart",
+	disksName, widthName, "fleets", "sizing", besideName, "loss", "cuts", hungName, regionsName, "large", "growth",
+	"replace", "print", "chart",
 }
 
 func main() {
@@ -167,6 +168,9 @@ func parseArguments() (chosen []scenario) {
 	}
 	if *withAuth && slices.Contains(flag.Args(), "cuts") {
 		log.Fatal("cuts works only without -auth")
+	}
+	if (*withAuth || *cloud) && slices.Contains(flag.Args(), hungName) {
+		log.Fatal("hung works only without -auth and -cloud")
 	}
 	if *withAuth && slices.Contains(flag.Args(), besideName) {
 		log.Fatal("beside works only without -auth")

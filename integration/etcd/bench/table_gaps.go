@@ -23,6 +23,8 @@ import (
 //  3. The writer goes on until puts succeed again. The gap is the longest time between two
 //     successes.
 //  4. The old leader is repaired, and all acknowledged puts are read back through it.
+//
+// The writer avoids the failed node. The scenario "hung" measures clients that do not.
 
 const (
 	// gapInterval is the time between the starts of two puts, and so the precision of a measured
@@ -53,7 +55,7 @@ func gapLoads() []tableLoad {
 		},
 		{
 			name:        "silent",
-			title:       "no writes after SIGSTOP of the leader; median",
+			title:       "no writes after SIGSTOP of the leader, for a client that avoids it; median",
 			showSlowest: true,
 			prepare:     gap(signal(syscall.SIGSTOP), signal(syscall.SIGCONT)),
 		},

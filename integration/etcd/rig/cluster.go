@@ -49,6 +49,9 @@ type Options struct {
 	// needed. The nodes get certificates, and Cluster.Connect uses one too. Clients and etcd's
 	// peers then speak TLS, as flotilla's peers always do.
 	Secure bool
+	// PublicHealth makes the nodes of a Secure cluster answer health checks at Member.HTTP over TLS,
+	// to callers without a certificate. Etcd then asks none of its clients for one.
+	PublicHealth bool
 	// Plaintext makes flotilla treat its clients as anonymous. Normally a client on loopback has
 	// all rights. The keyspace Default is then opened to anonymous clients.
 	Plaintext bool
@@ -201,15 +204,21 @@ func (c *Cluster) addEtcdFlags(m *Member) {
 	m.AddFlags("--enable-grpc-gateway=false")
 	// If a TLS port of etcd also serves plain HTTP requests, etcd handles gRPC through net/http,
 	// which is slower. So give HTTP a port of its own. Debian's etcd lacks the flag for that.
-	if c.Build != DebianEtcd {
+	switch {
+	case c.PublicHealth:
+		m.AddFlags("--listen-client-http-urls", "https://"+m.HTTP)
+	case c.Build != DebianEtcd:
 		m.AddFlags("--listen-client-http-urls", "http://"+m.HTTP)
 	}
 
 	// The member shows its certificate to clients and peers, and requires theirs. The flags for
 	// peers are those for clients with the prefix "peer-".
 	for _, side := range []string{"--", "--peer-"} {
-		m.AddFlags(side+"client-cert-auth", side+"trusted-ca-file", filepath.Join(m.TLSDir, "ca.crt"),
-			side+"cert-file", filepath.Join(m.TLSDir, "node.crt"), side+"key-file", filepath.Join(m.TLSDir, "node.key"))
+		m.AddFlags(side+"cert-file", filepath.Join(m.TLSDir, "node.crt"),
+			side+"key-file", filepath.Join(m.TLSDir, "node.key"))
+		if side == "--peer-" || !c.PublicHealth {
+			m.AddFlags(side+"client-cert-auth", side+"trusted-ca-file", filepath.Join(m.TLSDir, "ca.crt"))
+		}
 	}
 }
 
@@ -221,6 +230,9 @@ func (c *Cluster) addFlotillaFlags(m *Member) {
 	}
 	if c.TLS || c.Secure {
 		m.AddFlags("--etcd-tls")
+	}
+	if c.PublicHealth {
+		m.AddFlags("--http-tls")
 	}
 	if c.Plaintext {
 		m.AddFlags("--etcd-unsafe-plaintext")

@@ -49,10 +49,14 @@ func tool(name, pkg string) *Program {
 	return testbed.NewProgram(name, func() (string, error) { return testbed.Build(pkg) })
 }
 
+// DebianRoot returns the directory into which scripts/programs.sh unpacks Debian's packages.
+func DebianRoot() string {
+	return filepath.Join(cmp.Or(os.Getenv("FLOTILLA_PROGRAMS"), "/var/cache/flotilla-programs"), "root")
+}
+
 func findDebianEtcd() (string, error) {
 	const installed = "/usr/bin/etcd"
-	unpacked := filepath.Join(cmp.Or(os.Getenv("FLOTILLA_PROGRAMS"), "/var/cache/flotilla-programs"), "root", installed)
-	if path, err := exec.LookPath(unpacked); err == nil {
+	if path, err := exec.LookPath(filepath.Join(DebianRoot(), installed)); err == nil {
 		return path, nil
 	}
 	return exec.LookPath(installed)

@@ -1,7 +1,7 @@
 // Package storage runs Kubernetes' own tests of its store, unchanged, against keyspaces of the real
-// binary: those of k8s.io/apiserver/pkg/storage/etcd3, and of the watch cache in pkg/storage/cacher.
-// Each runs twice, through the nodes that have the replicas and through a node that has none.
-// `scripts/kubernetes.sh storage` starts it.
+// binary: those of k8s.io/apiserver/pkg/storage/etcd3, and of the watch cache in pkg/storage/cacher
+// and its package delegator. Each runs twice, through the nodes that have the replicas and through
+// a node that has none. `scripts/kubernetes.sh storage` starts it.
 //
 // The tests get their server from one function, testserver.RunEtcd. The go command's -overlay may
 // not replace a file in the module cache. So it shows the whole module, which stays there, in

@@ -34,6 +34,7 @@ var suites = []suite{
 	{name: "etcd3", progress: "1s"},
 	// The watch cache requests its notifications. Frequent ones would hide an unanswered request.
 	{name: "cacher", progress: "10m"},
+	{name: "cacher/delegator", progress: "10m"},
 }
 
 func TestKubernetesOwnSuites(t *testing.T) {
@@ -101,7 +102,7 @@ func writeOverlay(t *testing.T, source string) string {
 
 // build compiles the suite's tests, and returns the path of their program.
 func (s suite) build(t *testing.T, overlay string) string {
-	binary := filepath.Join(t.TempDir(), s.name+".test")
+	binary := filepath.Join(t.TempDir(), filepath.Base(s.name)+".test")
 	pkg := module + "/pkg/storage/" + s.name
 	upstream.Output(t, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", binary, pkg)
 	return binary

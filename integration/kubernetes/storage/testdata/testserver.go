@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"os"
 	"strings"
-	"testing"
 
 	"flotilla/integration/etcd/rig"
 
@@ -18,13 +17,24 @@ import (
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
 )
 
-// NewTestConfig returns settings for a test to change. RunEtcd looks only at the interval of
-// progress notifications, since no test sets anything else.
-func NewTestConfig(testing.TB) *embed.Config { return &embed.Config{} }
+// T is what this package needs of a test. Kubernetes' callers name the type, and pass on what they
+// have, which need not be a testing.TB.
+type T interface {
+	Cleanup(func())
+	Fatal(args ...any)
+	Helper()
+	Logf(format string, args ...any)
+	Name() string
+}
 
-// RunEtcd returns a client of a new keyspace. cfg may be nil.
-func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
+// RunEtcd returns a client of a new keyspace. Of what tweaks change, it looks only at the interval
+// of progress notifications. The only other setting is a quota, for benchmarks that do not run.
+func RunEtcd(t T, tweaks ...func(*embed.Config)) *kubernetes.Client {
 	t.Helper()
+	cfg := &embed.Config{}
+	for _, tweak := range tweaks {
+		tweak(cfg)
+	}
 	keyspace := askForKeyspace(t, cfg)
 	endpoints := strings.Split(os.Getenv("STORAGE_ENDPOINTS"), ",")
 	t.Logf("keyspace %s at %v", keyspace, endpoints)
@@ -47,9 +57,9 @@ func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
 }
 
 // askForKeyspace returns the name of an empty keyspace that the endpoints already serve.
-func askForKeyspace(t testing.TB, cfg *embed.Config) string {
+func askForKeyspace(t T, cfg *embed.Config) string {
 	form := url.Values{"test": {t.Name()}}
-	if cfg != nil && cfg.WatchProgressNotifyInterval != 0 {
+	if cfg.WatchProgressNotifyInterval != 0 {
 		form.Set("progress", cfg.WatchProgressNotifyInterval.String())
 	}
 	response, err := http.PostForm(os.Getenv("STORAGE_KEYSPACES"), form)
@@ -58,12 +68,12 @@ func askForKeyspace(t testing.TB, cfg *embed.Config) string {
 	text, err := io.ReadAll(response.Body)
 	must(t, err)
 	if response.StatusCode != http.StatusOK {
-		t.Fatalf("no keyspace: %s", text)
+		t.Fatal("no keyspace:", string(text))
 	}
 	return string(text)
 }
 
-func must(t testing.TB, err error) {
+func must(t T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -11,13 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// optionalMethod is an interface that a machine may implement, as warnOfMethods checks it.
-type optionalMethod struct {
-	// names are the methods that show that the machine is meant to implement the interface.
-	names []string
-	// iface is the interface's name as a program writes it.
-	iface       string
+// optionalInterface is an interface that a machine may implement, as warnOfMethods checks it.
+type optionalInterface struct {
+	// name is the interface's name as a program writes it.
+	name        string
 	implemented func(StateMachine) bool
+	// found lists those methods of the machine which suggest that it is meant to implement the
+	// interface.
+	found []string
 	// effect says what happens without the interface.
 	effect string
 }
@@ -27,18 +28,60 @@ func implements[T any](m StateMachine) bool {
 	return is
 }
 
-// optionalMethods has a row for each interface that the node looks for in a program's machine.
-var optionalMethods = []optionalMethod{
-	{[]string{"Freeze", "Restore"}, "flotilla.Snapshotter", implements[Snapshotter], "its log is never truncated"},
-	{[]string{"Applied"}, "flotilla.Durable", implements[Durable], "each start applies commands to it again"},
-	{[]string{"StateSize"}, "flotilla.Sized", implements[Sized], "each snapshot copies its state"},
-	{[]string{"HasState"}, "flotilla.StateReporter", implements[StateReporter], "data without an index is not refused"},
-	{[]string{"Close"}, "io.Closer", implements[io.Closer], "its state is not erased when its replica leaves"},
-	{[]string{"QueryConcurrent"}, "flotilla.ConcurrentQuerier", implements[ConcurrentQuerier], "queries delay writes"},
-	{[]string{"QueryContext"}, "flotilla.ContextQuerier", implements[ContextQuerier], "queries outlast their callers"},
-	{[]string{"FreezeToCompare"}, "flotilla.Comparable", implements[Comparable], "its replicas are not compared"},
-	{[]string{"Progress"}, "flotilla.Progressor", implements[multiraft.Progressor], "a long call counts as stuck"},
-	{[]string{"SharedByGroups"}, "flotilla.Shared", implements[Shared], "sharing it is reported as a mistake"},
+// optionalInterfaces returns the interfaces that the node looks for in a machine of type t.
+//
+// Each argument of MethodByName must be a constant. Otherwise the linker cannot tell which methods
+// are looked up, and keeps every exported method of the whole program.
+func optionalInterfaces(t reflect.Type) []optionalInterface {
+	found := func(method reflect.Method, has bool) []string {
+		if !has {
+			return nil
+		}
+		return []string{method.Name}
+	}
+	return []optionalInterface{
+		{
+			"flotilla.Snapshotter", implements[Snapshotter],
+			slices.Concat(found(t.MethodByName("Freeze")), found(t.MethodByName("Restore"))),
+			"its log is never truncated",
+		},
+		{
+			"flotilla.Durable", implements[Durable],
+			found(t.MethodByName("Applied")), "each start applies commands to it again",
+		},
+		{
+			"flotilla.Sized", implements[Sized],
+			found(t.MethodByName("StateSize")), "each snapshot copies its state",
+		},
+		{
+			"flotilla.StateReporter", implements[StateReporter],
+			found(t.MethodByName("HasState")), "data without an index is not refused",
+		},
+		{
+			"io.Closer", implements[io.Closer],
+			found(t.MethodByName("Close")), "its state is not erased when its replica leaves",
+		},
+		{
+			"flotilla.ConcurrentQuerier", implements[ConcurrentQuerier],
+			found(t.MethodByName("QueryConcurrent")), "queries delay writes",
+		},
+		{
+			"flotilla.ContextQuerier", implements[ContextQuerier],
+			found(t.MethodByName("QueryContext")), "queries outlast their callers",
+		},
+		{
+			"flotilla.Comparable", implements[Comparable],
+			found(t.MethodByName("FreezeToCompare")), "its replicas are not compared",
+		},
+		{
+			"flotilla.Progressor", implements[multiraft.Progressor],
+			found(t.MethodByName("Progress")), "a long call counts as stuck",
+		},
+		{
+			"flotilla.Shared", implements[Shared],
+			found(t.MethodByName("SharedByGroups")), "sharing it is reported as a mistake",
+		},
+	}
 }
 
 // warnOfMethods logs, once for each type, that m has a method of an optional interface but does not
@@ -55,18 +98,14 @@ func (r *Registry) warnOfMethods(id wire.GroupID, m StateMachine) {
 		t = reflect.PointerTo(t)
 	}
 
-	for _, optional := range optionalMethods {
-		found := slices.DeleteFunc(slices.Clone(optional.names), func(name string) bool {
-			_, has := t.MethodByName(name)
-			return !has
-		})
-		if len(found) == 0 || optional.implemented(m) {
+	for _, optional := range optionalInterfaces(t) {
+		if len(optional.found) == 0 || optional.implemented(m) {
 			continue
 		}
 		message := fmt.Sprintf("a state machine has the method %s but does not implement %s: %s",
-			strings.Join(found, " and "), optional.iface, optional.effect)
+			strings.Join(optional.found, " and "), optional.name, optional.effect)
 		next := fmt.Sprintf("if it is meant to, assert `var _ %s = machine`, and the compiler says what differs",
-			optional.iface)
+			optional.name)
 		r.env.Logger.Warn(message, "group", id, "type", fmt.Sprintf("%T", m), "next", next)
 	}
 }

@@ -18,9 +18,10 @@ var layout = cmdline.Layout{
 		"": {
 			{Title: "Get started", Names: "dev keyspace etcd status explain"},
 			{Title: "Run a cluster", Names: "serve cert apply member cluster backup"},
+			{Title: "Use Raft groups directly", Names: "group kv"},
 			{Title: "Diagnose", Detail: cmdline.Named, Names: "health bench debug config offline aside"},
 			{Title: "More", Detail: cmdline.Named, Names: "snapshot version completion"},
-			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "group kv kubernetes"},
+			{Title: "Rarely needed", Detail: cmdline.OnRequest, Names: "kubernetes"},
 		},
 		"keyspace": {
 			{Title: "Manage", Names: "create list show top get set quota compact set-aside delete reuse"},

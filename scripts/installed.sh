@@ -418,7 +418,7 @@ check_image() {
 	eventually says '^unhealthy$' docker inspect --format '{{.State.Health.Status}}' "$(compose ps -q node1)"
 }
 
-cluster() { FLOTILLA_CLUSTER_DIR=$work/alerts/cluster FLOTILLA_BASE_PORT=${FLOTILLA_BASE_PORT:-24400} "$root/scripts/cluster.sh" "$@"; }
+cluster() { FLOTILLA_BIN='' FLOTILLA_CLUSTER_DIR=$work/alerts/cluster FLOTILLA_BASE_PORT=${FLOTILLA_BASE_PORT:-24400} "$root/scripts/cluster.sh" "$@"; }
 query() { promtool query instant "http://$prometheus" "$1"; }
 fires() { eventually says "\"Flotilla$1\"" query 'ALERTS{alertstate="firing"}' && echo "fires: $1"; }
 quiet() { eventually says '=> 1' query "absent(ALERTS{alertname=~'Flotilla($1)'})" || { query ALERTS >&2 && false; }; }
@@ -442,7 +442,6 @@ check_alerts() {
 		  static_configs: [{targets: ["127.0.0.1:$http", "127.0.0.1:$((http + 1))", "127.0.0.1:$((http + 2))"]}]
 	END
 	at_exit cluster down
-	local -x FLOTILLA_ETCD_LISTEN=127.0.0.1:0 FLOTILLA_ETCD_TLS=true # a keyspace without an etcd port is a finding
 	FLOTILLA_SCRUB_INTERVAL=2s cluster up >/dev/null
 	client=(--endpoints "$(cluster endpoints)" --tls-dir cluster/tls-client --timeout 1m)
 	prometheus --config.file prometheus.yaml --storage.tsdb.path tsdb --web.listen-address "$prometheus" --log.level error &

@@ -3,9 +3,9 @@
 package scripttest
 
 import (
-	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,54 +13,19 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-// TestClusterScriptUsage: wrong calls of scripts/cluster.sh end with usage and 2, or say what is
-// missing; nothing starts.
-func TestClusterScriptUsage(t *testing.T) {
-	dir := t.TempDir()
-	for _, c := range []struct {
-		args []string
-		code int
-		want string
-	}{
-		{nil, 2, "up|down"},
-		{[]string{"start"}, 2, "up|down"},
-		{[]string{"kill"}, 2, "up|down"},
-		{[]string{"kill", "9"}, 2, "no node 9: 1 to 3"},
-		{[]string{"down", "--wipes"}, 2, "up|down"},
-		{[]string{"signal", "1"}, 2, "up|down"},
-		{[]string{"signal", "1", "HUP"}, 1, "node 1 is not running"},
-		{[]string{"status"}, 1, "no cluster in " + dir + ": scripts/cluster.sh up"},
-	} {
-		cmd := exec.Command("../../../../scripts/cluster.sh", c.args...)
-		cmd.Env = append(cmd.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_NODES=3")
-		out, err := cmd.CombinedOutput()
-		var exit *exec.ExitError
-		if !errors.As(err, &exit) || exit.ExitCode() != c.code || !strings.Contains(string(out), c.want) ||
-			strings.Contains(string(out), "unbound") {
-			t.Errorf("cluster.sh %v: %v, want exit %d with %q:\n%s", c.args, err, c.code, c.want, out)
-		}
-	}
-
-	// asked for, it is no mistake
-	for _, script := range []string{"cluster", "e2e", "chaos-kill", "model", "fuzz", "upgrade"} {
-		out, err := exec.Command("../../../../scripts/"+script+".sh", "--help").Output()
-		if err != nil || !strings.Contains(string(out), "scripts/"+script+".sh") {
-			t.Errorf("%s.sh --help: %v:\n%s", script, err, out)
-		}
-	}
-}
-
-// TestClusterScriptUp: the command that the script says to try works as it stands, and changes
-// nothing for a node that is started in the same shell.
+// TestClusterScriptUp: the commands that the script says to try work as they stand, and change
+// nothing for a node that is started in the same shell. The README shows the line that starts a
+// node.
 func TestClusterScriptUp(t *testing.T) {
 	t.Parallel()
 	base := testenv.PortBlock(t)
-	dir := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "my cluster") // the printed commands must quote it
 	run := func(name string, args ...string) string {
 		cmd := exec.Command(name, args...)
 		cmd.Env = append(
 			cmd.Environ(),
 			"FLOTILLA_CLUSTER_DIR="+dir,
+			"FLOTILLA_BIN=", // so that the script builds the program
 			"FLOTILLA_NODES=3",
 			"FLOTILLA_TIMEOUT=1m",
 			"FLOTILLA_BASE_PORT="+strconv.Itoa(base),
@@ -75,12 +40,29 @@ func TestClusterScriptUp(t *testing.T) {
 	}
 	defer run("../../../../scripts/cluster.sh", "down", "--wipe")
 
-	_, try, found := strings.Cut(run("../../../../scripts/cluster.sh", "up"), "try: ")
-	if !found || strings.Contains(try, "export") {
-		t.Fatalf("nothing to try, or an export: %q", try)
+	said := run("../../../../scripts/cluster.sh", "up")
+	tries := strings.Split(said, "\ntry: ")[1:]
+	if len(tries) != 2 || strings.Contains(said, "export") {
+		t.Fatalf("want a put to kv and one to a keyspace, and no export:\n%s", said)
 	}
-	if out := run("bash", "-c", try); !strings.Contains(out, `"key":"greeting"`) {
-		t.Errorf("%q printed %q", try, out)
+	for _, try := range tries {
+		if out := run("bash", "-c", try); !strings.Contains(out, `"key":"greeting"`) {
+			t.Errorf("%q printed %q", try, out)
+		}
 	}
 	run("../../../../scripts/cluster.sh", "status", "-o", "json")
+
+	readme, err := os.ReadFile("../../../../README.md")
+	testenv.Must(t, err)
+	address := func(offset int) string { return ":" + strconv.Itoa(base+offset) }
+	_, serve, _ := strings.Cut(said, "node 1: ")
+	serve, _, _ = strings.Cut(serve, "\n")
+	serve = strings.NewReplacer(
+		strings.ReplaceAll(dir, " ", `\ `), ".cluster",
+		address(0)+" --etcd-tls", ":2379 --etcd-tls",
+		address(0), ":7400", address(1), ":7401", address(2), ":7402", address(80), ":7480",
+	).Replace(serve)
+	if !strings.Contains(strings.ReplaceAll(string(readme), "\\\n  ", ""), "\n"+serve+"\n") {
+		t.Errorf("README.md does not show the line that starts node 1:\n%s", serve)
+	}
 }

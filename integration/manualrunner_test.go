@@ -81,7 +81,15 @@ func (r *pageRunner) localize(text string) string {
 		}
 	}
 
+	if strings.Contains(text, "scripts/cluster.sh up") {
+		r.installClusterScript()
+	}
+
 	pairs := []string{
+		"scripts/cluster.sh",
+		"cluster_script",
+		".cluster/flotilla",
+		"flotilla",
 		"go run ./examples/service",
 		fmt.Sprint("service -port ", r.port),
 		"go run ./examples/",
@@ -100,7 +108,9 @@ func (r *pageRunner) localize(text string) string {
 		r.address(oldEtcdPorts + 1),
 		"etcd-3:2379",
 		r.address(oldEtcdPorts + 2),
-		// those of dev
+		// those of dev and of scripts/cluster.sh
+		"127.0.0.1:7400",
+		r.address(0),
 		"127.0.0.1:2379",
 		r.address(0),
 		"127.0.0.1:2380",
@@ -132,6 +142,23 @@ func (r *pageRunner) localize(text string) string {
 		)
 	}
 	return strings.NewReplacer(pairs...).Replace(text)
+}
+
+// installClusterScript defines the shell function cluster_script, which runs scripts/cluster.sh
+// with the runner's directory and program. The script's nodes outlive it, so the test stops them.
+func (r *pageRunner) installClusterScript() {
+	script, err := filepath.Abs("../scripts/cluster.sh")
+	must(r.t, err)
+	_, err = r.run(fmt.Sprintf(
+		`cluster_script() { PATH=%q FLOTILLA_BIN=~/bin/flotilla FLOTILLA_CLUSTER_DIR=~/.cluster %q "$@"; }`,
+		os.Getenv("PATH"), script,
+	))
+	must(r.t, err)
+	r.t.Cleanup(func() {
+		if out, err := r.shell(context.Background(), "cluster_script down").CombinedOutput(); err != nil {
+			r.t.Errorf("stop the nodes of scripts/cluster.sh: %v\n%s", err, out)
+		}
+	})
 }
 
 // run runs a command to its end. The variables and functions that it sets stay for later commands.

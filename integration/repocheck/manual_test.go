@@ -44,8 +44,8 @@ func TestEveryGuaranteeHasTests(t *testing.T) {
 	}
 }
 
-// TestPromisesNameTests checks that every test exists which is named for a guarantee or a known
-// gap. It may be in a nested module, as the tests with a real etcd are.
+// TestPromisesNameTests checks that every test exists which is named for a guarantee, for a known
+// gap or in the README. It may be in a nested module, as the tests with a real etcd are.
 func TestPromisesNameTests(t *testing.T) {
 	declared := map[string]bool{}
 	for _, path := range filesOfModule(t) {
@@ -56,7 +56,7 @@ func TestPromisesNameTests(t *testing.T) {
 			declared[m[1]] = true
 		}
 	}
-	for _, page := range []string{guaranteeTestsPage, "docs/reference/known-gaps.md"} {
+	for _, page := range []string{guaranteeTestsPage, "docs/reference/known-gaps.md", "README.md"} {
 		for _, name := range testName.FindAllString(read(t, page), -1) {
 			if !declared[name] {
 				t.Errorf("%s names %s, which does not exist", page, name)

@@ -26,54 +26,20 @@ type measurement struct {
 // of the figures in a cell. The keys are whole labels, so a label cannot come to describe another
 // load unnoticed.
 var sourcesOfComparison = map[string][]measurement{
-	"the load of 30 idle kube-apiservers: cores; memory": {
-		{[]string{"an idle kube-apiserver", "30"}, "cores", 1},
-		{[]string{"an idle kube-apiserver", "30"}, "memory in MiB", 1},
-	},
-	"the load of 30 busy ones": {
-		{[]string{"a busy kube-apiserver", "30"}, "cores", 1},
-		{[]string{"a busy kube-apiserver", "30"}, "memory in MiB", 1},
-	},
-	"puts a second on a cloud's disks of 3 ms, 16 clients": {
+	"puts a second, 16 clients, simulated cloud disks of 3 ms": {
 		{[]string{"16 clients"}, "a second at 3 ms", 1},
 	},
-	"the same with 256 clients": {
-		{[]string{"256 clients"}, "a second at 3 ms", 1},
-	},
-	"the same with one client": {
-		{[]string{"1 client"}, "a second at 3 ms", 1},
-	},
-	"puts a second on disks of 1 ms, 16 clients": {
-		{[]string{"16 clients"}, "a second at 1 ms", 1},
-	},
-	"puts a second on a fast local disk, 1,000 clients": {
+	"puts a second, 1,000 clients, local disk": {
 		{[]string{"put-1000", "put, 1,000 clients"}, "a second", 1},
 	},
-	"where it loses: puts of 1 MB a second on that disk": {
+	"puts of 1 MB a second, where it loses": {
 		{[]string{"put-1m"}, "a second", 1},
 	},
-	"puts a second of 1,000 clients beside a quiet tenant (a second etcd); that tenant's p99": {
-		{[]string{"beside one, on the local disk"}, "the busy tenant's puts a second", 1},
-		{[]string{"beside one, on the local disk"}, "their p99", 1},
-	},
-	"both again on disks of 3 ms": {
-		{[]string{"beside one quiet tenant, on a cloud's disks of 3 ms"}, "the busy tenant's puts a second", 1},
-		{[]string{"beside one quiet tenant, on a cloud's disks of 3 ms"}, "their p99", 1},
+	"memory under the load of 30 idle kube-apiservers": {
+		{[]string{"an idle kube-apiserver", "30"}, "memory in MiB", 1},
 	},
 	"pause in writes when a leader crashes": {
 		{[]string{"crash"}, "p99 in ms", 1000},
-	},
-	"pause in writes when it hangs": {
-		{[]string{"silent"}, "p99 in ms", 1000},
-	},
-	"regions 80 ms apart: reads a second at a follower, 100 clients": {
-		{[]string{"reads a second"}, "80 ms", 1},
-	},
-	"five tenants (five etcds) begin to put large values; 80 ms, 0.1 % loss": {
-		{[]string{"five tenants put values of 100 KB, in their first minute", "80 ms, 0.1 % loss"}, "result", 1},
-	},
-	"the same on a slower machine": {
-		{[]string{"the same on a slower machine", "80 ms, 0.1 % loss"}, "result", 1},
 	},
 }
 
@@ -135,11 +101,8 @@ func TestReadmeComparesLibrariesByMeasuredFigures(t *testing.T) {
 
 	readme := plainText(read(t, "README.md"))
 	for _, claim := range []string{
-		fmt.Sprintf("With one group, flotilla writes %.1f to %.1f times as fast as the faster of the two on a cloud's disks",
-			slices.Min(cloud), slices.Max(cloud)),
-		fmt.Sprintf("and %.1f to %.1f times on a local one", slices.Min(local), slices.Max(local)),
-		fmt.Sprintf("With 16 groups, it writes %.0f times as fast as dragonboat",
-			lead("Writes, 16 of 16 groups, 1024 clients", "dragonboat")),
+		fmt.Sprintf("With one group, flotilla writes %.1f to %.1f times as fast", slices.Min(cloud), slices.Max(cloud)),
+		fmt.Sprintf("on a cloud's disks, and %.1f to %.1f times on a local one", slices.Min(local), slices.Max(local)),
 		fmt.Sprintf("A lone client reads %.1f times as fast from hashicorp/raft",
 			1/lead("Linearizable reads, 1 client", "raft-wal")),
 	} {

@@ -5,18 +5,15 @@
 #   scripts/kubernetes.sh restores [-tenants 20] [-orders 50] [-seed 1]   restores the controller's objects in seeded orders
 #   scripts/kubernetes.sh storage [-only REGEXP]   runs Kubernetes' own storage tests on keyspaces; needs no kube-apiserver
 # The first run builds kube-apiserver, which takes about ten minutes of CPU. APISERVER_BIN names a binary to use instead.
-# If scripts/helm.sh has built one into KUBERNETES_BIN, that is used.
 set -euo pipefail
 cd "$(dirname "$0")/../integration"
-case "${1:-}" in --help | -h) sed -n '2,8s/^# //p' ../scripts/kubernetes.sh; exit ;; esac
+case "${1:-}" in --help | -h) sed -n '2,7s/^# //p' ../scripts/kubernetes.sh; exit ;; esac
 if [ "${1:-}" = storage ]; then
 	exec go test -C kubernetes/storage -tags manual -count=1 -v -timeout 1h "${@:2}"
 fi
 bin=$(mktemp -d)
 trap 'rm -rf "$bin"' EXIT
 
-built=${KUBERNETES_BIN:-/var/cache/flotilla-kubernetes}/kube-apiserver
-[ ! -x "$built" ] || : "${APISERVER_BIN:=$built}"
 [ -n "${APISERVER_BIN:-}" ] || go build -C kubernetes/apiserver -ldflags=-s -o "$bin/" tool
 export APISERVER_BIN=${APISERVER_BIN:-$bin/kube-apiserver}
 if [ "${1:-}" = restores ]; then

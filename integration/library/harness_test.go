@@ -1,9 +1,12 @@
 package library_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"path/filepath"
@@ -14,10 +17,12 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
+	"flotilla/snapshotstream"
 )
 
 // counter adds up what it is given; its query returns the sum. Adding is not idempotent, so a
@@ -275,4 +280,66 @@ func TestMain(m *testing.M) {
 		testenv.Overlap(8)
 	}
 	m.Run()
+}
+
+// durableCounter is a counter that supports snapshots.
+type durableCounter struct{ counter }
+
+func (c *durableCounter) Freeze() (flotilla.Frozen, error) {
+	return frozenCounter{bytes.NewReader(binary.BigEndian.AppendUint64(nil, c.sum))}, nil
+}
+
+func (c *durableCounter) Restore(_ flotilla.Index, state io.Reader) error {
+	b, err := io.ReadAll(state)
+	if err != nil || len(b) != 8 {
+		return errors.Join(err, errors.New("not a sum"))
+	}
+	c.sum = binary.BigEndian.Uint64(b)
+	return nil
+}
+
+// exportAnywhere has the node that leads export a group, and counts those that refused and
+// named it.
+func exportAnywhere(
+	t *testing.T,
+	c *testCluster,
+	g flotilla.GroupID,
+	w *bytes.Buffer,
+) (h snapshotstream.Header, refused int) {
+	t.Helper()
+	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
+		refused = 0
+		for id := range c.hosts {
+			w.Reset()
+			h, err := c.hosts[id].Group(g).Export(t.Context(), w)
+			if err == nil {
+				return h, refused
+			}
+			if code := flotilla.CodeOf(err); code != flotilla.CodeNotLeader && code != flotilla.CodeNoLeader {
+				t.Fatal(err)
+			}
+			refused++
+		}
+		backOff(t.Context())
+	}
+	t.Fatal("no node exports the group")
+	return h, refused
+}
+
+type frozenCounter struct{ *bytes.Reader }
+
+func (frozenCounter) Close() error { return nil }
+
+// createKeyspace makes a keyspace that holds its own name. The write is tried once.
+func createKeyspace(t *testing.T, h *flotilla.Host, name string) flotilla.GroupID {
+	t.Helper()
+	id, err := h.Admin().CreateKeyspace(t.Context(), name)
+	check(t, err)
+	_, err = h.Group(id).Propose(t.Context(), []byte(name))
+	check(t, err)
+	return id
+}
+
+func etcdRequest(op mvccwire.Op, first, second string) []byte {
+	return mvccwire.Request(op, mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(first)), 2, []byte(second)))
 }

@@ -62,16 +62,6 @@ func withKeyspaceCluster(t *testing.T, n int, f func(t *testing.T, c *testCluste
 	})
 }
 
-// createKeyspace makes a keyspace that holds its own name. The write is tried once.
-func createKeyspace(t *testing.T, h *flotilla.Host, name string) flotilla.GroupID {
-	t.Helper()
-	id, err := h.Admin().CreateKeyspace(t.Context(), name)
-	check(t, err)
-	_, err = h.Group(id).Propose(t.Context(), []byte(name))
-	check(t, err)
-	return id
-}
-
 func (c *testCluster) wantKeyspace(name, content string) {
 	c.t.Helper()
 	for node, h := range c.hosts {

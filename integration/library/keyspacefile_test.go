@@ -37,10 +37,6 @@ func (c *testCluster) openWithStore(id flotilla.NodeID) (stop func()) {
 	}
 }
 
-func etcdRequest(op mvccwire.Op, first, second string) []byte {
-	return mvccwire.Request(op, mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte(first)), 2, []byte(second)))
-}
-
 func TestKeyspaceFileIsRebuilt(t *testing.T) {
 	for name, corrupt := range map[string]func([]byte) []byte{
 		"lost":    func([]byte) []byte { return nil },

@@ -254,22 +254,6 @@ func TestOlderSnapshotFile(t *testing.T) {
 	}
 }
 
-// durableCounter is a counter that supports snapshots.
-type durableCounter struct{ counter }
-
-func (c *durableCounter) Freeze() (flotilla.Frozen, error) {
-	return frozenCounter{bytes.NewReader(binary.BigEndian.AppendUint64(nil, c.sum))}, nil
-}
-
-func (c *durableCounter) Restore(_ flotilla.Index, state io.Reader) error {
-	b, err := io.ReadAll(state)
-	if err != nil || len(b) != 8 {
-		return errors.Join(err, errors.New("not a sum"))
-	}
-	c.sum = binary.BigEndian.Uint64(b)
-	return nil
-}
-
 // TestSlowSnapshotsHaveSmallChunks: a transfer at a low rate is not cut off for the time that one
 // chunk takes.
 func TestSlowSnapshotsHaveSmallChunks(t *testing.T) {
@@ -339,34 +323,6 @@ func testGroupExport(t *testing.T, c *testCluster) {
 	}
 }
 
-// exportAnywhere has the node that leads export a group, and counts those that refused and
-// named it.
-func exportAnywhere(
-	t *testing.T,
-	c *testCluster,
-	g flotilla.GroupID,
-	w *bytes.Buffer,
-) (h snapshotstream.Header, refused int) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
-		refused = 0
-		for id := range c.hosts {
-			w.Reset()
-			h, err := c.hosts[id].Group(g).Export(t.Context(), w)
-			if err == nil {
-				return h, refused
-			}
-			if code := flotilla.CodeOf(err); code != flotilla.CodeNotLeader && code != flotilla.CodeNoLeader {
-				t.Fatal(err)
-			}
-			refused++
-		}
-		backOff(t.Context())
-	}
-	t.Fatal("no node exports the group")
-	return h, refused
-}
-
 func TestExportWithoutAReplicaNamesAVoter(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -382,7 +338,3 @@ func TestExportWithoutAReplicaNamesAVoter(t *testing.T) {
 		})
 	})
 }
-
-type frozenCounter struct{ *bytes.Reader }
-
-func (frozenCounter) Close() error { return nil }

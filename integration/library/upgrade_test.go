@@ -1,5 +1,3 @@
-//go:build integration
-
 package library_test
 
 import (
@@ -10,11 +8,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/inside"
-	"flotilla/raft/wire"
 )
 
 // runAs makes node id tell its peers, from its next start on, that it knows only the levels up
@@ -41,37 +37,6 @@ func (c *testCluster) wantLevel(want level.Level) {
 		if got := h.View().Level(); got != want {
 			c.t.Fatalf("node %d is at level %d, want %d", id, got, want)
 		}
-	}
-}
-
-func TestNewClusterServesAtTheTopLevel(t *testing.T) {
-	for _, n := range []int{1, 3, 7} { // of seven initial members, two are learners of group 0
-		simulated(t, n, func(_ *testing.T, c *testCluster) {
-			c.openAll()
-			c.wantLevel(level.Top)
-		})
-	}
-}
-
-// A joiner that is admitted before the founder has raised the level would keep the cluster at the
-// floor, without a founding mark. That moment is short, so the joiner starts at many times.
-func TestEarlyJoinerLeavesANewClusterAtTheTopLevel(t *testing.T) {
-	for delay := time.Duration(0); delay < 100*time.Millisecond; delay += 10 * time.Millisecond {
-		simulated(t, 2, func(t *testing.T, c *testCluster) {
-			c.change = func(cfg *flotilla.Config) {
-				cfg.InitialCluster, cfg.FoundingWait, cfg.Bootstrap = nil, -1, cfg.NodeID == 1
-				if !cfg.Bootstrap {
-					cfg.Join = []string{c.addrs[1]}
-				}
-			}
-			founder := c.open(1)
-			time.Sleep(delay)
-			c.awaitReady(c.open(2).NodeID())
-			c.wantLevel(level.Top)
-			if mark := founder.View().Founded(); mark <= wire.FoundingUnmarked {
-				t.Errorf("the cluster has the founding mark %d", mark)
-			}
-		})
 	}
 }
 
@@ -104,21 +69,6 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		sleepFor(t, 3*time.Second)
 		if slices.Contains(c.hosts[1].Reached(), 3) {
 			t.Error("an older node has connected")
-		}
-	})
-}
-
-func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
-	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		c.runAs(level.Floor, 3)
-		c.openAll()
-		sleepFor(t, time.Second)
-		for id, h := range c.hosts {
-			_, err := h.Group(0).Propose(t.Context(), catalog.ReuseName{Name: "a"}.Append(nil))
-			if flotilla.CodeOf(err) != flotilla.CodeNotApplied ||
-				!strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
-				t.Errorf("at node %d: %v", id, err)
-			}
 		}
 	})
 }

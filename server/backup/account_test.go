@@ -81,8 +81,6 @@ func (c *cluster) added(pattern string, do func()) []string {
 	return slices.DeleteFunc(c.files(pattern), func(file string) bool { return slices.Contains(before, file) })
 }
 
-func (c *cluster) audit() { check(c.t, c.nodes[1].audit(c.t.Context(), c.openTarget())) }
-
 func TestEveryInventoryProvesALostEnd(t *testing.T) {
 	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
 		g := c.createBackedUp("a")

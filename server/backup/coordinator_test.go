@@ -49,19 +49,6 @@ func each(ids []flotilla.NodeID, do func(flotilla.NodeID)) {
 	}
 }
 
-// writeAndExpect writes to keyspace "a" once all nodes serve, and checks that the backup has that a
-// round later.
-func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) recordedState {
-	c.t.Helper()
-	for _, s := range c.nodes {
-		<-s.host.Ready()
-	}
-	m := c.apply(g, put("k", value, 0))
-	c.wait(shipInterval)
-	c.expect("a", Moment{}, m)
-	return m
-}
-
 func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, s *Shipper) error {

@@ -54,12 +54,6 @@ func (c *cluster) expectKept(g flotilla.GroupID, kept bool) {
 	}
 }
 
-func (c *cluster) moveBackup() {
-	c.t.Helper()
-	c.source.URL = filepath.Join(c.dir, "elsewhere")
-	c.configure(catalog.Backup{})
-}
-
 func TestDeletionWaitsForTheBackup(t *testing.T) {
 	for name, tc := range map[string]struct {
 		nodes int

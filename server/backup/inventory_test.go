@@ -40,13 +40,6 @@ func (c *cluster) backUpToS3() (*s3test.Server, *target, []ops.Remains) {
 	return server, c.openTarget(), []ops.Remains{{Group: g, Keyspace: "a"}}
 }
 
-func (c *cluster) openTarget() *target {
-	to, err := c.nodes[1].open(c.nodes[1].host.View().Backup())
-	check(c.t, err)
-	c.t.Cleanup(to.close)
-	return to
-}
-
 // ship has a keyspace apply a command, and fails unless the backup soon has it.
 func (c *cluster) ship(g flotilla.GroupID, command []byte) error {
 	want := c.apply(g, command)

@@ -1,5 +1,3 @@
-//go:build integration
-
 package backup
 
 import (
@@ -8,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -20,7 +17,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/format/mvccwire"
-	"flotilla/raft/wire"
 )
 
 // history returns the entries that q selects of keyspace "a", a line each, and their times. Unless
@@ -54,13 +50,6 @@ func (c *cluster) expectHistory(q KeyQuery, want ...string) {
 	c.t.Helper()
 	if got, _, err := c.history(q); err != nil || !slices.Equal(got, want) {
 		c.t.Errorf("got %q, %v\nwant %q", got, err, want)
-	}
-}
-
-func (c *cluster) expectNoHistory(q KeyQuery, want error, text string) {
-	c.t.Helper()
-	if got, _, err := c.history(q); !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
-		c.t.Errorf("got %q, %v\nwant the error %q with %q", got, err, want, text)
 	}
 }
 
@@ -225,161 +214,4 @@ func TestKeyHistoryAgreesWithTheWriters(t *testing.T) {
 			l.check(l.steps[:beforeMove])
 		})
 	}
-}
-
-func TestKeyHistoryMarksAGapAndRefusesATimeInIt(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.createBackedUp("a")
-		began := time.Now()
-		c.putAndShip(g, "before")
-		c.stopBackup()
-		c.wait(time.Minute)
-		within := c.apply(g, put("k", "within", 0)).time
-		c.configure(catalog.Backup{})
-		c.putAndShip(g, "after")
-
-		c.expectHistory(KeyQuery{Since: began}, "put k=before @2", "gap", "state k=within @3", "put k=after @4")
-		c.expectNoHistory(KeyQuery{Since: within}, ErrNoMoment, "outside the gap")
-		c.expectNoHistory(KeyQuery{Since: began, Until: within}, ErrNoMoment, "before the gap")
-	})
-}
-
-func TestKeyHistoryKeepsAnIdleChainOfAReplacedKeyspace(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.createBackedUp("a")
-		c.stopBackup()
-		c.wait(time.Minute)
-		within := c.apply(g, put("k", "within", 0)).time
-		c.configure(catalog.Backup{})
-		c.replace(c.nodes[1], "a", g)
-		c.wait(2 * shipInterval)
-
-		c.expectHistory(KeyQuery{Since: time.Unix(1, 0)}, "begin", "gap", "state k=within @2", "restore", "state k=within @2")
-		c.expectNoHistory(KeyQuery{Since: within}, ErrNoMoment, "outside the gap")
-	})
-}
-
-func TestKeyHistoryMarksARecovery(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.createBackedUp("a")
-		began := time.Now()
-		check(t, c.write(c.nodes[1], g, put("k", "before", 0)))
-		check(t, c.write(c.nodes[1], g, mvccwire.Recover(1000, time.Now().UnixMilli())))
-		after := c.putAndShip(g, "after")
-		c.expectHistory(KeyQuery{Since: began},
-			"put k=before @2", "recovery", "state k=before @2", fmt.Sprint("put k=after @", after.revision))
-	})
-}
-
-// A recovery from a survivor that lagged has lost whatever was written before it.
-func TestATimeBeforeARecoveryIsInDoubt(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.createBackedUp("a")
-		c.putAndShip(g, "early")
-		early := time.Now()
-		c.wait(time.Minute)
-		c.putAndShip(g, "last")
-		c.wait(time.Hour)
-		outage := time.Now()
-		c.wait(time.Hour)
-		check(t, c.write(c.nodes[1], g, put("k", "only at the survivor", 0)))
-		c.wait(time.Second)
-		check(t, c.write(c.nodes[1], g, mvccwire.Recover(1000, time.Now().UnixMilli())))
-		c.wait(time.Second)
-		after := time.Now()
-		c.wait(time.Second)
-		c.putAndShip(g, "after")
-
-		for at, want := range map[time.Time]bool{early: false, outage: true, after: false} {
-			s, err := c.reader().Restore(t.Context(), "a", Moment{Time: at})
-			check(t, err)
-			h, err := c.reader().KeyHistory(t.Context(), KeyQuery{
-				Name: "a", Groups: []wire.GroupID{s.Group}, Keys: mvccwire.PrefixRange(nil), Since: early, Until: at,
-			})
-			check(t, err)
-			if s.PrecedesRecovery() != want || h.MayLackWrites != want {
-				t.Errorf("at %v: the state says %t and the history %t, want %t", at, s.PrecedesRecovery(), h.MayLackWrites, want)
-			}
-			check(t, errors.Join(s.Close(), h.Close()))
-		}
-	})
-}
-
-func TestOnlyAFollowerOfTheSameTenantShowsATakeover(t *testing.T) {
-	all := []Namesake{
-		{Group: 1, Tenant: 7},               // an earlier tenant
-		{Group: 2, Tenant: 11},              // the tenant's first keyspace
-		{Group: 3, Tenant: 11},              // restored in place
-		{Group: 4, Tenant: 13, Lineage: 11}, // copied back from the other site
-		{Group: 5, Tenant: 13, Lineage: 11}, // restored in place
-	}
-	if got, want := TakenOver(all), []wire.GroupID{2, 3}; !slices.Equal(got, want) {
-		t.Errorf("got the groups %v, want %v", got, want)
-	}
-}
-
-func TestKeyHistoryRefusesAnotherTenantsTime(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		first := c.createBackedUp("a")
-		began := time.Now()
-		c.putAndShip(first, "first")
-		c.delete("a")
-		free := time.Now()
-		c.wait(time.Minute)
-		second := c.create("a")
-		c.wait(2 * shipInterval)
-		c.putAndShip(second, "second")
-
-		own := []wire.GroupID{second}
-		c.expectNoHistory(KeyQuery{Groups: own, Since: began}, ErrOtherTenant, "begins after that")
-		c.expectNoHistory(KeyQuery{Groups: own, Since: time.Unix(1, 0)}, ErrOtherTenant, "begins after that")
-		c.expectHistory(KeyQuery{Groups: own, Since: free}, "begin", "put k=second @2")
-
-		_, err := c.reader().Purge(t.Context(), []wire.GroupID{first})
-		check(t, err)
-		c.expectNoHistory(KeyQuery{Groups: own, Since: began}, ErrNoMoment, "purged")
-	})
-}
-
-func TestKeyHistoryListsNothingOfADamagedOrLostObject(t *testing.T) {
-	simulate(t, 1, func(t *testing.T, c *cluster) {
-		c.threeRuns(catalog.Backup{})
-		all := KeyQuery{Since: time.Unix(1, 0)}
-		changes := c.files("keyspaces/a/*/changes-*")
-		stored, err := os.ReadFile(changes[2])
-		check(t, err)
-		stored[20] ^= 1
-		check(t, os.WriteFile(changes[2], stored, 0o600))
-		c.expectNoHistory(all, ErrDamaged, "")
-
-		c.remove(changes[1])
-		c.expectNoHistory(all, ErrNoMoment, "before the gap")
-	})
-}
-
-// The deletion is one revision that takes several slices.
-func TestKeyHistoryOfLargeRevisions(t *testing.T) {
-	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
-		g := c.createBackedUp("a")
-		began := time.Now()
-		const keys = 12
-		for i := range keys {
-			check(t, c.write(c.nodes[1], g, put(fmt.Sprintf("%02d", i)+strings.Repeat("k", 1<<20), "v", 0)))
-		}
-		c.apply(g, mvccwire.Request(mvccwire.OpDeleteRange, mvccwire.AppendBytes(mvccwire.AppendBytes(nil, 1, []byte{0}), 2, []byte{0})))
-		c.wait(2 * shipInterval)
-
-		lines, _, err := c.history(KeyQuery{Since: began})
-		check(t, err)
-		var got, want []string
-		for i := range 2 * keys {
-			want = append(want, fmt.Sprintf("%s %02d", []string{"put", "delete"}[i/keys], i%keys))
-		}
-		for _, line := range lines {
-			got = append(got, line[:strings.Index(line, " ")+3])
-		}
-		if !slices.Equal(got, want) {
-			t.Errorf("got %q", got)
-		}
-	})
 }

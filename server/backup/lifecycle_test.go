@@ -26,14 +26,6 @@ func moveTo(class string) lifecycle.Rule {
 	return lifecycle.Rule{Transition: lifecycle.Transition{Days: 30, StorageClass: class}}
 }
 
-// auditNow has node 1 audit, and returns the findings that follow.
-func (c *cluster) auditNow() []string {
-	c.t.Helper()
-	s := c.nodes[1]
-	check(c.t, s.runWork(workAuditing, s.host.View().Backup(), s.audit))
-	return c.findings()
-}
-
 // Under each rule, an audit calls a keyspace whole exactly if it can be restored, and the newest
 // state comes back.
 func TestAuditTellsTheTruthUnderLifecycleRules(t *testing.T) {

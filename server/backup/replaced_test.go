@@ -5,7 +5,6 @@ package backup
 import (
 	"bytes"
 	"context"
-	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -47,17 +46,6 @@ func (c *cluster) write(s *Shipper, g flotilla.GroupID, command []byte) error {
 		_, err = mvccwire.ReadAnswer(result.Value)
 	}
 	return err
-}
-
-// lead has one node lead a group.
-func (c *cluster) lead(g flotilla.GroupID, node flotilla.NodeID) {
-	c.t.Helper()
-	c.retry(func(ctx context.Context, s *Shipper) error {
-		if r, _ := c.nodes[node].host.Replica(g); r.Leader != node {
-			return errors.Join(s.host.Admin().TransferLeader(ctx, g, node), errors.New("another node leads"))
-		}
-		return nil
-	})
 }
 
 // The order is from a recovery that has planned while the replaced keyspace had no quorum.

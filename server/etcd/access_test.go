@@ -119,17 +119,6 @@ var (
 	refusal  = regexp.MustCompile(`permission denied|user name is empty|invalid auth token|does not trust|different keyspaces|may not use a keyspace|a standby needs a certificate`)
 )
 
-// anotherPort serves a node's keyspaces on one more port.
-func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) etcdcaller.Endpoint {
-	s := mustValue(etcd.Serve(c.Listen(), n.Keyspaces, cfg))
-	t.Cleanup(func() {
-		ended, cancel := context.WithCancel(context.Background())
-		cancel()
-		_ = s.Close(ended)
-	})
-	return etcdcaller.Endpoint{Cluster: c, Addr: s.Addr()}
-}
-
 // testCaller is one kind of caller that selects one keyspace by its host name.
 type testCaller struct {
 	name            string

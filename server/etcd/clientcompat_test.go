@@ -24,10 +24,6 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-func nested(txn *pb.TxnRequest) []*pb.RequestOp {
-	return []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}}
-}
-
 func simulateWithPasswords(t *testing.T) *etcdtest.Cluster {
 	return etcdtest.Simulate(t, etcdtest.Options{
 		TLS: true, Server: func(c *etcd.Config) { c.Passwords = true },

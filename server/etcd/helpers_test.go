@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/testutil/etcdcaller"
+	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -59,4 +60,19 @@ func equal[T comparable](got, want T) error {
 		return fmt.Errorf("got %v, want %v", got, want)
 	}
 	return nil
+}
+
+// anotherPort serves a node's keyspaces on one more port.
+func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) etcdcaller.Endpoint {
+	s := mustValue(etcd.Serve(c.Listen(), n.Keyspaces, cfg))
+	t.Cleanup(func() {
+		ended, cancel := context.WithCancel(context.Background())
+		cancel()
+		_ = s.Close(ended)
+	})
+	return etcdcaller.Endpoint{Cluster: c, Addr: s.Addr()}
+}
+
+func nested(txn *pb.TxnRequest) []*pb.RequestOp {
+	return []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}}
 }

@@ -1,11 +1,10 @@
-//go:build integration
-
 package link_test
 
 import (
 	"context"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -241,5 +240,12 @@ func (p *proxy) pump(to, from net.Conn, count *atomic.Int64, open ...proxyMode) 
 			count.Add(int64(n))
 			_, _ = to.Write(buffer[:n])
 		}
+	}
+}
+
+func (w *testCluster) wantErrorWith(text string, err error) {
+	w.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		w.t.Fatalf("got %v, want an error with %q", err, text)
 	}
 }

@@ -1,0 +1,277 @@
+//go:build integration
+
+package backup
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// The clone does not remember the series in the folder, so it would choose a life of its own.
+func TestCloneFromBeforeTheBackupBeginsNoLife(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.create("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.configure(catalog.Backup{})
+		clone.startAll()
+		c.wait(2 * shipInterval)
+		err := clone.nodes[1].Configure(t.Context(), catalog.Backup{To: c.source.URL})
+		if wire.CodeOf(err) != wire.CodeConflict {
+			t.Errorf("configuring the clone ends with %v", err)
+		}
+		c.lives(1)
+	})
+}
+
+func TestAReaderSeesWhetherALifeHasAWriter(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		expect := func(when string, isOwn, want bool, within time.Duration) {
+			t.Helper()
+			began := time.Now()
+			got, err := c.reader().HasWriter(t.Context(), func() (bool, error) { return isOwn, nil })
+			if took := time.Since(began); got != want || err != nil || took > within {
+				t.Errorf("%s, the answer after %v is %t: %v", when, took, got, err)
+			}
+		}
+		c.createBackedUp("a")
+		expect("for another cluster", false, true, heartbeatInterval+2*heartbeatPoll)
+		expect("for the writer", true, false, 0)
+		c.stopBackup()
+		c.wait(2 * heartbeatPoll)
+		expect("after the backup has stopped", false, false, 0)
+		c.configure(catalog.Backup{})
+		c.crash(1)
+		expect("after a crash", false, false, heartbeatLapse)
+	})
+}
+
+func TestCloneThatHasMovedAwayLeavesNoNoteLater(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		clone.startAll()
+		c.wait(2 * heartbeatLapse)
+		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		c.wait(2 * heartbeatLapse)
+
+		c.crash(1)
+		clone.crash(1)
+		clone.startAll()
+		c.wait(5 * time.Minute)
+		if warning, err := c.reader().Moved(t.Context()); warning != "" || err != nil {
+			t.Errorf("the original's backup says %q: %v", warning, err)
+		}
+	})
+}
+
+// What a clone has deleted may be in use at its original, also while that is down.
+func TestExcludedCloneLeadsToNoPurge(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		clone.startAll()
+		c.wait(2 * heartbeatLapse)
+		c.crash(1)
+		c.wait(2 * heartbeatLapse)
+		if beat, err := clone.nodes[1].handleShowHeartbeat(t.Context(), ops.BackupPlace{}); !beat.IsExcluded {
+			t.Errorf("the clone says %+v of the heartbeat: %v", beat, err)
+		}
+
+		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+		c.wait(2 * heartbeatLapse)
+		clone.crash(1)
+		clone.startAll()
+		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
+		if len(left.Lives) > 0 || left.KnowsAllPlaces || err != nil {
+			t.Errorf("the clone has left %+v: %v", left, err)
+		}
+	})
+}
+
+func TestCloneThatLeavesAtOnceLeadsToNoPurge(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		clone.startAll()
+		c.wait(heartbeatPoll)
+		check(t, clone.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		left, err := clone.nodes[1].handleShowLeftLives(t.Context(), ops.None{})
+		if len(left.Lives) > 0 || err != nil {
+			t.Errorf("the clone has left %+v: %v", left, err)
+		}
+	})
+}
+
+// The cluster that goes on must not continue the history that the other has written meanwhile.
+func TestAdmittedCloneComparesTheFolder(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		// The clone has listed the folder when it first finds the heartbeat.
+		c.stop(1)
+		clone.startAll()
+		c.wait(2 * shipInterval)
+		s := clone.nodes[1]
+		turn := s.heartbeats.watch(clone.openTarget().heartbeatName()).turn
+		turn <- struct{}{}
+		c.startAll()
+		c.wait(heartbeatLapse + shipInterval)
+		original := c.writeAndExpect(g, "real")
+		<-turn
+		c.wait(2 * heartbeatInterval)
+		lab := clone.apply(g, put("k", "lab", 0))
+
+		c.crash(1)
+		check(t, s.Configure(t.Context(), catalog.Backup{To: c.source.URL}))
+		c.wait(4 * shipInterval)
+		lives := c.lives(2)
+		c.source.Life = lives[0].ID
+		c.expect("a", Moment{}, original)
+		c.source.Life = lives[1].ID
+		c.expect("a", Moment{}, lab)
+	})
+}
+
+func TestCloneThatMovesItsBackupLeavesNoNote(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.keepsBucket("a clone", func() {
+			clone.startAll()
+			clone.moveBackup()
+			clone.writeAndExpect(g, "lab")
+			c.wait(3 * heartbeatLapse)
+		})
+	})
+}
+
+func TestRecoveredCloneStaysOutOfTheBackup(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.writeAndExpect(g, "real")
+		c.keepsBucket("a rehearsal", func() {
+			clone.start(1)
+			clone.recoverWithout([]flotilla.NodeID{2, 3})
+			// The backup is ahead of the clone, which therefore begins a life.
+			if newLife, err := clone.nodes[1].PrepareRecovery(t.Context(), ops.BackupPlace{}, g, 1); !newLife || err != nil {
+				t.Errorf("the preparation gives %v, %v", newLife, err)
+			}
+			err := recoverInPlace(t.Context(), groupsAt(clone.nodes[1].host), g)
+			check(t, err)
+			clone.apply(g, put("k", "lab", 0))
+			c.wait(2 * shutOutListingLasts)
+		})
+		c.writeAndExpect(g, "after the rehearsal")
+		c.expectFindings("after the rehearsal")
+	})
+}
+
+func TestMinorityDoesNotKeepTheMajorityOut(t *testing.T) {
+	simulateRunning(t, 3, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		cut := c.leader(g).host.NodeID()
+		c.retry(func(ctx context.Context, s *Shipper) error {
+			return s.host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
+		})
+		c.wait(heartbeatInterval)
+		minority := c.nodes[cut]
+		delete(c.nodes, cut)
+		for id := range c.nodes {
+			c.net.Cut(c.addrs[cut], c.addrs[id])
+		}
+		c.writeAndExpect(g, "without the former leader")
+		c.wait(2 * heartbeatLapse)
+		c.writeAndExpect(g, "later")
+		if why := minority.workErrors.first(workShipping); !strings.Contains(why, "does not reach") {
+			t.Errorf("the minority says %q", why)
+		}
+
+		// The minority returns, and no process is left that it has seen beat.
+		others := slices.Sorted(maps.Keys(c.nodes))
+		c.crash(others[0])
+		c.crash(others[1])
+		c.net.Heal()
+		c.nodes[cut] = minority
+		c.start(others[0])
+		c.retry(func(ctx context.Context, s *Shipper) error {
+			return s.host.Group(wire.MetadataGroup).TransferLeader(ctx, cut)
+		})
+		c.wait(heartbeatLapse + shipInterval)
+		c.writeAndExpect(g, "after the return")
+		c.expectFindings("after the return")
+	})
+}
+
+func TestRestartsDoNotDelayTheBackup(t *testing.T) {
+	for name, tc := range map[string]struct {
+		nodes int
+		end   func(*cluster, flotilla.NodeID)
+	}{
+		"one node":          {1, (*cluster).stop},
+		"three nodes":       {3, (*cluster).stop},
+		"three are crashed": {3, (*cluster).crash},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateRunning(t, tc.nodes, func(t *testing.T, c *cluster) {
+				g := c.createBackedUp("a")
+				for _, id := range slices.Sorted(maps.Keys(c.addrs)) {
+					tc.end(c, id)
+					c.start(id)
+					c.writeAndExpect(g, id.String())
+					for _, s := range c.nodes {
+						check(t, s.checkHeartbeat(t.Context(), c.openTarget()))
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestBackupGoesOnAfterACrashOfAllNodes(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		c.crash(1)
+		c.startAll()
+		state := c.apply(g, put("k", "v", 0))
+		for began := time.Now(); time.Since(began) < heartbeatLapse+time.Second; c.wait(time.Second) {
+			c.expectFindings("while the heartbeat lapses")
+		}
+		c.expect("a", Moment{}, state)
+	})
+}
+
+// The original could not beat meanwhile, so its silence proves nothing.
+func TestHeartbeatDoesNotLapseDuringAnOutage(t *testing.T) {
+	simulateRunning(t, 1, func(t *testing.T, c *cluster) {
+		g := c.createBackedUp("a")
+		clone := c.cloneDisks(1)
+		defer clone.killAll()
+		c.keepsBucket("a clone", func() {
+			clone.start(1)
+			c.wait(heartbeatPoll / 2)
+			c.setBucketUp(false)
+			clone.apply(g, put("k", "lab", 0))
+			c.wait(2 * heartbeatLapse)
+			c.setBucketUp(true)
+			c.wait(2 * heartbeatLapse)
+		})
+		c.writeAndExpect(g, "real")
+	})
+}

@@ -41,6 +41,9 @@ var sourcesOfComparison = map[string][]measurement{
 	"pause in writes when a leader crashes": {
 		{[]string{"crash"}, "p99 in ms", 1000},
 	},
+	"puts that fail while a node hangs, default client": {
+		{[]string{"all endpoints, no keep-alive"}, "failed puts in %", 1},
+	},
 }
 
 // The README repeats figures of the performance page, and would keep them when that is measured

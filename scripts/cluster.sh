@@ -105,6 +105,13 @@ stop() { # stop ID SIGNAL
 	while kill -0 "$pid" 2>/dev/null; do sleep 0.02; done
 }
 
+# give_up ID... stops these nodes, so that the next up can give all of them other ports.
+give_up() {
+	for id; do stop "$id" TERM; done
+	echo "If a port is taken, stop the flotilla dev or the etcd that has it, or choose other ports: see $0 --help" >&2
+	exit 1
+}
+
 case "${1:-} $#" in # the command and how many words there are
 "up 1" | "down "[12] | "status "* | "start 2" | "kill 2" | "signal 3" | "endpoints 1") ;;
 "--help 1" | "-h 1") usage; exit ;;
@@ -113,8 +120,13 @@ esac
 case "$1" in
 up)
 	build
-	for id in $(ids); do start "$id"; done
-	for id in $(ids); do wait_ready "$id"; cat "$dir/$id.out"; done
+	started=()
+	for id in $(ids); do alive "$id" || started+=("$id"); done
+	for id in "${started[@]}"; do start "$id"; done
+	for id in $(ids); do
+		wait_ready "$id" || give_up "${started[@]}"
+		cat "$dir/$id.out"
+	done
 	"$bin" keyspace show default "${client[@]}" >/dev/null 2>&1 || create_keyspace
 	show try: "$bin" kv put greeting hello "${client[@]}"
 	show try: "$bin" etcd put greeting hello "${etcd_client[@]}"

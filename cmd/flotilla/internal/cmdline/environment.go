@@ -35,9 +35,9 @@ func (s *Settings) Inherited(x Setting) bool {
 }
 
 // foreignVariable matches the entries NAME=VALUE that only look like settings, and so deserve no
-// warning. They are FLOTILLA_CLUSTER_DIR, which scripts/cluster.sh uses, and the variables that
-// Kubernetes sets for a service, such as FLOTILLA_SERVICE_HOST for a service named flotilla.
-var foreignVariable = regexp.MustCompile(`^FLOTILLA_CLUSTER_DIR=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
+// warning. They are the variables of scripts/cluster.sh, and those that Kubernetes sets for a
+// service, such as FLOTILLA_SERVICE_HOST for a service named flotilla.
+var foreignVariable = regexp.MustCompile(`^FLOTILLA_(CLUSTER_DIR|BIN)=|_SERVICE_(HOST|PORT\w*)=|_PORT_\d+_(TCP|UDP)|_PORT=(tcp|udp)://`)
 
 // etcdVariableWarnings returns a warning for each variable that would configure an etcd server,
 // with advice on what to use instead. Such variables are left over when a container's etcd image is

@@ -43,7 +43,7 @@ func (c *cluster) startHAProxy(ctx context.Context) (addr string, stop func() er
 		_, port, _ := net.SplitHostPort(m.HTTP)
 		return haproxy.Node{Etcd: m.Addr, HTTPPort: port}
 	})
-	config, err := haproxy.Config(addr, filepath.Join(c.AdminCertificate(), "ca.crt"), nodes)
+	config, err := haproxy.Config(addr, nodes)
 	if err != nil {
 		return "", nil, err
 	}

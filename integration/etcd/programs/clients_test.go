@@ -32,8 +32,11 @@ func TestClients(t *testing.T) {
 					s.tryEtcd3gw()
 					s.tryPrometheus()
 				}
+				// These come last, because they stop nodes or cut one off.
 				if authMethod.tls && s.server == "flotilla" {
-					s.tryHAProxy() // last, because it stops nodes
+					s.tryHAProxy()
+				} else {
+					s.tryHealthChecks()
 				}
 			})
 		})
@@ -154,4 +157,42 @@ func (s *store) tryPrometheus() {
 		})
 	}
 	s.w.must(server.Kill())
+}
+
+// tryHealthChecks has HAProxy pass connections on to the first node whose /health passes, as a load
+// balancer for etcd does. When that node is cut off, clients must get to another.
+func (s *store) tryHealthChecks() {
+	w, check := s.w, "check"
+	if s.tls {
+		check += " check-ssl ca-file " + caFile
+	}
+	if s.certificate {
+		check += " crt " + w.write("haproxy.pem", w.run("cat", certFile, keyFile))
+	}
+
+	servers := s.each(func(n *host) string { return "  server " + n.name + " " + n.ip + ":2379\n" })
+	w.start("haproxy", "haproxy", "-db", "-f", w.write("haproxy.cfg", `
+global
+  maxconn 100
+listen etcd
+  bind `+ownIP+`:2379
+  mode tcp
+  balance first
+  timeout connect 5s
+  timeout client 1h
+  timeout server 1h
+  option httpchk GET /health
+  default-server inter 2s fall 2 on-marked-down shutdown-sessions `+check+"\n"+strings.Join(servers, "")))
+	put := func(value string) {
+		w.until("a put through HAProxy: "+value, func() error {
+			_, err := w.try(s.etcdctl(ownIP, "put", "/service/proxied", value)...)
+			return err
+		})
+		w.start(value, s.etcdctl(ownIP, "watch", "/service/proxied", "--rev", "1")...)
+		w.until("a watch through HAProxy has it", func() error { return contains(w.log(value), value) })
+	}
+	put("before")
+	s.nodes[0].cutFrom(s.nodes[1:]...)
+	w.until("HAProxy gives up node1", func() error { return contains(w.log("haproxy"), "etcd/node1 is DOWN") })
+	put("after")
 }

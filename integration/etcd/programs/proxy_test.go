@@ -55,7 +55,7 @@ func (s *store) startProxy() *proxy {
 		_ = direct.Close()
 	}
 
-	config, err := haproxy.Config(proxyAddr, caFile, nodes)
+	config, err := haproxy.Config(proxyAddr, nodes)
 	w.must(err)
 	w.start("haproxy", "haproxy", "-db", "-f", w.write("haproxy.cfg", config))
 	p.awaitAllUp()

@@ -13,6 +13,17 @@ import (
 // page has the configuration, in its only block of the language "haproxy".
 const page = "reference/failures.md"
 
+// defaults has the settings of Debian's haproxy.cfg that the manual's configuration must override,
+// because a reader appends it to that file.
+const defaults = `defaults
+    mode http
+    option httplog
+    timeout connect 5s
+    timeout client 50s
+    timeout server 50s
+
+`
+
 // Node says where HAProxy reaches a node.
 type Node struct {
 	Etcd     string // the address of etcd's API, as HOST:PORT
@@ -20,8 +31,8 @@ type Node struct {
 }
 
 // Config returns the manual's configuration for three nodes. It changes only what a reader changes:
-// the address to listen on, the path of the CA's certificate, and the nodes' addresses.
-func Config(listen, caFile string, nodes []Node) (string, error) {
+// the address to listen on, and the nodes' addresses.
+func Config(listen string, nodes []Node) (string, error) {
 	text, err := docs.Files.ReadFile(page)
 	if err != nil {
 		return "", err
@@ -32,10 +43,7 @@ func Config(listen, caFile string, nodes []Node) (string, error) {
 	}
 	config, _, _ := strings.Cut(rest, "```")
 
-	changes := map[string]string{
-		"bind :2379":                   "bind " + listen,
-		"/etc/haproxy/flotilla-ca.crt": caFile,
-	}
+	changes := map[string]string{"bind :2379": "bind " + listen}
 	for i, n := range nodes {
 		changes[fmt.Sprintf("10.0.0.%d:2379 check port 7480", i+1)] = n.Etcd + " check port " + n.HTTPPort
 	}
@@ -49,5 +57,5 @@ func Config(listen, caFile string, nodes []Node) (string, error) {
 	if servers := strings.Count(config, " server node"); servers != len(nodes) {
 		return "", fmt.Errorf("the configuration of HAProxy in %s has %d nodes, not %d", page, servers, len(nodes))
 	}
-	return config, nil
+	return defaults + config, nil
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -64,9 +65,11 @@ func TestAdministrationOverQUIC(t *testing.T) {
 
 // TestAdministrationRefused: a refusal reaches the administrator with its reason, and at once; a
 // node that is behind in epochs is asked until it has caught up.
-func TestAdministrationRefused(t *testing.T) {
-	c := newCluster(t, newBackend(1), 1, defaultLimits())
-	cl := c.dial(t)
+func TestAdministrationRefused(t *testing.T) { synctest.Test(t, testAdministrationRefused) }
+
+func testAdministrationRefused(t *testing.T) {
+	c := newSimulatedCluster(t, newBackend(1), 1, defaultLimits())
+	cl := must[*client.Client](t)(c.dialSimulated(t, 0))
 	var e *client.Error
 	err := cl.RemoveNode(t.Context(), 1)
 	if !errors.As(err, &e) || e.Code != "unsafe" || e.Class != protocol.ClassFenced ||

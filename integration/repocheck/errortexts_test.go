@@ -34,7 +34,7 @@ var foreignTexts = []string{
 	"tls: first record does not look like a TLS handshake",
 	"tls: bad certificate",
 
-	// These are from kube-apiserver 1.37, which this module does not depend on.
+	// These are from kube-apiserver 1.38, which this module does not depend on.
 	"too old resource version",
 	"The resourceVersion for the provided watch is too old",
 	"Too large resource version",

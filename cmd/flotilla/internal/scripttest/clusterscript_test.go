@@ -52,6 +52,13 @@ func TestClusterScriptUp(t *testing.T) {
 	}
 	run("../../../../scripts/cluster.sh", "status", "-o", "json")
 
+	// A second up must not print ports on which the running nodes do not listen.
+	moved := exec.Command("../../../../scripts/cluster.sh", "up")
+	moved.Env = append(moved.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_ETCD_PORT="+strconv.Itoa(base+10))
+	if out, err := moved.CombinedOutput(); err == nil || !strings.Contains(string(out), "down first") {
+		t.Errorf("up with other ports: %v:\n%s", err, out)
+	}
+
 	readme, err := os.ReadFile("../../../../README.md")
 	testenv.Must(t, err)
 	address := func(offset int) string { return ":" + strconv.Itoa(base+offset) }

@@ -39,6 +39,7 @@ func (s *store) tryHAProxy() {
 	} else {
 		p.tryElection()
 		p.tryRollingRestart()
+		p.tryReload()
 	}
 }
 
@@ -149,6 +150,22 @@ func (p *proxy) tryRollingRestart() {
 		})
 		p.dismiss(residents, p.others(n))
 	}
+}
+
+// tryReload shows that no client stays with HAProxy's old process, which would never notice that
+// the client's node hangs.
+func (p *proxy) tryReload() {
+	residents := p.settle()
+	p.w.must(p.master.Signal(syscall.SIGUSR2))
+	for n, r := range residents {
+		p.w.until("the client of "+n.name+" has moved to the new process", func() error {
+			if r.dials.Load() == 1 {
+				return errors.New("it has its first connection")
+			}
+			return nil
+		})
+	}
+	p.dismiss(residents, nil)
 }
 
 // tryNodeWithoutPeers shows the limit that the manual names, and follows its advice.

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"sync/atomic"
 
@@ -41,6 +42,8 @@ type proxy struct {
 	*store
 	// members maps etcd's member ids to the nodes.
 	members map[uint64]*host
+	// master is HAProxy's first process, which starts a new worker at each reload.
+	master *os.Process
 }
 
 func (s *store) startProxy() *proxy {
@@ -57,7 +60,7 @@ func (s *store) startProxy() *proxy {
 
 	config, err := haproxy.Config(proxyAddr, nodes)
 	w.must(err)
-	w.start("haproxy", "haproxy", "-db", "-f", w.write("haproxy.cfg", config))
+	p.master = w.start("haproxy", "haproxy", "-W", "-db", "-f", w.write("haproxy.cfg", config))
 	p.awaitAllUp()
 	return p
 }
@@ -149,12 +152,11 @@ type resident struct {
 func (p *proxy) settle() map[*host]*resident {
 	p.awaitAllUp()
 	residents := map[*host]*resident{}
-	var spare []*plainClient
 	p.w.until("each node has a client of HAProxy", func() error {
 		c := p.connect(proxyAddr)
 		n := p.members[c.member()]
 		if residents[n] != nil {
-			spare = append(spare, c) // While it is open, HAProxy prefers the other nodes.
+			_ = c.Close()
 			return errors.New("two went to " + n.name)
 		}
 		idle := c.Watch(p.w.Context(), idleKey, clientv3.WithCreatedNotify())
@@ -165,9 +167,6 @@ func (p *proxy) settle() map[*host]*resident {
 		}
 		return nil
 	})
-	for _, c := range spare {
-		_ = c.Close()
-	}
 	return residents
 }
 

@@ -106,7 +106,7 @@ func TestReadmeComparesLibrariesByMeasuredFigures(t *testing.T) {
 	for _, claim := range []string{
 		fmt.Sprintf("With one group, flotilla writes %.1f to %.1f times as fast", slices.Min(cloud), slices.Max(cloud)),
 		fmt.Sprintf("on a cloud's disks, and %.1f to %.1f times on a local one", slices.Min(local), slices.Max(local)),
-		fmt.Sprintf("A lone client reads %.1f times as fast from hashicorp/raft",
+		fmt.Sprintf("a lone client reads %.1f times as fast from hashicorp/raft",
 			1/lead("Linearizable reads, 1 client", "raft-wal")),
 	} {
 		if !strings.Contains(readme, claim) {

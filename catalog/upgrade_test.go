@@ -42,7 +42,7 @@ func TestUpgradeWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 }
 
 // Each version refuses the formats above its own: 4 for version 0.2, 5 for 0.3, 6 for 0.4, 7 for
-// 0.5, 8 for 0.6, 9 for 0.7, 10 for 0.8, and 11 for 0.9.
+// 0.5, 8 for 0.6, 9 for 0.7, 10 for 0.8, 11 for 0.9, and 12 for 0.10.
 func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
 	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)
@@ -52,6 +52,7 @@ func TestLevelIsCarriedInTheFormat(t *testing.T) {
 	wantFormatAfter(t, RaiseLevel{To: level.Version08, Founders: nodes(1, 2, 3)}, level.Version08, 10)
 	wantFormatAfter(t, RaiseLevel{To: level.Version09, Founders: nodes(1, 2, 3)}, level.Version09, 11)
 	wantFormatAfter(t, RaiseLevel{To: level.Version10, Founders: nodes(1, 2, 3)}, level.Version10, 12)
+	wantFormatAfter(t, RaiseLevel{To: level.Version11, Founders: nodes(1, 2, 3)}, level.Version11, 13)
 }
 
 func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
@@ -82,7 +83,7 @@ func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 }
 
 // Each file is the catalog of a single node of that version, after `flotilla keyspace create team`.
-// That of 0.9 also has names that were given up.
+// Those of 0.9 and 0.10 also have names that were given up.
 func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 	for _, release := range []struct {
 		version string
@@ -95,6 +96,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 		{"0.7", level.Version07, 9},
 		{"0.8", level.Version08, 10},
 		{"0.9", level.Version09, 11},
+		{"0.10", level.Version10, 12},
 	} {
 		t.Run(release.version, func(t *testing.T) {
 			path := unpackCatalog(t, "testdata/catalog-"+release.version+".db.gz")
@@ -104,7 +106,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 				ID:         node.ID,
 				Generation: node.Generation,
 				Addr:       node.Addr,
-				Version:    MarkVersion("0.10"),
+				Version:    MarkVersion("0.11"),
 			}
 
 			for _, step := range []struct {
@@ -114,7 +116,7 @@ func TestReleasedCatalogKeepsItsFormatUntilTheLevelRises(t *testing.T) {
 			}{
 				{RaiseLevel{To: level.Top}, release.level, release.format},
 				{upgraded, release.level, release.format},
-				{RaiseLevel{To: level.Top}, level.Version10, 12},
+				{RaiseLevel{To: level.Top}, level.Version11, 13},
 			} {
 				apply(t, c, 1, step.change)
 				v := c.View()
@@ -146,7 +148,7 @@ func unpackCatalog(t *testing.T, fixture string) string {
 func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 	releases := []string{
 		"0.3+born+c5", "0.4+l4+born+c5", "0.5+l5+born+c5", "0.6+l6+born+c5", "0.7+l7+born+c5", "0.8+l8+born+c5",
-		"0.9+l9+born+c5",
+		"0.9+l9+born+c5", "0.10+l10+born+c5",
 	}
 	for _, older := range releases {
 		t.Run(older, func(t *testing.T) { wantRaiseLevelToReject(t, older) })
@@ -155,7 +157,7 @@ func TestRaiseLevelWaitsForEveryNodeAndRejectsOlderOnes(t *testing.T) {
 
 func wantRaiseLevelToReject(t *testing.T, older string) {
 	c, _ := bootstrapped(t)
-	this, raise := MarkVersion("0.10"), RaiseLevel{To: level.Top}
+	this, raise := MarkVersion("0.11"), RaiseLevel{To: level.Top}
 	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
 	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
 	lateBootstrap := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}

@@ -16,10 +16,10 @@ import (
 )
 
 // TestFloorRollsFromTheLastRelease takes a finalized cluster of the last release forward, back and
-// forward again. It stays at the floor, and the command of that release works throughout.
+// forward again. It keeps its level, and the command of that release works throughout.
 func TestFloorRollsFromTheLastRelease(t *testing.T) {
 	c := startFloorCluster(t, oldProgram(t))
-	c.rollThereAndBack(t)
+	c.rollThereAndBack(t, oldProgram(t), level.Top-1)
 }
 
 // floorCluster is three nodes with a keyspace. Its commands are those of the program in c.bin.
@@ -92,12 +92,13 @@ func (c *floorCluster) underLoad(t *testing.T, at []int, step func()) {
 	})
 }
 
-// rollThereAndBack restarts one node after the other with this version, with the last release, and
-// with this version again. Each node leads the keyspace when it stops.
-func (c *floorCluster) rollThereAndBack(t *testing.T) {
+// rollThereAndBack restarts one node after the other with this version, with the program older, and
+// with this version again. Each node leads the keyspace when it stops. After each round the cluster
+// must be at the level at.
+func (c *floorCluster) rollThereAndBack(t *testing.T, older string, at level.Level) {
 	t.Helper()
-	c.bin = oldProgram(t)
-	for round, bin := range []string{c.today, oldProgram(t), c.today} {
+	c.bin = older
+	for round, bin := range []string{c.today, older, c.today} {
 		for _, n := range c.nodes {
 			t.Logf("round %d: node %d changes its program", round, n.ID)
 			c.lead(t, c.shop.group, n.ID)
@@ -108,7 +109,7 @@ func (c *floorCluster) rollThereAndBack(t *testing.T) {
 				c.startNode(t, n.ID)
 			})
 		}
-		c.wantLevel(t, level.Floor)
+		c.wantLevel(t, at)
 		c.wantAllKeys(t)
 	}
 

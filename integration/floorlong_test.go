@@ -40,22 +40,22 @@ func (c *floorCluster) restartWith(t *testing.T, bin string, ids ...int) {
 	}
 }
 
-// startUnfinalized returns a cluster of 0.8 whose nodes all run the last release.
+// startUnfinalized returns a cluster of 0.8 whose nodes all run 0.9.
 func startUnfinalized(t *testing.T) *floorCluster {
 	t.Helper()
 	c := startFloorCluster(t, earlierProgram(t, "FLOTILLA_08"))
-	c.restartWith(t, oldProgram(t), 1, 2, 3)
+	c.restartWith(t, earlierProgram(t, "FLOTILLA_09"), 1, 2, 3)
 	c.startAll(t)
 	c.wantLevel(t, level.Version08)
 	return c
 }
 
 func TestFloorRollsFromLevel8(t *testing.T) {
-	startUnfinalized(t).rollThereAndBack(t)
+	startUnfinalized(t).rollThereAndBack(t, earlierProgram(t, "FLOTILLA_09"), level.Floor)
 }
 
-// While a node is down the level cannot rise. The node of the last release goes on with the vote of
-// the one that waits, and does the leader's work, such as ending leases.
+// While a node is down the level cannot rise. The node of 0.9 goes on with the vote of the one that
+// waits, and does the leader's work, such as ending leases.
 func TestFloorLeavesTheWorkToTheLastRelease(t *testing.T) {
 	c := startUnfinalized(t)
 	c.lead(t, c.shop.group, 1)
@@ -105,7 +105,7 @@ func TestFloorRefusesOlderPeers(t *testing.T) {
 	must(t, c.nodes[0].Stop(bounded(t)))
 	c.nodes[0].bin = c.today
 	must(t, c.Start(1))
-	c.awaitLog(t, 1, "is older than flotilla 0.9, and cannot run beside 0.10")
+	c.awaitLog(t, 1, "is older than flotilla 0.9, and cannot run beside 0.11")
 	must(t, c.putAndRead(t, 2))
 
 	c.Kill(1)
@@ -138,7 +138,7 @@ func TestFloorIsReachedWithoutLostNodes(t *testing.T) {
 			c.wantAllKeys(t) // so that the survivor has them
 			c.restartWith(t, c.today, loss.survivors...)
 			if loss.oldCommand {
-				c.bin = oldProgram(t)
+				c.bin = earlierProgram(t, "FLOTILLA_09")
 			}
 			c.wantWaiting(t, 1, loss.gone)
 
@@ -201,7 +201,7 @@ func (c *floorCluster) wantWaiting(t *testing.T, id int, gone string) {
 		"HTTP":          func() error { return errOf(c.Get(id, "/v1/kv/refused")) },
 		"browser":       func() error { return errOf(c.Get(id, "/v1/keyspaces/shop/keys")) },
 	}
-	// A command learns of the other nodes, and goes on to one of the last release if there is one.
+	// A command learns of the other nodes, and goes on to one of 0.9 if there is one.
 	if !slices.ContainsFunc(c.Running(), func(id int) bool { return c.nodes[id-1].bin != c.today }) {
 		requests["kv"] = func() error { return errOf(command(brief, "kv", "put", "refused", "v")) }
 		requests["command"] = func() error { return errOf(command(brief, "keyspace", "list")) }

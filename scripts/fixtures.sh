@@ -6,8 +6,8 @@
 # The programs are kept in bin/, or in the folder FLOTILLA_RELEASES. It needs Linux and the git history.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-commits=([1]=9afe1c3 [2]=36900b6 [3]=2f946b7 [4]=d2de8835 [5]=d245e5d7 [6]=bf28cffce [7]=b152776e0 [8]=dc8754a3d [9]=6011c82cd)
-names=(0.1 0.2 0.3 0.4 0.5 0.6 0.7 0.8 0.9 0.9-level2 0.9-level8 0.5-revoked-node 0.8-embedder)
+commits=([1]=9afe1c3 [2]=36900b6 [3]=2f946b7 [4]=d2de8835 [5]=d245e5d7 [6]=bf28cffce [7]=b152776e0 [8]=dc8754a3d [9]=6011c82cd [10]=d4ebc0350)
+names=(0.1 0.2 0.3 0.4 0.5 0.6 0.7 0.8 0.9 0.10 0.9-level2 0.9-level8 0.5-revoked-node 0.8-embedder)
 usage() { sed -n '2,6p' scripts/fixtures.sh | sed 's/^# \{0,1\}//'; }
 case "${1:-}" in
 "") ;;

@@ -7,7 +7,7 @@ set -Eeuo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cluster=$root/integration/kubernetes/cluster/cluster.sh
 parts=(values habits resources movein crashes many releases upgrade nodes disasters issuer)
-previous=6011c82cd # version 0.9, the last release
+previous=d4ebc0350 # version 0.10, the last release
 
 usage() {
 	sed -n '2,5s/^# //p' "$0"

@@ -151,7 +151,7 @@ check_smoke() {
 	has_licences $program deb/usr/share/doc/flotilla/licenses
 	links_resolve share/doc/flotilla
 	links_resolve deb/usr/share/doc/flotilla
-	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.10
+	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.11
 	cmp "$root/deploy/grafana/dashboard.json" deb/usr/share/flotilla/dashboard.json
 	cmp "$root/deploy/prometheus/alerts.yaml" deb/usr/share/flotilla/helm/flotilla/files/alerts.yaml
 	says '^\.TH' zcat deb/usr/share/man/man1/flotilla.1.gz

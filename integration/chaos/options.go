@@ -52,7 +52,7 @@ Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 inter
 
 // The release at which the fault upgrade begins, and its commit. Older ones cannot run beside this
 // version.
-const lastRelease, lastReleaseCommit = "0.9", "6011c82cd"
+const lastRelease, lastReleaseCommit = "0.10", "d4ebc0350"
 
 // options holds the settings of one run: the flags that help describes, with every default
 // filled in.

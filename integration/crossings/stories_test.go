@@ -21,11 +21,11 @@ type beginning struct {
 }
 
 var (
-	oneSite  = beginning{4, 1, "3 nodes of level 10"}
-	oneByOne = beginning{5, 2, "3 nodes of level 10, [east follows prod --forward=false]"}
-	bothWays = beginning{35, 2, "3 nodes of level 10, [east is the standby of all except []][west is the standby"}
+	oneSite  = beginning{4, 1, "3 nodes of level 11"}
+	oneByOne = beginning{5, 2, "3 nodes of level 11, [east follows prod --forward=false]"}
+	bothWays = beginning{35, 2, "3 nodes of level 11, [east is the standby of all except []][west is the standby"}
 	// Its sites have a CA each.
-	twoCAs = beginning{104, 2, "3 nodes of level 10, [east is the standby of all except []]"}
+	twoCAs = beginning{104, 2, "3 nodes of level 11, [east is the standby of all except []]"}
 )
 
 // story is a fixed sequence of steps, which the model checks as it does those of a seed. A step is

@@ -37,7 +37,7 @@ var nodeDirs = []string{released.NodeDir(1), released.NodeDir(2), released.NodeD
 // and then starts today's nodes on its directories.
 func TestReleasedDataOpensWhole(t *testing.T) {
 	names := []string{"0.9-level2", "0.9-level8", "0.5-revoked-node"}
-	for l := level.Level(1); l <= level.Floor; l++ { // So each new release needs a fixture.
+	for l := level.Level(1); l < level.Top; l++ { // So each new release needs a fixture.
 		names = append(names, l.Release())
 	}
 	for _, name := range names {

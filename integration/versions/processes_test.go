@@ -20,7 +20,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-var release = flag.String("release", "6011c82cd", "the commit of the last release")
+var release = flag.String("release", "d4ebc0350", "the commit of the last release")
 
 // patience bounds each wait for a process.
 const patience = time.Minute

@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# A release of version 0.9 is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
+# A release of version 0.10 is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
 
 credentials() { kubectl get secret flotilla-ca flotilla-keyspace-team-a -o 'jsonpath={.items[*].data}'; }
 
-step "the chart and the image of version 0.9"
+step "the chart and the image of version 0.10"
 helm install flotilla /var/previous/deploy/helm/flotilla --set 'image=flotilla:previous,keyspaces={team-a}' --wait >/dev/null
 manual tenant
 credentials >before
@@ -26,7 +26,7 @@ helm rollback flotilla 1 --wait --timeout 10m
 eventually says '^shop$' client prod get greeting
 
 step "upgraded again and finalized, the resource has its retention"
-upgrade --set image=flotilla:latest,upgradeLevel=10 --timeout 10m >/dev/null
+upgrade --set image=flotilla:latest,upgradeLevel=11 --timeout 10m >/dev/null
 healthy_with 1 2 3
 eventually says 'compaction.*1h' admin keyspace show "$(field shop prod .status.keyspace)"
 says '^shop$' client prod get greeting

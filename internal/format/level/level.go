@@ -51,10 +51,13 @@ const (
 	Version09 Level = 9
 	// Version10 is the level of version 0.10.
 	Version10 Level = 10
+	// Version11 is the level of version 0.11.
+	Version11 Level = 11
 
 	// Top is the highest level that this program knows.
-	Top = Version10
-	// Floor is the lowest level at which a cluster serves. It is the top level of the last release.
+	Top = Version11
+	// Floor is the lowest level at which a cluster serves. It is the top level of the oldest
+	// release whose nodes may run beside this program.
 	Floor = Version09
 )
 

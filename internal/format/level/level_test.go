@@ -18,6 +18,7 @@ var released = map[Level]uint32{
 	Version07: 0xef167a41,
 	Version08: 0x2365b165,
 	Version09: 0x268405f6,
+	Version10: 0xa7c57d54,
 }
 
 // A row that is copied from its neighbour would tell the cluster that a released version knows

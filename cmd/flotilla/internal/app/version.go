@@ -15,7 +15,7 @@ import (
 )
 
 // Release is the name of this version of flotilla. scripts/package.sh reads it from this line.
-const Release = "0.10"
+const Release = "0.11"
 
 func versionCommand(sh *shell.Shell) *cli.Command {
 	return &cli.Command{

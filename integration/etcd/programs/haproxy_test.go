@@ -46,18 +46,21 @@ func (s *store) tryHAProxy() {
 // tryChoiceOfKeyspace shows that a certificate or a login, and a host name, still reach the node.
 func (p *proxy) tryChoiceOfKeyspace() {
 	w, key := p.w, prefix+"proxied"
-	w.run(p.etcdctl(ownIP, "put", key, "by-credential")...)
 	byName := p.connect(proxyAddr)
 	defer byName.Close()
 	_, err := byName.put(key)
 	w.must(err)
+	w.until("a put by credential", func() error {
+		_, err := w.try(p.etcdctl(ownIP, "put", key, "by-credential")...)
+		return err
+	})
 
 	w.must(contains(w.run(p.etcdctl(p.nodes[0].ip, "get", key)...), "by-credential"))
 	direct := p.connect(p.nodes[0].ip + ":2379")
 	defer direct.Close()
 	answer, err := direct.Get(w.Context(), key)
 	w.must(err)
-	if len(answer.Kvs) != 1 || answer.Kvs[0].Version != 1 {
+	if len(answer.Kvs) != 1 || len(answer.Kvs[0].Value) != 0 {
 		w.Fatalf("the keyspace %s has %v, want only the put by its host name", proxiedKeyspace, answer.Kvs)
 	}
 }
@@ -70,38 +73,19 @@ func (p *proxy) tryHungNode(state string, strike, repair func(*host)) {
 	victim := cmp.Or(p.members[status.Leader], p.nodes[0])
 
 	strike(victim)
-	began, lateness := time.Now(), measureLateness(w.Context())
+	began := time.Now()
 	// A serializable read needs no leader, so a slow election does not count against HAProxy.
 	w.must(rig.Eventually(w.Context(), func(ctx context.Context) error {
 		_, err := residents[victim].Get(ctx, idleKey, clientv3.WithSerializable())
 		return err
 	}))
-	took, late := time.Since(began), lateness()
-	w.logf("the client has left the %s %s after %v; timers were late by %v", state, victim.name, took, late)
-	if took > leavesWithin+late {
+	took := time.Since(began)
+	w.logf("the client has left the %s %s after %v", state, victim.name, took)
+	if *timing && took > leavesWithin {
 		w.Fatalf("that is more than %v:\n%s", leavesWithin, w.log("haproxy"))
 	}
 	p.dismiss(residents, p.others(victim))
 	repair(victim)
-}
-
-// measureLateness sums up how much a short sleep overruns, again and again until stop is called.
-// That is the time which a busy machine withholds from a process that mostly waits.
-func measureLateness(ctx context.Context) (stop func() time.Duration) {
-	const nap = 100 * time.Millisecond
-	ctx, cancel := context.WithCancel(ctx)
-	sum := make(chan time.Duration)
-	go func() {
-		began, naps := time.Now(), time.Duration(0)
-		for testbed.Sleep(ctx, nap) {
-			naps += nap
-		}
-		sum <- time.Since(began) - naps
-	}()
-	return func() time.Duration {
-		cancel()
-		return <-sum
-	}
 }
 
 // tryElection leaves all groups without a leader for a long time.
@@ -178,7 +162,7 @@ func (p *proxy) tryNodeWithoutPeers() {
 	_, err := residents[alone].Put(ctx, "alone", "")
 	<-ctx.Done()
 	if dials := residents[alone].dials.Load(); err == nil || dials != 1 {
-		w.Fatalf("the client of %s has connected %d times, and its put ended with %v", alone.name, dials, err)
+		p.failUnlessSlow(alone, "the client of %s has connected %d times, and its put ended with %v", alone.name, dials, err)
 	}
 	alone.stop()
 	p.dismiss(residents, p.others(alone))

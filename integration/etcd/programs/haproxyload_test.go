@@ -21,11 +21,8 @@ import (
 //
 // The test is not parallel, because its load would starve the others.
 func TestHAProxyUnderSaturation(t *testing.T) {
-	if *subject != "flotilla" {
-		t.Skip("the configuration is for flotilla")
-	}
 	isolated(t, func(w *sandbox) {
-		p := w.store(*subject, byCertificate, proxyHosts...).startProxy()
+		p := w.store("flotilla", byCertificate, proxyHosts...).startProxy()
 		residents, checkWatch := p.settle(), p.watchOverHTTP1()
 		var clients []*plainClient
 		for range 30 {

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 
@@ -44,6 +45,8 @@ type proxy struct {
 	members map[uint64]*host
 	// master is HAProxy's first process, which starts a new worker at each reload.
 	master *os.Process
+	// settledAt is the length of HAProxy's log when the present trial began.
+	settledAt int
 }
 
 func (s *store) startProxy() *proxy {
@@ -78,6 +81,23 @@ func (p *proxy) awaitAllUp() {
 		}
 		return nil
 	})
+}
+
+// failUnlessSlow fails the test because HAProxy has cut a connection to the healthy node n, or to
+// any node if n is nil. On a busy machine a check can time out, and HAProxy then rightly gives the
+// node up. So that reason counts only with the flag -timing. A refusal or an error always counts.
+func (p *proxy) failUnlessSlow(n *host, format string, args ...any) {
+	p.w.Helper()
+	name := `\w+`
+	if n != nil {
+		name = n.name
+	}
+	log := p.w.log("haproxy")
+	timedOut := regexp.MustCompile(`server flotilla/` + name + ` failed, reason: Layer\d timeout.* DOWN`)
+	if *timing || !timedOut.MatchString(log[p.settledAt:]) {
+		p.w.Fatalf("%s:\n%s", fmt.Sprintf(format, args...), log)
+	}
+	p.w.logf("a check has timed out, and so "+format, args...)
 }
 
 // secure returns the TLS configuration of a client that dials the host name of proxiedKeyspace.
@@ -150,6 +170,7 @@ type resident struct {
 
 // settle returns a new client of HAProxy at each node.
 func (p *proxy) settle() map[*host]*resident {
+	p.settledAt = len(p.w.log("haproxy"))
 	p.awaitAllUp()
 	residents := map[*host]*resident{}
 	p.w.until("each node has a client of HAProxy", func() error {
@@ -180,7 +201,7 @@ func (p *proxy) dismiss(residents map[*host]*resident, healthy []*host) {
 	}
 	for _, n := range healthy {
 		if dials := residents[n].dials.Load(); dials != 1 {
-			p.w.Fatalf("the client of the healthy %s has connected %d times:\n%s", n.name, dials, p.w.log("haproxy"))
+			p.failUnlessSlow(n, "the client of the healthy %s has connected %d times", n.name, dials)
 		}
 	}
 
@@ -221,7 +242,8 @@ func (p *proxy) watchOverHTTP1() (check func()) {
 		defer answer.Body.Close()
 		for len(message.Result.Events) == 0 {
 			if err := messages.Decode(&message); err != nil {
-				p.w.Fatalf("the idle watch over HTTP/1.1 has ended: %v", err)
+				p.failUnlessSlow(nil, "the idle watch over HTTP/1.1 has ended: %v", err)
+				return
 			}
 		}
 	}

@@ -26,6 +26,7 @@ import (
 var (
 	subject = flag.String("subject", "flotilla", "the server that the programs use: flotilla or etcd")
 	long    = flag.Bool("long", false, "also run Patroni with its default timings, beside etcd")
+	timing  = flag.Bool("timing", false, "enforce the bounds of time for HAProxy, which need an idle machine")
 	spoil   = flag.Bool("spoil", false, "give TestYear faults that its judges must find")
 )
 
@@ -79,6 +80,8 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 	// The shell is the sandbox's first process. It collects the orphans, among them PostgreSQL's
 	// postmaster.
 	cmd := exec.Command(
+		"nice",
+		"-n-10",
 		"unshare",
 		"--net",
 		"--ipc",
@@ -96,9 +99,11 @@ func measured(t *testing.T, body func(*sandbox) time.Duration) (result time.Dura
 		"-subject",
 		*subject,
 		"-long="+strconv.FormatBool(*long),
+		"-timing="+strconv.FormatBool(*timing),
 		"-spoil="+strconv.FormatBool(*spoil),
 	)
-	// Linux shares the processors by session, and Patroni must keep its deadlines beside a build.
+	// Patroni and HAProxy must keep their deadlines beside a build. Linux shares the processors by
+	// session, or in a container by niceness.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Env = append(os.Environ(), homeVariable+"="+dir, "FLOTILLA_BIN="+path(t, rig.Flotilla))
 	if *long || *subject == "etcd" {

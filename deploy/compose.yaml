@@ -2,7 +2,7 @@
 #
 #   docker compose up --no-start node1 node2 node3 cli
 #   docker compose run --rm cert init --out ca
-#   docker compose run --rm cert client --ca ca --validity 10y --out client
+#   docker compose run --rm cert client --ca ca --role all --validity 10y --out client
 #   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --validity 10y --out /node$n/tls; done
 #   docker compose run --rm cert token --out /node1/tls
 #   docker compose up -d
@@ -20,7 +20,7 @@
 # To issue them again, without a restart:
 #
 #   for n in 1 2 3; do docker compose run --rm cert node --ca ca --node-id $n --host node$n,localhost,127.0.0.1 --validity 10y --out /node$n/tls --force; done
-#   docker compose run --rm cert client --ca ca --validity 10y --out client --force
+#   docker compose run --rm cert client --ca ca --role all --validity 10y --out client --force
 #   docker compose run --rm cert client --ca ca --keyspace team-a --validity 10y --out team-a --force
 #   docker compose up --no-start cli
 #   docker cp "$(docker compose ps -aq cli):/data/team-a" .

@@ -59,7 +59,7 @@ func (r *pageRunner) failOver(blocks []block) {
 	r.must(`flotilla cert init --out site-a-ca
 		mkdir machine-site-a
 		flotilla cert node --ca site-a-ca --node-id 1 --host 127.0.0.1 --out machine-site-a/tls
-		flotilla cert client --ca site-a-ca --out site-a-admin
+		flotilla cert client --ca site-a-ca --role all --out site-a-admin
 		flotilla cert client --ca site-a-ca --keyspace prod --out tenant
 		cat ca/ca.crt >>tenant/ca.crt`)
 	r.write("machine-site-a/flotilla.yaml", r.localize(fmt.Sprintf(
@@ -86,7 +86,7 @@ func (r *pageRunner) startOldEtcd() {
 	r.must(`etcd --version
 		flotilla cert init --out etcd-ca
 		flotilla cert node --ca etcd-ca --node-id 1 --host 127.0.0.1 --out etcd-server
-		flotilla cert client --ca etcd-ca --out etcd`)
+		flotilla cert client --ca etcd-ca --role all --out etcd`)
 	peer := func(i int) string { return "http://" + r.address(oldEtcdPorts+3+i) }
 	for i := range 3 {
 		r.start(fmt.Sprintf(`etcd --name m%d --listen-client-urls %s --advertise-client-urls %[2]s \

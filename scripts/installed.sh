@@ -74,7 +74,7 @@ links_resolve() {
 # certificates PROGRAM writes ca, client and tls-1 to tls-3.
 certificates() {
 	"$1" cert init --out ca
-	"$1" cert client --ca ca --out client
+	"$1" cert client --ca ca --role all --out client
 	for n in 1 2 3; do "$1" cert node --ca ca --node-id $n --host "node$n" --out tls-$n; done
 } >/dev/null
 
@@ -212,7 +212,7 @@ check_tar() {
 		install -d -o flotilla -m 700 /etc/flotilla/tls /etc/flotilla/sources /var/lib/flotilla
 		cd /root
 		flotilla cert init --out ca
-		flotilla cert client --ca ca --out client
+		flotilla cert client --ca ca --role all --out client
 		flotilla cert node --ca ca --node-id 1 --host single --out tls
 		install -o flotilla -m 600 tls/* /etc/flotilla/tls
 		printf 'node-id: 1\nbootstrap: true\n' >>$config

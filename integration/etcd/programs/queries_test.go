@@ -56,7 +56,7 @@ func (w *sandbox) scrapedNode(rules string) {
 	run := func(line string) { w.run(append([]string{flotilla}, strings.Fields(line)...)...) }
 	run("cert init --out ca")
 	run("cert node --ca ca --node-id 1 --host " + ownIP + " --out tls")
-	run("cert client --ca ca --out admin")
+	run("cert client --ca ca --role all --out admin")
 	run("cert client --ca ca --role metrics --out metrics")
 	w.shortenCA()
 	w.start(

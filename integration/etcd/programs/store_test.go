@@ -65,13 +65,13 @@ func (w *sandbox) store(server string, authMethod authMethod, frontHosts ...stri
 
 	flotilla := path(w.T, rig.Flotilla)
 	w.run(flotilla, "cert", "init", "--out", "ca")
-	w.run(flotilla, "cert", "client", "--ca", "ca", "--out", "admin")
-	tenant := []string{flotilla, "cert", "client", "--ca", "ca", "--out", "tenant"}
-	if server == "flotilla" { // etcd does not take a certificate that is restricted to a keyspace
-		tenant = append(tenant, "--keyspace", s.keyspace)
+	w.run(flotilla, "cert", "client", "--ca", "ca", "--role", "all", "--out", "admin")
+	rights := "--keyspace=" + s.keyspace
+	if server != "flotilla" { // etcd does not take a certificate that is restricted to a keyspace
+		rights = "--role=all"
 	}
 
-	w.run(tenant...)
+	w.run(flotilla, "cert", "client", "--ca", "ca", rights, "--out", "tenant")
 	w.run("chown", "-R", "nobody", "tenant")
 	for i := 1; i <= 3; i++ {
 		n := w.host("node"+strconv.Itoa(i), i)

@@ -63,7 +63,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
 					ca,
-					cmdline.Text("role", "", "the client's role, `all|read-only|metrics|keyspace|proxy|standby` (default: all, limited by the next two flags)"),
+					cmdline.Text("role", "", "the client's role, `all|read-only|metrics|keyspace|proxy|standby`; a new certificate needs this or --keyspace"),
 					cmdline.Text("keyspace", "", "allow only keyspace `NAME`, at the etcd port"),
 					cmdline.Toggle("read-only", "allow only reads"),
 					cluster,

@@ -137,18 +137,29 @@ func restrictRights(s *cmdline.Settings, rights pki.Rights, role string) pki.Rig
 	return rights
 }
 
+// requireNamedRights refuses a certificate whose rights neither --role nor --keyspace names. They
+// must be given on the command line, because an environment variable may have been set for another
+// command. unreadable says why the certificate in --out cannot supply them, if there is one.
+func requireNamedRights(s *cmdline.Settings, unreadable error) {
+	const advice = "give --keyspace NAME for a tenant, --role all for an administrator, or another --role"
+	switch {
+	case s.Find("role").Origin == cmdline.FromFlag || s.Find("keyspace").Origin == cmdline.FromFlag:
+	case unreadable != nil:
+		s.Refuse("%v, so its rights cannot be kept: %s", unreadable, advice)
+	case s.On("force"):
+		s.Refuse("--out has no certificate whose rights could be kept: %s", advice)
+	default:
+		s.Refuse("name the certificate's rights: %s; to renew the one in --out, add --force", advice)
+	}
+}
+
 // readClientRights returns the rights of the certificate that `flotilla cert client` issues.
 // changes has a note for the user on each way in which it differs from the certificate that it
 // replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
-	// If the old rights cannot be read, the user must name the new ones with --role or --keyspace.
-	// They must be given on the command line, because an environment variable may have been set for
-	// another command.
-	if err != nil && s.Find("role").Origin != cmdline.FromFlag && s.Find("keyspace").Origin != cmdline.FromFlag {
-		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
-	}
 	if old == nil {
+		requireNamedRights(s, err)
 		return applyRightsFlags(s, pki.AllRights()), nil
 	}
 

@@ -49,6 +49,10 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 
 // TrustAuthorities makes a keyspace accept, at the etcd port, the client certificates that further
 // CAs have issued. Use pki.ParseAuthorities to read the CAs from a file.
+//
+// If another keyspace accepts the same clients, the call fails with ErrPrecondition until an
+// operator has chosen where they go if they name no keyspace, as with `flotilla keyspace trust
+// --no-home` or package declared.
 func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	var der []byte
 	for _, a := range authorities {

@@ -54,24 +54,31 @@ func planTrust(ctx context.Context, t *task, q ops.TrustRequest) (ops.TrustPlan,
 	}
 	view := t.host().View()
 	return ops.TrustPlan{
-		Warnings: certauth.Warnings(view, q.Keyspace, ca, q.Move),
+		Warnings: certauth.Warnings(view, q.Keyspace, ca, certauth.ChoiceOf(q.Move, q.NoHome)),
 		Bound:    certauth.IsBound(view, ca),
 	}, nil
 }
 
-// moveClients makes the keyspace trust a CA, and binds the CA to it. The CA's clients then reach
-// this keyspace by default.
+// moveClients makes the keyspace trust a CA, and binds the CA to it, or to no keyspace. That
+// decides where the CA's clients go by default.
 func moveClients(ctx context.Context, t *task, q ops.TrustRequest) (ops.None, error) {
 	ca, err := x509.ParseCertificate(q.Authority)
 	if err != nil {
 		return ops.None{}, badRequest(err.Error())
+	}
+	if q.NoHome {
+		return ops.None{}, t.host().Admin().ClearHome(ctx, q.Keyspace, ca)
 	}
 	return ops.None{}, t.host().Admin().MoveClients(ctx, q.Keyspace, ca)
 }
 
 // trustRequestText names the CA by the first eight bytes of its fingerprint.
 func trustRequestText(q ops.TrustRequest) (keyspace, target string) {
-	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
+	target = fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
+	if q.NoHome {
+		target += " --no-home"
+	}
+	return q.Keyspace, target
 }
 
 // setIssuers sets the other flotilla clusters whose certificates the keyspace accepts.

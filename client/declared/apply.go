@@ -53,8 +53,9 @@ const (
 	// creating creates keyspaces with their quota and settings. It also lets existing keyspaces
 	// inherit the cluster's settings again.
 	creating
-	// bindingCAs adds the trusted CAs that are bound to a keyspace, one at a time. The clients of
-	// such a CA reach that keyspace if they name none.
+	// choosingHomes says where the clients of CAs go if they name no keyspace, one CA at a time.
+	choosingHomes
+	// bindingCAs adds the trusted CAs that get their home from the order of the file, one at a time.
 	bindingCAs
 	// admitting changes the other trusted CAs. Then it opens keyspaces, and resumes suspended ones.
 	admitting
@@ -135,7 +136,7 @@ func (r *run) runPhase(ctx context.Context, current phase, steps []step) bool {
 			return false
 		}
 		return r.inOrder(ctx, steps)
-	case bindingCAs:
+	case choosingHomes, bindingCAs:
 		return r.inOrder(ctx, steps)
 	default:
 		r.concurrently(ctx, steps)

@@ -101,7 +101,7 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 		old, next := etcdtest.NewAuthority(t, "old"), etcdtest.NewAuthority(t, "next")
 		c.apply(fmt.Sprintf(`keyspaces: [{name: kept, open: true, trust: [pem: %q]}]`, pemOf(old.Certificate)))
 		file := fmt.Sprintf(
-			`{cluster: {settings: {compaction: 1h}}, keyspaces: [{name: z, quota: 1Mi, trust: [pem: %q]},
+			`{cluster: {settings: {compaction: 1h}}, keyspaces: [{name: z, quota: 1Mi, trust: [{pem: %q, home: true}]},
 			{name: kept, open: false, settings: {compaction: off}, trust: [pem: %[1]q]}]}`,
 			pemOf(next.Certificate),
 		)
@@ -137,7 +137,7 @@ func TestARunThatIsInterruptedAtEachStepIsSafeAndEnds(t *testing.T) {
 		moved := isHome("kept")
 		c.apply(before)
 		if !wasFirst || !moved || c.dump() != before {
-			t.Errorf("the first in the file is the home: %v; home moves it: %v; the dump was\n%s\nand is\n%s",
+			t.Errorf("the declared one is the home: %v; home moves it: %v; the dump was\n%s\nand is\n%s",
 				wasFirst, moved, before, c.dump())
 		}
 	})

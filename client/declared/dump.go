@@ -28,12 +28,12 @@ func (s *State) File() File {
 	}
 
 	// Several keyspaces may trust one CA. Its home is the keyspace that gets its clients if they
-	// name no keyspace. a.home[i] says whether a is the home of the CA a.Trust[i]. The file states
-	// the home only for a CA that some other keyspace trusts too, so first collect those CAs.
+	// name no keyspace. The file states the home only if an operator has chosen it, or if some
+	// other keyspace trusts the CA too. So first collect the CAs of the second kind.
 	trustedElsewhere := map[certauth.ID]bool{}
 	for _, a := range s.Keyspaces {
 		for i, ca := range a.Trust {
-			if !a.home[i] {
+			if !a.routes[i].Home {
 				trustedElsewhere[certauth.IDOf(ca)] = true
 			}
 		}
@@ -47,7 +47,9 @@ func (s *State) File() File {
 		k := a.Declare(name)
 		k.Settings = withUnits(k.Settings)
 		for i, ca := range a.Trust {
-			k.Trust[i].Home = a.home[i] && trustedElsewhere[certauth.IDOf(ca)]
+			route := a.routes[i]
+			k.Trust[i].Home = route.Home && (route.Chosen || trustedElsewhere[certauth.IDOf(ca)])
+			k.Trust[i].NoHome = route.NoHome
 		}
 		f.Keyspaces = append(f.Keyspaces, k)
 	}
@@ -72,7 +74,7 @@ func withUnits(settings map[string]string) map[string]string {
 	return settings
 }
 
-// Declare returns the entry of a file for one keyspace. The entry sets Home for none of its CAs.
+// Declare returns the entry of a file for one keyspace. The entry declares the home of no CA.
 func (a Actual) Declare(name string) Keyspace {
 	k := Keyspace{Name: name, Settings: a.Settings, Trust: CAsOf(a.Trust), Open: &a.Open}
 	// The quota is 0 if no replica has reported it.

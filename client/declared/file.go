@@ -134,6 +134,9 @@ type CA struct {
 	// That applies even if another keyspace has served them so far
 	// (server/etcd/DESIGN.md#routing-of-clients).
 	Home bool `json:"home,omitempty" yaml:"home,omitempty"`
+	// NoHome has such clients refused instead. A keyspace can begin to share a CA with another only
+	// if one of the two fields is set for that CA, or was set earlier.
+	NoHome bool `json:"no-home,omitempty" yaml:"no-home,omitempty"`
 }
 
 // WithDefaults returns a copy of k in which an omitted quota, setting or trust has the value that
@@ -280,8 +283,8 @@ func checkUnit(name, value string) error {
 	return nil
 }
 
-// trust returns the CAs of k without duplicates. If a CA is listed several times, it has Home set
-// if any of those entries has.
+// trust returns the CAs of k without duplicates. If a CA is listed several times, it has Home or
+// NoHome set if any of those entries has.
 func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 	at := fieldRef{k.Name, "trust"}
 	for _, entry := range k.Trust {
@@ -298,9 +301,10 @@ func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
 		for _, cert := range certs {
 			if i := indexOf(list, cert.Raw); i >= 0 {
 				list[i].Home = list[i].Home || entry.Home
+				list[i].NoHome = list[i].NoHome || entry.NoHome
 				continue
 			}
-			list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home})
+			list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home, NoHome: entry.NoHome})
 			if len(list) > catalog.MaxAuthorities {
 				c.refuse(at, "trust: a keyspace trusts %d CAs at most", catalog.MaxAuthorities)
 				return nil

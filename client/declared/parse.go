@@ -317,7 +317,7 @@ func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]stri
 
 // trust parses the list of the CAs that a keyspace trusts. It reads the files that the list names,
 // so each CA in the result has its certificates in PEM. An entry with "home" also sends the CA's
-// clients to this keyspace when they name none.
+// clients to this keyspace when they name none, and one with "no-home" has them refused.
 func (p *parser) trust(list field) CAs {
 	if isNull(list.value) {
 		p.refuse(list.key, "trust has no value: write [] to trust no CA, or remove the line to change nothing")
@@ -343,8 +343,10 @@ func (p *parser) trustEntry(item *yaml.Node) (_ CA, ok bool) {
 			ca.File = p.text(f)
 		case "home":
 			ca.Home = p.boolean(f)
+		case "no-home":
+			ca.NoHome = p.boolean(f)
 		default:
-			p.refuseUnknown(f, nil, "file", "pem", "home")
+			p.refuseUnknown(f, nil, "file", "pem", "home", "no-home")
 		}
 	}
 	if len(p.mistakes) > mistakesBefore {
@@ -361,7 +363,7 @@ func (p *parser) trustEntry(item *yaml.Node) (_ CA, ok bool) {
 		p.refuse(item, "%.200s: %v", cmp.Or(ca.File, "pem"), err)
 		return CA{}, false
 	}
-	return CA{PEM: encodePEM(certs...), Home: ca.Home}, true
+	return CA{PEM: encodePEM(certs...), Home: ca.Home, NoHome: ca.NoHome}, true
 }
 
 // certificatesOf returns the certificates of one entry of the list "trust". A file may be in PEM

@@ -61,7 +61,7 @@ type Plan struct {
 // Change is one difference. Keyspace is empty for a setting of the cluster.
 type Change struct {
 	Keyspace string `json:"keyspace,omitempty"`
-	// Field names what changes: "quota", "trust", "home", "open", "suspended", "standby" or the
+	// Field names what changes: "quota", "trust", "home", "no-home", "open", "suspended", "standby" or the
 	// name of a setting. It is "keyspace" if the keyspace is created.
 	Field string `json:"field"`
 	// From is the old value, and is empty for an addition. To is the new value, and is empty for a
@@ -190,6 +190,7 @@ func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*planner, error) 
 		plannedSettings: maps.Clone(state.Settings),
 	}
 	p.findCAUses(q)
+	p.requireChoices(q, d)
 	p.changeSettings("", f.Cluster.Settings, state.Settings, d.Trials)
 	for i := range d.Keyspaces {
 		// Skip a keyspace if a single command would create it although it exists, or change it

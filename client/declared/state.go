@@ -52,9 +52,8 @@ type Actual struct {
 	// that it trusted.
 	TrustMissing bool
 
-	// home[i] says whether this keyspace is known to be the home of Trust[i], that is, the keyspace
-	// that gets the CA's clients if they name none.
-	home []bool
+	// routes[i] says where the clients of Trust[i] go if they name no keyspace.
+	routes []ops.TrustedCA
 }
 
 // Read returns the state of the cluster and of some keyspaces. It proposes nothing and wakes no
@@ -184,7 +183,7 @@ func StateOf(d *ops.Description) (*State, error) {
 				return nil, fmt.Errorf("read a CA of keyspace %s: %w", k.Name, err)
 			}
 			a.Trust = append(a.Trust, cert)
-			a.home = append(a.home, ca.Home)
+			a.routes = append(a.routes, ca)
 		}
 		s.Keyspaces[k.Name] = a
 	}

@@ -15,69 +15,18 @@ import (
 
 // This file plans the changes to the CAs that keyspaces trust.
 //
-// The order of those changes matters. The first keyspace to trust a CA becomes its "home": it gets
-// the CA's clients that name no keyspace (server/etcd/DESIGN.md#routing-of-clients). So if a file
-// lets both shop and billing trust a new CA, the file must decide which is first, and not a race
-// between concurrent steps. The changes are therefore spread over three phases of the plan (see
-// apply.go), in this order:
+// The order of those changes matters, because of the CAs' homes (homes.go). They are therefore
+// spread over four phases of the plan (see apply.go), in this order:
 //   - protecting removes the CAs that must make room for new ones;
-//   - bindingCAs adds the CAs whose home must be decided, one at a time;
+//   - choosingHomes adds the CAs whose home the file declares, one at a time;
+//   - bindingCAs adds the CAs that get their home from the order of the file, one at a time;
 //   - admitting adds and removes all other CAs.
-
-// caUse says how the keyspaces of a file use one CA.
-type caUse struct {
-	// home is the keyspace that is to trust the CA first. If the file declares a home for the CA,
-	// it is that keyspace, and homeDeclared is set. Otherwise it is the first keyspace in the file
-	// that trusts the CA.
-	home         string
-	homeDeclared bool
-	// shared says that several keyspaces trust the CA. chained says that the file also has the CA
-	// that has signed this one, or one that this one has signed.
-	shared, chained bool
-}
-
-type caUses map[certauth.ID]*caUse
 
 // parsed returns the certificate of ca. Parsing cannot fail, because File.declaration or StateOf
 // has checked the certificate before.
 func parsed(ca ops.TrustedCA) *x509.Certificate {
 	cert, _ := x509.ParseCertificate(ca.DER)
 	return cert
-}
-
-// findCAUses fills p.caUses, and refuses a file that declares two homes for a CA.
-func (p *planner) findCAUses(q *ops.Declaration) {
-	p.caUses = caUses{}
-	parents := map[certauth.ID]certauth.ID{}
-	for _, k := range q.Keyspaces {
-		for _, ca := range k.Trust {
-			cert := parsed(ca)
-			id := certauth.IDOf(cert)
-			if p.caUses[id] == nil {
-				p.caUses[id], parents[id] = &caUse{home: k.Name}, certauth.IssuerOf(cert)
-			}
-			use := p.caUses[id]
-			homeIsElsewhere := use.home != k.Name
-			if homeIsElsewhere {
-				use.shared = true
-			}
-			if !ca.Home {
-				continue
-			}
-			if homeIsElsewhere && use.homeDeclared {
-				p.refuse(fieldRef{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one",
-					use.home, nameOf(cert))
-				continue
-			}
-			use.home, use.homeDeclared = k.Name, true
-		}
-	}
-
-	for id, parent := range parents {
-		if parent != id && p.caUses[parent] != nil {
-			p.caUses[id].chained, p.caUses[parent].chained = true, true
-		}
-	}
 }
 
 // nameOf returns the subject of a CA and the start of its fingerprint, for messages.
@@ -108,26 +57,18 @@ func (p *planner) changeTrust(want []ops.TrustedCA, current *ops.DescribedKeyspa
 			return c.CA == catalog.Authority(ca.DER)
 		})
 		if isNew {
-			p.addTrust(current.Name, parsed(ca))
+			p.addTrust(current.Name, ca)
 		}
-		if !ca.Home {
+		if !declaresHome(ca) {
 			continue
 		}
-		isHomeAlready := !isNew && current.Trust[indexOf(current.Trust, ca.DER)].Home
-		if !isHomeAlready {
-			p.makeHome(current.Name, ca)
+		var now ops.TrustedCA
+		if !isNew {
+			now = current.Trust[indexOf(current.Trust, ca.DER)]
 		}
+		p.chooseHome(current.Name, ca, now)
 	}
 	p.removeUnwantedTrust(want, current, changes)
-}
-
-// makeHome plans to send the clients of ca to the keyspace name.
-func (p *planner) makeHome(name string, ca ops.TrustedCA) {
-	change := Change{Keyspace: name, Field: "home", To: nameOf(parsed(ca))}
-	p.add(bindingCAs, change, func(ctx context.Context, c Target) error {
-		_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.DER})
-		return err
-	})
 }
 
 // removeUnwantedTrust plans to remove the CAs that are not in want. Those are the changes that
@@ -168,11 +109,18 @@ func (p *planner) removeUnwantedTrust(
 	}
 }
 
-// addTrust plans to trust cert in the keyspace name. If the keyspace is to be the CA's home, and
-// the order of steps could change that, its step goes into the earlier phase bindingCAs.
-func (p *planner) addTrust(name string, cert *x509.Certificate) {
+// addTrust plans to trust ca in the keyspace name.
+func (p *planner) addTrust(name string, ca ops.TrustedCA) {
+	cert := parsed(ca)
 	use, when := p.caUses[certauth.IDOf(cert)], admitting
-	if use.home == name && (use.shared || use.chained || use.homeDeclared) {
+	do := func(ctx context.Context, c Target) error { return c.TrustAuthorities(ctx, name, cert) }
+	switch {
+	case use.first != name:
+		// The CA has its home by the time of this step.
+	case use.isDeclared:
+		// A plain trust would be refused if the CA is shared.
+		when, do = choosingHomes, trustAndChoose(name, ca)
+	case use.shared || use.chained:
 		when = bindingCAs
 	}
 	// The Kubernetes controller makes a CA for each Keyspace resource. Only a file that comes from
@@ -184,14 +132,12 @@ func (p *planner) addTrust(name string, cert *x509.Certificate) {
 			nameOf(cert),
 		)
 	}
-	if use.home != name {
+	if use.first != name {
 		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both",
-			nameOf(cert), use.home))
+			nameOf(cert), use.first))
 	}
 
 	p.trustBytes += len(cert.Raw)
 	change := Change{Keyspace: name, Field: "trust", To: nameOf(cert), effect: certauth.Widens}
-	p.add(when, change, func(ctx context.Context, c Target) error {
-		return c.TrustAuthorities(ctx, name, cert)
-	})
+	p.add(when, change, do)
 }

@@ -546,6 +546,8 @@ func (w *crossing) trust(k *tenant, ca int, move bool) {
 	if move {
 		w.must(w.give(call(ops.MoveClients, request)))
 		w.interrupt(func(c *modelClient) bool { return c.credential == ofTrustedCA })
+	} else if w.needsChoice(k, ca) {
+		w.shareWithoutChoice(k, ca)
 	} else {
 		w.must(w.give(func(ctx context.Context, c *client.Client) error {
 			return c.TrustAuthorities(ctx, k.name, w.cas[ca].Certificate)

@@ -168,7 +168,7 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 		time.Sleep(5 * time.Second) // for elections
 		admin := admintest.Of(c.Node(1).Host)
 		mustValue(admin.CreateKeyspace(ctx, "staging"))
-		wantError(t, admin.TrustAuthorities(ctx, "staging", ca.Certificate), nil)
+		wantError(t, admin.CopyTrust(ctx, "staging", ca.Certificate), nil)
 		link.dropAll.Store(false)
 		client := c.Dial(3, "staging", etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		eventuallyEquals(t, nil, func() error { return tryPut(ctx, client, "k", "v") })
@@ -188,6 +188,22 @@ func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
 		c.wantKeyspace(client, "prod.etcd.test", "", "prod")
 		wantError(t, c.admin.MoveClients(t.Context(), "prod", ca.Certificate), nil)
 		c.wantKeyspace(client, "", "", "prod")
+	})
+}
+
+func TestClientsOfACAWithoutAHomeMustNameAKeyspace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, root := startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
+		intermediate := root.Intermediate("issuing")
+		c.Trust("prod", intermediate)
+		wantError(t, c.admin.ClearHome(t.Context(), "staging", root.Certificate), nil)
+		for _, ca := range []*etcdtest.Authority{root, intermediate} {
+			client := c.ForeignTLS(ca, "app")
+			c.wantKeyspace(client, "", "", "")
+			c.wantKeyspace(client, "staging.etcd.test", "", "staging")
+			c.wantKeyspace(client, "", "app@staging", "staging")
+		}
+		c.wantKeyspace(c.ForeignTLS(intermediate, "app"), "prod.etcd.test", "", "prod")
 	})
 }
 

@@ -16,8 +16,8 @@ import (
 var (
 	errNotTrusted = status.Error(codes.PermissionDenied,
 		"flotilla: this keyspace does not trust the CA of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
-	errTrustedBySeveral = status.Error(codes.InvalidArgument,
-		"flotilla: several keyspaces trust the CA of your certificate: name one in the host name, or log in as USER@KEYSPACE")
+	errNoHome = status.Error(codes.InvalidArgument,
+		"flotilla: the CA of your certificate is bound to no keyspace: name one in the host name, or log in as USER@KEYSPACE")
 	errNoBoundKeyspace = status.Error(
 		codes.PermissionDenied,
 		"flotilla: the keyspace that the CA of your certificate is bound to is gone or "+
@@ -130,11 +130,11 @@ func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
 	case named.keyspace != "" || len(s.trustedBy) == 0:
 		// The keyspace of that name is missing or does not trust the CA, or no keyspace trusts it.
 		return chosen, errNotTrusted
-	case len(s.trustedBy) > 1 && !s.isBound:
-		// The client names no keyspace, and several trust its CA, so suggest naming one. Do not
-		// suggest that if the CA is bound. The client's own keyspace is then missing, and the
+	case !s.isBound:
+		// The client names no keyspace, and its CA has no home, so suggest naming one. Do not
+		// suggest only that if the CA is bound. The client's own keyspace is then missing, and the
 		// client must not be sent to another one that trusts the CA.
-		return chosen, errTrustedBySeveral
+		return chosen, errNoHome
 	}
 	// The client names no keyspace. Some keyspace trusts its CA, but the CA is not bound to
 	// that one.

@@ -63,8 +63,8 @@ func TestSelectKeyspace(t *testing.T) {
 		"foreign, unknown host, several":  {foreign("lb", "", "a", 1, 2), result{host: "lb"}, errNotTrusted},
 		"foreign under a deleted host":    {foreign("gone", "", "a", 1), result{host: "gone"}, errNotTrusted},
 		"foreign, trusted by none":        {foreign("", "", ""), result{}, errNotTrusted},
-		"foreign, no home, trusted once":  {foreign("", "", "", 1), result{}, errNoBoundKeyspace},
-		"foreign, no home, trusted twice": {foreign("", "", "", 1, 2), result{}, errTrustedBySeveral},
+		"foreign, no home, trusted once":  {foreign("", "", "", 1), result{}, errNoHome},
+		"foreign, no home, trusted twice": {foreign("", "", "", 1, 2), result{}, errNoHome},
 		"foreign, home gone, two others":  {selectors{foreign: true, isBound: true, trustedBy: []flotilla.GroupID{1, 2}}, result{}, errNoBoundKeyspace},
 	} {
 		chosen, err := selectKeyspace(view, c.in)

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
@@ -56,6 +57,15 @@ type DeclaredKeyspace struct {
 type TrustedCA struct {
 	DER  []byte
 	Home bool
+	// NoHome says that such clients are refused instead.
+	NoHome bool `record:",optional"`
+	// Chosen says, in a reply, that an operator has chosen where they go.
+	Chosen bool `record:",optional"`
+}
+
+// Meets reports whether the clients of ca go where declared wants them, if it says so at all.
+func (ca TrustedCA) Meets(declared TrustedCA) bool {
+	return (ca.Home || !declared.Home) && (ca.NoHome || !declared.NoHome)
 }
 
 // Description is the reply of Describe. Level is the cluster's upgrade level, Settings are its
@@ -133,6 +143,9 @@ type DescribedKeyspace struct {
 	Reserved string `cut:"text" record:",optional"`
 	// Lifted says that `flotilla keyspace reuse` has freed the name for another tenant.
 	Lifted bool `record:",optional"`
+	// Unchosen lists the declared CAs that are new to the keyspace, and whose home no operator has
+	// chosen.
+	Unchosen []certauth.Unchosen `record:",optional"`
 }
 
 // Access returns who may access the keyspace.

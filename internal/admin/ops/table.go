@@ -176,7 +176,7 @@ type AccessSummary struct {
 
 // A client that names no keyspace is sent to the keyspace to which its certificate's CA is bound
 // (server/etcd/DESIGN.md#routing-of-clients). PlanTrust reports what trusting a CA would do to such
-// clients, and MoveClients binds the CA to another keyspace.
+// clients, and MoveClients binds the CA to another keyspace, or to none.
 var (
 	PlanTrust = NewCommand[TrustRequest, TrustPlan](Op{
 		Name:   "keyspace trust --dry-run",
@@ -203,6 +203,8 @@ type TrustRequest struct {
 	// Free says that the keyspace is about to be restored under a name that is free. PlanTrust then
 	// also refuses a CA that cannot be trusted.
 	Free bool `record:",optional"`
+	// NoHome binds the CA to no keyspace, in MoveClients and in its plan.
+	NoHome bool `record:",optional"`
 }
 
 // TrustPlan says what trusting the CA would do to the clients of other keyspaces.

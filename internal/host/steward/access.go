@@ -35,9 +35,26 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 // pki.ParseAuthorities reads the CAs from a file. The call is safe to repeat.
 //
 // Several keyspaces may trust one CA. A client that names no keyspace is served by the one that its
-// CA is bound to, which is the first that has trusted the CA. So this call takes no clients away
-// from another keyspace. To do that, use MoveClients.
+// CA is bound to, which is at first the one that has trusted it. A further keyspace is refused
+// until MoveClients or ClearHome has said where such clients go.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
+	return a.trust(ctx, name, cas, a.bindUnlessShared)
+}
+
+// CopyTrust is TrustAuthorities for trust that exists at another cluster, whose bindings a standby
+// copies too. It needs no choice.
+func (a *Admin) CopyTrust(ctx context.Context, name string, cas ...*x509.Certificate) error {
+	return a.trust(ctx, name, cas, a.bindBeforeTrust)
+}
+
+// trust calls bind before it proposes the change. bind stores which keyspace serves each CA's
+// clients if they name none, so that the new trust does not move them.
+func (a *Admin) trust(
+	ctx context.Context,
+	name string,
+	cas []*x509.Certificate,
+	bind func(context.Context, string, []*x509.Certificate) error,
+) error {
 	if len(cas) == 0 || len(cas) > catalog.MaxAuthorities {
 		return badRequest("%d CAs were given, but a keyspace can trust 1 to %d", len(cas), catalog.MaxAuthorities)
 	}
@@ -49,9 +66,7 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, cas ...*x509.
 		added = append(added, catalog.Authority(c.Raw))
 	}
 	return a.ChangeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
-		// bindBeforeTrust runs before the change is proposed. It stores which keyspace serves each
-		// CA's clients if they name none, so that the new trust does not move them.
-		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, cas)
+		return catalog.Trust{ID: g.ID, Authorities: added}, bind(ctx, name, cas)
 	}, property.Trust)
 }
 

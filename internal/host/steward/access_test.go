@@ -59,7 +59,7 @@ func TestBindingsLeaveRoomForEmergencies(t *testing.T) {
 	var bindings []catalog.Revocation
 	for i := range catalog.MaxRevocations - reservedRevocations - 1 {
 		other := &x509.Certificate{RawSubject: fmt.Append(nil, i)}
-		change := certauth.Move(&catalog.View{}, "other", other)[0]
+		change := certauth.Choose(&catalog.View{}, "other", other)[0]
 		bindings = append(bindings, change.(catalog.Revoke).Revocation)
 	}
 	slices.SortFunc(bindings, catalog.Revocation.Compare)

@@ -36,12 +36,24 @@ var errRevocationListFull = conflictError(
 // CAs to it. From then on, their clients that name no keyspace land in this one, wherever they
 // landed before. The call is safe to repeat.
 func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certificate) error {
-	if err := a.TrustAuthorities(ctx, name, cas...); err != nil {
+	return a.trustAndChoose(ctx, name, name, cas)
+}
+
+// ClearHome makes the named keyspace trust cas, and binds those CAs to no keyspace. From then on,
+// their clients are refused unless they name one. The call is safe to repeat.
+func (a *Admin) ClearHome(ctx context.Context, name string, cas ...*x509.Certificate) error {
+	return a.trustAndChoose(ctx, name, "", cas)
+}
+
+// trustAndChoose makes the keyspace name trust cas, and then binds them to home. In the other
+// order, a trust that fails would leave their clients bound to a keyspace that refuses them.
+func (a *Admin) trustAndChoose(ctx context.Context, name, home string, cas []*x509.Certificate) error {
+	if err := a.trust(ctx, name, cas, a.bindBeforeTrust); err != nil {
 		return err
 	}
 	for _, ca := range cas {
 		err := a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change {
-			return certauth.Move(v, name, ca)
+			return certauth.Choose(v, home, ca)
 		})
 		if err != nil {
 			return err
@@ -50,7 +62,9 @@ func (a *Admin) MoveClients(ctx context.Context, name string, cas ...*x509.Certi
 			return err
 		}
 		// Read the binding back, because a concurrent call may have moved the same CA.
-		if b, _ := certauth.Find(a.s.cfg.Meta.View(), certauth.IDOf(ca)); !b.LeadsTo(name) {
+		b, _ := certauth.Find(a.s.cfg.Meta.View(), certauth.IDOf(ca))
+		isAsChosen := b.LeadsTo(home) || (home == "" && !b.HasHome())
+		if !isAsChosen {
 			return conflictError("the clients of %.100q were moved to another keyspace at the same time", ca.Subject)
 		}
 	}
@@ -111,6 +125,29 @@ func (a *Admin) proposeInOrder(ctx context.Context, changes []catalog.Change) er
 		}
 	}
 	return nil
+}
+
+// bindUnlessShared is bindBeforeTrust, but refuses CAs whose clients another keyspace accepts too,
+// unless an operator has chosen where they go.
+func (a *Admin) bindUnlessShared(ctx context.Context, name string, cas []*x509.Certificate) error {
+	v, err := a.viewToPlanFrom(ctx)
+	if err != nil {
+		return err
+	}
+	unchosen := certauth.SharingIn(v).Unchosen(name, cas...)
+	if refusal := certauth.Refusal(name, unchosen); refusal != "" {
+		return conflictError("%s", refusal)
+	}
+	if err := a.bindBeforeTrust(ctx, name, cas); err != nil {
+		return err
+	}
+
+	// Two keyspaces may get this far with the same new CA. The log has made one of them its home.
+	v, err = a.viewToPlanFrom(ctx)
+	if err == nil && certauth.HasLostRace(v, name, unchosen, cas) {
+		return conflictError("%s", certauth.Refusal(name, certauth.SharingIn(v).Unchosen(name, cas...)))
+	}
+	return err
 }
 
 // bindBeforeTrust stores the bindings of CAs that a keyspace is about to trust. Once there are many

@@ -133,11 +133,11 @@ func WithTLS(conf *tls.Config) grpc.DialOption {
 	return grpc.WithTransportCredentials(credentials.NewTLS(conf))
 }
 
-// Trust makes a keyspace trust ca.
+// Trust makes a keyspace trust ca. If several do, clients that name no keyspace reach the first.
 func (c *Cluster) Trust(keyspace string, ca *Authority) {
 	c.t.Helper()
 	c.changeAccess(keyspace, func(ctx context.Context, a *steward.Admin) error {
-		return a.TrustAuthorities(ctx, keyspace, ca.Certificate)
+		return a.CopyTrust(ctx, keyspace, ca.Certificate)
 	})
 }
 

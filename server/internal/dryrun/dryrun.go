@@ -41,6 +41,7 @@ const (
 type dryRun struct {
 	admin      *steward.Admin
 	now, after *catalog.View
+	sharing    *certauth.Sharing
 	// createsKeyspace says that some declared keyspace does not exist yet. changesCAs says that
 	// some declared CA would change the catalog. Describe then reports how much room the catalog
 	// has for more groups, or for more CAs.
@@ -61,6 +62,7 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 		return ops.Description{}, err
 	}
 	r := dryRun{admin: inside.Admin(host), now: host.View()}
+	r.sharing = certauth.SharingIn(r.now)
 	group0, _ := r.now.FindGroup(wire.MetadataGroup)
 	d := ops.Description{
 		Level:    r.now.Level(),
@@ -157,29 +159,37 @@ func (r *dryRun) describeKeyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspa
 	k.Suspended = g.Access.Suspended
 	k.Issuers = g.Access.Issuers
 	for _, der := range g.Access.Authorities {
-		ca, err := x509.ParseCertificate([]byte(der))
-		k.Trust = append(k.Trust, ops.TrustedCA{
-			DER:  []byte(der),
-			Home: err == nil && certauth.IsHome(r.now, g.Name, ca),
-		})
+		k.Trust = append(k.Trust, r.describeCA(g.Name, der))
 	}
 
 	r.tryTrust(&k, &g, want)
 	return k
 }
 
+// describeCA describes a CA that the keyspace trusts.
+func (r *dryRun) describeCA(keyspace string, der catalog.Authority) ops.TrustedCA {
+	trusted := ops.TrustedCA{DER: []byte(der)}
+	if ca, err := x509.ParseCertificate(trusted.DER); err == nil {
+		trusted.Home = certauth.IsHome(r.now, keyspace, ca)
+		trusted.NoHome = certauth.HasNoHome(r.now, certauth.IDOf(ca))
+		trusted.Chosen = certauth.IsChosen(r.now, certauth.IDOf(ca))
+	}
+	return trusted
+}
+
 // tryTrust checks the CAs that want declares for the keyspace g, and records warnings and the first
 // refusal in k.
 //
 // Several keyspaces may trust one CA. The CA's "home" is the keyspace that its clients reach if
-// they name none. A declared CA changes something if it is not trusted yet, or if g is declared as
-// its home and is not its home so far. Only such CAs are checked.
+// they name none. A declared CA changes something if it is not trusted yet, or if its home is
+// declared to be another than it is. Only such CAs are checked.
 func (r *dryRun) tryTrust(k *ops.DescribedKeyspace, g *catalog.Group, want ops.DeclaredKeyspace) {
+	var changed []*x509.Certificate
 	for _, declared := range want.Trust {
 		ca, err := x509.ParseCertificate(declared.DER)
 		if err == nil {
-			isTrusted := slices.Contains(g.Access.Authorities, catalog.Authority(ca.Raw))
-			if isTrusted && (!declared.Home || certauth.IsHome(r.now, g.Name, ca)) {
+			i := slices.Index(g.Access.Authorities, catalog.Authority(ca.Raw))
+			if i >= 0 && k.Trust[i].Meets(declared) {
 				continue
 			}
 			err = r.admin.TryAuthority(ca)
@@ -189,8 +199,11 @@ func (r *dryRun) tryTrust(k *ops.DescribedKeyspace, g *catalog.Group, want ops.D
 			k.TrustRefusal = reason(err)
 			return
 		}
-		k.Warnings = append(k.Warnings, certauth.Warnings(r.now, g.Name, ca, declared.Home)...)
+		choice := certauth.ChoiceOf(declared.Home, declared.NoHome)
+		k.Warnings = append(k.Warnings, certauth.Warnings(r.now, g.Name, ca, choice)...)
+		changed = append(changed, ca)
 	}
+	k.Unchosen = r.sharing.Unchosen(g.Name, changed...)
 }
 
 // freeTrustBytes returns how many more bytes of CA certificates the catalog can hold.

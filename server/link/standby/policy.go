@@ -47,6 +47,11 @@ func (c localCluster) SetKeyspaceSuspended(ctx context.Context, name string, sus
 	return c.node.Lifecycle().SetSuspended(ctx, name, suspended)
 }
 
+// TrustAuthorities implements declared.Target.
+func (c localCluster) TrustAuthorities(ctx context.Context, name string, cas ...*x509.Certificate) error {
+	return c.CopyTrust(ctx, name, cas...)
+}
+
 // Command implements ops.Sender for Describe, the only command that package declared needs here.
 func (c localCluster) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	if name != ops.Describe.Name {

@@ -89,6 +89,7 @@ var examples = map[string][]string{
 	"keyspace trust": {
 		"flotilla keyspace trust team-a their-ca.crt",
 		"flotilla keyspace trust team-b their-ca.crt --move-clients",
+		"flotilla keyspace trust team-b their-ca.crt --no-home",
 	},
 	"keyspace forget":   {"flotilla keyspace forget etcd"},
 	"keyspace distrust": {"flotilla keyspace distrust team-a their-ca.crt", "flotilla keyspace distrust team-a all"},
@@ -154,7 +155,7 @@ var examples = map[string][]string{
 
 	"cert init":    {"flotilla cert init --out ca"},
 	"cert node":    {"flotilla cert node --ca ca --node-id 1 --host 10.0.0.1,node1.example.com --validity 10y --out tls-1"},
-	"cert client":  {"flotilla cert client --ca ca --validity 10y --out admin", "flotilla cert client --ca ca --keyspace team-a --validity 10y --out team-a"},
+	"cert client":  {"flotilla cert client --ca ca --role all --validity 10y --out admin", "flotilla cert client --ca ca --keyspace team-a --validity 10y --out team-a"},
 	"cert token":   {"flotilla cert token --out tls-1"},
 	"cert inspect": {"flotilla cert inspect tls-1/node.crt"},
 

@@ -24,7 +24,7 @@ var dangerous = []string{
 	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted",
 	"partial", "stale", "finalize",
 	"earlier", "data-only", "gone", "renumber", "move-clients", "source-lost", "ignore-writers", "compact",
-	"without-backup", "lost-disk", "all",
+	"without-backup", "lost-disk", "all", "no-home",
 	"resume-backup", "not-a-drill", "other-tenant", "keep-certificates",
 }
 

@@ -22,6 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/status/survey"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/util/pemfile"
 	"flotilla/quictransport/pki"
 
@@ -48,6 +49,7 @@ func accessCommands(sh *shell.Shell) []*cli.Command {
 			Usage:     "accept client certificates of the CAs in a FILE; - is standard input",
 			Flags: append(connect.Flags(),
 				cmdline.Toggle("move-clients", "also route these CAs' clients here if they name no keyspace, whichever keyspace they reach now"),
+				cmdline.Toggle("no-home", "also refuse these CAs' clients at every keyspace if they name none"),
 				cmdline.Toggle("dry-run", "only show what would change for the clients of other keyspaces"),
 				shell.YesFlag()),
 			Action: sh.Action(keyspaceTrust),
@@ -177,7 +179,11 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 		})...)
 	}
 
-	move := s.On("move-clients")
+	move, noHome := s.On("move-clients"), s.On("no-home")
+	if move && noHome {
+		s.Refuse("give either --move-clients or --no-home")
+	}
+	choice := certauth.ChoiceOf(move, noHome)
 	dryRun := s.On("dry-run")
 	yes := s.On("yes")
 	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
@@ -191,11 +197,18 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 				Keyspace:  name,
 				Authority: ca.Raw,
 				Move:      move,
+				NoHome:    noHome,
 			})
 			if err != nil {
 				return err
 			}
 			warnings = append(warnings, plan.Warnings...)
+		}
+
+		if choice == certauth.KeepHome {
+			if err := refuseUnchosen(ctx, c, name, all); err != nil {
+				return err
+			}
 		}
 
 		if dryRun {
@@ -209,7 +222,7 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 			Yes:      yes,
 		}
 		err = c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
-			return trust(ctx, c, name, all, move)
+			return trust(ctx, c, name, all, choice)
 		})
 		if err != nil {
 			return err
@@ -218,15 +231,40 @@ func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	})
 }
 
-// trust makes the keyspace trust cas. If move is set, the clients of those CAs also reach this
-// keyspace from then on whenever they do not name a keyspace.
-func trust(ctx context.Context, c connect.Connection, name string, cas []*x509.Certificate, move bool) error {
-	if err := c.TrustAuthorities(ctx, name, cas...); err != nil || !move {
+// refuseUnchosen fails if the keyspace would share the clients of cas with another, and nobody has
+// chosen where they go. The node refuses that too, but only after the user has confirmed it.
+func refuseUnchosen(ctx context.Context, c connect.Connection, name string, cas []*x509.Certificate) error {
+	want := ops.DeclaredKeyspace{Name: name}
+	for _, ca := range cas {
+		want.Trust = append(want.Trust, ops.TrustedCA{DER: ca.Raw})
+	}
+	d, err := ops.Describe.Call(ctx, c, ops.Declaration{Keyspaces: []ops.DeclaredKeyspace{want}})
+	if err != nil {
 		return err
 	}
+	for _, k := range d.Keyspaces {
+		if refusal := certauth.Refusal(name, k.Unchosen); refusal != "" {
+			return exit.New(exit.Refused, errors.New(refusal), "nothing was changed")
+		}
+	}
+	return nil
+}
+
+// trust makes the keyspace trust cas, and stores the choice of where their clients go if they name
+// no keyspace.
+func trust(
+	ctx context.Context,
+	c connect.Connection,
+	name string,
+	cas []*x509.Certificate,
+	choice certauth.Choice,
+) error {
+	if choice == certauth.KeepHome {
+		return c.TrustAuthorities(ctx, name, cas...)
+	}
 	for _, ca := range cas {
-		_, err := ops.MoveClients.Call(ctx, c, ops.TrustRequest{Keyspace: name, Authority: ca.Raw})
-		if err != nil {
+		q := ops.TrustRequest{Keyspace: name, Authority: ca.Raw, NoHome: choice == certauth.NoHome}
+		if _, err := ops.MoveClients.Call(ctx, c, q); err != nil {
 			return err
 		}
 	}

@@ -295,13 +295,17 @@ func (p *reconciliation) changeTrust(
 		}
 	}
 
-	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses
-	// the addition (ErrUsage), the removal must still happen.
+	// Adding comes first, so that the clients of a renewed CA stay connected. If the cluster refuses
+	// the addition, the removal must still happen.
 	var addErr error
 	if len(add) > 0 {
 		addErr = p.observed.client.TrustAuthorities(ctx, c.Keyspace, add...)
 		if addErr == nil {
 			p.logWrite(ctx, trustChanged, c.Keyspace)
+		} else if errors.Is(addErr, client.ErrPrecondition) {
+			// The cluster's text may name other tenants, so it is not passed on.
+			addErr = refuse(reasonNotAllowed, "the cluster has refused a CA, whose clients may belong to another keyspace: "+
+				"the operator can see why with `flotilla keyspace trust %s FILE --dry-run`", c.Keyspace)
 		} else if !errors.Is(addErr, client.ErrUsage) {
 			return addErr
 		}

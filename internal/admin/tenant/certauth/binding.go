@@ -20,7 +20,7 @@ const (
 	// inheritedRank is the rank of a CA that has no stored binding, for example because it was
 	// trusted under version 0.3. See Binding for bindings and ranks; the lowest rank wins. A CA
 	// that is trusted later gets a higher rank, so it yields to the older ones. A CA whose home an
-	// operator moves gets a lower rank, so it wins.
+	// operator chooses gets a lower rank, so it wins.
 	//
 	// A binding is stored in the form of a revocation, and its rank as that record's expiry time,
 	// in Unix seconds. As a time, this value is in the year 6325, so the record never expires.
@@ -106,6 +106,18 @@ func (b Binding) Merge(other Binding) Binding {
 		b.home = "" // the clients have to name a keyspace
 	}
 	return b
+}
+
+// IsChosen reports whether an operator has chosen the home of a CA, or that it has none.
+func IsChosen(v *catalog.View, id ID) bool {
+	b, found := Find(v, id)
+	return found && b.rank < inheritedRank
+}
+
+// HasNoHome reports whether an operator has chosen that the clients of a CA must name a keyspace.
+func HasNoHome(v *catalog.View, id ID) bool {
+	b, _ := Find(v, id)
+	return IsChosen(v, id) && !b.HasHome()
 }
 
 // HasHome reports whether the binding names a keyspace. That keyspace need not exist, or trust

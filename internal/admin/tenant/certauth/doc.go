@@ -20,6 +20,7 @@
 //	binding.go        what a binding is, and which one counts if a certificate has several CAs
 //	stored.go         how bindings and the names of deleted keyspaces are kept in the catalog
 //	plan.go           the changes that go with a change of trust, and the warnings before it
+//	sharing.go        which trust needs an operator to choose where a CA's clients go
 //	longchain.go      what a restore does about two CAs that may share a chain through a third
 //	inuse.go          the record of a keyspace that is deleted while a Keyspace resource uses it
 //	lifted_level9.go  the record of a name that may be used again, below upgrade level 10

@@ -86,7 +86,7 @@ func mayYieldInLongChain(v *catalog.View, ca *x509.Certificate, own Binding) boo
 // unmark returns the changes that end the mark of ca, whose home is now the keyspace. The record
 // is replaced and not removed, so that a standby copies the change.
 func unmark(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
-	if !isMarked(v, IDOf(ca)) {
+	if keyspace == "" || !isMarked(v, IDOf(ca)) {
 		return nil
 	}
 	mark, _ := Find(v, markOf(IDOf(ca)))

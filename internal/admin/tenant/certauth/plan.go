@@ -25,7 +25,7 @@ import (
 // only grows:
 //
 //	0                    the CA has no binding
-//	inheritedRank - 90   an operator moved the binding at topology version 90, so later moves win
+//	inheritedRank - 90   an operator chose the binding at topology version 90, so later choices win
 //	inheritedRank        the binding is inherited
 //	inheritedRank + 90   the binding was created at topology version 90, so older bindings win
 //
@@ -232,9 +232,33 @@ func storeInherited(v *catalog.View, ca *x509.Certificate) []catalog.Change {
 	return nil
 }
 
-// Move returns the changes that make a keyspace the home of a CA. The new binding outranks those of
-// the CA's parents and intermediates.
-func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
+// Choice is what an operator who has a keyspace trust a CA says about the CA's home.
+type Choice uint8
+
+// These are the choices.
+const (
+	// KeepHome says nothing. The keyspace becomes the home only of a CA that has no binding.
+	KeepHome Choice = iota
+	// MoveHere makes the keyspace the home.
+	MoveHere
+	// NoHome refuses the CA's clients unless they name a keyspace.
+	NoHome
+)
+
+// ChoiceOf returns the choice that two flags stand for. If both are set, it is the safer one.
+func ChoiceOf(move, noHome bool) Choice {
+	switch {
+	case noHome:
+		return NoHome
+	case move:
+		return MoveHere
+	}
+	return KeepHome
+}
+
+// Choose returns the changes that make a keyspace the home of a CA, or that leave the CA without a
+// home if keyspace is empty. The new binding outranks those of the CA's parents and intermediates.
+func Choose(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
 	b, _ := Find(v, IDOf(ca))
 	b.home = fitToNote(keyspace)
 	b.rank = inheritedRank - v.Topology.Version
@@ -320,8 +344,8 @@ func dropOldest(v *catalog.View, unused []catalog.Revocation) []catalog.Change {
 }
 
 // Warnings returns messages that tell the operator what happens to the clients of other keyspaces
-// if this keyspace trusts ca. move says that the keyspace is also to become the CA's home.
-func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool) (all []string) {
+// if this keyspace trusts ca.
+func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, choice Choice) (all []string) {
 	b, trusting := effectiveBinding(v, ca)
 	clients := fmt.Sprintf("clients of %.60q", ca.Subject)
 	warn := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
@@ -341,6 +365,13 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 		b = parent
 	}
 
+	if choice == NoHome {
+		if b.HasHome() {
+			warn("%s that name no keyspace were bound to %s, and are then refused", clients, b.home)
+		}
+		return all
+	}
+
 	// If no clients are bound to another keyspace, there is nothing more to warn of.
 	if b.rank == noRank || b.LeadsTo(keyspace) {
 		return all
@@ -349,7 +380,7 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 	if b.HasHome() {
 		state = "bound to " + b.home
 	}
-	if move {
+	if choice == MoveHere {
 		warn("%s that name no keyspace were %s, and then read and write %s", clients, state, keyspace)
 	} else if isNew {
 		warn("%s that name no keyspace stay %s: --move-clients binds them to %s", clients, state, keyspace)

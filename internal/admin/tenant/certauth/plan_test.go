@@ -59,7 +59,7 @@ func TestANewBindingIsNotDroppedWhateverItsRank(t *testing.T) {
 	before.Topology.Version = 1000
 	before.Groups = []catalog.Group{{}, trusting}
 
-	moved := Move(&before, "a", ca.Certificate)[0].(catalog.Revoke).Revocation
+	moved := Choose(&before, "a", ca.Certificate)[0].(catalog.Revoke).Revocation
 	movedByVersion05 := moved
 	movedByVersion05.At = 0
 	for name, newest := range map[string]catalog.Revocation{

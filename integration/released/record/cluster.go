@@ -15,11 +15,12 @@ import (
 
 // The first release that has each feature.
 const (
-	withKeyspaces = 2
-	withTenants   = 3 // users, trust, revocations, settings, the backup and restores in place
-	withLevels    = 4
-	withSetAside  = 8 // and deletions that wait for the backup
-	withTenures   = 9 // a resumed keyspace is a copy
+	withKeyspaces    = 2
+	withTenants      = 3 // users, trust, revocations, settings, the backup and restores in place
+	withLevels       = 4
+	withSetAside     = 8 // and deletions that wait for the backup
+	withTenures      = 9 // a resumed keyspace is a copy
+	withReservations = 10
 )
 
 const nodes = 3

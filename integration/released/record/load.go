@@ -130,6 +130,9 @@ func (l *load) fillTenants() {
 	l.put("again", "of the first tenant", "1", 0)
 	l.awaitBackup()
 	l.delete("again")
+	if *release >= withReservations {
+		l.command("keyspace", "reuse", "again")
+	}
 	l.create("again")
 
 	l.create("replaced")

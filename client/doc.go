@@ -45,6 +45,7 @@
 //	admin.go, command.go, settings.go  nodes and groups; commands by name; settings
 //	longop.go                          running one that takes long, on a connection of its own
 //	keyspace.go, keyspaceshow.go       creating, listing, showing and deleting keyspaces
+//	quota.go                           forcing a quota below a keyspace's size
 //	access.go, revoke.go               a keyspace's trusted CAs; revocation and suspension
 //	keyspacefile.go, restore.go        importing, exporting, restoring and copying a keyspace
 //	conditions.go                      what flotilla's own commands tell a Client

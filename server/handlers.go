@@ -78,6 +78,7 @@ var handlers = byRow(
 	command(ops.ShowPast, showPast, nil),
 	command(ops.Diagnose, diagnoseKeyspace, nil),
 	command(ops.Compact, compactKeyspace, compactText),
+	command(ops.ForceQuota, forceQuota, forcedQuotaText),
 	command(ops.DebugBundle, debugBundle, bundleText),
 	command(ops.ListAside, listAside, nil),
 	command(ops.SaveAside, saveAside, asideText),

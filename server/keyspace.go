@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"flotilla"
@@ -77,6 +78,15 @@ func deleteKeyspace(
 
 func setQuota(ctx context.Context, t *task) error {
 	return t.host().Admin().SetKeyspaceQuota(ctx, t.keyspace.Name, t.keyspace.Quota)
+}
+
+func forceQuota(ctx context.Context, t *task, q ops.QuotaRequest) (ops.None, error) {
+	return ops.None{}, t.host().Admin().ForceKeyspaceQuota(ctx, q.Keyspace, q.Quota)
+}
+
+// forcedQuotaText describes a request to force a quota for the audit log.
+func forcedQuotaText(q ops.QuotaRequest) (keyspace, target string) {
+	return q.Keyspace, fmt.Sprint(q.Quota, " bytes")
 }
 
 func readKeyspaceSettings(ctx context.Context, t *task) (wire.GroupID, string, error) {

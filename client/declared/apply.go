@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/guard"
-	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -29,8 +27,6 @@ const (
 	maxFailures = maxConcurrentKeyspaces
 	// defaultTimeout is the default time limit of a step. It is longer than several elections.
 	defaultTimeout = 30 * time.Second
-	// quotaPoll is how often setUnknownQuota asks for a keyspace's present quota.
-	quotaPoll = 250 * time.Millisecond
 )
 
 // phase orders the steps of a plan. A Plan is the list of changes that take a cluster to the state
@@ -111,7 +107,7 @@ type run struct {
 
 // Apply makes the changes, phase by phase. After a failure it skips the remaining steps of that
 // keyspace, and goes on with the other keyspaces unless they depend on the failed step. It returns
-// all errors joined. A new plan will contain the changes that are left.
+// all errors joined, with p.Refused among them. A new plan will contain the changes that are left.
 func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 	r := run{Options: o, client: c}
 	for current := range phases {
@@ -119,7 +115,7 @@ func (p *Plan) Apply(ctx context.Context, c Target, o Options) error {
 			break
 		}
 	}
-	return errors.Join(r.failures...)
+	return errors.Join(append(r.failures, p.Refused.Err())...)
 }
 
 // runPhase runs the steps of one phase, and reports whether the run may go on with the next phase.
@@ -236,29 +232,6 @@ func create(ctx context.Context, c Target, name string) error {
 			return nil
 		case readErr != nil || !uncertain:
 			return err
-		}
-	}
-}
-
-// setUnknownQuota sets the quota of a keyspace whose present quota was unknown when the plan was
-// made. That happens right after a restart. It waits until a replica reports the present quota, and
-// sets quota only if the two differ. Otherwise a run after a restart would set every quota again.
-func setUnknownQuota(c Target, ctx context.Context, name string, quota int64) error {
-	for {
-		state, err := Read(ctx, c, name)
-		if err == nil {
-			current, exists := state.Keyspaces[name]
-			if current.Quota == quota {
-				return nil
-			}
-			// The quota is 0 until a replica answers. For a missing keyspace, let the request fail.
-			if reported := current.Quota > 0; reported || !exists {
-				return c.SetKeyspaceQuota(ctx, name, quota)
-			}
-			err = syncutil.Sleep(ctx, quotaPoll)
-		}
-		if err != nil {
-			return fmt.Errorf("no replica of keyspace %s has reported its quota: %w", name, err)
 		}
 	}
 }

@@ -20,6 +20,7 @@
 //	state.go     asks the cluster for its state, and to check the declared values
 //	plan.go      compares the two, as a pure function
 //	trust.go     compares the trusted CAs
+//	quota.go     compares the quotas, and refuses one that would stop a keyspace
 //	costs.go     says what a change gives up
 //	command.go   makes the plan of a single command
 //	standby.go   adds the declaration of a standby to a plan

@@ -105,6 +105,9 @@ type Keyspace struct {
 	// It cannot be set in a file, because a file is applied again and again, and would then hide
 	// every later loss too.
 	AllowEmpty bool `json:"-" yaml:"-"`
+	// ForceQuota lets Quota lower the quota below the keyspace's size, which stops its writes. Like
+	// AllowEmpty, it cannot be set in a file.
+	ForceQuota bool `json:"-" yaml:"-"`
 }
 
 // CAs is the list of the certificate authorities that a keyspace trusts. An empty list takes all

@@ -46,6 +46,9 @@ type Plan struct {
 	Replaced []ops.PastKeyspace
 	// Unmet describes the settings that PrepareWhatFits has left out.
 	Unmet []string
+	// Refused has the quotas that are left out of Changes, because they are below the sizes of
+	// their keyspaces. Apply makes the other changes, and then returns it.
+	Refused QuotaError
 	// Standby describes which other cluster this one would follow as a standby, and what prevents
 	// that. It is nil unless the file declares a standby.
 	Standby *ops.StandbyPlan
@@ -363,44 +366,6 @@ func (p *planner) addSetting(change Change, t ops.Trial) {
 	}
 	p.add(when, change, func(ctx context.Context, c Target) error {
 		return c.SetKeyspace(ctx, change.Keyspace, t.Name, t.Value)
-	})
-}
-
-// changeQuota plans the change to the quota that want declares. current is the present quota, or 0
-// if no replica has reported it yet. size is the keyspace's present size.
-func (p *planner) changeQuota(when phase, want *Keyspace, current, size int64) {
-	// There is nothing to do if the file declares no quota, or the present one. Check this before
-	// ParseQuota, since a program may have set a quota that ParseQuota refuses.
-	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || (n == current && current > 0) {
-		return
-	}
-
-	name := want.Name
-	quota, err := ParseQuota(want.Quota)
-	if err != nil {
-		p.refuse(fieldRef{name, "quota"}, "quota %v", err)
-	}
-
-	change := Change{
-		Keyspace: name,
-		Field:    "quota",
-		From:     textutil.FormatBinarySize(current),
-		To:       textutil.FormatBinarySize(quota),
-	}
-	set := Target.SetKeyspaceQuota
-	if current == 0 {
-		change.From, set = "unknown", setUnknownQuota
-	}
-	if quota < size {
-		p.costs.add(name, "the quota is below the present size, so puts are refused")
-	}
-
-	// A small number without a unit is probably a mistake, such as 8 for 8GB.
-	if _, err := strconv.Atoi(want.Quota); err == nil && quota < minBareQuota {
-		p.notices.add(name, fmt.Sprintf("quota %d has no unit, so it counts bytes", quota))
-	}
-	p.add(when, change, func(ctx context.Context, c Target) error {
-		return set(c, ctx, name, quota)
 	})
 }
 

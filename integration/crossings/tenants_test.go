@@ -261,6 +261,9 @@ func (w *crossing) setQuota(k *tenant) {
 	w.writes++
 	k.quota, k.changed = 1<<30+int64(w.writes)<<20, k.revision
 	w.must(w.give(func(ctx context.Context, c *client.Client) error {
+		if w.writes%2 == 0 {
+			return c.ForceKeyspaceQuota(ctx, k.name, k.quota)
+		}
 		return c.SetKeyspaceQuota(ctx, k.name, k.quota)
 	}))
 }
@@ -613,7 +616,7 @@ func (w *crossing) switchAuth(k *tenant) {
 }
 
 var settingSteps = []crossingStep{
-	{"quota", rows(ops.SetQuota), onTenant(2, (*crossing).works), func(w *crossing, k *tenant) {
+	{"quota", rows(ops.SetQuota, ops.ForceQuota.Op), onTenant(2, (*crossing).works), func(w *crossing, k *tenant) {
 		w.ask(k, property.Quota)
 		w.setQuota(k)
 	}},

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/record"
 	"flotilla/internal/host/cluster/catalogsync"
 	"flotilla/internal/host/cluster/clocks"
@@ -431,10 +432,14 @@ func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.S
 	return h.snapshotStore.StageState(ctx, state, wire.Membership{Voters: []NodeID{h.NodeID()}})
 }
 
+// Summary reads the figures of a keyspace linearizably.
+func (h stewardHost) Summary(ctx context.Context, id GroupID) (mvccwire.Summary, error) {
+	return hooks.ReadSummary(ctx, h.Group(id))
+}
+
 // SetQuota proposes a new quota to a keyspace, provided that the voters' logs have space for the
 // command (AdmitEntry).
 func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
-	h.AwaitLeader(ctx, id)
 	if err := h.keyspaces.AdmitEntry(ctx, id); err != nil {
 		return err
 	}

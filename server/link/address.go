@@ -96,10 +96,13 @@ func (m *Manager) correct(
 	c *correction,
 	quota int64,
 ) (flotilla.Imported, error) {
-	_, err := addressService.call(ctx, m, c.group, c.settings)
-	if err == nil && quota > 0 {
-		err = m.hostFor(seen).Admin().SetKeyspaceQuota(ctx, name, quota)
+	// The quota comes first, because it may be refused.
+	if quota > 0 {
+		if err := m.hostFor(seen).Admin().SetKeyspaceQuota(ctx, name, quota); err != nil {
+			return flotilla.Imported{}, err
+		}
 	}
+	_, err := addressService.call(ctx, m, c.group, c.settings)
 	return flotilla.Imported{Group: c.group, Revision: c.revision, Notes: []string{c.note}}, err
 }
 

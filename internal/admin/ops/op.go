@@ -24,6 +24,7 @@
 //	setaside.go        `flotilla keyspace set-aside`
 //	connect.go         how a client reaches a keyspace
 //	diagnosis.go       explaining and compacting a keyspace
+//	quota.go           forcing a quota, and the rule for when that is needed
 //	recovery.go        bringing groups back after the loss of their quorum
 //	recoverybackup.go  what the backup has of those groups
 //	backupplace.go     the place that a recovery compares them with

@@ -37,6 +37,7 @@
 //	missing.go             what a restore has not brought back
 //	standby.go             the declaration of a standby, and the access that it copies
 //	keyspace.go            creating and finding keyspaces
+//	quota.go               setting their quotas
 //	swap.go                importing a successor, and giving it a keyspace's name
 //	names.go               taking the name from a keyspace, and discarding it
 //	policy.go              checking the policy with which a keyspace is restored

@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/format/level"
+	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/util/phrase"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/voters"
@@ -57,6 +58,8 @@ type KeyspaceHost interface {
 	// StageState stores the initial state of a new keyspace on this node, as Importer.Stage does.
 	// But state must be exactly the stream that the machine's Restore reads, without any wrapping.
 	StageState(ctx context.Context, state io.Reader) (Staged, error)
+	// Summary reads the size and the quota of the keyspace id, linearizably.
+	Summary(ctx context.Context, id wire.GroupID) (mvccwire.Summary, error)
 	// SetQuota makes the state machine of the keyspace id apply a quota of the given size.
 	SetQuota(ctx context.Context, id wire.GroupID, bytes int64) error
 	// DeleteGroup deletes the keyspace id, for an Admin.DeleteGroup that meets one.
@@ -176,24 +179,6 @@ func (a *Admin) FindKeyspace(ctx context.Context, name string) (wire.GroupID, er
 // FindNameHolder is like FindKeyspace, but also finds a keyspace that is being imported.
 func (a *Admin) FindNameHolder(ctx context.Context, name string) (wire.GroupID, error) {
 	return a.find(ctx, name, (*catalog.View).NameHolder)
-}
-
-// SetKeyspaceQuota sets the size in bytes beyond which a keyspace refuses to grow.
-func (a *Admin) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
-	if bytes <= 0 {
-		return &wire.Error{
-			Code:   wire.CodeBadRequest,
-			Detail: fmt.Sprintf("a quota of %d bytes is invalid: it must be positive", bytes),
-		}
-	}
-	return a.changeByName(ctx, name, func(id wire.GroupID) error {
-		if err := a.s.cfg.Keyspaces.SetQuota(ctx, id, bytes); err != nil {
-			return err
-		}
-		// The quota is set. Catching up only shows whether a restore has moved the name meanwhile.
-		_ = a.s.cfg.Meta.CatchUp(ctx)
-		return nil
-	})
 }
 
 // find catches up with group 0, and then calls lookup to find the keyspace's name in the catalog.

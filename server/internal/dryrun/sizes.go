@@ -10,6 +10,7 @@ import (
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/format/mvccwire"
 	"flotilla/internal/format/record"
+	"flotilla/internal/host/hooks"
 	"flotilla/internal/util/guard"
 	"flotilla/quictransport/peerrpc"
 	"flotilla/raft/wire"
@@ -117,13 +118,5 @@ func askReplicas(ctx context.Context, host *flotilla.Host, page []ops.DescribedK
 
 // Summary reads the figures of a keyspace linearizably, which wakes it.
 func Summary(ctx context.Context, g *flotilla.Group) (mvccwire.Summary, error) {
-	result, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-	if err != nil {
-		return mvccwire.Summary{}, err
-	}
-	answer, err := mvccwire.ReadAnswer(result)
-	if err != nil {
-		return mvccwire.Summary{}, err
-	}
-	return mvccwire.ReadSummary(answer.Message)
+	return hooks.ReadSummary(ctx, g)
 }

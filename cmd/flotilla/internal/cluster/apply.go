@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +45,7 @@ func ApplyCommand(sh *shell.Shell) *cli.Command {
 			cmdline.Text("filename", "", "YAML or JSON files like the output of 'cluster dump', or directories of them, `FILE[,FILE]`; - is standard input"),
 			cmdline.Toggle("dry-run", "check the file and show the difference, but change nothing"),
 			cmdline.Toggle("allow-empty", "create a keyspace even if an earlier one of its name had data that can be restored"),
+			forceQuotaFlag(),
 			cmdline.Toggle("not-a-drill",
 				"let a restored standby fence its source again, or declare a source that would be fenced at once"),
 			shell.YesFlag()),
@@ -120,6 +122,7 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 	for i := range file.Keyspaces {
 		file.Keyspaces[i].AllowEmpty = allowEmpty
 	}
+	readForcedQuotas(s, file.Keyspaces)
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		err := c.About(sh, yes || dryRun, file.Names()...)
@@ -149,7 +152,7 @@ func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
 				return err
 			}
 			sh.Warn(result.Warnings)
-			return sh.Show(c.Mode, result.String(), result)
+			return cmp.Or(sh.Show(c.Mode, result.String(), result), adviseOnQuotas(plan.Refused.Err()))
 		}
 
 		// ConfirmRights prints the warnings, and asks unless yes is set. The warnings come before
@@ -216,6 +219,11 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 		return connect.Severity(b) - connect.Severity(a)
 	})
 	err = errors.Join(connect.GroupFailures(failures)...)
+	hint := "apply the file again to finish; --dry-run shows what is left"
+	if advised, ok := errors.AsType[*exit.Error](adviseOnQuotas(failures[0])); ok {
+		hint = advised.Hint
+		err = exit.Named(advised.Code, advised.Name, err, hint)
+	}
 	if len(applied) == 0 {
 		return err
 	}
@@ -225,8 +233,8 @@ func applyPlan(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error
 	return exit.Named(
 		exit.Unknown,
 		"partly_applied",
-		fmt.Errorf("%d of %d changes were made: %w", len(applied), len(plan.Changes), err),
-		"apply the file again to finish; --dry-run shows what is left",
+		fmt.Errorf("%d of %d changes were made: %w", len(applied), len(plan.Changes)+len(plan.Refused), err),
+		hint,
 	)
 }
 
@@ -240,6 +248,8 @@ type applyResult struct {
 	Changes   []declared.Change `json:"changes"`
 	Warnings  []string          `json:"warnings,omitempty"`
 	Standby   *standbyResult    `json:"standby,omitempty"`
+	// Refused has the keyspaces whose declared quota is below their size.
+	Refused []string `json:"refused,omitempty"`
 	// Undeclared is the result of findUndeclared, in a dry run.
 	Undeclared []string `json:"undeclared,omitempty"`
 
@@ -267,6 +277,9 @@ func newApplyResult(plan *declared.Plan, keyspaces int, dryRun bool) applyResult
 		DryRun:   dryRun,
 		Changes:  append([]declared.Change{}, plan.Changes...),
 		Warnings: plan.Warnings(),
+	}
+	for _, c := range plan.Refused {
+		r.Refused = append(r.Refused, c.Keyspace)
 	}
 	if s := plan.Standby; s != nil {
 		r.Standby = &standbyResult{
@@ -334,6 +347,9 @@ func (r applyResult) String() string {
 		for _, name := range s.Copy {
 			lines = append(lines, escape.Line("+ copy of keyspace "+name))
 		}
+	}
+	for _, name := range r.Refused {
+		lines = append(lines, escape.Line("! keyspace "+name+" keeps its quota: the declared one is below its size"))
 	}
 	for _, name := range r.Undeclared {
 		lines = append(lines, escape.Line("? keyspace "+name+" is not in the files, and stays as it is"))

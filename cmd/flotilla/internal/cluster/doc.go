@@ -8,6 +8,7 @@
 //	cluster.go       cluster get, set, confirm and upgrade
 //	recover.go       cluster recover; recovertext.go has its output
 //	apply.go         apply and cluster dump
+//	applyquota.go    the quotas that apply refuses, and those that it forces
 //	member.go        member; canstop.go has member can-stop
 //	removal.go       says what a drain or a removal costs
 //	wait.go          polls the status for --wait, and prints a node or a group

@@ -6,6 +6,7 @@ import (
 	"flotilla/client/declared"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/util/textutil"
@@ -17,7 +18,7 @@ import (
 // clients without a certificate, or whether they are suspended. "flotilla apply" can make the same
 // changes, and the commands give the same warnings as it does. So each command takes these steps:
 //  1. It has the change planned as if it came from apply (planChange). The plan is never carried
-//     out, and serves only for its warnings.
+//     out, and serves only for its warnings, and to refuse a quota early.
 //  2. It turns the warnings into a shell.Loss, the content of a confirmation prompt. With
 //     connect.LossOf, the user must confirm first. With connect.WarnAfter, the command asks
 //     nothing, and warns once the change is made.
@@ -37,6 +38,10 @@ func planChange(c connect.Connection, change declared.Keyspace, names ...string)
 	return c.Review(declared.Review, asApplyFile(change, names...))
 }
 
+func forceQuotaFlag() cli.Flag {
+	return cmdline.Toggle("force", "lower the quota even below the keyspace's size, which stops its writes")
+}
+
 // keyspaceQuota serves both "keyspace quota NAME SIZE" and "keyspace set NAME quota SIZE", so it
 // takes the size from the last argument.
 func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
@@ -46,10 +51,17 @@ func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) er
 	if err != nil {
 		s.Refuse("%w", err)
 	}
+	force := s.On("force")
 
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
-		loss := connect.WarnAfter(planChange(c, declared.Keyspace{Quota: size}, name))
-		err := c.ConfirmAndRun(sh, loss, func(ctx context.Context) error {
+		plan := planChange(c, declared.Keyspace{Quota: size, ForceQuota: force}, name)
+		if len(plan.Refused) > 0 {
+			return exit.Named(exit.Refused, "unsafe", plan.Refused, plan.Refused[0].Advice())
+		}
+		err := c.ConfirmAndRun(sh, connect.WarnAfter(plan), func(ctx context.Context) error {
+			if force {
+				return c.ForceKeyspaceQuota(ctx, name, quota)
+			}
 			return c.SetKeyspaceQuota(ctx, name, quota)
 		})
 		if err != nil {

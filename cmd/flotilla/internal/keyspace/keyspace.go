@@ -80,7 +80,7 @@ func Command(sh *shell.Shell) *cli.Command {
 				Name:      "quota",
 				ArgsUsage: "NAME SIZE",
 				Usage:     "set the quota of a keyspace; SIZE is like 8GiB",
-				Flags:     connect.Flags(),
+				Flags:     connect.Flags(forceQuotaFlag()),
 				Action:    sh.Action(keyspaceQuota),
 			},
 			backup.RestoreCommand(sh), backup.UndoCommand(sh), copyCommand(sh), setAsideCommand(sh), reuseCommand(sh),

@@ -30,7 +30,7 @@ func settingCommands(sh *shell.Shell) []*cli.Command {
 		{
 			Name: "set", ArgsUsage: "NAME SETTING VALUE",
 			Usage: "change a setting of a keyspace; SETTING is quota, " + settings.Keyspace.Choices(),
-			Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(keyspaceSet),
+			Flags: connect.Flags(shell.YesFlag(), forceQuotaFlag()), Action: sh.Action(keyspaceSet),
 		},
 	}
 }
@@ -72,6 +72,9 @@ func keyspaceSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) erro
 	keyspace := shell.ReadKeyspaceNames(s, 1)[0]
 	name, value := s.Args[1], s.Args[2]
 	yes := s.On("yes")
+	if s.On("force") {
+		s.Refuse("--force is only for the setting quota")
+	}
 	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
 		if err := c.ChangeSetting(sh, keyspace, name, value, yes); err != nil {
 			return err

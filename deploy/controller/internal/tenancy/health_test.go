@@ -83,7 +83,7 @@ func TestReadyMeansThatAClientCanWrite(t *testing.T) {
 
 	// No put has raised the alarm yet, and no poll has seen either quota.
 	w.swap(w.clientOf("a/r"), "", strings.Repeat("x", 64<<10))
-	w.apply("a/r", "quota: 32Ki", "Full")
+	w.apply("a/r", "quota: 32Ki, forceQuota: true", "Full")
 	w.wantTruth("a/r", "Full")
 	w.apply("a/r", "", reasonAvailable)
 

@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"flotilla/client/declared"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/admin/tenant/retention"
 )
@@ -46,6 +47,8 @@ const (
 // further one, called a shard.
 type wantedKeyspace struct {
 	keyspace, shard, quota string
+	// forceQuota lets the quota go below the keyspace's size.
+	forceQuota bool
 	// existing says that the name comes from spec.existingKeyspace.
 	existing bool
 }
@@ -57,15 +60,17 @@ func (p *reconciliation) wanted() []wantedKeyspace {
 	}
 	spec := &p.resource.Spec
 	all := []wantedKeyspace{{
-		keyspace: cmp.Or(spec.ExistingKeyspace, keyspaceName(p.record.Resource, "")),
-		quota:    string(spec.Quota),
-		existing: spec.ExistingKeyspace != "",
+		keyspace:   cmp.Or(spec.ExistingKeyspace, keyspaceName(p.record.Resource, "")),
+		quota:      string(spec.Quota),
+		forceQuota: spec.ForceQuota,
+		existing:   spec.ExistingKeyspace != "",
 	}}
 	for _, s := range spec.Shards {
 		all = append(all, wantedKeyspace{
-			keyspace: keyspaceName(p.record.Resource, s.Name),
-			shard:    s.Name,
-			quota:    string(s.Quota),
+			keyspace:   keyspaceName(p.record.Resource, s.Name),
+			shard:      s.Name,
+			quota:      string(s.Quota),
+			forceQuota: s.ForceQuota,
 		})
 	}
 	return all
@@ -88,6 +93,7 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	quotaRefusal := p.keepQuotasAboveSizes(file.Keyspaces)
 	names := usageOf(wanted).keyspaces
 	plan, err := p.planChanges(ctx, file, names)
 	if err != nil {
@@ -152,7 +158,33 @@ func (p *reconciliation) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 	p.activate(wanted)
-	return nil
+	return quotaRefusal
+}
+
+// keepQuotasAboveSizes takes each quota out of the declaration that would stop the writes of its
+// keyspace, so that the rest of the spec still applies. It returns the refusal for the first.
+func (p *reconciliation) keepQuotasAboveSizes(keyspaces []declared.Keyspace) (first error) {
+	for i, k := range keyspaces {
+		change, refused := p.refusedQuota(k)
+		if !refused {
+			continue
+		}
+		keyspaces[i].Quota = ""
+		first = cmp.Or(first, refuse(reasonQuotaBelowSize,
+			"keyspace %s holds more than %s, so it keeps its quota of %s: raise `quota`, or delete keys and compact, "+
+				"or set `forceQuota: true` beside it to stop its writes",
+			k.Name, quantity(change.To), quantity(change.From)))
+	}
+	return first
+}
+
+// refusedQuota reports whether k would lower a quota below the keyspace's size, and does not force
+// that.
+func (p *reconciliation) refusedQuota(k declared.Keyspace) (change ops.QuotaChange, refused bool) {
+	actual := p.state.Keyspaces[k.Name]
+	quota, err := declared.ParseQuota(k.Quota)
+	change = ops.QuotaChange{Keyspace: k.Name, From: actual.Quota, To: quota, Size: actual.Size}
+	return change, err == nil && !k.ForceQuota && change.StopsWrites()
 }
 
 // admitAndDeclare decides whether the resource may have each keyspace that its spec asks for. It
@@ -360,7 +392,7 @@ func refuseMissing(keyspace string) error {
 // cover the keyspace's quota, replicas and settings.
 func (p *reconciliation) declare(w wantedKeyspace, c *claim) (k declared.Keyspace, err error) {
 	actual, exists := p.state.Keyspaces[w.keyspace]
-	k = declared.Keyspace{Name: w.keyspace, Quota: w.quota}
+	k = declared.Keyspace{Name: w.keyspace, Quota: w.quota, ForceQuota: w.forceQuota}
 	k.Settings, err = p.settingsFor(c)
 	if err != nil {
 		return k, err
@@ -388,6 +420,9 @@ func (p *reconciliation) declare(w wantedKeyspace, c *claim) (k declared.Keyspac
 			return k, fmt.Errorf("no replica of keyspace %s has reported its quota", w.keyspace)
 		}
 		k.Quota = ""
+	}
+	if _, refused := p.refusedQuota(k); refused {
+		quota = actual.Quota // it stays, so it counts against the limits
 	}
 	c.Bytes = max(c.Bytes, quota, actual.Size)
 	c.Replicas = max(c.Replicas, p.replicas(actual.Settings, k.Settings))

@@ -29,6 +29,7 @@ const (
 	reasonAvailable         = "Available"
 	reasonInvalid           = "InvalidSpec"
 	reasonLimitExceeded     = "LimitExceeded"
+	reasonQuotaBelowSize    = "QuotaBelowSize"
 	reasonNotAllowed        = "NotAllowed"
 	reasonKeyspaceTaken     = "KeyspaceTaken"
 	reasonKeyspaceMissing   = "KeyspaceMissing"

@@ -68,12 +68,27 @@ func TestLimitOfOneQuota(t *testing.T) {
 	w.apply("c/new", "quota: 4Gi", reasonAvailable) // as in version 0.4, which had only storage
 }
 
+func TestQuotaBelowTheSizeNeedsForce(t *testing.T) {
+	w := newTestEnv(t)
+	name := w.apply("a/r", "quota: 1Mi", reasonAvailable).Keyspace
+	w.swap(w.clientOf("a/r"), "", strings.Repeat("x", 60<<10))
+
+	status := w.apply("a/r", "quota: 32Ki, shards: [{name: events, forceQuota: true}]", reasonQuotaBelowSize)
+	w.equal("quota", w.actual(name).Quota, int64(1<<20))
+	w.equal("shards", len(status.Shards), 1)
+
+	w.apply("a/r", "quota: 32Ki, forceQuota: true", "Full")
+	w.equal("forced quota", w.actual(name).Quota, int64(32<<10))
+	w.apply("a/r", "quota: 40Ki", "Full")
+	w.equal("raised quota", w.actual(name).Quota, int64(40<<10))
+}
+
 func TestDataAboveALoweredQuotaCounts(t *testing.T) {
 	w := newTestEnv(t)
 	w.limit("default: {storage: 100Ki}")
 	w.apply("a/one", "quota: 100Ki", reasonAvailable)
 	w.swap(w.clientOf("a/one"), "", strings.Repeat("x", 60<<10))
-	w.apply("a/one", "quota: 4Ki", "Full")
+	w.apply("a/one", "quota: 4Ki, forceQuota: true", "Full")
 	w.apply("a/two", "quota: 50Ki", reasonLimitExceeded)
 	w.apply("a/two", "quota: 30Ki", reasonAvailable)
 }

@@ -48,11 +48,13 @@ type KeyspaceList struct {
 //
 // Cluster is NAMESPACE/NAME of the Helm release of flotilla to use, or empty for the default one.
 // ExistingKeyspace names a keyspace to adopt instead of creating one. DeletionPolicy says what
-// happens to the data when the resource is deleted.
+// happens to the data when the resource is deleted. ForceQuota lets Quota go below the size of the
+// main keyspace, which stops its writes. Each shard has its own.
 type Spec struct {
 	Cluster          string            `json:"cluster,omitempty"`
 	ExistingKeyspace string            `json:"existingKeyspace,omitempty"`
 	Quota            Scalar            `json:"quota,omitempty"`
+	ForceQuota       bool              `json:"forceQuota,omitempty"`
 	Settings         map[string]Scalar `json:"settings,omitempty"`
 	Trust            []CA              `json:"trust,omitempty"`
 	DeletionPolicy   string            `json:"deletionPolicy,omitempty"`
@@ -71,8 +73,9 @@ type CA struct {
 // Shard is an additional keyspace of the same resource. The resource's client certificates are
 // valid for it too.
 type Shard struct {
-	Name  string `json:"name"`
-	Quota Scalar `json:"quota,omitempty"`
+	Name       string `json:"name"`
+	Quota      Scalar `json:"quota,omitempty"`
+	ForceQuota bool   `json:"forceQuota,omitempty"`
 }
 
 // Secret asks for a client certificate, which the controller stores in a Kubernetes Secret. Keys

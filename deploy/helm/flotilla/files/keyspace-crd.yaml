@@ -53,6 +53,9 @@ spec:
                 quota:
                   description: The limit for keys, history and leases, such as 8Gi or 8G. The default is 2Gi, and an adopted keyspace keeps its own.
                   x-kubernetes-int-or-string: true
+                forceQuota:
+                  description: Lowers the quota even below the keyspace's size, which stops its writes. Remove it afterwards. Each shard has its own.
+                  type: boolean
                 settings:
                   description: >-
                     The settings of `flotilla keyspace set`, such as replication and compaction. They apply to the shards too.
@@ -92,6 +95,7 @@ spec:
                     properties:
                       name: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
                       quota: {description: The quota of the shard. The default is 2Gi., x-kubernetes-int-or-string: true}
+                      forceQuota: {description: Lowers the quota even below the size of the shard., type: boolean}
                 secrets:
                   description: The Secrets to write in this namespace. The default is one named RESOURCE-etcd-client, in the format TLS.
                   type: array

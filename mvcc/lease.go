@@ -34,6 +34,21 @@ func (m *Machine) LeasesFrom(id int64, limit int) (leases []Lease, err error) {
 	return leases, nil
 }
 
+// LeasesWithTTL returns the ids of the captured leases that were granted for ttl seconds, in order.
+func (c Capture) LeasesWithTTL(ttl int64) (ids []int64, _ error) {
+	f := c.Frozen.(*frozen)
+	f.draft.eachLeaseFrom(math.MinInt64, func(l Lease) bool {
+		if l.TTL == ttl {
+			ids = append(ids, l.ID)
+		}
+		return true
+	})
+	if data := &f.draft.data; data.Err != nil {
+		return nil, f.machine.handleFileError(data.Stored.File, data.Err)
+	}
+	return ids, nil
+}
+
 // grant carries out etcd's LeaseGrant. A draft is the working copy of the keyspace's state that a
 // command or query sees. Its methods in this file append their response to d.out, and d.leases is
 // its number of leases.

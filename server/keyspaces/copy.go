@@ -65,10 +65,16 @@ func (lc *Lifecycle) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyReq
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
+	capture, err := lc.node.captureWithTrueTTLs(ctx, q.From, machine)
+	if err != nil {
+		return flotilla.Imported{}, err
+	}
+	defer capture.Close()
+
 	original, _ := lc.host.View().FindGroup(q.From)
 	provenance := lc.host.View().ProvenanceOfCopy(q.From, q.Name)
 	produce := func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		summary, err := writeCopy(ctx, w, machine, q.Revision)
+		summary, err := writeCopy(ctx, w, machine, capture, q.Revision)
 		summary.Notes = append(summary.Notes, carry.TenantNotes(property.Copy, original)...)
 		return summary, err
 	}
@@ -78,19 +84,14 @@ func (lc *Lifecycle) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyReq
 	return lc.create(ctx, q.Name, provenance, produce)
 }
 
-// writeCopy writes the state of machine as of a revision, or the current state if revision is 0.
+// writeCopy writes a capture of machine as of a revision, or as it is if revision is 0.
 func writeCopy(
 	ctx context.Context,
 	w io.Writer,
 	machine *mvcc.Machine,
+	capture mvcc.Capture,
 	revision int64,
 ) (summary etcdfile.Summary, err error) {
-	capture, err := machine.Capture()
-	if err != nil {
-		return summary, &wire.Error{Code: wire.CodeStorage, Cause: err}
-	}
-	defer capture.Close()
-
 	write := func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		_, err := capture.WriteTo(w)
 		return etcdfile.Summary{}, err

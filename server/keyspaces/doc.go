@@ -132,6 +132,7 @@
 //	retire.go         the requests to a keyspace that was replaced
 //	recover.go        restoring a keyspace that has lost its quorum
 //	copy.go           copying a keyspace; hash.go: hashing it
+//	placeholders.go   waiting for the true TTLs of a follower's leases, for a copy or an export
 //	setaside.go       freeing a name without deleting anything
 //	resume.go         suspending and resuming; a keyspace that is set aside resumes as a copy
 //	delete.go         the two steps of a deletion

@@ -8,8 +8,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"flotilla"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/util/fair"
+	"flotilla/server/keyspaces"
 	"flotilla/server/link/source"
 )
 
@@ -30,7 +32,8 @@ type leaseMirror struct {
 	// committed, so that an older list never undoes a newer one.
 	gate *fair.Gate
 	// notPlaceholders has the sorted ids of the leases whose true TTL happens to equal
-	// PlaceholderTTL, so that the source is not asked about them again. gate guards it.
+	// PlaceholderTTL, so that the source is not asked about them again. A change needs both gate
+	// and mu, and a read needs either.
 	notPlaceholders []int64
 
 	mu sync.Mutex
@@ -60,6 +63,25 @@ func (m *leaseMirror) takeUsed() (used map[int64]bool) {
 	defer m.mu.Unlock()
 	used, m.withNewKeys = m.withNewKeys, nil
 	return used
+}
+
+// areNotPlaceholders reports whether the source has granted all of these leases with
+// PlaceholderTTL. It does not wait for a poll that is under way.
+func (m *leaseMirror) areNotPlaceholders(ids []int64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return !slices.ContainsFunc(ids, func(id int64) bool {
+		_, known := slices.BinarySearch(m.notPlaceholders, id)
+		return !known
+	})
+}
+
+// setNotPlaceholders takes ownership of ids, which need not be sorted. The caller holds gate.
+func (m *leaseMirror) setNotPlaceholders(ids []int64) {
+	slices.Sort(ids)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.notPlaceholders = ids
 }
 
 // unknownLeases returns the TTLs at member of those leases of events that the copy lacks, by id.
@@ -103,6 +125,26 @@ func (r *runner) hasLease(id int64) bool {
 // member of the source that the runner watches, and again with another if that member fails.
 func (r *runner) reconcileLeases(ctx context.Context) error {
 	return r.withMember(ctx, r.mirrorLeases)
+}
+
+// serveTrueTTLs handles keyspaces.TrueTTLsService. It polls at once, because the regular polls may
+// be minutes apart.
+func (m *Manager) serveTrueTTLs(ctx context.Context, _ flotilla.NodeID, q keyspaces.TTLQuestion) (bool, error) {
+	r := m.enter(q.Group)
+	if r == nil {
+		return false, conflictf("the link is suspended, or has no leader")
+	}
+	defer r.calls.Done()
+	ctx, cancel := mergeContexts(ctx, r.ctx)
+	defer cancel()
+
+	if r.leases.areNotPlaceholders(q.Leases) {
+		return true, nil
+	}
+	if err := r.reconcileLeases(ctx); err != nil {
+		return false, conflictf("%v", err)
+	}
+	return r.leases.areNotPlaceholders(q.Leases), nil
 }
 
 // mirrorLeases lists the leases at member, drops those that only the copy has, and copies the TTLs
@@ -188,7 +230,7 @@ func (r *runner) diffLeases(ids []int64) (uncertain []linkwire.Lease, gone []int
 	for _, id := range ids {
 		uncertain = append(uncertain, linkwire.Lease{ID: id})
 	}
-	r.leases.notPlaceholders = notPlaceholders
+	r.leases.setNotPlaceholders(notPlaceholders)
 	return uncertain, gone, nil
 }
 
@@ -213,9 +255,10 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 	}
 
 	var grants []linkwire.Lease
+	var confirmed []int64
 	for i, l := range theirs {
 		if l.Granted == linkwire.PlaceholderTTL {
-			r.leases.notPlaceholders = append(r.leases.notPlaceholders, ids[i])
+			confirmed = append(confirmed, ids[i])
 		}
 		// Granted is the lease's full TTL at the source. It is not positive if the lease has ended
 		// since the list was made.
@@ -224,7 +267,9 @@ func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []lin
 		}
 	}
 
-	slices.Sort(r.leases.notPlaceholders)
+	if len(confirmed) > 0 {
+		r.leases.setNotPlaceholders(slices.Concat(r.leases.notPlaceholders, confirmed))
+	}
 	if len(grants) == 0 {
 		return nil
 	}

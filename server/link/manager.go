@@ -87,7 +87,7 @@ func Start(n *keyspaces.Node, cfg Config) *Manager {
 }
 
 // serve registers the handlers for the calls that other nodes make. Most calls go to the runner of
-// a keyspace. The last three are served by the Manager itself.
+// a keyspace. The last four are served by the Manager itself.
 func (m *Manager) serve() {
 	m.serveForwarding()
 	reportService.serve(m, (*runner).serveReport)
@@ -100,6 +100,7 @@ func (m *Manager) serve() {
 	addressService.serve(m, (*runner).serveAddress)
 	deletedService.serve(m, (*runner).serveDeleted)
 	surveyService.serve(m, (*runner).serveSurvey)
+	keyspaces.TrueTTLsService.Serve(m.host, m.serveTrueTTLs)
 	probeService.Serve(m.host, m.serveProbe)
 	identifyService.Serve(m.host, m.serveIdentify)
 	followService.Serve(m.host, m.serveFollow)

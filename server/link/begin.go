@@ -48,7 +48,8 @@ type Options struct {
 var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.configure")
 
 // Follow makes a keyspace that follows a source, and waits for its first copy. If ctx ends before
-// that, the copying goes on.
+// that, the copying goes on. If the source is a flotilla cluster, and neither the URLs nor the
+// credentials name one of its keyspaces, Follow takes the one called name.
 //
 // If the keyspace follows that source already, Follow changes the link's options. If the copy has
 // diverged, that is, no longer matches the source, it is also replaced by a new one. If the source
@@ -90,7 +91,12 @@ func (m *Manager) follow(
 	// returned. First, another node may reach the source, and then runs the command instead.
 	// Second, the command may only correct the address in an existing link, which can be
 	// done without the source.
-	info, err := m.identify(ctx, settings)
+	settings, info, err := m.identifyOriginal(ctx, name, settings, o)
+	if err == nil {
+		// The URLs may have got the name of a keyspace, and must still fit.
+		o.Endpoints = settings.Endpoints
+		err = o.Check()
+	}
 	if refusal := m.checkTenant(name, seen); refusal != nil {
 		return none, refusal
 	}
@@ -290,12 +296,7 @@ func (m *Manager) followAgain(
 		}
 	}
 
-	// Apply the new settings and the quota. With Anew, copyAnew applies the settings.
-	if !o.Anew {
-		if _, err := configureService.call(ctx, m, id, settings); err != nil {
-			return none, err
-		}
-	}
+	// The quota comes first, because it may be refused.
 	if o.Quota > 0 {
 		if err := m.hostFor(seen).Admin().SetKeyspaceQuota(ctx, name, o.Quota); err != nil {
 			return none, err
@@ -303,6 +304,9 @@ func (m *Manager) followAgain(
 	}
 	if o.Anew {
 		return m.copyAnew(ctx, name, seen, id, settings, info)
+	}
+	if _, err := configureService.call(ctx, m, id, settings); err != nil {
+		return none, err
 	}
 	// Replays means that the copy is complete and applies the source's changes, so there is nothing
 	// to wait for. Restored is empty unless the source's history has contradicted the copy, and

@@ -48,6 +48,7 @@
 // Following:
 //
 //	begin.go      checking a source, and making or changing a link
+//	original.go   which keyspace of a flotilla source a link takes
 //	elsewhere.go  passing that to a node that reaches the source
 //	address.go    correcting a link while its source is down, or after the switch
 //	wayback.go    turning a fenced keyspace into the standby of the one that has taken over

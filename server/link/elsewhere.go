@@ -69,6 +69,10 @@ func (m *Manager) serveIdentify(ctx context.Context, _ flotilla.NodeID, s linkwi
 	ctx, cancel := mergeContexts(ctx, m.ctx)
 	defer cancel()
 	_, err := m.identify(ctx, s)
+	// A source without the keyspace default has answered too, and Follow may take another.
+	if source.KindOf(err) == source.Replaced {
+		err = nil
+	}
 	return peerrpc.None{}, err
 }
 

@@ -49,7 +49,8 @@ func TestChecksNameWhatWorksOnlyAtTheSource(t *testing.T) {
 		})
 		other.Create("default")
 		w.source.KVClient = pb.NewKVClient(other.Dial(1, "default"))
-		followed, err := w.links().Follow(ctx, "copy", link.Options{Endpoints: []string{other.URL(1)}, Quota: 1 << 30})
+		urls := []string{other.URL(1) + "/keyspace/default"}
+		followed, err := w.links().Follow(ctx, "copy", link.Options{Endpoints: urls, Quota: 1 << 30})
 		w.ok(followed, err)
 		w.wantWords(
 			followed.Notes,
@@ -130,7 +131,7 @@ func TestCredentialsThatCannotFenceAreNamedFromTheStart(t *testing.T) {
 		}
 		issue(true)
 		followed, err := w.links().Follow(t.Context(), "copy", link.Options{
-			Endpoints:   []string{other.URL(1)},
+			Endpoints:   []string{other.URL(1) + "/keyspace/default"},
 			Credentials: dir,
 		})
 		w.ok(followed, err)

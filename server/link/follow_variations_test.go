@@ -182,7 +182,9 @@ func TestFollowRefusals(t *testing.T) {
 		other := w.Create("other")
 		refused := func(name string, o link.Options, want string) {
 			t.Helper()
-			o.Endpoints = w.endpoints()
+			if o.Endpoints == nil {
+				o.Endpoints = w.endpoints()
+			}
 			_, err := w.links().Follow(t.Context(), name, o)
 			if flotilla.CodeOf(err) == 0 || !strings.Contains(err.Error(), want) {
 				t.Errorf("follow %s: %v, want %q", name, err, want)
@@ -201,8 +203,8 @@ func TestFollowRefusals(t *testing.T) {
 		w.follow(link.Options{})
 		toCopy := t.TempDir()
 		w.ok(nil, os.WriteFile(toCopy+"/server-name", []byte("copy.etcd.test"), 0o600))
-		refused("default", link.Options{Credentials: toCopy}, "follow")
-		refused("third", link.Options{Credentials: toCopy}, "follow")
+		refused("default", link.Options{Endpoints: w.ports(), Credentials: toCopy}, "follow")
+		refused("third", link.Options{Endpoints: w.ports(), Credentials: toCopy}, "follow")
 	})
 }
 

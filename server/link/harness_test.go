@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/link"
+	"flotilla/server/link/source"
 )
 
 func TestMain(m *testing.M) {
@@ -96,7 +97,11 @@ func (w *testCluster) id() flotilla.GroupID {
 	return id
 }
 
-func (w *testCluster) endpoints() (urls []string) {
+// endpoints returns the URLs of the keyspace "default".
+func (w *testCluster) endpoints() []string { return source.OfKeyspace(w.ports(), "default") }
+
+// ports returns URLs that name no keyspace.
+func (w *testCluster) ports() (urls []string) {
 	for _, p := range w.proxies {
 		urls = append(urls, "http://"+p.listener.Addr().String())
 	}

@@ -64,7 +64,12 @@ func (s *site) admin(args ...string) outcome {
 
 // followArgs is the command line that makes a keyspace follow the source.
 func (w *migration) followArgs(keyspace string, flags ...string) []string {
-	args := []string{"keyspace", "follow", keyspace, "--from", w.source.urls(), "--yes"}
+	from := w.source.urls()
+	if w.source.Server == rig.Flotilla {
+		path := "/keyspace/" + w.source.keyspace
+		from = strings.ReplaceAll(from, ",", path+",") + path
+	}
+	args := []string{"keyspace", "follow", keyspace, "--from", from, "--yes"}
 	if _, err := os.Stat(w.credentials); err == nil {
 		args = append(args, "--credentials", w.credentials)
 	}

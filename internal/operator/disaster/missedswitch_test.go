@@ -22,7 +22,8 @@ func TestRecoveryTakesAMissedSwitchFromTheBackup(t *testing.T) {
 	follow := func(c *lagging) {
 		source := c.Beside(etcdtest.Options{})
 		source.Create("default")
-		_, err := c.Node(1).Links.Follow(c.t.Context(), "standby", link.Options{Endpoints: []string{source.URL(1)}})
+		urls := []string{source.URL(1) + "/keyspace/default"}
+		_, err := c.Node(1).Links.Follow(c.t.Context(), "standby", link.Options{Endpoints: urls})
 		testenv.Must(c.t, err)
 	}
 	for name, withoutBackup := range map[string]bool{"with the backup": false, "without it": true} {

@@ -141,7 +141,8 @@ func TestOneCommandBringsEveryTenantBackAfterAColdStart(t *testing.T) {
 		source := s.Beside(etcdtest.Options{})
 		source.Create("default")
 		origin := &site{Cluster: source, t: t, ctx: s.ctx}
-		_, err := s.Node(1).Links.Follow(s.ctx, "standby", link.Options{Endpoints: []string{source.URL(1)}})
+		urls := []string{source.URL(1) + "/keyspace/default"}
+		_, err := s.Node(1).Links.Follow(s.ctx, "standby", link.Options{Endpoints: urls})
 		testenv.Must(t, err)
 		s.Create("paused")
 		s.put(2, "paused", "kept")

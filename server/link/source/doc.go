@@ -27,6 +27,7 @@
 //	client.go       Client; failover between members
 //	endpoints.go    reading URLs as people type them
 //	credentials.go  the directory of credentials, and noticing its renewal
+//	naming.go       whether URLs and credentials name a keyspace of flotilla
 //	member.go       one member, and the replacement of its connection
 //	connection.go   one TCP connection with TLS and gRPC
 //	flow.go         whether a connection moves, and time limits that stand still while it does

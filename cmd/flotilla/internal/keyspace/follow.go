@@ -42,7 +42,7 @@ func linkCommands(sh *shell.Shell) []*cli.Command {
 			ArgsUsage: "NAME",
 			Usage:     "replicate a running etcd into a keyspace; run it again to change how it follows",
 			Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
-				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla"),
+				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla, by default the one called NAME"),
 				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
 				cmdline.Toggle("forward", "send clients' writes to the source, so that they can move before the switch; --forward=false ends that"),
 				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"),
@@ -169,11 +169,14 @@ func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		if err != nil {
 			return err
 		}
-		// A keyspace that had switched is now either still switched, or a follower again. Read its
-		// link to print the right result. If that read fails, assume that it is still switched.
-		if switched {
-			newLink, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
-			switched = err != nil || newLink.State == oldLink.State
+		// Read the link to print the right result. Its URLs may have got the name of a keyspace,
+		// and a keyspace that had switched may be a follower again.
+		newLink, err := ops.ShowLink.Call(c.BaseCtx, c, ops.KeyspaceRequest{Keyspace: name})
+		if err == nil {
+			switched = switched && newLink.State == oldLink.State
+			if _, named := source.CutKeyspace(newLink.Source.Endpoints); named != "" {
+				request.Source.Endpoints = newLink.Source.Endpoints
+			}
 		}
 
 		sh.PrintNotes(followed.Notes)

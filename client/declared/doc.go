@@ -21,6 +21,7 @@
 //	plan.go      compares the two, as a pure function
 //	trust.go     compares the trusted CAs
 //	homes.go     decides where the clients of a shared CA go
+//	quota.go     compares the quotas, and refuses one that would stop a keyspace
 //	costs.go     says what a change gives up
 //	command.go   makes the plan of a single command
 //	standby.go   adds the declaration of a standby to a plan

@@ -108,6 +108,9 @@ type Health struct {
 	// copy from a peer. A keyspace is also listed while the peer prepares the copy, while the
 	// replica is rebuilt from it, and during the backoff after a transfer that broke halfway.
 	Borrowing []GroupID
+	// PeersBehind lists the groups whose replica on this node has lost its state, and has found
+	// only peers whose state is too old to repair it.
+	PeersBehind []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election
 	// timeouts. While the node is Frozen, it also has those that are held (Group.Held).
 	Leaderless []GroupID

@@ -31,11 +31,12 @@ const (
 	// the log and the snapshots keep in reserve.
 	lowDiskBytes = 1 << 30
 	// maxReasons bounds the replicas for which a report says why they are unhealthy. One broken
-	// disk can affect thousands. Two reasons are always given, because a survey chooses its advice
-	// by them: ReasonBorrowing (the replica is fetching a peer's state) and ReasonLeftClosed (the
-	// operator has asked not to open it).
+	// disk can affect thousands. Those in decisiveReasons are always given.
 	maxReasons = 16
 )
+
+// decisiveReasons are the reasons of replicas by which a survey chooses its advice.
+var decisiveReasons = []string{protocol.ReasonBorrowing, protocol.ReasonPeersBehind, protocol.ReasonLeftClosed}
 
 // report implements reporter. It returns this node's status with its findings. It reads published
 // state only, so it wakes no group.
@@ -143,13 +144,12 @@ func addGroupDetails(
 			to.State = protocol.GroupLeaderless
 		}
 
-		to.Replicas = unhealthyReplicas(s.Node, &local[i], health.Borrowing)
-		// Drop the reasons beyond maxReasons, except for the two on which a survey's advice
-		// depends.
+		to.Replicas = unhealthyReplicas(s.Node, &local[i], health)
+		// Drop the reasons beyond maxReasons, except for those on which a survey's advice depends.
 		for j := range to.Replicas {
 			reason := to.Replicas[j].Reason
 			reasons++
-			if reasons > maxReasons && reason != protocol.ReasonBorrowing && reason != protocol.ReasonLeftClosed {
+			if reasons > maxReasons && !slices.Contains(decisiveReasons, reason) {
 				to.Replicas[j].Reason = ""
 			}
 		}
@@ -168,11 +168,10 @@ func addGroupDetails(
 }
 
 // unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service.
-// fetchingState are the groups whose state it is fetching from a peer (Health.Borrowing).
 func unhealthyReplicas(
 	self wire.NodeID,
 	g *flotilla.GroupStatus,
-	fetchingState []wire.GroupID,
+	health *flotilla.Health,
 ) (list []protocol.ReplicaStatus) {
 	switch {
 	case errors.Is(g.Err, guard.ErrLeftClosed):
@@ -181,11 +180,17 @@ func unhealthyReplicas(
 			State:  protocol.ReplicaOutOfService,
 			Reason: protocol.ReasonLeftClosed,
 		})
-	case g.Err != nil && slices.Contains(fetchingState, g.ID):
+	case g.Err != nil && slices.Contains(health.Borrowing, g.ID):
 		list = append(list, protocol.ReplicaStatus{
 			Node:   self,
 			State:  protocol.ReplicaOutOfService,
 			Reason: protocol.ReasonBorrowing,
+		})
+	case g.Err != nil && slices.Contains(health.PeersBehind, g.ID):
+		list = append(list, protocol.ReplicaStatus{
+			Node:   self,
+			State:  protocol.ReplicaOutOfService,
+			Reason: protocol.ReasonPeersBehind,
 		})
 	case g.Err != nil:
 		cause := cmp.Or(errors.Unwrap(g.Err), g.Err)

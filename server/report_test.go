@@ -14,8 +14,13 @@ import (
 )
 
 func TestOnlyAReplicaThatFetchesStateSaysSo(t *testing.T) {
-	for id, want := range map[wire.GroupID]string{7: protocol.ReasonBorrowing, 8: multiraft.ErrNoState.Error()} {
-		got := unhealthyReplicas(1, &flotilla.GroupStatus{ID: id, Err: multiraft.ErrNoState}, []wire.GroupID{7})
+	health := flotilla.Health{Borrowing: []wire.GroupID{7}, PeersBehind: []wire.GroupID{9}}
+	for id, want := range map[wire.GroupID]string{
+		7: protocol.ReasonBorrowing,
+		8: multiraft.ErrNoState.Error(),
+		9: protocol.ReasonPeersBehind,
+	} {
+		got := unhealthyReplicas(1, &flotilla.GroupStatus{ID: id, Err: multiraft.ErrNoState}, &health)
 		if len(got) != 1 || got[0].State != protocol.ReplicaOutOfService || got[0].Reason != want {
 			t.Errorf("group %d: %+v", id, got)
 		}

@@ -64,6 +64,10 @@ const (
 // its lost state from a peer.
 const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 
+// ReasonPeersBehind is the ReplicaStatus.Reason of a replica that has lost its state, and whose log
+// begins after the state of every intact replica that it reaches.
+const ReasonPeersBehind = "it has lost its state, and the intact replicas are too far behind to repair it"
+
 // ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the
 // operator has told its node not to open it, with the flag --leave-closed.
 const ReasonLeftClosed = "it is left closed (--leave-closed)"

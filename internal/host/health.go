@@ -20,6 +20,7 @@ type Health struct {
 	Rebuilding        []GroupID
 	Behind            []GroupID
 	Borrowing         []GroupID
+	PeersBehind       []GroupID
 	Leaderless        []GroupID
 	Isolated          bool
 	Frozen            bool
@@ -53,6 +54,7 @@ func (h *Host) Health() Health {
 	health.Flapping = h.steward.Flapping()
 	health.ReachedByOthers = h.steward.ReachedByOthers()
 	health.Borrowing = h.repairer.Fetching()
+	health.PeersBehind = h.repairer.PeersBehind()
 	if h.founding.isWaiting.Load() && !h.founding.lostDisk.Load() {
 		health.Awaited = h.dir.NeverConnected()
 	}

@@ -382,7 +382,7 @@ func isCatchingUp(g *protocol.GroupStatus, r protocol.ReplicaStatus) bool {
 // of its replicas are already repairing themselves, by fetching the state of a peer.
 func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	var repairing []wire.GroupID
-	var lost lostGroups
+	var lost, outdated lostGroups
 	for _, g := range m.view.Groups {
 		out, notFetching := m.votersOutOfService(&g)
 		// Skip the group if the operator has closed all of these replicas on purpose, or if the
@@ -394,9 +394,12 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case.
 		name := nameOf(g.ID)
 		at := m.stageOf(g.ID, name)
-		if !at.HasLostName() && quorumWithout(&g, notFetching) {
+		switch {
+		case !at.HasLostName() && quorumWithout(&g, notFetching):
 			repairing = append(repairing, g.ID)
-		} else {
+		case !at.HasLostName() && g.Kind == catalog.KeyspaceKind && hasOnlyOutdatedStates(&g):
+			outdated.add(&g, name, at)
+		default:
 			lost.add(&g, name, at)
 		}
 	}
@@ -415,6 +418,36 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 			lost.advice(),
 		)
 	}
+	if len(outdated.ids) > 0 {
+		m.addFinding(
+			findings.MajorityOutOfService,
+			phrase.Of("most replicas of %s are out of service, and no intact one is recent enough to repair them",
+				phrase.Groups(outdated.ids, nameOf)),
+			restoreOutdated.For(outdated.names...),
+		)
+	}
+}
+
+// restoreOutdated is the step for keyspaces of which hasOnlyOutdatedStates holds.
+var restoreOutdated = phrase.Next("restore_outdated",
+	"neither waiting nor a restart helps: with a backup, run `flotilla keyspace restore {keyspace}`; "+
+		"without one, take the intact replica, which lacks the later writes: "+
+		"run `flotilla keyspace export {keyspace} left.db --stale`, "+
+		"and then `flotilla keyspace restore {keyspace} --from left.db`")
+
+// hasOnlyOutdatedStates reports whether all that is left of g's state is too old to repair its
+// other replicas. Every replica must have reported. One that is down, has another fault, or is
+// still applying its log may yet turn out to have a recent state.
+func hasOnlyOutdatedStates(g *protocol.GroupStatus) bool {
+	hasIntact := false
+	for _, r := range g.Replicas {
+		inService := r.State == protocol.ReplicaOK || r.State == protocol.ReplicaLagging
+		if !inService && r.State != protocol.ReplicaEmpty && r.Reason != protocol.ReasonPeersBehind {
+			return false
+		}
+		hasIntact = hasIntact || (inService && r.Lag == 0)
+	}
+	return hasIntact
 }
 
 // lostGroups collects the groups that will not regain a quorum without the operator's help.
@@ -459,8 +492,9 @@ func (l *lostGroups) advice() phrase.Step {
 	}
 
 	// Keyspaces can be restored one by one, without stopping the other tenants.
-	const repair = "fix what their nodes log, and restart them: one intact replica repairs the others; " +
-		"if none is intact, run `flotilla keyspace restore {keyspace}`, which needs a backup or a saved file"
+	const repair = "fix what their nodes log, and restart them; " +
+		"if no replica is both intact and recent enough to repair the others, " +
+		"run `flotilla keyspace restore {keyspace}`, which needs a backup or a saved file"
 	next := phrase.Next("restore_keyspace", repair)
 	// A restore would lose writes that a replica on a node that is down may still have.
 	if l.hasNodeDown {

@@ -83,6 +83,34 @@ func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 	}
 }
 
+func TestNoRepairIsPromisedFromAReplicaThatIsTooFarBehind(t *testing.T) {
+	name := strings.Repeat("n", 63)
+	for want, edit := range map[string]func(world){
+		"restore_outdated": func(world) {},
+		// A restart may bring back a recent state at node 3.
+		"restore_keyspace":            func(w world) { w.group(3).Replicas[0].Reason = "its disk is full" },
+		"start_then_restore_keyspace": func(w world) { w.stop(1) },
+	} {
+		w := healthy(1)
+		for at := range w {
+			w.group(at).Kind = catalog.KeyspaceKind
+			w[at].Keyspaces = []protocol.KeyspaceStatus{{Name: name, Group: 1}}
+		}
+		for _, at := range []wire.NodeID{2, 3} {
+			w.setUnhealthy(at, at, protocol.ReplicaOutOfService)
+			w.group(at).Replicas[0].Reason = protocol.ReasonPeersBehind
+		}
+		edit(w)
+		f, _ := findingOf(w.mergeAt(4), findings.MajorityOutOfService)
+		if f.Facts.Step != want || !strings.Contains(f.Text+f.Next, "recent enough") {
+			t.Errorf("want the step %s: %+v", want, f)
+		}
+		if want == "restore_outdated" && !strings.HasSuffix(f.Next, name+" --from left.db`") {
+			t.Errorf("the advice is cut: %s", f.Next)
+		}
+	}
+}
+
 func TestReplacedKeyspaceIsToldToBeSaved(t *testing.T) {
 	w := healthy(1)
 	for at := range w {

@@ -24,8 +24,16 @@ func (r *Repairer) MayRefer(id wire.GroupID) bool {
 
 // Fetching returns, sorted, the groups whose replica on this node has lost its state and expects to
 // receive the state of a peer.
-func (r *Repairer) Fetching() []wire.GroupID {
-	return slices.DeleteFunc(r.stateTransfers.expectedGroups(), func(id wire.GroupID) bool {
+func (r *Repairer) Fetching() []wire.GroupID { return r.statelessWhere((*fetchStatus).isExpected) }
+
+// PeersBehind returns, sorted, the groups whose replica on this node has lost its state, and has
+// found only peers whose state is too old to repair it.
+func (r *Repairer) PeersBehind() []wire.GroupID {
+	return r.statelessWhere(func(status *fetchStatus) bool { return status.peersBehind && !status.isExpected() })
+}
+
+func (r *Repairer) statelessWhere(matches func(*fetchStatus) bool) []wire.GroupID {
+	return slices.DeleteFunc(r.stateTransfers.groupsWhere(matches), func(id wire.GroupID) bool {
 		s, _ := r.cfg.Replicas.GroupStatus(id)
 		return !errors.Is(s.Err, multiraft.ErrNoState)
 	})
@@ -78,6 +86,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	// have arrived. Note both, to tell afterwards whether this attempt made progress.
 	partBefore, bytesBefore, _ := r.cfg.Staged(id)
 	failures := []error{errors.New("no other replica has sent its state")}
+	var someIsBehind, someIsRecent bool
 	for _, peer := range r.cfg.Catalog.Entry(id).Members.Members() {
 		if peer == r.cfg.Self {
 			continue
@@ -85,8 +94,10 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 		// The log begins at first, so the snapshot must reach at least the entry before that.
 		if err := r.checkApplied(ctx, peer, id, first-1); err != nil {
 			failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
+			someIsBehind = someIsBehind || wire.CodeOf(err) == wire.CodeNotApplied
 			continue
 		}
+		someIsRecent = true
 
 		// A peer is silent while it prepares its snapshot. So if it does not refuse soon, the state
 		// counts as expected.
@@ -113,6 +124,7 @@ func (r *Repairer) fetchState(ctx context.Context, id wire.GroupID) (attempt fai
 	// it for lack of space, and will do so again.
 	part, bytes, _ := r.cfg.Staged(id)
 	attempt.took = time.Since(began)
+	attempt.peersBehind = someIsBehind && !someIsRecent
 	attempt.progressed = bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
 	attempt.resumed = attempt.progressed && part.ID == partBefore.ID
 	attempt.backoff = r.stateTransfers.recordFailure(id, attempt, r.cfg.ElectionTimeout)
@@ -133,7 +145,7 @@ func adviceAfterFailedFetch(disk error, peerHasState, isKeyspace bool) string {
 		return "a peer has the state, so keep the " + noun + "'s other nodes running, and fix the cause of the error; " +
 			"the transfer is retried within five minutes"
 	}
-	return "start the " + noun + "'s other nodes; if all run and none has an intact state, " + restore
+	return "start the " + noun + "'s other nodes; if all run and none has an intact state that is recent enough, " + restore
 }
 
 // fetchStateFrom asks one peer for its state, and waits until the snapshot has arrived.

@@ -79,6 +79,8 @@ type fetchStatus struct {
 	// failures counts the attempts that have failed, and longFailures the long ones among them.
 	// emptyWaits counts the empty waits since the last part of the state arrived.
 	failures, longFailures, emptyWaits int
+	// peersBehind is that of the last failed attempt.
+	peersBehind bool
 }
 
 // hasCome reports whether the moment t is set and is not in the future.
@@ -119,6 +121,9 @@ type failedFetch struct {
 	peerHadState, progressed bool
 	// resumed is set if that part continues what an earlier attempt has received.
 	resumed bool
+	// peersBehind is set if some peer has an intact state, but none has one that the local log can
+	// continue.
+	peersBehind bool
 	// backoff is the minimum time until the next attempt.
 	backoff time.Duration
 }
@@ -165,6 +170,7 @@ func (t *stateTransfers) recordFailure(
 			status.emptyWaits++
 		}
 		status.failures++
+		status.peersBehind = attempt.peersBehind
 		status.expected = time.Since(status.lastProgress) < transferElections*election
 		status.presumedFrom = time.Time{}
 		// Only long attempts load the sender, so only they lead to a backoff.
@@ -206,12 +212,12 @@ func (t *stateTransfers) hasFetchFailed(id wire.GroupID) bool {
 	return status.failures > 0 && !status.isExpected()
 }
 
-// expectedGroups returns the sorted ids of the groups whose state is expected.
-func (t *stateTransfers) expectedGroups() (ids []wire.GroupID) {
+// groupsWhere returns the sorted ids of the groups whose fetchStatus satisfies matches.
+func (t *stateTransfers) groupsWhere(matches func(*fetchStatus) bool) (ids []wire.GroupID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, status := range t.fetches {
-		if status.isExpected() {
+		if matches(&status) {
 			ids = append(ids, id)
 		}
 	}

@@ -123,7 +123,7 @@ func (a *accidentSite) resume(name string) error {
 	return a.try(func(ctx context.Context, c *client.Client) error { return c.SetKeyspaceSuspended(ctx, name, false) })
 }
 
-// recoverAs is `cluster recover`. It goes on without the backup if the command advises that, and
+// recoverAs is `cluster recover`. It accepts the losses for which the command refuses, and
 // follows what the command advises for the groups that it has left.
 func (a *accidentSite) recoverAs(q disaster.Request) error {
 	if !a.runs() {
@@ -163,6 +163,11 @@ func (a *accidentSite) recoverAs(q disaster.Request) error {
 	if errors.Is(err, disaster.ErrBackupUnreadable) {
 		a.note("--without-backup")
 		q.WithoutBackup = true
+		result, err = run()
+	}
+	if isStalled(err) {
+		a.note("--accept-loss")
+		q.AcceptLoss = true
 		result, err = run()
 	}
 	if err != nil {

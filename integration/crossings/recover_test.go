@@ -143,7 +143,10 @@ func (w *crossing) recoverWithout(known []flotilla.NodeID) []ops.GroupRecovery {
 		return w.callRecover(w.within(10*time.Minute), w.nativeClient(), q)
 	}
 	if oneOf(w, false, false, true) {
-		w.must(errOf(run(disaster.Request{DryRun: true})))
+		_, err := run(disaster.Request{DryRun: true})
+		if !w.bucketAway || !errors.Is(err, disaster.ErrBackupUnreadable) {
+			w.must(err)
+		}
 	}
 
 	mustRefuse := w.bucketAway && !w.view().Backup().IsZero() && slices.ContainsFunc(w.tenants, func(k *tenant) bool {
@@ -204,6 +207,19 @@ func isLeftToTheOperator(g ops.GroupRecovery) bool {
 	return !g.Done && strings.Contains(g.Problem, "the lost nodes had replaced it")
 }
 
+// isStalled reports whether a recovery has refused to give up a replica that a group needs.
+func isStalled(err error) bool { return errors.As(err, new(*disaster.StalledError)) }
+
+// recoverForGood runs a recovery whose nodes are gone for good, even if a group needs them.
+func recoverForGood(ctx context.Context, c *client.Client, q disaster.Request) (disaster.Result, error) {
+	result, err := disaster.Recover(ctx, c, q)
+	if isStalled(err) {
+		q.AcceptLoss = true
+		return disaster.Recover(ctx, c, q)
+	}
+	return result, err
+}
+
 // callRecover is `cluster recover --accept-empty`.
 func (w *crossing) callRecover(ctx context.Context, c *client.Client, q disaster.Request) (disaster.Result, error) {
 	bucket := disaster.NewBackup(c, disaster.BackupOptions{
@@ -212,7 +228,7 @@ func (w *crossing) callRecover(ctx context.Context, c *client.Client, q disaster
 	defer bucket.Close()
 	q.AcceptEmpty, q.Backup = true, bucket
 	q.Intercept = func(c *client.Client) disaster.Cluster { return loggingClient{c, w} }
-	return disaster.Recover(ctx, c, q)
+	return recoverForGood(ctx, c, q)
 }
 
 // attemptRecovery makes the first attempt of a disturbed step, and adds what that has said.

@@ -83,7 +83,7 @@ func (w *crossing) recoverAt(c *client.Client, gone []flotilla.NodeID) (disaster
 	bucket := disaster.NewBackup(c, disaster.BackupOptions{Source: source})
 	defer bucket.Close()
 	request := disaster.Request{Gone: gone, AcceptEmpty: true, Backup: bucket}
-	result, err := disaster.Recover(w.within(10*time.Minute), c, request)
+	result, err := recoverForGood(w.within(10*time.Minute), c, request)
 	incomplete, isIncomplete := errors.AsType[*disaster.IncompleteError](err)
 	if !isIncomplete || !slices.ContainsFunc(incomplete.Groups, w.isStranded) {
 		return result, err

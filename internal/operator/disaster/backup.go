@@ -45,8 +45,8 @@ type BackupOptions struct {
 type Bucket struct {
 	cluster *client.Client
 	options BackupOptions
-	// isDryRun is that of the recovery's Request.
-	isDryRun bool
+	// isDryRun and acceptsLoss are those of the recovery's Request.
+	isDryRun, acceptsLoss bool
 	// place is the result of Locate.
 	place ops.BackupPlace
 	// readers caches an open reader for each life.
@@ -81,7 +81,7 @@ func NewBackup(c *client.Client, o BackupOptions) *Bucket {
 // Begin implements Backup.
 func (b *Bucket) Begin(q Request) {
 	b.cluster = b.cluster.Shunning(q.lostNodes())
-	b.isDryRun = q.DryRun
+	b.isDryRun, b.acceptsLoss = q.DryRun, q.AcceptLoss
 }
 
 // Close frees the connections to the bucket.
@@ -206,12 +206,14 @@ func (b *Bucket) Check(ctx context.Context, groups []*ops.GroupRecovery) (Backup
 	changes, err := b.findLostChanges(ctx)
 	spareKept(groups, changes)
 	plan := planRestrictions(changes)
-	if err != nil && ctx.Err() == nil {
-		plan.Failure = err.Error()
-		if holdsBackRestores(err) {
-			plan.Failure += "; no keyspace or group of kv is restored from the backup until this works"
-		}
+	if errors.Is(err, ErrBackupUnreadable) {
+		plan.Unreadable = err
+		return plan, ctx.Err()
 	}
+	if err != nil {
+		plan.Failure = err.Error() + "; no keyspace or group of kv comes back until this works"
+	}
+	plan.Unreadable = b.checkKey(ctx, groups)
 	return plan, ctx.Err()
 }
 
@@ -242,7 +244,6 @@ func (b *Bucket) markDeleted(ctx context.Context, r *backup.Reader, groups []*op
 // other groups, which have no keyspace name and belong to the key-value store kv, are restored by
 // a node.
 func (b *Bucket) Restore(ctx context.Context, groups []*ops.GroupRecovery) (notes []string) {
-	b.holdBackUnrestricted(groups)
 	for life, keyspaces := range keyspacesByLife(groups) {
 		r, err := b.reader(ctx, life)
 		if err != nil {

@@ -18,7 +18,6 @@ import (
 	"flotilla/client"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/operator/disaster"
-	"flotilla/internal/testutil/agetest"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/backup"
@@ -92,7 +91,7 @@ func (b failingRestrictions) Restrict(ctx context.Context) ([]string, error) {
 	return b.Bucket.Restrict(ctx)
 }
 
-func TestNoKeyspaceIsRestoredWithoutItsRestrictions(t *testing.T) {
+func TestNoKeyspaceComesBackWithoutItsRestrictions(t *testing.T) {
 	openBoth := func(c *lagging) {
 		c.SetOpen("shop", true)
 		c.SetOpen("default", true)
@@ -115,16 +114,20 @@ func TestNoKeyspaceIsRestoredWithoutItsRestrictions(t *testing.T) {
 		q := disaster.Request{Gone: []flotilla.NodeID{2, 3}, Backup: failingRestrictions{b}}
 		_, err := disaster.Recover(t.Context(), c.admin, q)
 		incomplete, ok := errors.AsType[*disaster.IncompleteError](err)
-		if !ok || len(incomplete.Groups) != 1 || !strings.Contains(err.Error(), "repeat the command") {
+		if !ok || len(incomplete.Groups) != 3 || !strings.Contains(err.Error(), "repeat the command") {
 			t.Errorf("the recovery ends with %v", err)
 		}
 		if after := row("shop"); after.ID != before.ID {
 			t.Fatalf("shop is restored, with the access %+v", after.Access)
 		}
-		c.expect("default", "early")
+		c.wait(10)
+		if replica, _ := c.Node(1).Host.Replica(row("default").ID); replica.Leader != 0 {
+			t.Fatalf("default serves, with the access %+v", row("default").Access)
+		}
 
 		_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
 		testenv.Must(t, err)
+		c.expect("default", "early")
 		c.expect("shop", "early", "secret")
 		if row("shop").Access.Open || row("default").Access.Open {
 			t.Error("a keyspace is still open")
@@ -132,7 +135,7 @@ func TestNoKeyspaceIsRestoredWithoutItsRestrictions(t *testing.T) {
 	})
 }
 
-func TestADamagedCatalogHoldsBackNoRestore(t *testing.T) {
+func TestADamagedCatalogMustBeAcceptedBeforehand(t *testing.T) {
 	simulateLagging(t, catalog.Backup{}, nil, func(t *testing.T, c *lagging) {
 		testenv.Must(t, c.admin.SetKeyspaceSuspended(t.Context(), "default", true))
 		c.put(2, "shop", "late")
@@ -144,33 +147,69 @@ func TestADamagedCatalogHoldsBackNoRestore(t *testing.T) {
 		testenv.Must(t, err)
 		content[len(content)/2] ^= 1
 		testenv.Must(t, os.WriteFile(newest, content, 0o600))
+		c.expectRefusal(disaster.BackupOptions{}, "--accept-loss")
 
-		result, err := c.recover(t.Context(), disaster.BackupOptions{}, false)
-		if err == nil || !strings.Contains(err.Error(), "the backup may have revocations") {
-			t.Errorf("the recovery ends with %v", err)
-		}
-		if strings.Contains(strings.Join(result.Notes, "\n"), heldBackNote) {
-			t.Errorf("the notes are %q", result.Notes)
-		}
+		result, err := c.recoverAccepting(disaster.BackupOptions{})
+		testenv.Must(t, err)
+		c.expectNotes(result, "not repeated: any revocation")
 		c.expect("shop", "early", "late")
+		c.expect("default", "early")
+		c.expectBackupFindings()
+	})
+}
 
-		_, err = c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+// The survivor has all changes of the catalog, so the key is needed only for the data.
+func TestLaterWritesAloneNeedTheKeyBeforehand(t *testing.T) {
+	settings, withKey := encryptedBackup(t)
+	simulateLagging(t, settings, nil, func(t *testing.T, c *lagging) {
+		c.put(2, "shop", "late")
+		c.loseOthers()
+		c.expectRefusal(disaster.BackupOptions{}, "--identity", "--without-backup")
+		_, err := c.recover(t.Context(), withKey, false)
 		testenv.Must(t, err)
 		c.expect("shop", "early", "late")
 	})
 }
 
-// heldBackNote is how a plan says that its restores depend on restrictions that it cannot read.
-const heldBackNote = "is restored from the backup until this works"
+func TestARecoveryThatNeedsNothingFromTheBackupNeedsNoKey(t *testing.T) {
+	settings, _ := encryptedBackup(t)
+	onSite(t, 3, 0, func(t *testing.T, s *site) {
+		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: t.TempDir(), Recipients: settings.Recipients}))
+		s.put(1, "default", "kept")
+		time.Sleep(20 * time.Second)
+		q := s.lose(2, 3)
+		time.Sleep(5 * time.Second)
+		saved := disaster.NewBackup(s.Client(), disaster.BackupOptions{})
+		defer saved.Close()
+		q.Backup = saved
+		s.recover(q)
+		s.put(1, "default", "after")
+	})
+}
+
+func TestAResumedRecoveryNeedsTheKeyToo(t *testing.T) {
+	settings, _ := encryptedBackup(t)
+	simulateLagging(t, settings, nil, func(t *testing.T, c *lagging) {
+		testenv.Must(t, c.admin.SetKeyspaceSuspended(t.Context(), "shop", true))
+		c.loseOthers()
+		_, err := ops.Recover.Call(t.Context(), c.admin, ops.LostNodes{Nodes: []flotilla.NodeID{2, 3}})
+		testenv.Must(t, err)
+		c.wait(30) // The backup begins a new life.
+		c.expectRefusal(disaster.BackupOptions{}, "--identity", "--without-backup")
+
+		result, err := c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		testenv.Must(t, err)
+		c.expectNotes(result, "not repeated: any revocation")
+		c.expect("shop", "early")
+	})
+}
 
 func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
-	key, err := agetest.NewIdentity()
-	testenv.Must(t, err)
-	keyFile := filepath.Join(t.TempDir(), "key")
-	testenv.Must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
+	settings, withKey := encryptedBackup(t)
+	settings.EverySeconds = 10
 	simulateLagging(
 		t,
-		catalog.Backup{Recipients: []string{key.Recipient().String()}, EverySeconds: 10},
+		settings,
 		nil,
 		func(t *testing.T, c *lagging) {
 			_, err := c.admin.CreateKeyspace(t.Context(), "newcomer")
@@ -180,23 +219,15 @@ func TestRepeatWithTheKeyFindsTheEarlierLife(t *testing.T) {
 			_, err = c.admin.Put(t.Context(), []byte("late"), []byte("v"))
 			testenv.Must(t, err)
 			c.loseOthers()
-			plan, err := c.recover(t.Context(), disaster.BackupOptions{}, true)
-			testenv.Must(t, err)
-			c.expectNotes(plan, heldBackNote)
-
-			_, err = c.recover(t.Context(), disaster.BackupOptions{}, false)
-			e, ok := errors.AsType[*disaster.IncompleteError](err)
-			if !ok || len(e.Groups) != 3 || !strings.Contains(err.Error(), "--identity") {
-				t.Fatalf("without the key: %v", err)
+			// The first run recovers only what needs nothing from the backup.
+			_, err = disaster.Recover(t.Context(), c.admin, disaster.Request{Gone: []flotilla.NodeID{2, 3}})
+			if e, ok := errors.AsType[*disaster.IncompleteError](err); !ok || len(e.Groups) != 3 {
+				t.Fatalf("without the backup's reader: %v", err)
 			}
 
 			c.expect("default", "early")
 			c.expectBackupFindings("backup_left_behind")
-			r, err := c.recover(
-				t.Context(),
-				disaster.BackupOptions{Source: backup.Source{IdentityFiles: []string{keyFile}}},
-				false,
-			)
+			r, err := c.recover(t.Context(), withKey, false)
 			if err != nil || len(r.Groups) != 3 || !r.Groups[0].Backup.Earlier {
 				t.Fatalf("with the key: %+v, %v", r.Groups, err)
 			}

@@ -16,7 +16,6 @@ import (
 	"flotilla/internal/format/stage"
 	"flotilla/internal/operator/keyspacerestore"
 	"flotilla/raft/wire"
-	"flotilla/server/backup"
 	"flotilla/snapshotstream"
 )
 
@@ -77,63 +76,58 @@ func (b *Bucket) review(ctx context.Context) (review ops.BackupReview, err error
 // findLostChanges compares the cluster's catalog with each later catalog in the backup. It also
 // sets b.hasLostChanges, for Finish, and b.lostKeyspaces.
 //
-// If the comparison fails and the operator has chosen to recover without the backup, the failure is
-// returned as one more lost change, and not as an error.
+// If a catalog cannot be read, the error wraps ErrBackupUnreadable. A failure whose loss the
+// operator has accepted is returned as one more lost change, and not as an error.
 func (b *Bucket) findLostChanges(ctx context.Context) (changes []lostChange, _ error) {
 	review, err := b.review(ctx)
-	b.hasLostChanges = len(review.Lives()) > 0
+	// After a failed review, Finish must not ask for another, which would fail too.
+	b.hasLostChanges = err == nil && len(review.Lives()) > 0
 	b.lostKeyspaces = review.Keyspaces
-	if err == nil {
-		changes, err = b.compareCatalogs(ctx, review.LaterCatalogs)
+	switch {
+	case err != nil && b.options.WithoutBackup:
+		return []lostChange{unknownRestrictions(err)}, nil
+	case err != nil:
+		return nil, &unreadRestrictionsError{err}
 	}
-	if err != nil && b.options.WithoutBackup {
-		// If the node could not read the backup, another review would fail too. Clear
-		// hasLostChanges, so that Finish does not ask for one.
-		b.hasLostChanges = b.hasLostChanges && review.Error == ""
-		return append(changes, lostChange{
-			what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err),
-		}), nil
-	} else if err != nil {
-		return changes, fmt.Errorf("the backup may have revocations, suspensions and withdrawals of trust that the survivors lack, but this has failed: %w; %s",
-			err, remedy(err))
+
+	// The backup is read first. The survivors may be unable to show their catalog before group 0 is
+	// back, and that must not hide a reason to refuse the recovery.
+	var catalogs []*catalog.View
+	for _, life := range review.LaterCatalogs {
+		later, err := b.savedCatalog(ctx, life)
+		switch {
+		case err == nil:
+			catalogs = append(catalogs, later)
+		case b.options.WithoutBackup, b.acceptsLoss && isDamage(err):
+			changes = append(changes, unknownRestrictions(err))
+		default:
+			return nil, &unreadRestrictionsError{err}
+		}
+	}
+	if len(catalogs) == 0 {
+		return changes, nil
+	}
+
+	live, err := b.liveCatalog(ctx)
+	switch {
+	case err != nil && b.options.WithoutBackup:
+		return append(changes, unknownRestrictions(err)), nil
+	case err != nil:
+		return changes, fmt.Errorf("compare the survivors' catalog with the backup's later one: %w", err)
+	}
+	for _, later := range catalogs {
+		changes = slices.Concat(changes,
+			b.lostRevocations(live, later), b.lostReservations(live, later), b.lostGroupChanges(live, later))
 	}
 	return changes, nil
 }
 
-// compareCatalogs compares the cluster's catalog with the newest catalog of each of the given
-// lives. After an error, it returns the changes that it has found so far. It goes on past a damaged
-// catalog, and returns that error only if there is no other.
-func (b *Bucket) compareCatalogs(ctx context.Context, lives []string) (changes []lostChange, damage error) {
-	if len(lives) == 0 {
-		return nil, nil
+// unknownRestrictions stands for the restrictions that cannot be found because of err.
+func unknownRestrictions(err error) lostChange {
+	return lostChange{
+		what: fmt.Sprintf("any revocation, suspension or withdrawal of trust that only the backup has (%v)", err),
 	}
-	live, err := b.liveCatalog(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, life := range lives {
-		later, err := b.savedCatalog(ctx, life)
-		switch {
-		case isDamage(err):
-			damage = err
-		case err != nil:
-			return changes, err
-		default:
-			changes = slices.Concat(changes, b.lostRevocations(live, later), b.lostReservations(live, later), b.lostGroupChanges(live, later))
-		}
-	}
-	return changes, damage
 }
-
-// isDamage reports whether err is a fault of the backup itself, which no repetition of the command
-// gets past. An object that needs another key or a newer program is unsound too, but is intact.
-func isDamage(err error) bool {
-	return backup.IsUnsound(err) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, catalog.ErrNewerFormat)
-}
-
-// holdsBackRestores reports whether nothing may be restored after findLostChanges has returned err.
-// Damage holds back nothing: waiting would not bring the restrictions back, and the data is intact.
-func holdsBackRestores(err error) bool { return err != nil && !isDamage(err) }
 
 // savedCatalog returns the newest catalog that the backup has in the given life.
 func (b *Bucket) savedCatalog(ctx context.Context, life string) (*catalog.View, error) {
@@ -339,45 +333,50 @@ func spareKept(groups []*ops.GroupRecovery, changes []lostChange) {
 
 // Restrict implements Backup. It repeats the lost changes that keep clients out or keep a keyspace,
 // and returns a note for each lost change. If one cannot be repeated, it goes on with the others
-// and returns the error. Restore then leaves out the groups that the change may concern.
+// and returns the error.
 func (b *Bucket) Restrict(ctx context.Context) (notes []string, _ error) {
 	clear(b.unrepeated)
 	changes, findErr := b.findLostChanges(ctx)
-	if holdsBackRestores(findErr) {
-		b.unrepeated[wholeCluster] = findErr.Error()
+	if findErr != nil {
+		b.unrepeated[wholeCluster] = fmt.Sprintf("%.600v; %s", findErr, Remedy(findErr))
 	}
 	notes, repeatErr := b.repeatChanges(ctx, changes)
 	return notes, errors.Join(findErr, repeatErr)
 }
 
-// repeatChanges repeats those of the changes that are to be repeated, and adds each failure to
-// b.unrepeated. It returns a note for each other change.
+// repeatChanges repeats those of the changes that are to be repeated. It adds each failure to
+// b.unrepeated, unless the operator has accepted it. It returns a note for each other change.
 func (b *Bucket) repeatChanges(ctx context.Context, changes []lostChange) (notes []string, failures error) {
 	for _, c := range changes {
+		var err error
 		if c.repeat != nil {
-			if err := b.call(ctx, c.repeat); err != nil {
-				failures = errors.Join(failures, fmt.Errorf("repeat %s: %w", c.what, err))
-				b.unrepeated[c.keyspace] = fmt.Sprintf("%s could not be repeated: %.400v; repeat the command", c.what, err)
-				continue
-			}
+			err = b.call(ctx, c.repeat)
 		}
-		notes = append(notes, c.note())
+		mayPass := isInterruption(err) || errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil
+		switch {
+		case err == nil:
+			notes = append(notes, c.note())
+		case !mayPass && (b.acceptsLoss || b.options.WithoutBackup):
+			rejected := lostChange{what: fmt.Sprintf("%s, which the cluster rejects (%.400v)", c.what, err)}
+			notes = append(notes, rejected.note())
+		default:
+			next := "fix that and repeat the command, or add --accept-loss to go on without it"
+			if mayPass {
+				next = "repeat the command"
+			}
+			failures = errors.Join(failures, fmt.Errorf("repeat %s: %w", c.what, err))
+			b.unrepeated[c.keyspace] = fmt.Sprintf("%s could not be repeated: %.400v; %s", c.what, err, next)
+		}
 	}
 	return notes, failures
 }
 
-// holdBackUnrestricted gives a Problem to each of the groups that may lack a restriction.
-// A restored keyspace gets the access that its name has in the cluster. So it would show the
-// backup's later writes to clients that were shut out before those were made.
-//
-// A keyspace that is recovered in place is not held back. The survivors serve its data already, and
-// an operator who lacks the backup's key could get it back only by giving up the backup's writes.
-func (b *Bucket) holdBackUnrestricted(groups []*ops.GroupRecovery) {
+// HoldBack implements Backup. A group that comes back gets the access that the cluster knows of,
+// whether its data is the survivors' or the backup's. So it would serve clients that were shut out.
+func (b *Bucket) HoldBack(groups []*ops.GroupRecovery) {
 	for _, g := range groups {
-		why := cmp.Or(b.unrepeated[g.Keyspace], b.unrepeated[wholeCluster])
-		if why != "" {
-			g.Problem = fmt.Sprintf("%s, but restoring it now could admit clients that were shut out: %s",
-				g.Backup.Describe(), why)
+		if why := cmp.Or(b.unrepeated[g.Keyspace], b.unrepeated[wholeCluster]); why != "" {
+			g.Problem = "it is held back, because it could admit clients that were shut out: " + why
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
@@ -63,7 +65,7 @@ func TestAFailedRestrictionHoldsBackOnlyWhatItConcerns(t *testing.T) {
 		}
 
 		groups := []*ops.GroupRecovery{{Group: 1, Keyspace: "a"}, {Group: 2, Keyspace: "b"}, {Group: 3}}
-		b.holdBackUnrestricted(groups)
+		b.HoldBack(groups)
 		var held []wire.GroupID
 		for _, g := range groups {
 			if strings.Contains(g.Problem, c.change.what) {
@@ -72,6 +74,21 @@ func TestAFailedRestrictionHoldsBackOnlyWhatItConcerns(t *testing.T) {
 		}
 		if !slices.Equal(held, c.want) {
 			t.Errorf("%s holds back the groups %v, want %v", c.change.what, held, c.want)
+		}
+	}
+}
+
+// Otherwise a restriction that the cluster always rejects would keep its keyspaces down for good.
+func TestOnlyARejectedRestrictionCanBeGivenUp(t *testing.T) {
+	for class, wantHeld := range map[protocol.Class]bool{protocol.ClassUnavailable: true, protocol.ClassPrecondition: false} {
+		b := NewBackup(nil, BackupOptions{})
+		b.acceptsLoss = true
+		fail := func(context.Context) error { return &client.Error{Class: class} }
+		notes, err := b.repeatChanges(t.Context(), []lostChange{{what: "a revocation", repeat: fail}})
+		g := &ops.GroupRecovery{Keyspace: "a"}
+		b.HoldBack([]*ops.GroupRecovery{g})
+		if (err != nil) != wantHeld || (g.Problem != "") != wantHeld || (len(notes) == 0) != wantHeld {
+			t.Errorf("after a failure of class %v: %q, %v, and the problem %q", class, notes, err, g.Problem)
 		}
 	}
 }

@@ -10,7 +10,8 @@
 //  1. The whole recovery is planned. If it has to be refused, nothing has been changed yet.
 //  2. The survivors shut the lost nodes out, and group 0 removes them.
 //  3. A cluster below level.Floor rises to that level.
-//  4. Revocations and other limits on access are repeated, if only the backup still has them.
+//  4. Revocations and other limits on access are repeated, if only the backup still has them. A
+//     group that may lack one of them takes no part in step 6.
 //  5. A keyspace that has kept its quorum gets a higher revision, if lost nodes had replaced it.
 //  6. The other groups are recovered concurrently: each from a surviving replica ("in place"), or
 //     from the backup if that has a later state.
@@ -22,6 +23,8 @@
 //	guard.go    refusing to give up a node that answers the command (internal/operator/DESIGN.md#preflight-checks)
 //	oldmachines.go  refusing to recover a group whose replaced voter may still run (internal/host/DESIGN.md#empty-directories)
 //	heartbeat.go  refusing to give up nodes whose heartbeat in the backup goes on (server/backup/DESIGN.md#the-heartbeat)
+//	unreadable.go  refusing to go on without a backup that cannot be read
+//	stalled.go  refusing to give up a node for nothing while a group needs its replica
 //	cautions.go  notes on what the plan cannot show
 //	recover.go  the steps
 //	floor.go    step 3

@@ -285,7 +285,7 @@ func TestNoOlderCatalogStandsInForALostOne(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "its last snapshot is missing") {
 			t.Fatalf("the recovery: %+v, %v", result, err)
 		}
-		_, err = c.recover(t.Context(), disaster.BackupOptions{WithoutBackup: true}, false)
+		_, err = c.recoverAccepting(disaster.BackupOptions{})
 		testenv.Must(t, err)
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
@@ -54,11 +53,7 @@ func (r *run) passedOver(nodesOf func(*ops.GroupRecovery) []wire.NodeID) (nodes 
 	if len(names) == 0 {
 		return nil, ""
 	}
-	groups = strings.Join(names[:min(len(names), maxNamed)], ", ")
-	if len(names) > maxNamed {
-		groups += fmt.Sprintf(" and %d more", len(names)-maxNamed)
-	}
-	return slices.Compact(slices.Sorted(slices.Values(nodes))), groups
+	return sortedSet(nodes), listGroups(names)
 }
 
 // keepPassedOver has the nodes set aside all that the plan passes over.

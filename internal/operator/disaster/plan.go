@@ -162,6 +162,7 @@ func (r *run) checkBackup(ctx context.Context) error {
 	plan, err := r.request.Backup.Check(ctx, groups)
 	r.note(plan.Notes...)
 	r.noteFailure(plan.Failure)
+	r.unreadable = plan.Unreadable
 	// Restricts says that the backup has a limit on access, such as a revocation, which the catalog
 	// has lost and the recovery must repeat.
 	r.hasRestrictions = plan.Restricts
@@ -179,14 +180,4 @@ func (r *run) pendingFrom(source string) (groups []*ops.GroupRecovery) {
 		}
 	}
 	return groups
-}
-
-// checkReadable returns an error if groups need a recovery and the backup cannot be read, because
-// the backup may have later writes than the survivors. With WithoutBackup, the operator accepts the
-// loss of such writes.
-func (r *run) checkReadable() error {
-	if r.BackupError == "" || r.request.WithoutBackup || len(r.Groups) == 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: %s", ErrBackupUnreadable, r.BackupError)
 }

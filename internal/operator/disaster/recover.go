@@ -23,7 +23,8 @@ import (
 //  1. recoverCatalog gives group 0 a quorum among the survivors, and removes the lost nodes.
 //  2. reachFloor takes a cluster that is below level.Floor to that level.
 //  3. Backup.Restrict repeats restrictions. A restriction is a revocation, or another limit on
-//     access, that the backup has and the recovered catalog has lost.
+//     access, that the backup has and the recovered catalog has lost. A group that may still lack
+//     one afterwards is held back.
 //  4. raiseRevisions takes keyspaces that have kept their quorum past a lost successor's revisions.
 //  5. recoverGroups brings back each data group: from its surviving replicas ("in place"), from the
 //     backup, or as a new, empty group.
@@ -44,10 +45,12 @@ type run struct {
 	mustReachFloor bool
 	// hasRestrictions says that the latest plan has found a restriction to repeat.
 	hasRestrictions bool
+	// unreadable is BackupPlan.Unreadable of the latest plan.
+	unreadable error
 	// mayLackDirectories says that nodes refuse each other's data directories as replaced.
 	mayLackDirectories bool
-	// failureNote is the position in Notes, counted from 1, of the note which says that the backup
-	// could not be checked for restrictions (BackupPlan.Failure). It is 0 if there is none.
+	// failureNote is the position in Notes, counted from 1, of the note which says that the
+	// restrictions could not be compared (BackupPlan.Failure). It is 0 if there is none.
 	failureNote int
 	// toUndrain lists the survivors that are being drained of their replicas. Their drain must end,
 	// because they have to take replicas again.
@@ -56,11 +59,11 @@ type run struct {
 
 // Recover brings back group 0, and every other group that has no quorum once the nodes q.Gone are
 // removed, and the directories of q.LostDisks are given up. With q.DryRun it only returns the
-// plan.
+// plan, and the error with which that plan would be refused.
 //
-// An *IncompleteError comes with a valid Result. A *BegunError says that a step has failed after
-// the first change. Any other error is a refusal or comes from q.Confirm, and means that nothing
-// has changed. In every case the call may be repeated.
+// An *IncompleteError comes with the outcome, and a *RefusedPlanError with the plan. A *BegunError
+// says that a step has failed after the first change. A *RefusedPlanError, any other refusal, and
+// an error of q.Confirm mean that nothing has changed. In every case the call may be repeated.
 func Recover(ctx context.Context, c *client.Client, q Request) (Result, error) {
 	q.Timeout = cmp.Or(q.Timeout, time.Minute)
 	c = c.Shunning(q.lostNodes())
@@ -76,13 +79,18 @@ func Recover(ctx context.Context, c *client.Client, q Request) (Result, error) {
 		q.Backup.Begin(q)
 	}
 
-	if err := r.planGuarded(ctx); err != nil || q.DryRun {
+	if err := r.planGuarded(ctx); err != nil {
 		return r.Result, err
+	}
+	// These refusals come after the check of the heartbeat, although that takes a while. They
+	// advise --without-backup, which skips it.
+	if err := cmp.Or(r.unreadable, r.checkReadable(), r.checkStalled(ctx)); err != nil {
+		return r.Result, &RefusedPlanError{err}
+	}
+	if q.DryRun {
+		return r.Result, nil
 	}
 
-	if err := r.checkReadable(); err != nil {
-		return r.Result, err
-	}
 	if r.changesSomething() {
 		if err := r.confirm(ctx); err != nil {
 			return r.Result, err
@@ -169,6 +177,11 @@ func (r *run) carryOut(ctx context.Context) error {
 
 	raiseErr := r.raiseRevisions(ctx)
 	r.keepPassedOver(ctx)
+	if restrictErr != nil {
+		backup.HoldBack(slices.Concat(
+			r.pendingFrom(ops.FromSurvivor), r.pendingFrom(ops.FromBackup), r.pendingFrom(ops.FromEmpty),
+		))
+	}
 	r.recoverGroups(ctx)
 	r.repeatInterrupted(ctx)
 	crashpoint.Here(crashpoint.RecoverGroups)

@@ -28,7 +28,7 @@ func isInterruption(err error) bool {
 }
 
 // restrict calls Backup.Restrict, and repeats it if it was interrupted. Otherwise a short silence
-// of the network would hold back all restores.
+// of the network would hold back all groups.
 func (r *run) restrict(ctx context.Context) error {
 	for repeats := 0; ; repeats++ {
 		notes, err := r.request.Backup.Restrict(ctx)
@@ -68,7 +68,7 @@ func (r *run) repeatInterrupted(ctx context.Context) {
 			return
 		}
 
-		again := &run{cluster: r.cluster, request: r.request, lostRequest: r.lostRequest}
+		again := &run{cluster: r.cluster, request: r.request, lostRequest: r.lostRequest, place: r.place}
 		if err := again.planGroups(ctx); err != nil || again.BackupError != "" {
 			return
 		}

@@ -46,8 +46,11 @@ type Request struct {
 	// left and the backup cannot bring it back.
 	AcceptEmpty bool
 	// WithoutBackup recovers from the survivors' state even if the backup has later writes, or
-	// cannot be read.
+	// cannot be read. It also accepts the loss of the restrictions that cannot be taken from there.
 	WithoutBackup bool
+	// AcceptLoss goes on in spite of two losses that no repetition avoids: the restrictions that a
+	// damaged catalog had or that the cluster rejects, and the replicas that a StalledError names.
+	AcceptLoss bool
 	// Timeout bounds each request to the cluster. Zero means a minute.
 	Timeout time.Duration
 	// Confirm is called with the plan before any change, unless there is nothing to do. If it
@@ -77,9 +80,11 @@ type Backup interface {
 	Check(ctx context.Context, groups []*ops.GroupRecovery) (BackupPlan, error)
 	// Restrict repeats the changes that keep clients out, such as revocations, if the backup has
 	// them and the recovered catalog has lost them. It runs once group 0 is back, before any other
-	// group. An error does not stop the recovery, but is returned at its end. Restore must then
-	// restore no group that may lack a restriction, if a later call could still repeat that.
+	// group. An error does not stop the recovery, but is returned at its end.
 	Restrict(ctx context.Context) (notes []string, _ error)
+	// HoldBack sets Problem in each of the groups that may lack a restriction, because the last
+	// call of Restrict has failed.
+	HoldBack(groups []*ops.GroupRecovery)
 	// LostKeyspaces returns the keyspaces that lost changes of the catalog have created or
 	// restored, as the last call of Check or Restrict has found them.
 	LostKeyspaces() []ops.BackupCopy
@@ -97,8 +102,12 @@ type BackupPlan struct {
 	// Restricts says that Backup.Restrict would repeat a revocation, another restriction, or the
 	// end of a keyspace's expiry.
 	Restricts bool
-	// Failure says why Restricts could not be determined, or is empty. The next plan and
-	// Backup.Restrict try again, so the failure may pass.
+	// Unreadable says why the command cannot read what the recovery needs of the backup, or is nil.
+	// It wraps ErrBackupUnreadable, and refuses a recovery that has not begun.
+	Unreadable error
+	// Failure says why the survivors have not shown their own catalog, so that Restricts could not
+	// be determined. That refuses nothing, because it may last until group 0 is back. The next plan
+	// and Backup.Restrict try again.
 	Failure string
 }
 
@@ -114,8 +123,19 @@ type Result struct {
 	Notes       []string `json:"notes,omitzero"`
 }
 
-// ErrBackupUnreadable refuses a recovery, unless Request.WithoutBackup is set.
+// ErrBackupUnreadable refuses a recovery, unless Request.WithoutBackup is set. Remedy says what the
+// operator can do about it.
 var ErrBackupUnreadable = errors.New("the backup cannot be read, and may have writes that the survivors lack")
+
+// RefusedPlanError says that the plan is complete, but would lose something that the operator has
+// not accepted.
+type RefusedPlanError struct{ Err error }
+
+// Error returns the text of the refusal.
+func (e *RefusedPlanError) Error() string { return e.Err.Error() }
+
+// Unwrap returns the refusal.
+func (e *RefusedPlanError) Unwrap() error { return e.Err }
 
 // BegunError says that a step has failed when the recovery may already have changed the cluster, by
 // shutting the lost nodes out.

@@ -16,7 +16,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/backup"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/exit"
 	"flotilla/cmd/flotilla/internal/shell"
 	"flotilla/internal/admin/status/findings"
 	"flotilla/internal/admin/status/findings/emit"
@@ -59,6 +58,7 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 	q := disaster.Request{
 		LostDisks:     readLostNodes(s, "lost-disk"),
 		AcceptEmpty:   s.On("accept-empty"),
+		AcceptLoss:    s.On("accept-loss"),
 		WithoutBackup: s.On("without-backup"),
 	}
 	run := func(ctx context.Context, work helm.Recovery) error {
@@ -78,7 +78,7 @@ func kubernetesRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings
 		ctx, endListing := backup.ShowListing(ctx, sh)
 		r, err := disaster.Recover(ctx, c, q)
 		endListing()
-		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
+		if hasReport(&q, err) {
 			// A dry run prints the plan with all groups. A real run prints the outcome, and
 			// shortens a long table to the groups that need attention.
 			fmt.Fprintln(sh.Out, recoveryTextForChart(&r, !q.DryRun, q.DryRun))

@@ -37,7 +37,10 @@ func recoveryFlags(own ...cli.Flag) []cli.Flag {
 func recoverySourceFlags() []cli.Flag {
 	return append([]cli.Flag{
 		cmdline.Toggle("accept-empty", "replace a group of kv that has no replica left by an empty one"),
-		cmdline.Toggle("without-backup", "use only the survivors' data, even if the backup has more or cannot be read"),
+		cmdline.Toggle("accept-loss",
+			"go on although the restrictions of a damaged catalog, or a replica that a group needs, are lost"),
+		cmdline.Toggle("without-backup",
+			"use only the survivors' data, even if the backup has more; if it cannot be read, also their access rules"),
 	}, backup.OwnSourceFlags()...)
 }
 
@@ -100,6 +103,7 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		LostDisks:     readLostNodes(s, "lost-disk"),
 		DryRun:        s.On("dry-run"),
 		AcceptEmpty:   s.On("accept-empty"),
+		AcceptLoss:    s.On("accept-loss"),
 		WithoutBackup: s.On("without-backup"),
 	}
 	yes, source := s.On("yes"), backup.ReadOwnSource(s)
@@ -128,9 +132,8 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 		}
 		r, err := disaster.Recover(ctx, c.Client, request)
 		endListing()
-		// Print the result also if only some groups were recovered. A dry run prints the plan, with
-		// all groups.
-		if err == nil || exit.HasCause[*disaster.IncompleteError](err) {
+		// A dry run prints the plan, with all groups.
+		if hasReport(&request, err) {
 			if err := sh.Show(c.Mode, recoveryText(&r, !request.DryRun, request.DryRun), reportOf(&r)); err != nil {
 				return err
 			}
@@ -139,9 +142,18 @@ func clusterRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) e
 	})
 }
 
+// hasReport reports whether the result of a recovery that has returned err is to be printed. It is
+// if only some groups were recovered. A dry run also shows a plan that would be refused, so that
+// the operator sees what there is to accept.
+func hasReport(q *disaster.Request, err error) bool {
+	return err == nil ||
+		exit.HasCause[*disaster.IncompleteError](err) ||
+		(q.DryRun && exit.HasCause[*disaster.RefusedPlanError](err))
+}
+
 // classifyRecoveryError adds an exit code and a hint for the user to an error of disaster.Recover.
 func classifyRecoveryError(err error) error {
-	const unreadableHint = "fix that and repeat the command; to continue with the survivors' data, add --without-backup"
+	stalled, isStalled := errors.AsType[*disaster.StalledError](err)
 	clientErr, fromCluster := errors.AsType[*client.Error](err)
 	switch {
 	case exit.HasCause[*disaster.IncompleteError](err):
@@ -152,7 +164,9 @@ func classifyRecoveryError(err error) error {
 			"all other groups serve; do what it says, and repeat the command",
 		)
 	case errors.Is(err, disaster.ErrBackupUnreadable):
-		return exit.Named(exit.Refused, "backup_unreadable", err, unreadableHint)
+		return exit.Named(exit.Refused, "backup_unreadable", err, disaster.Remedy(err))
+	case isStalled:
+		return exit.Named(exit.Refused, "possible_loss", err, stalled.Remedy())
 	case exit.HasCause[*disaster.BegunError](err):
 		// The recovery has failed after it may have changed the cluster. Replace the usual hint,
 		// which may say that nothing has changed.

@@ -1,0 +1,76 @@
+package disaster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/server/backup"
+)
+
+// The backup may have writes and restrictions that the survivors lack. This file refuses a recovery
+// that would go on without them only because the backup cannot be read. A keyspace whose own
+// objects cannot be read refuses nothing: it gets a Problem, and the others come back.
+
+// checkReadable returns an error if groups need a recovery and the nodes cannot read the backup,
+// which may have later writes than the survivors. With WithoutBackup, the operator accepts the loss
+// of such writes.
+func (r *run) checkReadable() error {
+	if r.BackupError == "" || r.request.WithoutBackup || len(r.Groups) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: %s", ErrBackupUnreadable, r.BackupError)
+}
+
+// checkKey returns an error if groups are to come from the backup, and the command lacks its key.
+// The newest catalog decides that. A single keyspace may need an older key, and must not hold back
+// the others.
+func (b *Bucket) checkKey(ctx context.Context, groups []*ops.GroupRecovery) error {
+	var lives []string
+	for _, g := range groups {
+		lives = append(lives, g.Backup.Life)
+	}
+	slices.Sort(lives)
+	for _, life := range slices.Compact(lives) {
+		if _, err := b.savedCatalog(ctx, life); errors.Is(err, backup.ErrKey) {
+			return fmt.Errorf("%w: %w", ErrBackupUnreadable, err)
+		}
+	}
+	return nil
+}
+
+// unreadRestrictionsError says that the backup has a later catalog than the survivors, or may have,
+// and that the command cannot read it.
+type unreadRestrictionsError struct{ cause error }
+
+func (e *unreadRestrictionsError) Error() string {
+	return "the backup may have revocations, suspensions and withdrawals of trust that the survivors lack, " +
+		"but cannot be read: " + e.cause.Error()
+}
+
+func (e *unreadRestrictionsError) Unwrap() []error { return []error{ErrBackupUnreadable, e.cause} }
+
+// isDamage reports whether err is a fault of the backup itself, which no repetition of the command
+// gets past. An object that needs another key or a newer program is unsound too, but is intact.
+func isDamage(err error) bool {
+	return backup.IsUnsound(err) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, catalog.ErrNewerFormat)
+}
+
+// Remedy says what the operator can do about an error that wraps ErrBackupUnreadable.
+func Remedy(err error) string {
+	const orGoOn = "; to continue with only the survivors' data and access rules, add --without-backup"
+	unread, isCatalog := errors.AsType[*unreadRestrictionsError](err)
+	switch {
+	case isCatalog && isDamage(unread.cause):
+		return "repair the catalog and repeat the command; to recover all data without that catalog's restrictions, " +
+			"add --accept-loss, and then make your latest restrictions again by hand"
+	case errors.Is(err, backup.ErrKey):
+		return "repeat the command with the backup's private key, as --identity FILE" + orGoOn
+	case errors.Is(err, catalog.ErrNewerFormat):
+		return "repeat the command with the newer version of flotilla that has written the backup" + orGoOn
+	}
+	return "fix that and repeat the command, perhaps with --from or --credentials" + orGoOn
+}

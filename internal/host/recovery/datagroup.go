@@ -198,14 +198,23 @@ func keepsQuorum(g *catalog.Group, members *wire.Membership, removed []wire.Node
 	return hasQuorum(members) && (members.Index >= g.Members.Index || hasQuorum(&g.Members))
 }
 
+// adviceWithoutReplica says how to bring g back if a replica that it needs cannot be used.
+func adviceWithoutReplica(g *catalog.Group) string {
+	switch {
+	case g.Name == "":
+		return "stop that node for good, keep its directory, and name it in `flotilla cluster recover --gone`"
+	case g.Stage().HasLostName():
+		// Nothing can be restored in its place.
+		return "save what is left of it, with `flotilla keyspace export --stale` or `flotilla offline save`, " +
+			"and delete it once you do not need it"
+	}
+	return "use `flotilla keyspace restore " + g.Name +
+		"`, without a backup from the file of `flotilla keyspace export --stale`"
+}
+
 // checkGroup returns why the replicas must not elect source, or nil.
 func checkGroup(g *catalog.Group, replicas []Report, source *Report, removed []wire.NodeID) error {
-	advice := "stop that node for good, keep its directory, and name it in `flotilla cluster recover --gone`"
-	if g.Name != "" {
-		advice = "use `flotilla keyspace restore " + g.Name +
-			"`, without a backup from the file of `flotilla keyspace export --stale`"
-	}
-
+	advice := adviceWithoutReplica(g)
 	for _, r := range replicas {
 		if r.Fault != "" {
 			return refusal("the replica at node %d does not work (%.200s): fix that, or %s", r.Node, r.Fault, advice)

@@ -303,8 +303,8 @@ func whyStalled(g *catalog.Group, answers map[wire.NodeID]ReplicaReport) (why er
 		case !survives:
 			hasLost = true
 		case a.Report.Fault != "":
-			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): "+
-				"fix that, or do what `flotilla status` advises", n, a.Report.Fault)
+			why = refusal("its quorum needs the replica at node %d, which does not work (%.200s): fix that, or %s",
+				n, a.Report.Fault, adviceWithoutReplica(g))
 		default:
 			working = append(working, n)
 		}

@@ -125,10 +125,10 @@ func TestALostUnfinishedRestoreIsNamed(t *testing.T) {
 }
 
 func TestAQuorumThatNeedsABrokenReplicaIsNamed(t *testing.T) {
-	g := catalog.Group{Members: wire.Membership{Voters: ids{1, 2, 3}}}
+	g := catalog.Group{Name: "shop", Members: wire.Membership{Voters: ids{1, 2, 3}}}
 	broken := ReplicaReport{Report: Report{Fault: "damaged"}}
 	err := whyStalled(&g, map[wire.NodeID]ReplicaReport{1: {}, 2: broken})
-	if err == nil || !strings.Contains(err.Error(), "node 2") {
+	if err == nil || !strings.Contains(err.Error(), "node 2") || !strings.Contains(err.Error(), "restore shop") {
 		t.Errorf("with one voter lost and one broken: %v", err)
 	}
 	for _, answers := range []map[wire.NodeID]ReplicaReport{

@@ -174,7 +174,8 @@ func TestLaterWritesAloneNeedTheKeyBeforehand(t *testing.T) {
 func TestARecoveryThatNeedsNothingFromTheBackupNeedsNoKey(t *testing.T) {
 	settings, _ := encryptedBackup(t)
 	onSite(t, 3, 0, func(t *testing.T, s *site) {
-		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, catalog.Backup{To: t.TempDir(), Recipients: settings.Recipients}))
+		settings.To = t.TempDir()
+		testenv.Must(t, s.Client().ConfigureBackup(s.ctx, settings))
 		s.put(1, "default", "kept")
 		time.Sleep(20 * time.Second)
 		q := s.lose(2, 3)

@@ -80,7 +80,10 @@ func TestAFailedRestrictionHoldsBackOnlyWhatItConcerns(t *testing.T) {
 
 // Otherwise a restriction that the cluster always rejects would keep its keyspaces down for good.
 func TestOnlyARejectedRestrictionCanBeGivenUp(t *testing.T) {
-	for class, wantHeld := range map[protocol.Class]bool{protocol.ClassUnavailable: true, protocol.ClassPrecondition: false} {
+	for class, wantHeld := range map[protocol.Class]bool{
+		protocol.ClassUnavailable:  true,
+		protocol.ClassPrecondition: false,
+	} {
 		b := NewBackup(nil, BackupOptions{})
 		b.acceptsLoss = true
 		fail := func(context.Context) error { return &client.Error{Class: class} }

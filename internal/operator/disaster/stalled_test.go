@@ -59,7 +59,7 @@ func TestARecoveryThatBringsNothingBackSparesTheLastReplica(t *testing.T) {
 			for _, q.DryRun = range []bool{true, false} {
 				_, err := disaster.Recover(s.ctx, s.Client(), q)
 				stalled, isStalled := errors.AsType[*disaster.StalledError](err)
-				if !isStalled || !slices.Equal(stalled.Nodes, q.Gone) || !strings.Contains(err.Error(), "keyspace default") {
+				if !isStalled || !slices.Equal(stalled.Nodes, q.Gone) || stalled.Groups[0] != "keyspace default" {
 					t.Fatalf("with a dry run %v: %v", q.DryRun, err)
 				}
 			}
@@ -73,7 +73,8 @@ func TestARecoveryThatBringsNothingBackSparesTheLastReplica(t *testing.T) {
 			q.AcceptLoss = true
 			r, err := disaster.Recover(s.ctx, s.Client(), q)
 			_, isIncomplete := errors.AsType[*disaster.IncompleteError](err)
-			if !isIncomplete || !r.Done || !strings.Contains(strings.Join(r.Notes, "\n"), "node 3 may have the only replica") {
+			warns := strings.Contains(strings.Join(r.Notes, "\n"), "node 3 may have the only replica")
+			if !isIncomplete || !r.Done || !warns {
 				t.Errorf("with --accept-loss: %+v, %v", r, err)
 			}
 		})

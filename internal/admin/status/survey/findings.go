@@ -390,10 +390,13 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		if len(out) <= m.votersLeftClosed(&g) || quorumWithout(&g, out) {
 			continue
 		}
-		// A group will repair itself if it has a quorum once the replicas that are fetching a
-		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case.
 		name := nameOf(g.ID)
 		at := m.stageOf(g.ID, name)
+		// A removed node cannot be started, so its replica changes no advice.
+		isRemoved := func(r protocol.ReplicaStatus) bool { return slices.Contains(removedNodes(m.view), r.Node) }
+		g.Replicas = slices.DeleteFunc(slices.Clone(g.Replicas), isRemoved)
+		// A group will repair itself if it has a quorum once the replicas that are fetching a
+		// peer's state are back. A keyspace that a restore has replaced counts as lost in any case.
 		switch {
 		case !at.HasLostName() && quorumWithout(&g, notFetching):
 			repairing = append(repairing, g.ID)

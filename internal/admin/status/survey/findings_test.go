@@ -85,11 +85,11 @@ func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 
 func TestNoRepairIsPromisedFromAReplicaThatIsTooFarBehind(t *testing.T) {
 	name := strings.Repeat("n", 63)
-	for want, edit := range map[string]func(world){
-		"restore_outdated": func(world) {},
+	for want, edit := range map[string]func(testCluster){
+		"restore_outdated": func(testCluster) {},
 		// A restart may bring back a recent state at node 3.
-		"restore_keyspace":            func(w world) { w.group(3).Replicas[0].Reason = "its disk is full" },
-		"start_then_restore_keyspace": func(w world) { w.stop(1) },
+		"restore_keyspace":            func(w testCluster) { w.group(3).Replicas[0].Reason = "its disk is full" },
+		"start_then_restore_keyspace": func(w testCluster) { w.stop(1) },
 	} {
 		w := healthy(1)
 		for at := range w {
@@ -142,6 +142,20 @@ func TestStoppedNodeIsStartedBeforeARestore(t *testing.T) {
 	f := w.mergeAt(4).Findings[0]
 	if f.Code != "majority_out_of_service" || !strings.HasPrefix(f.Next, "first start their nodes that are down") {
 		t.Errorf("the first finding is %+v", f)
+	}
+}
+
+func TestRemovedNodeIsNotToBeStartedBeforeARestore(t *testing.T) {
+	w := healthy(1)
+	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
+	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
+	w.stop(1)
+	for at := range w {
+		w.group(at).Kind = catalog.KeyspaceKind
+		w[at].Nodes[0].State = "removed"
+	}
+	if f, _ := findingOf(w.mergeAt(4), findings.MajorityOutOfService); f.Facts.Step != "restore_keyspace" {
+		t.Errorf("the finding is %+v", f)
 	}
 }
 

@@ -145,7 +145,8 @@ func adviceAfterFailedFetch(disk error, peerHasState, isKeyspace bool) string {
 		return "a peer has the state, so keep the " + noun + "'s other nodes running, and fix the cause of the error; " +
 			"the transfer is retried within five minutes"
 	}
-	return "start the " + noun + "'s other nodes; if all run and none has an intact state that is recent enough, " + restore
+	return "start the " + noun + "'s other nodes; " +
+		"if all run and none has an intact state that is recent enough, " + restore
 }
 
 // fetchStateFrom asks one peer for its state, and waits until the snapshot has arrived.

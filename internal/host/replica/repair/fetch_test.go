@@ -80,7 +80,7 @@ func TestStateIsExpectedWhateverTheDonorHasAnsweredFirst(t *testing.T) {
 					t.Fatal("the donor gets no request")
 				}
 				time.Sleep(longFetchElections * time.Second) // of fake time
-				if len(r.stateTransfers.expectedGroups()) == 0 {
+				if len(r.stateTransfers.groupsWhere((*fetchStatus).isExpected)) == 0 {
 					t.Error("the donor reads its state, but the node does not expect it")
 				}
 				time.Sleep(time.Minute) // of fake time, until the attempt has ended

@@ -13,8 +13,8 @@ import (
 // keyspace's Group, so it is deleted with the keyspace, and a later keyspace of the same name does
 // not inherit it.
 //
-// Group 0 is no keyspace, but has an Access too. It uses only Revoked, Former, RevokedNames and
-// Reservations, which hold the revocations and the used names of the whole cluster.
+// Group 0 is no keyspace, but has an Access too. It uses only the fields that hold the
+// revocations and the used names of the whole cluster.
 //
 // The upgrade level says which formats all nodes of the cluster understand. An Access may be set
 // only from level 3 on (View.Upgraded).
@@ -44,6 +44,12 @@ type Access struct {
 	// Reservations says for which tenants the names of deleted keyspaces are reserved. It is set
 	// only in group 0, from upgrade level 10 on.
 	Reservations Reservations `binary:"page" record:",optional"`
+	// DroppedUntil is a Unix time by which all names that Reservations has dropped had lost their
+	// keyspaces, or 0 if it has dropped none. It is set only in group 0, from upgrade level 11 on.
+	DroppedUntil uint64 `record:",optional"`
+	// LostTraces says that the cluster may have forgotten a used name before it reached upgrade
+	// level 11. It is set only in group 0.
+	LostTraces bool `record:",optional"`
 }
 
 // Authority is the certificate of a CA, in DER. The catalog never parses it, because replicas that
@@ -60,12 +66,14 @@ func (a Access) IsZero() bool { return a.Equal(Access{}) }
 func (a Access) Equal(b Access) bool {
 	return a.Open == b.Open && equalLists(a.Authorities, b.Authorities) && a.Suspended == b.Suspended &&
 		equalLists(a.Revoked, b.Revoked) && equalLists(a.Former, b.Former) && equalLists(a.Issuers, b.Issuers) &&
-		equalLists(a.RevokedNames, b.RevokedNames) && equalLists(a.Reservations, b.Reservations)
+		equalLists(a.RevokedNames, b.RevokedNames) && equalLists(a.Reservations, b.Reservations) &&
+		a.DroppedUntil == b.DroppedUntil && a.LostTraces == b.LostTraces
 }
 
 // isOfCluster reports whether a has a field that only group 0 may have.
 func (a Access) isOfCluster() bool {
-	return len(a.Revoked)+len(a.Former)+len(a.RevokedNames)+len(a.Reservations) > 0
+	return len(a.Revoked)+len(a.Former)+len(a.RevokedNames)+len(a.Reservations) > 0 ||
+		a.DroppedUntil != 0 || a.LostTraces
 }
 
 // IsOpen reports whether group id is a keyspace that is marked as open.

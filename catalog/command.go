@@ -80,6 +80,8 @@ const (
 	kindReplaceNodeLate = 63
 
 	kindReuseName = 64
+
+	kindCorrectRevocation = 66
 )
 
 // readers maps each kind to the function that decodes it. The function's second argument is the
@@ -131,6 +133,8 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 
 	kindReplaceNodeLate: read[ReplaceNodeLate],
 	kindReuseName:       read[ReuseName],
+
+	kindCorrectRevocation: read[CorrectRevocation],
 }
 
 // Change is one command of group 0, which changes the catalog. Only types of this package

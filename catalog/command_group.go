@@ -156,7 +156,10 @@ func (c CreateGroup) apply(s *pendingView, _ wire.Term) Result {
 	return Result{Done, uint64(id)}
 }
 
-func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
+func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result { return c.applyAt(s, 0) }
+
+// applyAt deletes the group at the time at, which is in Unix milliseconds, or 0 if it is not known.
+func (c DeleteGroup) applyAt(s *pendingView, at int64) Result {
 	// Deleting an import cancels it. The argument false says that no group was created.
 	if i, found := s.FindImport(c.ID); found {
 		s.finishImport(i, false)
@@ -177,7 +180,7 @@ func (c DeleteGroup) apply(s *pendingView, _ wire.Term) Result {
 	// restore has reported as missing. A keyspace that is set aside is skipped: it has a
 	// temporary name, which was never a tenant's.
 	if g := s.Groups[i]; !g.Stage().IsSetAside() {
-		s.reserveName(&g)
+		s.reserveName(&g, at)
 		s.forgetMissing(g.Name)
 	}
 	s.putGroup(Group{ID: c.ID, Deleted: true})

@@ -57,11 +57,13 @@
 //	provenance.go          whose data a keyspace begins with
 //	reservation.go         names that are reserved for their tenants; reservations.go: their table
 //	reservation_level9.go  names that were lost below upgrade level 10
+//	reservation_level10.go names that were lifted or forgotten below upgrade level 11
 //	missing.go             what a restore has not brought back
 //	standby.go             the cluster that this one follows, and whose certificates a keyspace
 //	                       accepts for that
 //	access.go              who may use a keyspace; revocation.go: revoked certificates
 //	leaveout.go            removing a group from a saved catalog, and reserving its name
+//	correction.go          lowering the time of a revocation that a fast clock has dated
 //	revokednames.go        the revocations of keyspaces, packed into pages
 //	settings.go, backup.go the operator's settings, zones and the backup's target
 //	founding.go            the mark that tells two clusters with one id apart

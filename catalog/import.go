@@ -112,6 +112,8 @@ func (c EndImport) apply(s *pendingView, _ wire.Term) Result {
 	if c.Until != 0 && (c.Until < 0 || !s.Upgraded || i.Name == "") {
 		return Result{RefusedInvalid, uint64(c.ID)}
 	}
+	// A successor is no new tenant, and has only a temporary name so far.
+	i.Provenance.Restores = i.Provenance.Restores || c.Until != 0
 	s.finishImport(i, c.Made)
 	// The keyspace is to replace another one. Until the Swap it is suspended, and due for deletion
 	// at c.Until.

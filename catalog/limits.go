@@ -72,7 +72,7 @@ const (
 	namesPerPage = 128
 	maxPageBytes = 32 << 10
 	// maxReservationBytes bounds Access.Reservations. That size holds 50,000 names of the greatest
-	// length, or four times as many short ones.
+	// length, or three times as many short ones.
 	maxReservationBytes = 5 << 20
 	// MaxCopySources bounds Group.CopyOf.
 	MaxCopySources = 64

@@ -21,6 +21,9 @@ func (s *pendingView) raiseTo(to Level) {
 	if passes(level.Version10) {
 		s.migrateToReservations()
 	}
+	if passes(level.Version11) {
+		s.migrateToTraces()
+	}
 }
 
 // raisedCopy returns a copy of a saved catalog that has at least the level to, and whose Groups may

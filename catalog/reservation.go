@@ -16,6 +16,8 @@ import (
 //	    ^                                     |                       |
 //	    +-------- the tenant returns ---------+                       |
 //	    +-------- any keyspace gets the name -------------------------+
+//
+// NameKept takes the place of NameLifted until a ReuseName follows that revokes the certificates.
 
 // NameState says to whom a name that no keyspace has may be given. Its values are stored.
 type NameState uint8
@@ -28,6 +30,9 @@ const (
 	NameReserved
 	// NameLifted admits the next keyspace, whoever its tenant is.
 	NameLifted
+	// NameKept admits the next keyspace too, which is meant for the clients that the name has had.
+	// It needs upgrade level 11.
+	NameKept
 )
 
 // Reservation is what the catalog keeps about a name beyond the life of its keyspaces. It is
@@ -45,10 +50,26 @@ type Reservation struct {
 	// order is the version of the topology at the last change. The oldest reservations are dropped
 	// if there are too many.
 	order uint64
+	// changed is the Unix time of that change. It is 0 if that is not known, as below upgrade level
+	// 11.
+	changed uint64
 }
 
 // reservesNames reports whether the catalog stores reservations and provenance, and enforces them.
 func (s *View) reservesNames() bool { return s.Level() >= level.Version10 }
+
+// keepsTraces reports whether a used name leaves the table of reservations only for its next
+// keyspace, or for Access.DroppedUntil.
+func (s *View) keepsTraces() bool { return s.Level() >= level.Version11 }
+
+// stamped returns r with the record that it changes now. at is in Unix milliseconds, or 0.
+func (s *View) stamped(r Reservation, at int64) Reservation {
+	r.order, r.changed = s.Topology.Version, 0
+	if s.keepsTraces() && at > 0 {
+		r.changed = uint64(at / 1000)
+	}
+	return r
+}
 
 // Reservation returns what the catalog keeps about name. Its State means nothing while a keyspace
 // has the name. It is exported for flotilla's own packages.
@@ -112,27 +133,33 @@ func (s *pendingView) giveName(g *Group, p Provenance) {
 	case revocation.CanBeUndone():
 		cluster.RevokedNames = cluster.RevokedNames.with(revocation.Final())
 	}
-	cluster.Reservations = cluster.Reservations.with(Reservation{Name: g.Name, OwnAfter: r.OwnAfter})
-	s.putClusterAccess(cluster)
+
+	// The name may be one that the table has dropped, and nobody knows whose it was.
+	hasClientsAlready := r.State == NameKept || s.Returns(r, p) || p.Restores || p.OtherTenant || isStandbyCopy
+	if !hasClientsAlready {
+		r.OwnAfter = max(r.OwnAfter, cluster.DroppedUntil)
+	}
+	s.putClusterAccess(cluster.withReservation(Reservation{Name: g.Name, OwnAfter: r.OwnAfter}, s.Level()))
 }
 
-// withNameReserved returns the Access of group 0 once the keyspace g has lost its name.
-func (s *View) withNameReserved(g *Group) Access {
+// withNameReserved returns the Access of group 0 once the keyspace g has lost its name, at
+// the time at in Unix milliseconds. That is 0 if it is not known.
+func (s *View) withNameReserved(g *Group, at int64) Access {
 	cluster := s.ClusterAccess()
 	cluster.Former = withFormerName(cluster.Former, g.Name)
 	if s.reservesNames() {
 		r := s.Reservation(g.Name)
-		r.State, r.Lineage, r.order = NameReserved, g.LineageID(s.Identity.ClusterID), s.Topology.Version
-		cluster.Reservations = cluster.Reservations.with(r)
+		r.State, r.Lineage = NameReserved, g.LineageID(s.Identity.ClusterID)
+		cluster = cluster.withReservation(s.stamped(r, at), s.Level())
 	}
 	return cluster
 }
 
 // reserveName records that g, which is live or no keyspace, loses its name. Below upgrade level 3
 // it does nothing, as older versions do.
-func (s *pendingView) reserveName(g *Group) {
+func (s *pendingView) reserveName(g *Group, at int64) {
 	if g.Name != "" && s.Upgraded {
-		s.putClusterAccess(s.withNameReserved(g))
+		s.putClusterAccess(s.withNameReserved(g, at))
 	}
 }
 
@@ -142,7 +169,7 @@ func (s *pendingView) reserveName(g *Group) {
 func (s *View) ReserveNameOf(g *Group) {
 	// A temporary name of a restore was never a tenant's.
 	if meta, found := s.searchGroup(wire.MetadataGroup); found && s.Upgraded && g.Stage() == stage.Live {
-		s.Groups[meta].Access = s.withNameReserved(g)
+		s.Groups[meta].Access = s.withNameReserved(g, 0)
 	}
 }
 
@@ -153,28 +180,35 @@ type ReuseName struct {
 	// Remember leaves the name in the state NameLifted. Otherwise it counts as never used, and
 	// takes no space.
 	Remember bool
+	// Keeps leaves the name in the state NameKept instead, unless it was freed for another tenant
+	// by a revocation. At is the time in Unix milliseconds. Both need upgrade level 11.
+	Keeps bool  `record:",optional"`
+	At    int64 `record:",optional"`
 }
 
 // Append implements Change.
 func (c ReuseName) Append(dst []byte) []byte { return appendChange(dst, kindReuseName, &c) }
 
 func (c ReuseName) apply(s *pendingView, _ wire.Term) Result {
-	if !s.reservesNames() || CheckKeyspaceName(c.Name) != nil {
+	if !s.reservesNames() || (c.Keeps && !s.keepsTraces()) || CheckKeyspaceName(c.Name) != nil {
 		return Result{RefusedInvalid, 0}
 	}
 	if holder, isTaken := s.NameHolder(c.Name); isTaken {
 		return Result{RefusedName, uint64(holder)}
 	}
 	r := s.Reservation(c.Name)
-	if r.State == NameLifted {
+	_, isRevoked := s.FindRevocation(RevokedKeyspace, c.Name)
+	switch {
+	case r.State == NameLifted && (!c.Keeps || isRevoked), r.State == NameKept && c.Keeps:
 		return Result{Unchanged, s.Topology.Version}
+	case c.Keeps:
+		r.State = NameKept
+		r = s.stamped(r, c.At)
+	case c.Remember:
+		r.State = NameLifted
+		r = s.stamped(r, c.At)
+	default:
+		r = Reservation{Name: c.Name, OwnAfter: r.OwnAfter}
 	}
-	last := r.Lineage
-	r = Reservation{Name: c.Name, OwnAfter: r.OwnAfter}
-	if c.Remember {
-		r.State, r.Lineage, r.order = NameLifted, last, s.Topology.Version
-	}
-	cluster := s.ClusterAccess()
-	cluster.Reservations = cluster.Reservations.with(r)
-	return s.putClusterAccess(cluster)
+	return s.putClusterAccess(s.ClusterAccess().withReservation(r, s.Level()))
 }

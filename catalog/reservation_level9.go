@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -87,6 +88,6 @@ func (s *pendingView) migrateToReservations() {
 			list = append(list, Reservation{Name: name, State: NameReserved, Lineage: lineages[name], order: orders[name]})
 		}
 	}
-	cluster.Reservations = packReservations(list).withinLimit()
-	s.putClusterAccess(cluster)
+	cluster.Reservations = packReservations(list)
+	s.putClusterAccess(cluster.withinLimit(level.Version10))
 }

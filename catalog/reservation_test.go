@@ -186,21 +186,28 @@ func TestAFullTableDropsItsOldestReservations(t *testing.T) {
 	// Names of the greatest length, which share only a short prefix.
 	nameOf := func(i int) string { return fmt.Sprintf("%06d%057d", i, 0) }
 	reserved := func(i int) Reservation {
-		return Reservation{Name: nameOf(i), State: NameReserved, Lineage: 1<<63 + uint64(i), order: uint64(1<<20 + i)}
+		n := uint64(i)
+		return Reservation{Name: nameOf(i), State: NameReserved, Lineage: 1<<63 + n, order: 1<<20 + n, changed: 1<<30 + n}
 	}
 	list := []Reservation{{Name: nameOf(0), OwnAfter: 5}}
 	for i := 1; i <= 50_000; i++ {
 		list = append(list, reserved(i))
 	}
-	if table := packReservations(list).withinLimit(); table.find(nameOf(1)) != reserved(1) {
+	fitting := Access{Reservations: packReservations(list)}.withinLimit(level.Version11)
+	if fitting.Reservations.find(nameOf(1)) != reserved(1) {
 		t.Fatalf("50,000 names do not fit")
 	}
 
 	for i := len(list); i < 80_000; i++ {
 		list = append(list, reserved(i))
 	}
-	table := packReservations(list).with(reserved(80_000))
-	must(t, table.validate())
+	cluster := Access{Reservations: packReservations(list)}.withReservation(reserved(80_000), level.Version11)
+	table := cluster.Reservations
+	must(t, table.validate(level.Version11))
+	last := int(cluster.DroppedUntil - 1<<30)
+	if table.find(nameOf(last)).State != NameHeld || table.find(nameOf(last+1)) != reserved(last+1) {
+		t.Errorf("the table has not dropped exactly the names up to %d", last)
+	}
 	for i, want := range map[int]Reservation{0: list[0], 1: {Name: nameOf(1)}, 30_000: reserved(30_000), 80_000: reserved(80_000)} {
 		if got := table.find(nameOf(i)); got != want {
 			t.Errorf("entry %d is %+v", i, got)
@@ -208,5 +215,127 @@ func TestAFullTableDropsItsOldestReservations(t *testing.T) {
 	}
 	if size := RevokedNames(table).Bytes(); size > maxReservationBytes {
 		t.Errorf("the table has %d bytes", size)
+	}
+}
+
+func TestTheTimeOfDroppedNames(t *testing.T) {
+	// The first two entries are dropped.
+	for name, test := range map[string]struct {
+		times []uint64
+		want  uint64
+	}{
+		"in order":         {[]uint64{10, 20, 30, 40}, 20},
+		"clocks differ":    {[]uint64{21, 20, 30, 40}, 21},
+		"a fast clock":     {[]uint64{999, 20, 30, 40}, 40},
+		"a later slow one": {[]uint64{10, 20, 30, 1}, 20},
+		"without a time":   {[]uint64{10, 0, 0, 40, 50}, 40},
+		"no later time":    {[]uint64{10, 0, 0}, 0},
+	} {
+		var list []Reservation
+		for _, at := range test.times {
+			list = append(list, Reservation{changed: at})
+		}
+		if got := changedBy(list, 2); got != test.want {
+			t.Errorf("%s: got %d, want %d", name, got, test.want)
+		}
+	}
+}
+
+func TestEveryDeletionDatesItsReservation(t *testing.T) {
+	for _, lose := range []Change{keepA, deleteA, Discard{ID: 3, Name: "a", Force: true, At: 5000}} {
+		c, path := atLevel(t, level.Version11)
+		wantOutcomes(t, apply(t, c, 1, lose), Done)
+		if r := c.View().Reservation("a"); r.changed != 5 {
+			t.Errorf("after %T the reservation is %+v", lose, r)
+		}
+		wantRoundTrips(t, c, path)
+	}
+}
+
+// setDropped stands for the 50,000 deletions after which the table drops names.
+type setDropped struct {
+	Change
+	until uint64
+}
+
+func (c setDropped) apply(s *pendingView, _ wire.Term) Result {
+	cluster := s.ClusterAccess()
+	cluster.DroppedUntil = c.until
+	return s.putClusterAccess(cluster)
+}
+
+func TestCertificatesOfDroppedNamesOpenNoNewTenantsKeyspace(t *testing.T) {
+	importB := func(p Provenance, until int64) []Change {
+		return []Change{
+			BeginImport{Kind: KeyspaceKind, Node: 1, Token: 2, Name: "b", Provenance: p},
+			EndImport{ID: 5, Token: 2, Made: true, Until: until},
+		}
+	}
+	standby := SetStandby{Standby: Standby{Of: []string{"https://a:2379"}, Credentials: "/c", Keyspaces: []string{"*"}}}
+	for name, test := range map[string]struct {
+		changes []Change
+		want    uint64
+	}{
+		"create":           {[]Change{keyspace("b")}, 500},
+		"import":           {importB(Provenance{}, 0), 500},
+		"copy":             {importB(Provenance{Tenant: 7, Lineage: 7}, 0), 500},
+		"follow":           {importB(Provenance{Follows: true}, 0), 500},
+		"lifted":           {[]Change{ReuseName{Name: "b", Remember: true}, keyspace("b")}, 500},
+		"kept":             {[]Change{ReuseName{Name: "b", Keeps: true}, keyspace("b")}, 0},
+		"restore":          {importB(Provenance{Restores: true}, 0), 0},
+		"a successor":      {importB(Provenance{}, 100), 0},
+		"a standby's copy": {append([]Change{standby}, importB(Provenance{Follows: true}, 0)...), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, _ := atLevel(t, level.Version11)
+			s := &pendingView{View: new(*c.View())}
+			for _, change := range append([]Change{setDropped{until: 500}}, test.changes...) {
+				wantOutcomes(t, []Result{change.apply(s, 1)}, Done)
+			}
+			if got, ofLive := s.OwnAfter("b"), s.OwnAfter("a"); got != test.want || ofLive != 0 {
+				t.Errorf("certificates are refused up to %d, and up to %d for a live keyspace", got, ofLive)
+			}
+		})
+	}
+}
+
+func TestANameThatKeepsItsCertificatesKeepsItsRecord(t *testing.T) {
+	c, path := atLevel(t, level.Version10)
+	keep, lift := ReuseName{Name: "a", Keeps: true}, ReuseName{Name: "a", Remember: true}
+	wantState := func(want NameState) {
+		t.Helper()
+		if r := c.View().Reservation("a"); r.State != want || c.View().MayHaveLostTraces() {
+			t.Errorf("the reservation is %+v, want the state %d", r, want)
+		}
+	}
+	wantOutcomes(t, apply(t, c, 1, keepA, keep, ReuseName{Name: "a"}), Done, RefusedInvalid, Done)
+	wantState(NameHeld)
+
+	for id := wire.NodeID(1); id <= 3; id++ {
+		apply(t, c, 1, register(id, MarkVersion("0.11")))
+	}
+	wantOutcomes(t, apply(t, c, 1, RaiseLevel{To: level.Version11}, keep), Done, Unchanged)
+	wantState(NameKept)
+	must(t, c.View().ClusterAccess().WithoutTraces().Reservations.validate(level.Version10))
+
+	revoke := Revoke{Revocation{Kind: RevokedKeyspace, Name: "a", At: 10, Until: 900}}
+	wantOutcomes(t, apply(t, c, 1, revoke, lift, keep), Done, Done, Unchanged)
+	wantState(NameLifted)
+	wantRoundTrips(t, c, path)
+}
+
+func TestAFullListOfDeletedNamesMayHaveLostATrace(t *testing.T) {
+	c, _ := atLevel(t, level.Version10)
+	s := &pendingView{View: new(*c.View())}
+	cluster := s.ClusterAccess()
+	for i := range maxFormerNames {
+		cluster.Former = append(cluster.Former, fmt.Sprint("job-", i))
+	}
+	s.putClusterAccess(cluster)
+	Revoke{Revocation{Kind: RevokedKeyspace, Name: "job-1", At: 10, Until: 900}}.apply(s, 1)
+	before := s.MayHaveLostTraces()
+	s.raiseTo(level.Version11)
+	if !before || !s.MayHaveLostTraces() {
+		t.Errorf("traces may be lost at level 10: %t, and at level 11: %t", before, s.MayHaveLostTraces())
 	}
 }

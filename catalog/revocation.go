@@ -323,6 +323,8 @@ func validClusterAccess(s *View, a Access) error {
 		return errors.New("group 0 has revoked names in a cluster below level 5")
 	case len(a.Reservations) > 0 && !s.reservesNames():
 		return errors.New("group 0 has reservations in a cluster below level 10")
+	case (a.DroppedUntil != 0 || a.LostTraces) && !s.keepsTraces():
+		return errors.New("group 0 knows of forgotten names in a cluster below level 11")
 	}
-	return errors.Join(a.RevokedNames.validate(), a.Reservations.validate())
+	return errors.Join(a.RevokedNames.validate(), a.Reservations.validate(s.Level()))
 }

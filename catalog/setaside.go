@@ -59,7 +59,7 @@ func (c SetAside) apply(s *pendingView, _ wire.Term) Result {
 	}
 
 	if isLive {
-		s.reserveName(&g)
+		s.reserveName(&g, c.At)
 		s.forgetMissing(c.Name)
 	}
 	g = s.endTenure(g, c.At)

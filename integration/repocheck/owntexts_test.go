@@ -35,6 +35,7 @@ var foreignMatches = map[string]string{
 var releasedMatches = map[string]string{
 	"internal/host/bootstrap/split.go splitError":              "the file that keeps a node out",
 	"catalog/revocation.go CanBeUndone":                        "the mark in the note of a stored revocation",
+	"catalog/correction.go Corrects":                           "the former time in the note of a stored revocation",
 	"cmd/flotilla/internal/app/errors.go withoutRefusalPrefix": "the group and code in a node's message",
 	"cmd/flotilla/internal/etcdclient/errors.go ErrorMessage":  "the prefix of the etcd port's errors",
 	"cmd/flotilla/internal/keyspace/connect.go connectSection": "the lines of a node's snippet",

@@ -24,12 +24,20 @@ func recordsTenures(v *catalog.View) bool { return v.Level() >= level.Version09 
 // features it may use. v keeps its level, and the restored cluster rises from there through its
 // log.
 //
+// Below level 11 its reservations have no times. Such a catalog cannot say that names were dropped,
+// so one of level 10 then takes the level of newest.
+//
 // Below level 10 it has no table of reservations, and no issuer with times.
 //
 // For a level before 0.5, the fields that 0.5 has added are cleared too: Origin, Issuers and
 // RevokedNames. All revocations go into the one list Access.Revoked of group 0. If they do not fit
 // there, v takes the level of newest (Finalized) instead.
 func fitAccessToLevel(v, newest *catalog.View) {
+	if cluster := &v.Groups[wire.MetadataGroup].Access; v.Level() == level.Version10 && cluster.DroppedUntil != 0 {
+		v.Finalized = newest.Finalized
+	} else if v.Level() < level.Version11 {
+		*cluster = cluster.WithoutTraces()
+	}
 	if v.Level() < level.Version10 {
 		v.Groups[wire.MetadataGroup].Access.Reservations = nil
 		for i := range v.Groups {

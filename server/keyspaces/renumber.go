@@ -104,15 +104,19 @@ func (plan *restorePlan) raiseRevision(h *state.Head, liveRevision int64) error 
 	return nil
 }
 
-// givesNameBack reports whether a new keyspace of this provenance is the name's last tenant again.
-// Its clients have then seen revisions that the new keyspace must not give out a second time.
+// givesNameBack reports whether a copy or a restore of this provenance goes to the name's last
+// clients: it is their tenant's, or their certificates are still valid. They have then seen
+// revisions that the new keyspace must not give out a second time.
 func (lc *Lifecycle) givesNameBack(name string, p catalog.Provenance) bool {
-	v := lc.host.View()
-	if id, exists := v.Keyspace(name); exists {
-		// This node may not have heard of the deletion yet.
-		return v.TenantOf(id) == p.Tenant
+	if isImport := p.Tenant == 0 && !p.Restores; isImport {
+		return false // Its clients come from the file's etcd, and go on at its revisions.
 	}
+	v := lc.host.View()
 	last := v.Reservation(name)
+	// If a keyspace has the name, this node may not have heard of its deletion yet.
+	if _, exists := v.Keyspace(name); exists || last.State == catalog.NameKept || v.HadTenant(name) {
+		return true
+	}
 	if last.State == catalog.NameLifted {
 		last.State = catalog.NameReserved
 	}

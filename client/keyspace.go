@@ -27,7 +27,8 @@ type ReuseOptions = protocol.ReuseOptions
 // clients dial a host of the cluster that begins with it.
 //
 // The call first revokes all certificates that have been issued for the name so far. It fails with
-// ErrPrecondition if a keyspace has the name, and succeeds for a name that is not reserved.
+// ErrPrecondition if a keyspace has the name. For a name of which the cluster has no trace, it
+// succeeds and revokes nothing.
 func (c *Client) ReuseKeyspaceName(ctx context.Context, name string, o ReuseOptions) error {
 	_, err := ops.ReuseName.Call(ctx, c, ops.ReuseRequest{Keyspace: name, KeepCertificates: o.KeepCertificates})
 	if e, ok := errors.AsType[*Error](err); ok {

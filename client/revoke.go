@@ -31,6 +31,9 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 // what to revoke: the certificate with a serial number, or all certificates that have been issued
 // so far for a keyspace's name.
 //
+// If a fast clock has dated an earlier revocation of that name in the future, and a majority of the
+// nodes sees it there, the call lowers its time to the present.
+//
 // Revoking the certificate of this client, or of a node that is not removed, is refused as unsafe.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.changeRevocation(ctx, protocol.OpRevoke, r)

@@ -96,9 +96,10 @@ func forgetName(ctx context.Context, t *task, q ops.KeyspaceRequest) (ops.None, 
 	return ops.None{}, t.host().Admin().SettleMissing(ctx, q.Keyspace, property.Keys)
 }
 
-func reuseName(ctx context.Context, t *task, q ops.ReuseRequest) (ops.None, error) {
+func reuseName(ctx context.Context, t *task, q ops.ReuseRequest) (ops.Reused, error) {
 	options := flotilla.ReuseOptions{KeepCertificates: q.KeepCertificates}
-	return ops.None{}, t.host().Admin().ReuseKeyspaceName(ctx, q.Keyspace, options)
+	reused, err := t.host().Admin().Reuse(ctx, q.Keyspace, options)
+	return ops.Reused{IsUnknown: reused.IsUnknown}, err
 }
 
 func checkName(ctx context.Context, t *task, q ops.NameRequest) (ops.None, error) {

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/saved"
+	"flotilla/internal/admin/tenant/certauth"
 )
 
 // listingStallTimeout is how long a search of the backup is awaited while its count does not rise.
@@ -22,8 +23,8 @@ type HadDataError struct{ Keyspaces []ops.PastKeyspace }
 func (e *HadDataError) Error() string {
 	var lines mistakes
 	for _, k := range e.Keyspaces {
-		line := fmt.Sprintf("%v, or start it without data with `flotilla keyspace reuse %s` and "+
-			"`flotilla keyspace create %[2]s`", k, k.Name)
+		line := fmt.Sprintf("%v, or start it without data with %s, and then `flotilla keyspace create %s`",
+			k, certauth.ReuseAdvice(k.Name), k.Name)
 		if k.Deleted {
 			line += "; restore it only if the file is for the same tenant, whose clients then read the old keys"
 		}

@@ -187,8 +187,15 @@ func (w *crossing) giveName(
 // reuse is `keyspace reuse`.
 func (w *crossing) reuse(k *tenant, keepsCertificates bool) {
 	w.note("(reuse --keep-certificates=%t)", keepsCertificates)
-	w.must(w.give(call(ops.ReuseName, ops.ReuseRequest{Keyspace: k.name, KeepCertificates: keepsCertificates})))
-	w.noteReuse(k, keepsCertificates)
+	var reused ops.Reused
+	w.must(w.give(func(ctx context.Context, c *client.Client) (err error) {
+		reused, err = ops.ReuseName.Call(ctx, c, ops.ReuseRequest{Keyspace: k.name, KeepCertificates: keepsCertificates})
+		return err
+	}))
+	if reused.IsUnknown && w.reserved[k.name].others == mustRefuse {
+		w.failf("the cluster has no trace of the reserved name %s", k.name)
+	}
+	w.noteReuse(k, keepsCertificates || reused.IsUnknown)
 }
 
 func (w *crossing) noteReuse(k *tenant, keepsCertificates bool) {

@@ -18,6 +18,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/internal/admin/revisions"
 	"flotilla/internal/format/level"
 	"flotilla/internal/host/probe"
 	"flotilla/internal/host/steward"
@@ -38,13 +39,15 @@ type probed struct {
 
 func (p probed) Context() context.Context { return probe.With(p.TB.Context(), p.node) }
 
-// beforeAndAfterFinalizing runs a test with the keyspaces shop and other, at the last two levels.
+// beforeAndAfterFinalizing runs a test with the keyspaces shop and other, at the last three levels.
 func beforeAndAfterFinalizing(t *testing.T, test func(*testing.T, namedKeyspaces)) {
-	for _, at := range []level.Level{level.Version09, level.Version10} {
+	for _, at := range []level.Level{level.Version09, level.Version10, level.Version11} {
 		t.Run(fmt.Sprint("level ", at), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				node := &probe.Node{TopLevel: at}
 				c := asNamed(t, etcdtest.Simulate(probed{t, node}, etcdtest.Options{TLS: true, Complete: true}))
+				// A node that lacks the top level begins at the floor.
+				mustValue(node.ProposeMeta(t.Context(), catalog.RaiseLevel{To: at}.Append(nil)))
 				wantError(t, equal(c.Node(1).Host.View().Level(), at), nil)
 				c.add("shop", "other")
 				test(t, c)
@@ -190,6 +193,58 @@ func TestATenantThatGetsItsNameBackRepeatsNoRevision(t *testing.T) {
 		if restored := restore("shop"); copied <= saved || restored <= saved {
 			t.Errorf("after revision %d, the copy has %d, and the restore %d", saved, copied, restored)
 		}
+	})
+}
+
+func TestClientsThatKeepTheirCertificatesSeeNoRevisionTwice(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx, lifecycle := t.Context(), c.admin.Lifecycle
+		var file, data bytes.Buffer
+		mustValue(lifecycle.Export(ctx, "other", &file))
+		id, _ := c.Node(1).Host.View().Keyspace("other")
+		must(t, c.Node(1).Keyspaces.Store().Lookup(id).WriteState(&data))
+		restore := func(from []byte, o flotilla.RestoreOptions) func() (flotilla.Imported, error) {
+			return func() (flotilla.Imported, error) { return lifecycle.Restore(ctx, "shop", bytes.NewReader(from), o) }
+		}
+		copyOther := func() (flotilla.Imported, error) { return lifecycle.Copy(ctx, "other", "shop", 0) }
+		as := &catalog.Provenance{Restores: true}
+		for way, test := range map[string]struct {
+			give           func() (flotilla.Imported, error)
+			keeps, isFresh bool
+		}{
+			"copy":                    {copyOther, true, true},
+			"restore":                 {restore(data.Bytes(), flotilla.RestoreOptions{State: true, Provenance: as}), true, true},
+			"restore of etcd's file":  {restore(file.Bytes(), flotilla.RestoreOptions{Provenance: as}), true, true},
+			"import":                  {restore(file.Bytes(), flotilla.RestoreOptions{}), true, false},
+			"copy for another tenant": {copyOther, false, false},
+		} {
+			must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+			must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{KeepCertificates: test.keeps}))
+			if got := mustValue(test.give()).Revision; revisions.FromClock(got) != test.isFresh {
+				t.Errorf("%s: the revision is %d", way, got)
+			}
+		}
+	})
+}
+
+func TestReuseRevokesOnlyForANameWithATrace(t *testing.T) {
+	beforeAndAfterFinalizing(t, func(t *testing.T, c namedKeyspaces) {
+		ctx, former := t.Context(), c.ClientTLS(ofShop)
+		etcdcaller.AddHostNames(t, c.Cluster, 1, "balancer.test")
+		for _, name := range []string{"cart", "balancer"} {
+			early := c.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name})
+			for range 2 {
+				must(t, c.admin.ReuseKeyspaceName(ctx, name, flotilla.ReuseOptions{}))
+			}
+			c.add(name)
+			c.wantKeyspace(early, "", "", name)
+		}
+
+		must(t, c.admin.DeleteKeyspace(ctx, "shop"))
+		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{KeepCertificates: true}))
+		must(t, c.admin.ReuseKeyspaceName(ctx, "shop", flotilla.ReuseOptions{}))
+		c.add("shop")
+		c.wantKeyspace(former, "", "", "")
 	})
 }
 

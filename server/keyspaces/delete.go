@@ -301,7 +301,7 @@ func (lc *Lifecycle) DeleteAndRevoke(ctx context.Context, name string, how stewa
 		if err := steward.CheckRoomToRevokeName(lc.admin.View(), name); err != nil {
 			return "", err
 		}
-		return "", lc.admin.Revoke(ctx, revocation)
+		return "", lc.admin.RevokeName(ctx, revocation)
 	} else if _, isRepeated := lc.beingDeleted(name, err); err != nil && !isRepeated {
 		return "", err
 	}
@@ -314,7 +314,7 @@ func (lc *Lifecycle) DeleteAndRevoke(ctx context.Context, name string, how stewa
 	if err != nil {
 		return "", err
 	}
-	if err := lc.admin.Revoke(ctx, revocation); err != nil {
+	if err := lc.admin.RevokeName(ctx, revocation); err != nil {
 		return "", &wire.Error{Code: wire.CodeUnknownOutcome, Detail: fmt.Sprintf(
 			"it is deleted, but its certificates may not be revoked: run `flotilla cert revoke keyspace:%s` (%v)",
 			revocation.Name,

@@ -62,7 +62,7 @@ var problemKinds = []problemKind{
 	{findings.SourceMoved, "find out where the clients write, and follow that with `flotilla keyspace follow {keyspace} --from URLS --anew`"},
 	{findings.SourceReplaced, "correct the URLs with `flotilla keyspace follow {keyspace} --from URLS`, or add --anew to set the copy aside for one of that cluster; " +
 		"if that is another tenant, first run `flotilla keyspace set-aside {keyspace}` and `flotilla keyspace reuse {keyspace}`, " +
-		"with --keep-certificates if its clients are the same"},
+		"which revokes its certificates, or with --keep-certificates keeps its clients"},
 	{findings.SourceSuspended, "resume the keyspace at its cluster, or take over with `flotilla keyspace switch {keyspace} --source-lost`"},
 	{findings.SourceCredentials, "correct the files in the directory of credentials on every node; no restart is needed"},
 	{findings.LinkQuota, "raise the quota with `flotilla keyspace quota {keyspace} SIZE`"},

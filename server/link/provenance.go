@@ -6,6 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/linkwire"
 	"flotilla/internal/inside"
 )
@@ -54,7 +55,7 @@ func (m *Manager) checkSameTenant(id flotilla.GroupID, pinned uint64, source lin
 		Code:  flotilla.CodeUnsafe,
 		Cause: flotilla.ErrNameReserved,
 		Detail: "the source is another tenant than keyspace " + g.Name + ", whose clients would reach its data: " +
-			"follow it under another name, or run `flotilla keyspace set-aside " + g.Name + "` and " +
-			"`flotilla keyspace reuse " + g.Name + "` first",
+			"follow it under another name, or first run `flotilla keyspace set-aside " + g.Name + "` and then " +
+			certauth.ReuseAdvice(g.Name),
 	}
 }

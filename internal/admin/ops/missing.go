@@ -1,6 +1,8 @@
 package ops
 
 import (
+	"math"
+
 	"flotilla/catalog"
 )
 
@@ -56,4 +58,10 @@ var RepeatRevocation = NewCommand[RevocationRequest, None](Op{
 type RevocationRequest struct {
 	Keyspace  string `max:"text"`
 	At, Until uint64
+}
+
+// RevocationUpToNow returns the request that revokes all certificates of a keyspace so far. It is
+// for programs that act by themselves, because unlike Revoke it never lowers an earlier time.
+func RevocationUpToNow(keyspace string) RevocationRequest {
+	return RevocationRequest{Keyspace: keyspace, At: math.MaxInt64} // the future counts as now
 }

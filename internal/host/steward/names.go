@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 	"flotilla/internal/format/stage"
 	"flotilla/raft/wire"
 )
@@ -70,6 +72,9 @@ func (a *Admin) KeepKeyspace(ctx context.Context, id wire.GroupID) error {
 
 // Discard proposes c. It succeeds if the keyspace is deleted afterwards, also by another command.
 func (a *Admin) Discard(ctx context.Context, c catalog.Discard) error {
+	if c.Force && a.s.cfg.Meta.View().Level() >= level.Version11 {
+		c.At = time.Now().UnixMilli()
+	}
 	r, err := a.s.propose(ctx, c)
 	if err == nil && r.Outcome.Refused() && a.s.cfg.Meta.View().StageOf(c.ID) != stage.Deleted {
 		return NameMoved(c.ID)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
@@ -24,36 +25,66 @@ var ErrNameReserved = wire.NewVerdict("the name is reserved")
 // newTenant is the provenance of a keyspace that is empty, or comes from a file of etcd.
 var newTenant catalog.Provenance
 
-// ReuseKeyspaceName lets the next keyspace have a name that is reserved, whoever its tenant is.
+// Reused says what Reuse has done.
+type Reused struct {
+	// IsUnknown says that the cluster had no trace of the name, and has revoked nothing.
+	IsUnknown bool
+}
+
+// ReuseKeyspaceName is Reuse without its result.
 func (a *Admin) ReuseKeyspaceName(ctx context.Context, name string, o protocol.ReuseOptions) error {
+	_, err := a.Reuse(ctx, name, o)
+	return err
+}
+
+// Reuse lets the next keyspace have a name that is reserved, whoever its tenant is.
+func (a *Admin) Reuse(ctx context.Context, name string, o protocol.ReuseOptions) (reused Reused, _ error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
-		return badRequest("%v", err)
+		return reused, badRequest("%v", err)
 	}
 	if err := a.CheckCanChangeKeyspaces(ctx); err != nil {
-		return err
+		return reused, err
 	}
 	v, err := a.viewToPlanFrom(ctx)
 	if err != nil {
-		return err
+		return reused, err
 	}
 	if holder, isTaken := v.NameHolder(name); isTaken {
-		return nameTaken(name, holder)
+		return reused, nameTaken(name, holder)
 	}
 
-	if !o.KeepCertificates {
+	// A name without a trace may be mistyped, and have certificates that were issued in advance. If
+	// the table has dropped it, group 0 keeps its former tenant out of the next keyspace.
+	reused.IsUnknown = !certauth.HasTrace(v, name) && !v.MayHaveLostTraces()
+	switch {
+	case o.KeepCertificates:
+	case !reused.IsUnknown:
 		if err := CheckRoomToRevokeName(v, name); err != nil {
-			return err
+			return reused, err
 		}
 		if err := a.revokeForGood(ctx, name); err != nil {
-			return err
+			return reused, err
 		}
+	case a.hostOfKeyspace(name) == "":
+		return reused, nil // There is nothing to lift.
 	}
-	if v.Level() < level.Version10 {
+	return reused, a.lift(ctx, v, name, o)
+}
+
+// lift ends the reservation of name, in the form that the upgrade level of v has for that.
+func (a *Admin) lift(ctx context.Context, v *catalog.View, name string, o protocol.ReuseOptions) error {
+	change := catalog.ReuseName{Name: name, Remember: true}
+	switch {
+	case v.Level() < level.Version10:
 		return a.proposePlanned(ctx, func(v *catalog.View) []catalog.Change { return certauth.Lift(v, name) })
+	case v.Level() >= level.Version11:
+		change.Keeps, change.At = o.KeepCertificates, time.Now().UnixMilli()
+	case o.KeepCertificates:
+		// At level 10 a record means another tenant, so the name gets one only if it would still be
+		// refused. It stays among the deleted names.
+		change.Remember = certauth.IsFormerAtSource(v, name) || a.hostOfKeyspace(name) != ""
 	}
-	// A name that keeps its certificates needs no record, unless it would still be refused.
-	remember := !o.KeepCertificates || certauth.IsFormerAtSource(v, name) || a.hostOfKeyspace(name) != ""
-	r, err := a.s.propose(ctx, catalog.ReuseName{Name: name, Remember: remember})
+	r, err := a.s.propose(ctx, change)
 	if err == nil && r.Outcome == catalog.RefusedName {
 		return nameTaken(name, wire.GroupID(r.Value))
 	}
@@ -91,7 +122,7 @@ func (a *Admin) admitName(v *catalog.View, name string, p catalog.Provenance) er
 	if host := a.hostOfKeyspace(name); host != "" {
 		return &wire.Error{Code: wire.CodeUnsafe, Cause: ErrNameReserved, Detail: fmt.Sprintf(
 			"a keyspace called %s would take the clients that dial %s: choose another name, or, "+
-				"if that host is meant for it, run `flotilla keyspace reuse %[1]s --keep-certificates` first", name, host)}
+				"if that host is meant for it, first run %s", name, host, certauth.ReuseAdvice(name))}
 	}
 	return nil
 }
@@ -132,7 +163,7 @@ func (a *Admin) keepNextTenantOut(ctx context.Context, v *catalog.View, name str
 func nameReserved(name string) error {
 	return &wire.Error{Code: wire.CodeUnsafe, Cause: ErrNameReserved, Detail: fmt.Sprintf(
 		"the name %s is reserved for its last tenant, whose certificates would open the new keyspace: "+
-			"choose another name, or run `flotilla keyspace reuse %[1]s` first, which revokes them", name)}
+			"choose another name, or first run %s", name, certauth.ReuseAdvice(name))}
 }
 
 // withPolicyOfNames returns p as it counts at this node. A cluster for development has one user,

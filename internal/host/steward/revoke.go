@@ -38,16 +38,24 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 //
 // If the certificate is known to be that of a node in the cluster, the call is refused with
 // CodeUnsafe, and the node must be removed first. The call is safe to repeat.
+//
+// It is for an operator's request only, because it corrects an earlier revocation of the name that
+// lies in the future (correction.go).
 func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	if r.Kind == catalog.RevokedKeyspace {
-		// A live keyspace with a used name may have got it from another tenant, without a
-		// revocation.
-		v := a.s.cfg.Meta.View()
-		_, isLive := v.Keyspace(r.Name)
-		r = r.Final()
-		if v.Level() >= level.Version10 && (!isLive || !v.HadTenant(r.Name)) {
-			r.Note = catalog.UndoableNote // The catalog clears it unless this is the name's first.
-		}
+		return a.revokeAndCorrect(ctx, r)
+	}
+	return a.revokeUpToNow(ctx, r)
+}
+
+// RevokeName is Revoke for the certificates of a keyspace, but never revokes less than before.
+func (a *Admin) RevokeName(ctx context.Context, r catalog.Revocation) error {
+	// A live keyspace with a used name may have got it from another tenant, without a revocation.
+	v := a.s.cfg.Meta.View()
+	_, isLive := v.Keyspace(r.Name)
+	r = r.Final()
+	if v.Level() >= level.Version10 && (!isLive || !v.HadTenant(r.Name)) {
+		r.Note = catalog.UndoableNote // The catalog clears it unless this is the name's first.
 	}
 	return a.revokeUpToNow(ctx, r)
 }
@@ -67,6 +75,9 @@ func (a *Admin) revokeUpToNow(ctx context.Context, r catalog.Revocation) error {
 // backup. It keeps the time r.At, so the certificates that a keyspace has got since then stay
 // valid. A time in the future counts as now. It is exported for flotilla's own packages.
 func (a *Admin) RepeatRevocation(ctx context.Context, r catalog.Revocation) error {
+	if stored, _ := a.s.cfg.Meta.View().FindRevocation(r.Kind, r.Name); stored.Corrects(r) {
+		r.At = stored.At
+	}
 	return a.storeRevocation(ctx, r.Final())
 }
 
@@ -255,12 +266,14 @@ func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 // checkCanBeUndone refuses to remove a revocation that may keep out more than an operator has
 // meant.
 func checkCanBeUndone(v *catalog.View, r catalog.Revocation) error {
-	if stored, found := v.FindRevocation(r.Kind, r.Name); !found || stored.CanBeUndone() {
+	stored, found := v.FindRevocation(r.Kind, r.Name)
+	if !found || stored.CanBeUndone() {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(
 		"the revocation of %s may also cover certificates that were revoked earlier, or a former tenant's certificates: "+
-			"issue new ones with `flotilla cert client --keyspace %s`", r, r.Name)}
+			"issue new ones with `flotilla cert client --keyspace %s`%s",
+		r, r.Name, certauth.FutureNote(r.Name, stored.At))}
 }
 
 // Revocations returns the revocations whose certificates have not expired, sorted. It sees every

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
 	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/internal/format/stage"
 )
@@ -17,7 +18,8 @@ func (b *Bucket) lostReservations(live, later *catalog.View) (changes []lostChan
 			what:     "the end of all certificates of keyspace " + name + ", because " + why,
 			keyspace: name,
 			repeat: func(ctx context.Context) error {
-				return b.cluster.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name})
+				_, err := ops.RepeatRevocation.Call(ctx, b.cluster, ops.RevocationUpToNow(name))
+				return err
 			},
 		})
 	}

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/client/declared"
 	"flotilla/internal/admin/ops"
+	"flotilla/internal/admin/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
 
@@ -129,9 +130,9 @@ func (r *Release) sortKeyspaces(state *declared.State, current *roster) (existin
 		case current.Keyspaces[name]:
 			// The roster says that the keyspace has existed.
 			faults = append(faults, fmt.Sprintf("keyspace %s was in use and no longer exists: bring it back with "+
-				"`flotilla keyspace restore %[1]s`, or start it without data with "+
-				"`flotilla keyspace reuse %[1]s --keep-certificates` and `flotilla keyspace create %[1]s`",
-				name))
+				"`flotilla keyspace restore %[1]s`, or start it without data with %[2]s, "+
+				"and then `flotilla keyspace create %[1]s`",
+				name, certauth.ReuseAdvice(name)))
 		default:
 			toCreate = append(toCreate, name)
 		}

@@ -29,7 +29,12 @@ type cause struct {
 // setAsideOrExcept is the advice for a keyspace that is in the way of a copy. No advice here
 // deletes a keyspace, because the comparison cannot know that its data exists elsewhere.
 const setAsideOrExcept = "run `flotilla keyspace set-aside {keyspace}` here, which keeps its data under another name, " +
-	"and `flotilla keyspace reuse {keyspace}`, after which the source's keyspace is copied; or list it under `except` in the declaration"
+	"and then " + reuseEitherWay + ", after which the source's keyspace is copied; " +
+	"or list it under `except` in the declaration"
+
+// reuseEitherWay is certauth.ReuseAdvice for a phrase.
+const reuseEitherWay = "`flotilla keyspace reuse {keyspace} --keep-certificates` (keeps its clients) or " +
+	"`flotilla keyspace reuse {keyspace}` (revokes their certificates)"
 
 // neitherTakesWrites makes a conflict a fault. Each cluster by itself counts such a keyspace as one
 // that the other serves, so nothing else in the status would show that it is down.
@@ -58,7 +63,7 @@ var (
 	nameReserved = cause{
 		findings.StandbyConflict,
 		phrase.Words("the name is reserved here for another tenant, so the keyspace of the source is not protected"),
-		phrase.Next("name_reserved", "run `flotilla keyspace reuse {keyspace}` here, after which it is copied; "+
+		phrase.Next("name_reserved", "run "+reuseEitherWay+" here, after which it is copied; "+
 			"or list it under `except` in the declaration"),
 	}
 	notFencedYet = cause{

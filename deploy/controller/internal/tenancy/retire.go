@@ -12,7 +12,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
-	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/deploy/controller/internal/v1alpha1"
 	"flotilla/internal/admin/ops"
@@ -272,7 +271,7 @@ func (p *reconciliation) revokeAccess(ctx context.Context, c *claim) error {
 func (p *reconciliation) revokeCertificates(ctx context.Context, c *claim) error {
 	err := p.observed.client.DistrustAuthorities(ctx, c.Keyspace)
 	if err == nil && c.Adopted {
-		err = p.observed.client.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace})
+		_, err = ops.RepeatRevocation.Call(ctx, p.observed.client, ops.RevocationUpToNow(c.Keyspace))
 	}
 	if err == nil {
 		p.logWrite(ctx, accessRevoked, c.Keyspace)

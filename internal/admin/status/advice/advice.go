@@ -85,7 +85,8 @@ var rules = []rule{
 	{of(findings.SourceReplaced), subject.hasDeclaredURLs, phrase.Next("declare_or_copy_anew",
 		"if the source has other addresses now, correct the declaration, and run `flotilla apply`; "+
 			"to copy the tenant that has its name there now, run `flotilla keyspace set-aside {keyspace}` "+
-			"and `flotilla keyspace reuse {keyspace}`, with --keep-certificates if its clients are the same")},
+			"and `flotilla keyspace reuse {keyspace}`, which revokes its certificates, "+
+			"or with --keep-certificates keeps its clients")},
 	{of(findings.KeyspaceSuspended), subject.mirrorsOriginal, phrase.Next("resume_at_source",
 		"a copy is suspended while its original is, so run `flotilla keyspace resume {keyspace}` at the source")},
 	{

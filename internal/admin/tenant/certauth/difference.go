@@ -148,6 +148,8 @@ func without[T comparable](list []T, unwanted T) []T {
 // as Restricts, each entry of to that has not expired and revokes more than from does. It then
 // yields, as Widens, each entry of from that is missing in to.
 //
+// A time in to that from has corrected counts as the corrected one.
+//
 // This package also stores notes of its own in the list of revocations (see IsRecord). They revoke
 // nothing, and are left out.
 //
@@ -161,6 +163,9 @@ func CompareRevocations(from Revocations, to []catalog.Revocation) iter.Seq[Acce
 			i, found := slices.BinarySearchFunc(from, r, catalog.Revocation.Compare)
 			if found {
 				kept[i] = true
+				if from[i].Corrects(r) {
+					r.At = from[i].At
+				}
 			}
 			if (found && covers(from[i], r)) || r.Until < now || IsRecord(r) {
 				continue

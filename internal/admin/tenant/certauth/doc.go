@@ -25,6 +25,7 @@
 //	lifted_level9.go  the record of a name that may be used again, below upgrade level 10
 //	difference.go     how two states of access differ, and which changes restrict or widen it
 //	mirror.go         the revocations and bindings that a standby copies from its source
+//	reuse.go          whether a name has been used, and how to use it again
 //	revocation.go     revoked and expired certificates
 //	contact.go        how long a node serves on a catalog that may lack a revocation
 package certauth

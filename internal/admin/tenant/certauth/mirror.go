@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/format/level"
 )
 
 // Bound is the Binding of one CA, in the form in which a cluster sends it to its standby, the
@@ -110,7 +111,8 @@ func (m Mirror) Changes(v *catalog.View) (toRepeat []catalog.Revocation, changes
 	}
 	toRepeat = slices.SortedFunc(maps.Values(toCopy), newestFirst)
 
-	changes = m.reserveNames(v, local, toCopy)
+	changes = m.copyCorrections(v, local)
+	changes = append(changes, m.reserveNames(v, local, toCopy)...)
 	changes = append(changes, m.copyBindings(v)...)
 
 	// End the revocations that came from the source, and that the source has ended. BeforeUnrevoke
@@ -144,6 +146,20 @@ func (m Mirror) compareRevocations(
 		}
 	}
 	return toCopy, ended
+}
+
+// copyCorrections returns the changes that give a copied revocation the time to which an operator
+// has corrected its original. After a failover it would otherwise refuse the tenant's certificates.
+func (m Mirror) copyCorrections(v *catalog.View, local Revocations) (changes []catalog.Change) {
+	if v.Level() < level.Version11 {
+		return nil
+	}
+	for _, r := range m.Revocations {
+		if copied, _ := local.Find(r.Kind, r.Name); copied.Origin != 0 && r.Corrects(copied) {
+			changes = append(changes, catalog.CorrectRevocation{Name: r.Name, From: copied.At, To: r.At})
+		}
+	}
+	return changes
 }
 
 // reserveNames returns the changes that record the names in m.Former and m.Reserved. Records share

@@ -1,6 +1,7 @@
 package certauth
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/hex"
@@ -94,16 +95,16 @@ func IsShutOut(view *catalog.View, keyspace string, c *x509.Certificate) bool {
 }
 
 // CheckTenant returns an error if c, a certificate for one keyspace, was issued for an earlier or
-// later tenant of the name than the one that a standby has copied. issuer is the other cluster's
-// CA that has issued c, or zero for this cluster.
+// later tenant of the name than the present one, or may have been. issuer is the other cluster's CA
+// that has issued c, or zero for this cluster.
 func CheckTenant(view *catalog.View, c *x509.Certificate, keyspace string, issuer catalog.Issuer) error {
 	after := issuer.After
 	if issuer.CA == "" {
 		after = view.OwnAfter(keyspace)
 	}
 	if after != 0 && pki.IssuedAt(c).Unix() <= int64(after) {
-		return fmt.Errorf("the name %s has passed to another tenant on %s, and the certificate of serial %s is older%s",
-			keyspace, date(after), c.SerialNumber.Text(16), backdatingNote(c))
+		return fmt.Errorf("the name %s may have been another tenant's until %s, and the certificate of serial %s is older%s",
+			keyspace, date(after), c.SerialNumber.Text(16), cmp.Or(FutureNote(keyspace, after), backdatingNote(c)))
 	}
 	if issuer.Until != 0 && pki.IssuedAt(c).Unix() > int64(issuer.Until) {
 		return fmt.Errorf("the other site has given up the name %s on %s, and its certificate of serial %s is newer: use one of this cluster",
@@ -153,10 +154,26 @@ func checkRevoked(find func(kind, name string) (catalog.Revocation, bool), c *x5
 		r, found := find(catalog.RevokedKeyspace, rights.Keyspace)
 		if found && pki.IssuedAt(c).Unix() <= int64(r.At) {
 			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and the certificate with serial %s is older%s",
-				r.Name, date(r.At), c.SerialNumber.Text(16), backdatingNote(c))
+				r.Name, date(r.At), c.SerialNumber.Text(16), cmp.Or(FutureNote(r.Name, r.At), backdatingNote(c)))
 		}
 	}
 	return nil
+}
+
+// ordinarySkew is by how many seconds clocks may differ before one counts as wrong.
+const ordinarySkew = 5
+
+// IsFuture reports whether the Unix time at is further ahead of now than clocks ordinarily differ.
+func IsFuture(at uint64, now time.Time) bool { return int64(at) > now.Unix()+ordinarySkew }
+
+// FutureNote ends a refusal with the way out, if the certificates of keyspace are revoked up to a
+// time in the future. Otherwise it is empty.
+func FutureNote(keyspace string, at uint64) string {
+	if !IsFuture(at, time.Now()) {
+		return ""
+	}
+	return fmt.Sprintf("; the time of the revocation lies in the future, which `flotilla cert revoke keyspace:%s` corrects",
+		keyspace)
 }
 
 // backdatingNote explains why a certificate of another CA may count as older than it is. It is

@@ -48,7 +48,12 @@ var (
 	// passes on its own.
 	askService  = peerrpc.NewService("flotilla.clocks", peerrpc.Empty, peerrpc.Record[readings](&codec))
 	tellService = peerrpc.NewService("flotilla.clocks.tell", peerrpc.Record[readings](&codec), peerrpc.Empty)
+	// With nowService it asks for the present clock alone.
+	nowService = peerrpc.NewService("flotilla.clocks.now", peerrpc.Empty, peerrpc.Record[present](&codec))
 )
+
+// present is a reading of a wall clock.
+type present struct{ UnixMilli int64 }
 
 // Config is what a Memory needs of its node. All fields are required.
 type Config struct {
@@ -92,6 +97,9 @@ func Load(cfg Config) *Memory {
 
 // Serve registers the handlers with which this node exchanges clocks with its peers.
 func (m *Memory) Serve(at peerrpc.Server) {
+	nowService.Serve(at, func(context.Context, wire.NodeID, peerrpc.None) (present, error) {
+		return present{m.cfg.Wall().UnixMilli()}, nil
+	})
 	tellService.Serve(at, func(_ context.Context, _ wire.NodeID, theirs readings) (peerrpc.None, error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -137,6 +145,17 @@ func (m *Memory) Slowest(ctx context.Context, period time.Duration) time.Time {
 		m.seen.merge(theirs, uptime)
 	}
 	return time.UnixMilli(m.seen.slowest(uptime, period.Milliseconds()))
+}
+
+// OfPeers returns the wall clocks of the peers that answer.
+func (m *Memory) OfPeers(ctx context.Context) map[wire.NodeID]time.Time {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	all := map[wire.NodeID]time.Time{}
+	for id, theirs := range nowService.Gather(ctx, m.cfg.Peers, m.cfg.Reached(), peerrpc.None{}) {
+		all[id] = time.UnixMilli(theirs.UnixMilli)
+	}
+	return all
 }
 
 // uptime returns the milliseconds since Load, by the monotonic clock.
